@@ -428,11 +428,13 @@ COMMANDS: dict[str, Command] = {
     ),
     "lost-writes": Command(
         "host:port [file ...]",
-        "list writes that failovers lost, and write them back",
+        "list lost writes and erased keys; write the writes back",
         add_options=_lost_writes_options,
         example="lost-writes 127.0.0.1:7000 --write-back",
         more="A master that was cut off saves the writes that its successor does not have, in its directory. Files on\n"
-        "this machine are found. Copy others here and name them.",
+        "this machine are found. Copy others here and name them.\n"
+        "A node also keeps keys that it erases. The command compares them with the cluster, and prints the\n"
+        "restore command that brings them back.",
     ),
     "meet": Command(
         "host:port new_host:new_port ...",

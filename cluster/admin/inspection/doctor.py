@@ -8,21 +8,23 @@ A finding states a problem, usually with advice. An ERROR makes the command fail
 from __future__ import annotations
 
 import importlib
+import os
 import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from cluster.admin.cli_context import Context
-from cluster.admin.command_table import CERTIFICATE_DAYS
+from cluster.admin.command_table import CERTIFICATE_DAYS, PROGRAM
 from cluster.admin.connection import info_fields
 from cluster.admin.inspection.doctor_differences import differences
 from cluster.admin.inspection.doctor_facts import Facts, Finding, Severity, gather
 from cluster.admin.nodes import durable_shards, failing_replicas
 from cluster.admin.nodes.databases import total_keys
-from cluster.admin.nodes.node_config import read_setting
+from cluster.admin.nodes.node_config import read_setting, shell_line
 from cluster.admin.nodes.node_table import ALL_SLOTS, NodeRow, ownership, slot_ranges, slots_text
 from cluster.admin.nodes.versions import version_text
 from cluster.admin.nodes.view import ZONE_FIELD, ClusterNode, ClusterView
+from cluster.kept_files import State, listed_in
 from cluster.placement import zone_with_majority
 
 _LAG_REPORTED_BYTES = 10 * 1024 * 1024
@@ -260,11 +262,28 @@ def _resources(facts: Sequence[Facts]) -> Iterator[Finding]:
                 )
 
 
+def _erased_keys(facts: Sequence[Facts]) -> Iterator[Finding]:
+    """Find kept files with keys that the cluster lacks."""
+    for fact in facts:
+        for file in listed_in(fact.info):
+            if file.state is State.MISSING:
+                address, path = fact.node.address, os.path.join(fact.settings.get("dir", ""), file.name)
+                lack = f"lacks {file.missing} keys" if file.missing else "may lack keys"
+                yield Finding(
+                    Severity.ERROR,
+                    f"the cluster {lack} that {address} has kept in {path} {file.reason.words}",
+                    "on that node's machine, compare the file, and restore what you need; deleting the file ends this",
+                    (shell_line((PROGRAM, "lost-writes", str(address), path)),),
+                    (address,),
+                )
+
+
 _EXAMINATIONS = (
     _coverage,
     _agreement,
     _open_slots,
     _state,
+    _erased_keys,
     durable_shards.findings,
     _links,
     _missing_replicas,

@@ -39,6 +39,9 @@ class HeldFiles:
         self._copies: dict[str, BinaryIO] = {}
         self._stack = contextlib.ExitStack()
 
+    def __contains__(self, path: str) -> bool:
+        return path in self._originals
+
     def close(self) -> None:
         self._stack.close()
 

@@ -33,6 +33,8 @@ def uncovered_slots(files: Files, router: KeyRouter, *, trusts_bare_files: bool)
     if trusts_bare_files:
         return set()
     used = described.union(*(file.slots for file in files.files))
+    if any(file.is_kept for file in files.files):  # It may have only the few slots that its node has lost.
+        return ALL_SLOTS - used
     owners = set(map(router.owner, used))
     return unlikely_gaps(used) | {slot for slot in ALL_SLOTS if router.owner(slot) not in owners}
 

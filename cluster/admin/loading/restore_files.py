@@ -1,4 +1,4 @@
-"""The files that ``restore`` reads: a backup, a folder of bare RDB files, or single files.
+"""The files that ``restore`` reads: a backup, a folder of bare RDB files, single files, or a node's kept files.
 
 Invariants  :meth:`Files.entries` yields each key once. If several files have a key, the copy with the highest rank
             counts, and among equal ranks that of the last file. The names of such keys are kept on disk.
@@ -19,15 +19,20 @@ import attrs
 
 from cluster.admin.backups.manifest import MANIFEST_NAME, File, Manifest, ShardFile, read_manifest, verify_content
 from cluster.admin.errors import Refused, UsageError
+from cluster.admin.loading.aof_replay import replayed
 from cluster.admin.loading.held_files import HeldFiles
 from cluster.admin.nodes.indexes import Indexes, by_name
+from cluster.admin.nodes.node_table import ALL_SLOTS, slots_text
 from cluster.errors import RdbError
+from cluster.kept_files import AOF_SUFFIX, NAME
 from cluster.machine import MACHINE
 from cluster.persistence.dump_payload import verify
 from cluster.persistence.function_payload import dump_libraries, restore_libraries
 from cluster.persistence.rdb_entries import Entry, EntryParser
-from cluster.persistence.snapshot import index_commands
+from cluster.persistence.snapshot import LEDGER_FIELD, index_commands
 from cluster.slots.hashing import SLOT_COUNT, key_slot
+from cluster.slots.ledger import Phase, parse_entry
+from cluster.slots.ranges import bits_to_slots
 
 __all__ = ["Files", "Unreadable", "dump_libraries", "find_files", "library_name"]
 
@@ -35,7 +40,8 @@ _NODES_NAME: Final = "nodes.json"
 _CHECKSUM_BYTES: Final = 8
 _IGNORED, _STRAY, _IMPORTING, _OWNED = range(4)
 """The ranks of a key in a file, by the state of its slot on the node that has written the file."""
-
+_COPIES: Final = (Phase.RELEASED, Phase.IMPORTING, Phase.DISCARDED)
+"""The phases of a whole move in which the other shard is known to have the keys."""
 
 Portion: TypeAlias = list[tuple[int, Entry]]
 """Some keys of one database, each with its slot."""
@@ -61,6 +67,11 @@ class RdbFile:
     slots: set[int] = attrs.field(factory=set)
     """The slots in which it has keys that are not ignored. ``Files.survey`` finds them."""
 
+    @property
+    def is_kept(self) -> bool:
+        """Whether a node has kept this file before it erased the keys."""
+        return _is_kept(self.path)
+
 
 @attrs.define
 class Files:
@@ -80,6 +91,7 @@ class Files:
     """The unreadable files that are left out, with the reasons."""
     skipped_slots: set[int] = attrs.field(factory=set)
     skips_bare_file: bool = False  # Nothing tells the slots of such a file.
+    takes_hidden_keys: bool = False  # The copies that a whole move has left in a kept file count too.
     held: HeldFiles = attrs.field(factory=HeldFiles)
     _verified: set[str] = attrs.field(factory=set)
     _shared_slots: set[int] = attrs.field(factory=set)
@@ -93,6 +105,9 @@ class Files:
         """Open all files. This comes before any reading. Raises Unreadable."""
         for path, _, _ in self._parts():
             with _reading(path):
+                if path not in self.held and _is_kept_folder(path):
+                    with replayed(path) as snapshot:
+                        self.held.hold(path, snapshot)
                 self.held.hold(path)
 
     def make_private(self) -> str:
@@ -232,8 +247,12 @@ class Files:
                 has_checksum = any(stream.read()) or file.source is not None
                 stream.seek(0)
                 parser = EntryParser(size, decodes=is_first and not has_checksum)
+                may_hide = is_first and file.is_kept and not self.takes_hidden_keys
                 for portion in parser.portions(stream):
                     on_progress(done + parser.offset)
+                    if may_hide:  # The ledger stands before the first key.
+                        self._ignore_copies(file, parser.aux.get(LEDGER_FIELD, b""))
+                        may_hide = False
                     ranks = file.ranks
                     yield index, [(slot, one) for one in portion if ranks[slot := key_slot(one.key)] != _IGNORED]
                 if (parser.leftover() + stream.read(1)).startswith((b"*", b"#")):
@@ -242,6 +261,20 @@ class Files:
             if is_first:
                 self._add_libraries(parser.libraries)
                 self.indexes = by_name(index_commands(parser.aux)) | self.indexes
+
+    def _ignore_copies(self, file: RdbFile, ledger: bytes) -> None:
+        """Ignore the keys that a whole move had hidden. They would bring back what clients have deleted elsewhere."""
+        hidden: set[int] = set()
+        for line in ledger.splitlines():
+            with contextlib.suppress(ValueError):
+                move = parse_entry(line.decode("ascii"))
+                hidden.update(bits_to_slots(move.slots) if move.phase in _COPIES else ())
+        if hidden:
+            file.ranks = _ranks(ALL_SLOTS - hidden, (), _IGNORED)
+            self.warnings.append(
+                f"The keys of the slots {slots_text(hidden)} in {file.path} do not count, because they are copies that "
+                "a move had hidden. restore takes them with --slots."
+            )
 
     def _add_libraries(self, sources: Iterable[bytes]) -> None:
         for source in sources:
@@ -279,7 +312,7 @@ def _reading(path: str) -> Iterator[None]:
 
 def find_files(paths: Sequence[str]) -> Files:
     """Return the files of one folder, or the named files. Raises Refused if a part of a backup is missing."""
-    if not any(map(MACHINE.files.isdir, paths)):
+    if not any(MACHINE.files.isdir(path) and not _is_kept_folder(path) for path in paths):
         return Files([_named_file(path) for path in dict.fromkeys(paths)])
     if len(paths) > 1:
         raise UsageError("[ERR] Name one folder, or any number of RDB files.")
@@ -295,13 +328,24 @@ def find_files(paths: Sequence[str]) -> Files:
             f"[ERR] {folder} has an append-only file, whose RDB part lacks the later writes.",
             hint="Start a server on it, and use backup or import.",
         )
-    names_of_files = [name for name in names if name.endswith(".rdb")]
+    names_of_files = [name for name in names if name.endswith(".rdb") and not _is_kept(name)]
+    if not names_of_files and any(map(_is_kept, names)):
+        raise Refused(f"[ERR] {folder} has only files that a node has kept.", hint="Name one of them.")
     if not names_of_files:
         raise Refused(f"[ERR] {folder} has neither {MANIFEST_NAME} nor files whose names end with .rdb.")
     if _NODES_NAME in names:
         return _files_of_redis_cli(folder, names_of_files)
     warning = f"{folder} has no {MANIFEST_NAME}, so nothing tells whether a file is missing."
-    return Files([RdbFile(os.path.join(folder, name)) for name in names_of_files], folder, warnings=[warning])
+    kept = [f"{name} is ignored: a node has kept it. To load it, name it." for name in names if _is_kept(name)]
+    return Files([RdbFile(os.path.join(folder, name)) for name in names_of_files], folder, warnings=[warning, *kept])
+
+
+def _is_kept(path: str) -> bool:
+    return NAME.fullmatch(os.path.basename(os.path.normpath(path))) is not None
+
+
+def _is_kept_folder(path: str) -> bool:
+    return _is_kept(path) and os.path.normpath(path).endswith(AOF_SUFFIX) and MACHINE.files.isdir(path)
 
 
 def _shard_file(path: str, manifest: Manifest, shard: ShardFile) -> RdbFile:

@@ -83,6 +83,7 @@ def check_files(console: Console, files: Files, loader: KeyLoader | None, option
     """Read all files. Raises Refused if one is unreadable, or has a value that the target cannot hold."""
     if options.slots is not None:
         files.keep_only(options.slots)
+        files.takes_hidden_keys = True
     console.info(f">>> Checking {len(files.files)} RDB files")
     while True:
         try:

@@ -2,6 +2,7 @@
 
 Role        The servers save these writes in files (cluster/lost_writes_file.py). This command reads the files that are
             on this machine, or that the user names, and asks the present masters about the keys.
+            The command also takes the files in which nodes keep keys that they erase (kept_review.py).
 Invariants  In doubt, a write is listed with the reason, and not written. lost_write_groups.py finds the reasons in the
             file, and successor.py those at the master.
 """
@@ -26,6 +27,8 @@ from cluster.admin.errors import AdminError, Refused, ReplyError
 from cluster.admin.nodes.node_config import read_setting
 from cluster.admin.nodes.view import load_view, report_absent
 from cluster.admin.printable import printable_name
+from cluster.admin.recovery.kept_review import KeptReview
+from cluster.admin.recovery.kept_search import has_keys, list_kept_files
 from cluster.admin.recovery.lost_write_groups import CHANGED, Group, doubt_about_file, group_writes
 from cluster.admin.recovery.successor import Successor, Unproven, digests_of, names_of_keys, replica_fields
 from cluster.lost_writes_file import PREFIX, LostKey, LostWritesFile, parse, quote
@@ -71,12 +74,29 @@ def list_lost_writes(context: Context, contact: Address, paths: Sequence[str], *
     console = context.console
     are_named = bool(paths)
     servers = _find_servers(context, contact, needs_all=not are_named)
-    paths = paths or _find_files(context, servers)
-    if not paths and not console.has_left_out:
+    snapshots = [path for path in paths if has_keys(path)]
+    listings = list_kept_files(servers.links) if snapshots or not are_named else []
+    paths = [path for path in paths if path not in snapshots] if are_named else _find_files(context, servers)
+    if not (paths or snapshots or listings or console.has_left_out):
         console.ok("No file with lost writes was found on this machine.")
         if not servers.masters:
             console.complain("*** Only the master and its connected replicas were asked. Name the files of others.")
-    is_complete = True
+    # The text files come first, because the proof for their writes lasts only minutes.
+    is_complete = _list_text_files(context, servers, paths, are_named=are_named, write_back=write_back)
+    kept = KeptReview(context, contact if servers.master is None else servers.master.address, listings)
+    if write_back:
+        kept.refuse_write_back(snapshots if are_named else None)
+    elif are_named:
+        kept.compare_named(snapshots)
+    else:
+        kept.compare_found()
+    return is_complete
+
+
+def _list_text_files(
+    context: Context, servers: Servers, paths: Sequence[str], *, are_named: bool, write_back: bool
+) -> bool:
+    console, is_complete = context.console, True
     for path in paths:
         try:
             with open(path, "rb") as file:

@@ -12,6 +12,7 @@ from cluster.admin.inspection.doctor import examine, examine_installation, run_d
 from cluster.admin.inspection.doctor_facts import Facts, Finding, Severity, gather
 from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.view import load_view
+from cluster.kept_files import KeptFile, Reason, State
 from tests.admin.cluster_model import ModelCluster, ModelNode
 from tests.admin.people import person_at
 
@@ -45,6 +46,22 @@ def texts(findings: list[Finding]) -> list[str]:
 
 def test_nothing_is_found_in_a_healthy_cluster() -> None:
     assert examine(facts_of(healthy())) == []
+
+
+@pytest.mark.parametrize("is_master", [True, False])
+def test_each_kept_file_with_missing_keys_is_an_error(is_master: bool) -> None:
+    facts = facts_of(healthy())
+    keeper = next(fact for fact in facts if fact.node.is_master is is_master)
+    states = (State.QUIET, State.MISSING, State.UNCHECKED, State.MISSING)
+    names = [f"lost-writes-20270131-030000.00{number}-7000.rdb" for number in range(4)]
+    files = [KeptFile(name, Reason.RESET, state, 9, 7) for name, state in zip(names, states, strict=True)]
+    changed = with_info(keeper, *(f"kept_file{number}:{file.describe()}" for number, file in enumerate(files)))
+    facts[facts.index(keeper)] = attrs.evolve(changed, settings={**keeper.settings, "dir": "/my data"})
+
+    first, second = examine(facts)
+    address = keeper.node.address
+    assert first.severity is Severity.ERROR and f"7 keys that {address} has kept in /my data/{names[1]}" in first.text
+    assert second.commands == (f"redis-cluster-cli lost-writes {address} '/my data/{names[3]}'",)
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,258 @@
+"""lost-writes for kept files: compare their keys with the present masters, and print the commands that restore them.
+
+Invariants  Nothing is written, because a client may have deleted or changed a key on purpose.
+            Memory is needed for one batch of keys. A file that its node calls quiet never makes a search fail.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+import attrs
+
+from cluster.admin.address import Address
+from cluster.admin.cli_context import Context
+from cluster.admin.command_table import PROGRAM
+from cluster.admin.console import Console
+from cluster.admin.errors import AdminError, Refused
+from cluster.admin.loading.key_loader import KeyLoader, Presence, bounded, key_name
+from cluster.admin.loading.libraries import compare_libraries
+from cluster.admin.loading.payloads import Entry
+from cluster.admin.loading.replicas import open_target
+from cluster.admin.loading.restore_files import Files, find_files
+from cluster.admin.nodes.indexes import read_indexes
+from cluster.admin.nodes.node_config import shell_line
+from cluster.admin.printable import printable_name
+from cluster.admin.recovery.kept_search import Listing, find_here
+from cluster.clock import unix_ms
+from cluster.kept_files import State
+from cluster.lost_writes_file import quote
+
+_LISTED_KEYS: Final = 100
+"""The most keys of each kind in ``--json`` and on a terminal. A pipe gets all."""
+_KB: Final = 1024
+_GLOB_SPECIAL: Final = re.compile(rb"[*?\[\]\\]|^-")
+
+
+@attrs.define
+class Keys:
+    """A number of keys, and the first of them without their values."""
+
+    word: str
+    count: int = 0
+    first: list[Entry] = attrs.field(factory=list)
+
+
+@attrs.define
+class Comparison:
+    """The content of a file, compared with the present masters."""
+
+    missing: Keys = attrs.field(factory=lambda: Keys("missing"))
+    differing: Keys = attrs.field(factory=lambda: Keys("differs"))
+    equal: int = 0
+    expired: int = 0
+    missing_definitions: list[str] = attrs.field(factory=list)
+    """Function libraries and search indexes, such as ``library mylib``."""
+    differing_definitions: list[str] = attrs.field(factory=list)
+
+    @property
+    def adds_nothing(self) -> bool:
+        return not (
+            self.missing.count or self.differing.count or self.missing_definitions or self.differing_definitions
+        )
+
+
+class KeptReview:
+    """The report on kept files. ``target`` is a node of the cluster, or the master without cluster mode."""
+
+    def __init__(self, context: Context, target: Address, listings: Sequence[Listing]) -> None:
+        self._context = context
+        self._console = context.console
+        self._target = target
+        self._listings = listings
+        self._results: list[dict[str, object]] = []
+
+    def compare_named(self, paths: Sequence[str]) -> None:
+        """Compare files that the user has named. Raises AdminError."""
+        for path in paths:
+            self._compare(path)
+
+    def compare_found(self) -> None:
+        """Compare the nodes' snapshots that are on this machine, and name the other files."""
+        paths, elsewhere = find_here(self._listings)
+        for path in paths:
+            listing = min(self._owners(path), key=lambda owner: owner.file.state is State.QUIET)
+            if listing.is_folder:
+                command = self._command("lost-writes", path)
+                self._pass_over(listing, f"Its comparison loads all its keys into memory here. To do that: {command}")
+                continue
+            try:
+                self._compare(path)
+            except AdminError as error:
+                self._pass_over(listing, " ".join(str(error).removeprefix("[ERR] ").split()))
+        for listing in elsewhere:
+            place = "Another node has a file with the same path" if listing.path in paths else "It is not readable here"
+            self._pass_over(listing, f"{place}. Run the command on the node's machine, or copy the file and name it.")
+
+    def refuse_write_back(self, named: Sequence[str] | None) -> None:
+        """Name the kept files, which ``--write-back`` never writes. ``named`` is None after a search."""
+        if named is None:
+            files = [(listing.path, [listing]) for listing in self._listings]
+        else:
+            files = [(path, self._owners(path)) for path in named]
+        for path, owners in files:
+            text = "".join(f"{_origin(owner)} " for owner in owners)
+            text += f"--write-back writes no kept keys. To compare them: {self._command('lost-writes', path)}"
+            if not owners or any(owner.is_alarm for owner in owners):
+                self._console.left_out("file", path, text)
+            elif named is not None:
+                self._console.line(f"{printable_name(path)}: {text}")
+
+    def _owners(self, path: str) -> list[Listing]:
+        return [listing for listing in self._listings if listing.fits(path)]
+
+    def _pass_over(self, listing: Listing, reason: str) -> None:
+        text = f"{_origin(listing)} {reason}"
+        if listing.file.state is State.QUIET:
+            self._console.line(f"Not compared: {printable_name(listing.path)}: {text}")
+        else:
+            self._console.left_out("file", listing.path, text)
+
+    def _compare(self, path: str) -> None:
+        console = self._console
+        console.info(printable_name(path))
+        for owner in self._owners(path):
+            console.line(_origin(owner))
+        with (
+            contextlib.closing(find_files([path])) as files,
+            contextlib.closing(open_target(self._context, self._target)) as router,
+        ):
+            files.open()
+            comparison = _compare_file(console, files, KeyLoader(router))
+        for warning in files.warnings:
+            console.warn(f"*** WARNING: {warning}")
+        commands = self._advise(path, comparison)
+        self._results.append(_as_json(path, comparison) | {"commands": commands})
+        console.result({"kept_files": self._results})
+
+    def _advise(self, path: str, comparison: Comparison) -> list[str]:
+        """Print the counts and the next steps. Return the commands among them."""
+        console, missing, differing = self._console, comparison.missing, comparison.differing
+        for keys in (missing, differing):
+            if console.is_terminal and keys.count > len(keys.first):
+                console.line(f"  and {keys.count - len(keys.first)} more keys: {keys.word}")
+        for word, names in (("missing", comparison.missing_definitions), ("differs", comparison.differing_definitions)):
+            for name in names:
+                console.line(f"  {name}: {word}")
+        console.line(
+            f"Keys that are missing: {missing.count}, that differ: {differing.count}, "
+            f"that are equal: {comparison.equal}, that have expired: {comparison.expired}."
+        )
+        if comparison.adds_nothing:
+            console.ok("The file adds nothing to the present data, and may be deleted.")
+            return []
+        steps = {}
+        if missing.count or comparison.missing_definitions:
+            text = "A missing key may have been deleted on purpose. To restore all that is missing (or add --match):"
+            steps[text] = self._command("restore", path, "--missing")
+        if key := next((entry.key for entry in differing.first if b"\0" not in entry.key), None):
+            text = "If a key differs, its present value may be the newer one. To take one key from the file:"
+            pattern = os.fsdecode(_GLOB_SPECIAL.sub(rb"\\\g<0>", key))
+            steps[text] = self._command("restore", path, "--match", pattern, "--replace")
+        for text, command in steps.items():
+            console.line(f"{text}\n  {command}")
+        console.line("When you need nothing more from the file, delete it on its node.")
+        return list(steps.values())
+
+    def _command(self, name: str, path: str, *options: str) -> str:
+        path = os.path.join(os.curdir, path) if path.startswith("-") else path
+        return self._console.suggestion(f"{PROGRAM} ") + shell_line((name, str(self._target), path, *options))
+
+
+def _origin(listing: Listing) -> str:
+    file = listing.file
+    verdicts = {
+        State.MISSING: f"It has found {file.missing or 'some'} of them missing.",
+        State.QUIET: "It raises no alarm.",
+        State.UNCHECKED: "It has not compared them yet.",
+    }
+    return f"{listing.node} has kept these keys {file.reason.words}. {verdicts[file.state]}"
+
+
+def _compare_file(console: Console, files: Files, loader: KeyLoader) -> Comparison:
+    """Compare all keys, and print those that are missing or differ. Raises AdminError."""
+    comparison = Comparison()
+    has_database: dict[int, bool] = {}
+    for batch in _batches(console, files):
+        database = batch[0].database
+        if database not in has_database:
+            has_database[database] = _has_database(loader, database)
+        states = loader.compare(batch) if has_database[database] else [Presence.ABSENT] * len(batch)
+        now_ms = unix_ms()  # A key can expire during its comparison.
+        for entry, state in zip(batch, states, strict=True):
+            if entry.expire_ms is not None and entry.expire_ms <= now_ms:
+                comparison.expired += 1
+            elif state is Presence.SAME:
+                comparison.equal += 1
+            else:
+                _note(console, comparison.differing if state is Presence.DIFFERENT else comparison.missing, entry)
+    _compare_definitions(comparison, files, loader)
+    return comparison
+
+
+def _batches(console: Console, files: Files) -> Iterator[list[Entry]]:
+    with console.progress("Comparing (KB)", files.total_bytes // _KB) as bar:
+        for portion in files.survey(lambda done: bar.show(done // _KB)):
+            entries = [entry for _, entry in portion]
+            yield from bounded(entries, [entry.size + len(entry.key) for entry in entries])
+
+
+def _has_database(loader: KeyLoader, database: int) -> bool:
+    try:
+        loader.require_database(database)
+    except Refused as error:
+        loader.router.context.console.warn(f"*** WARNING: {str(error).removeprefix('[ERR] ')}")
+        return False
+    return True
+
+
+def _note(console: Console, keys: Keys, entry: Entry) -> None:
+    keys.count += 1
+    if keys.count <= _LISTED_KEYS:
+        keys.first.append(entry._replace(body=b""))
+    if keys.count <= _LISTED_KEYS or not console.is_terminal:
+        place = f" in database {entry.database}" if entry.database else ""
+        console.line(f"  {quote(entry.key).decode()}{place}: {keys.word}")
+
+
+def _compare_definitions(comparison: Comparison, files: Files, loader: KeyLoader) -> None:
+    router = loader.router
+    lacking, differing = compare_libraries(router, files.libraries, replace=False)
+    for name in sorted({name for names in lacking.values() for name in names}):
+        comparison.missing_definitions.append(f"library {printable_name(name)}")
+    comparison.differing_definitions += [f"library {printable_name(name)}" for name in sorted(differing)]
+    present = (read_indexes(router.link(router.masters[0])) or {}) if files.indexes else {}
+    for name, words in sorted(files.indexes.items()):
+        if name not in present:
+            comparison.missing_definitions.append(f"index {printable_name(name)}")
+        elif present[name] != words:
+            comparison.differing_definitions.append(f"index {printable_name(name)}")
+
+
+def _as_json(path: str, comparison: Comparison) -> dict[str, object]:
+    return {
+        "path": path,
+        "missing": comparison.missing.count,
+        "differing": comparison.differing.count,
+        "equal": comparison.equal,
+        "expired": comparison.expired,
+        "first_missing": list(map(key_name, comparison.missing.first)),
+        "first_differing": list(map(key_name, comparison.differing.first)),
+        "missing_definitions": comparison.missing_definitions,
+        "differing_definitions": comparison.differing_definitions,
+        "adds_nothing": comparison.adds_nothing,
+    }
