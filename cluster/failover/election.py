@@ -28,7 +28,7 @@ from typing import Final
 
 from cluster.causes import Cause, Loss, Motive
 from cluster.failover import manual, refusals
-from cluster.gossip import health, outgoing, promotions
+from cluster.gossip import health, outdated_keys, outgoing, promotions
 from cluster.gossip.effects import DeleteKeysInSlots, LogLevel, StartReplication, StopReplication
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.failure_detector import ANSWER_MS, is_answering, is_down
@@ -150,6 +150,8 @@ def replace_my_master(ctx: Context) -> None:
             ctx.assign_slot(slot, myself)
     if has_foreign_data:
         drop_foreign_keys(ctx)
+    else:
+        outdated_keys.note_promotion(ctx)
     for hook in ctx.hooks.on_promotion:
         hook()
     # The election, or the operator, is proof enough that this node may serve now; see health.py.

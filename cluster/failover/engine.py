@@ -23,7 +23,7 @@ from cluster.failover.empty_foreign_master import EmptyForeignMaster
 from cluster.failover.empty_master import EmptyMaster
 from cluster.failover.operations import ClusterOperations
 from cluster.failover.restore import NO_FILES, Files, Restore
-from cluster.gossip import failure_detector, health, links, membership, outgoing
+from cluster.gossip import failure_detector, health, links, membership, outdated_keys, outgoing
 from cluster.gossip.checkpoint import Checkpoint, Scope
 from cluster.gossip.effects import Effect, LocalEffect, LogLevel
 from cluster.gossip.engine import GossipEngine
@@ -65,6 +65,7 @@ class ClusterEngine:
         self._restore = Restore(self._ctx)
         self._empty_master = EmptyMaster(self._ctx)
         self._empty_foreign_master = EmptyForeignMaster(self._ctx)
+        outdated_keys.register(self._ctx)
         hooks = self._ctx.hooks
         hooks.on_config.append(lambda sender, header: epochs.resolve_collision(self._ctx, sender, header))
         hooks.on_tick.append(self._advance_failover)
@@ -247,7 +248,8 @@ class ClusterEngine:
         """Compare the slot table with the loaded keys (verifyClusterConfigWithData), before clients are served.
 
         A master takes over slots without an owner for which it has keys. It marks slots of other nodes for which it has
-        keys as importing. A replica finds out whether its keys belong to its present shard, and starts to replicate.
+        keys as importing, unless it knows that these keys are outdated (gossip/outdated_keys.py).
+        A replica finds out whether its keys belong to its present shard, and starts to replicate.
         A backup (restore.py) and lost data (empty_master.py) show here too.
         Call ``before_sleep`` after this, to save the result.
         """
@@ -260,9 +262,12 @@ class ClusterEngine:
             self._recognise_foreign_data()
             self._gossip.start_replication()
             return ctx.take_local()
-        for slot in ctx.facts.populated_slots():
+        populated = ctx.facts.populated_slots()
+        outdated_keys.note_start(ctx, populated)
+        accounted_for = state.moves.moving | state.moves.undeleted
+        for slot in populated:
             owner = state.owners[slot]
-            if owner is state.myself or slot in state.importing or state.moves.moving >> slot & 1:
+            if owner is state.myself or slot in state.importing or accounted_for >> slot & 1:
                 continue
             if owner is None:
                 text = f"I have keys for unassigned slot {slot}. Taking responsibility for it."

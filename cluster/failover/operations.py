@@ -16,7 +16,7 @@ from typing import Final
 from cluster.causes import Cause, Motive
 from cluster.errors import CommandError
 from cluster.failover import durable_slots, election, epochs, manual
-from cluster.gossip import membership, open_slots, outgoing, slot_config
+from cluster.gossip import membership, open_slots, outdated_keys, outgoing, slot_config
 from cluster.gossip.effects import EmptyDatabase, LocalEffect, LogLevel, StopReplication
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.failure_detector import count_failure_reports, is_down
@@ -104,7 +104,9 @@ class ClusterOperations:
     def delete_slots(self, ranges: Iterable[tuple[int, int]], now_ms: int) -> list[LocalEffect]:
         """Leave slots without an owner for CLUSTER DELSLOTS and DELSLOTSRANGE. See add_slots about ``ranges``."""
         ctx = self._at(now_ms)
-        for slot in self._checked_slots(ranges, must_be_assigned=True):
+        slots = self._checked_slots(ranges, must_be_assigned=True)
+        outdated_keys.delete_before_order(ctx, slots)
+        for slot in slots:
             ctx.state.set_importing(slot, None)
             ctx.unassign_slot(slot)
         return self._done()
@@ -138,6 +140,7 @@ class ClusterOperations:
         if ctx.state.owners[slot] is ctx.state.myself:
             raise CommandError(b"ERR I'm already the owner of hash slot %d" % slot)
         ctx.state.set_importing(slot, self._other_end(node_id))
+        outdated_keys.delete_before_order(ctx, [slot])
         ctx.state.import_began_ms = now_ms
         return self._done_with_open_slot()
 
@@ -163,6 +166,8 @@ class ClusterOperations:
             )
         if not has_keys:
             state.set_migrating(slot, None)
+        if target is myself:
+            outdated_keys.delete_before_order(ctx, [slot])
         ctx.assign_slot(slot, target)
         ctx.todo(Todo.UPDATE_STATE)
         if was_mine and target is not myself and not myself.slot_count:
@@ -364,6 +369,7 @@ class ClusterOperations:
         ctx, state, myself = self._ctx, self._ctx.state, self._ctx.state.myself
         state.durable_members = ()
         self._leave_shard()
+        outdated_keys.forget(ctx)
         state.close_slots()
         manual.reset(ctx)
         election.abandon(ctx)

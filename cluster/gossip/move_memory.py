@@ -9,10 +9,14 @@ from __future__ import annotations
 
 from itertools import takewhile
 from operator import itemgetter
+from typing import Final
 
 import attrs
 
 from cluster.gossip.nodes import Node
+from cluster.slots.hashing import SLOT_COUNT
+
+ALL_SLOTS: Final = (1 << SLOT_COUNT) - 1
 
 
 @attrs.define(eq=False)
@@ -29,6 +33,13 @@ class MoveMemory:
     """The slots that were moved to this node lately, each with its former owner and the time, in order of time."""
     given: int = 0
     """The slots that this shard has given away in a whole move, until another master claims them."""
+    undeleted: int = 0
+    """The slots whose outdated keys this master still has. outdated_keys.py writes this and the next three fields."""
+    undeleted_since_ms: int = 0
+    unconfirmed: int = ALL_SLOTS
+    """The slots that can have left the shard at a point of the stream that this replica has not reached."""
+    master_report: tuple[int, int] | None = None
+    """An offset of this replica's master, and the slots that the master has claimed at that offset or later."""
     _given_epoch: int = 0
     _given_until_ms: int = 0
 

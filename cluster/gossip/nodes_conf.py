@@ -130,6 +130,8 @@ def format_nodes_conf(state: ClusterState, settings: Settings | None = None) -> 
         epochs = f"vars foreignData 1\n{epochs}"
     if state.departed:
         epochs = f"vars movedSlots {','.join(map(str, bits_to_ranges(state.departed)))}\n{epochs}"
+    if state.outdated_slots:
+        epochs = f"vars outdatedSlots {','.join(map(str, bits_to_ranges(state.outdated_slots)))}\n{epochs}"
     if state.grants:
         epochs = f"vars grantedMoves {state.grants}\n{epochs}"
     return "".join(lines) + _shard_variable(state, settings) + epochs

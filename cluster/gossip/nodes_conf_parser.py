@@ -115,6 +115,8 @@ class _Reader:
                 self.variables["has_foreign_data"] = value == "1"
             elif name.lower() == "grantedmoves":
                 self.variables["grants"] = value
+            elif name.lower() == "outdatedslots":
+                self.variables["outdated_slots"] = ranges_to_bits(map(parse_range, value.split(",")))
             elif name.lower() == "movedslots":
                 self.variables["departed"] = ranges_to_bits(map(parse_range, value.split(",")))
             else:

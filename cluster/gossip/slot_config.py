@@ -14,8 +14,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.gossip import open_slots
-from cluster.gossip.effects import DeleteKeysInSlots, LogLevel, StartReplication
+from cluster.gossip import open_slots, outdated_keys
+from cluster.gossip.effects import LogLevel, StartReplication
 from cluster.gossip.engine_context import SAVE_FSYNC, SAVE_UPDATE, SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.messages import Header
 from cluster.gossip.nodes import Condition, Extensions, Node
@@ -63,7 +63,9 @@ def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots:
     if state.rules.follows_gossip:
         # A shard that gives its last slots away in a whole move stays together until the move has ended.
         is_leaving = bool(claimed & ~held & state.moves.leaving)
-        _adapt_role(ctx, claimant, claimed, won & of_my_shard, slots_with_my_keys, is_leaving=is_leaving)
+        _adapt_role(ctx, claimant, claimed, won & of_my_shard, is_leaving=is_leaving)
+        if slots_with_my_keys and state.myself.is_master:
+            outdated_keys.note_lost_slots(ctx, claimant, slots_with_my_keys, had_slots=bool(held))
 
 
 def _assign_at_once(ctx: Context, claimant: Node, config_epoch: int, slots: int) -> bool:
@@ -124,8 +126,8 @@ def _keep_imported_slots(ctx: Context, claimant: Node, slots: list[int]) -> None
     ctx.todo(Todo.ANNOUNCE)
 
 
-def _adapt_role(ctx: Context, claimant: Node, claimed: int, lost: int, stale: list[int], *, is_leaving: bool) -> None:
-    """Follow a new master after this ordinary shard has ``lost`` slots, or delete the keys of the ``stale`` slots."""
+def _adapt_role(ctx: Context, claimant: Node, claimed: int, lost: int, *, is_leaving: bool) -> None:
+    """Follow a new master after this ordinary shard has ``lost`` slots, if it has none left."""
     myself = ctx.state.myself
     loser = myself.shard_master if lost else None
     if loser is not None and (heir := _heir_of(ctx, loser)) is not None:
@@ -141,8 +143,6 @@ def _adapt_role(ctx: Context, claimant: Node, claimed: int, lost: int, stale: li
         reconfigure_as_replica_of(ctx, claimant, is_successor=is_successor)
     elif myself.master is not None and myself.master.master not in {None, myself}:
         _leave_sub_replica_position(ctx, myself.master)
-    elif stale:
-        ctx.emit(DeleteKeysInSlots(tuple(stale)))
     if lost_all and myself.is_master:
         _log_last_slot_gone(ctx, claimant)
 
@@ -294,6 +294,8 @@ def set_my_master(ctx: Context, master: Node, *, is_successor: bool = False) -> 
         state.durable_members = ()
     # Redis lets a replica that has just changed its shard be elected with the keys of the old shard.
     state.has_foreign_data = ctx.has_foreign_data() or (not is_successor and myself.master is not master)
+    state.has_foreign_data |= outdated_keys.has_deleted_keys_of(ctx, master)
+    outdated_keys.forget(ctx)
     # This node has slots here only if CLUSTER ADDSLOTS was sent to a replica. Redis fails an assertion then.
     release_slots(ctx, myself)
     if not myself.is_replica:

@@ -135,7 +135,7 @@ MUTATIONS = [
     Mutation(
         "move-opens-slots-at-start",
         "cluster/failover/engine.py",
-        " or state.moves.moving >> slot & 1",
+        " or accounted_for >> slot & 1",
         "",
         "a restarted target takes hidden keys for a move key by key",
         "moves-stories",

@@ -1,0 +1,160 @@
+"""A node misses the move of a slot. It keeps the keys of the other slots, and brings no moved key back."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.simulation.machines.node import SimulatedNode
+from cluster.simulation.machines.server import DIR, PORT, Configuration
+from cluster.simulation.operators.key_by_key import KeyByKeyMove
+from cluster.simulation.world import World
+
+pytestmark = pytest.mark.slow
+
+MOVED_KEY, MOVED_SLOT = "{b}deleted", 3300
+KEPT_KEY, KEPT_SLOT = "{f}kept", 3168
+LIMIT_MS = 20_000
+FILES: dict[str, Configuration] = {"snapshot": {"appendonly": False, "save": "3600 1"}, "aof": {"appendonly": True}}
+
+both_moves = pytest.mark.parametrize("how", ["key-by-key", "whole"])
+both_files = pytest.mark.parametrize("files", FILES)
+
+
+class Story:
+    """Three shards. The first has a key in a slot that moves to the second shard, and a key in a slot that stays."""
+
+    def __init__(self, files: str, how: str) -> None:
+        self.how = how
+        self.world = world = World(1, 0, cluster_node_timeout=3000, **FILES[files])
+        world.start_cluster(3, 1)
+        self.master, self.target, self.third, self.replica = world.nodes[:4]
+        self.master.command("SET", MOVED_KEY, "old")
+        self.master.command("SET", KEPT_KEY, "old")
+        world.run(1500)
+        self.master.command("SAVE")
+        self.replica.command("SAVE")
+
+    def move(self, source: SimulatedNode, target: SimulatedNode) -> None:
+        if self.how == "whole":
+            source.command("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", MOVED_SLOT, MOVED_SLOT, "NODE", target.node_id)
+        else:
+            KeyByKeyMove(self.world, MOVED_SLOT, source, target).run()
+        self.world.run_until(lambda: target.serves(MOVED_SLOT) and not source.serves(MOVED_SLOT), LIMIT_MS)
+        self.world.run_until(lambda: not self.world.moving_slots and not source.state.moves.moving, LIMIT_MS)
+
+    def move_away_and_delete(self, source: SimulatedNode) -> None:
+        self.move(source, self.target)
+        assert self.target.command("DEL", MOVED_KEY) == 1
+
+    def stop(self, node: SimulatedNode) -> None:
+        node.shut_down()
+        self.world.run_until(lambda: not node.is_running, LIMIT_MS)
+
+    def start(self, node: SimulatedNode, *, hears_first: SimulatedNode | None = None) -> None:
+        others = [each for each in self.world.nodes if hears_first and each not in (node, hears_first)]
+        cuts = {pair for other in others for pair in ((node.ip, other.ip), (other.ip, node.ip))}
+        self.world.network.cut |= cuts
+        node.start()
+        self.world.run(300)
+        self.world.network.cut -= cuts
+
+    def promote_replica(self) -> None:
+        self.world.run_until(lambda: self.replica.state.owners[MOVED_SLOT].node_id == self.target.node_id, LIMIT_MS)
+        self.replica.command("CLUSTER", "FAILOVER", "TAKEOVER")
+        self.world.run_until(lambda: self.replica.serves(KEPT_SLOT), LIMIT_MS)
+
+    def check_return_of_slot(self, master: SimulatedNode) -> None:
+        self.world.run(500)
+        self.world.run_until(lambda: master.serves(KEPT_SLOT) and self.target.serves(MOVED_SLOT), LIMIT_MS)
+        assert not master.state.importing, "fix would move the old keys to the owner"
+        self.move(self.target, master)
+        assert master.command("GET", KEPT_KEY) == b"old"
+        assert master.command("GET", MOVED_KEY) is None
+
+
+@both_moves
+@both_files
+@pytest.mark.parametrize("first", ["replica", "target"])
+def test_a_master_with_a_folder_from_before_the_move_keeps_its_other_keys(files: str, how: str, first: str) -> None:
+    story = Story(files, how)
+    master, replica = story.master, story.replica
+    master.back_up()
+    story.move_away_and_delete(master)
+    master.command("SET", KEPT_KEY, "newer than the backup")
+    story.stop(master)
+    master.restore()
+
+    story.start(master, hears_first=getattr(story, first))
+
+    story.world.run_until(lambda: replica.state.myself.is_replica and replica.replication.state.link_up, LIMIT_MS)
+    assert replica.command("CLUSTER", "GETKEYSINSLOT", KEPT_SLOT, 10) == [KEPT_KEY.encode()]
+    story.check_return_of_slot(master)
+
+
+@both_moves
+def test_a_master_that_takes_its_role_back_with_an_old_snapshot_drops_the_moved_keys(how: str) -> None:
+    story = Story("snapshot", how)
+    master, backup = story.master, story.master.disk.read(f"{DIR}/dump.rdb")
+    story.move_away_and_delete(master)
+    story.stop(master)
+    master.disk.write(f"{DIR}/dump.rdb", backup)
+    story.world.history.restored(master)
+
+    story.start(master)
+
+    story.check_return_of_slot(master)
+
+
+@both_moves
+@both_files
+@pytest.mark.parametrize("absence", ["down", "without its link"])
+def test_a_replica_that_missed_the_move_drops_the_moved_keys_as_master(files: str, how: str, absence: str) -> None:
+    story = Story(files, how)
+    master, replica = story.master, story.replica
+    if absence == "down":
+        story.stop(replica)
+    else:
+        story.world.network.cut |= {(master.ip, replica.ip), (replica.ip, master.ip)}
+    story.world.run(5000)
+    story.move_away_and_delete(master)
+    master.kill()
+    if absence == "down":
+        story.start(replica)
+
+    story.promote_replica()
+
+    story.check_return_of_slot(replica)
+
+
+@both_moves
+def test_the_keys_stay_away_if_the_new_master_restarts_from_its_old_snapshot(how: str) -> None:
+    story = Story("snapshot", how)
+    story.stop(story.replica)
+    story.world.run(5000)
+    story.move_away_and_delete(story.master)
+    story.master.kill()
+    story.start(story.replica)
+    story.promote_replica()
+
+    story.replica.kill()
+    story.start(story.replica)
+
+    story.check_return_of_slot(story.replica)
+
+
+@both_moves
+@pytest.mark.parametrize("first", ["replica", "target"])
+def test_a_replaced_master_that_missed_the_move_can_lead_again(how: str, first: str) -> None:
+    story = Story("aof", how)
+    master, replica = story.master, story.replica
+    master.kill()
+    story.world.run_until(lambda: replica.serves(KEPT_SLOT) and story.target.serves(6000), LIMIT_MS)
+    story.move_away_and_delete(replica)
+    story.world.network.closed_ports.add((replica.ip, PORT))
+    story.start(master, hears_first=getattr(story, first))
+    story.world.run_until(lambda: master.state.myself.is_replica, LIMIT_MS)
+    replica.kill()
+
+    master.command("CLUSTER", "FAILOVER", "TAKEOVER")
+
+    story.check_return_of_slot(master)
