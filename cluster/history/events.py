@@ -36,6 +36,7 @@ class Kind(enum.Enum):
     BACK = "back"
     STARTED = "started"
     STOPPED = "stopped"
+    KEPT = "kept"
 
 
 class Party(NamedTuple):
@@ -77,6 +78,10 @@ class Event:
     lost_writes: int | None = None
     """The number that the former master has found after its return."""
     has_more_lost: bool = False
+    file: str = ""
+    """The name of a kept file that has keys which the cluster lacks."""
+    missing_keys: int = 0
+    """Their number; 0 if the node cannot count them."""
 
     @property
     def known_lost_writes(self) -> int | None:
@@ -88,7 +93,7 @@ class Event:
     @property
     def identity(self) -> tuple[object, ...]:
         """The fields that stay the same when the event is completed later."""
-        return self.kind, self.at_ms, self.node, self.former, self.epoch
+        return self.kind, self.at_ms, self.node, self.former, self.epoch, self.file
 
 
 def shorten(text: str) -> str:
@@ -147,7 +152,7 @@ _READERS: Final[dict[str, Callable[[Any], Any]]] = {
     "voters": lambda value: tuple(map(_party, value))[:VOTERS_MAX],
     **dict.fromkeys(("at_ms", "until_ms"), lambda value: _number(value, _TIME_END_MS)),
     **dict.fromkeys(("node", "former"), _party),
-    **dict.fromkeys(("command", "user", "client", "slots"), _text),
-    **dict.fromkeys(("slot_count", "epoch", "term", "votes", "outage_ms", "lost_writes"), _number),
+    **dict.fromkeys(("command", "user", "client", "slots", "file"), _text),
+    **dict.fromkeys(("slot_count", "epoch", "term", "votes", "outage_ms", "lost_writes", "missing_keys"), _number),
     **dict.fromkeys(("is_account", "has_more_lost"), bool),
 }

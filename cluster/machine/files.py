@@ -79,6 +79,9 @@ class Files:
     def rename(self, source: Path, target: Path) -> None:
         os.rename(source, target)
 
+    def link(self, source: Path, target: Path) -> None:
+        os.link(source, target)
+
     def unlink(self, path: Path) -> None:
         os.unlink(path)
 
@@ -90,6 +93,11 @@ class Files:
 
     def listdir(self, path: str) -> list[str]:
         return os.listdir(path)
+
+    def free_bytes(self, folder: str) -> int:
+        """Return the room on a folder's disk for the files of an ordinary user."""
+        status = os.statvfs(folder)
+        return status.f_bavail * status.f_frsize
 
     def chdir(self, path: Path) -> None:
         os.chdir(path)

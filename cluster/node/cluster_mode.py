@@ -26,9 +26,11 @@ from cluster.gossip.nodes import BUS_PORT_INCREMENT
 from cluster.gossip.nodes_conf_file import NodesConfFile
 from cluster.gossip.sockets import listen_everywhere
 from cluster.gossip.state import new_state
+from cluster.kept_files import Reason
 from cluster.keyspace.effects import Housekeeping
 from cluster.machine import MACHINE
 from cluster.node.durable.adapter import DurableMode
+from cluster.node.kept.evidence import Evidence
 from cluster.node.monitoring.event_log import EventLog
 from cluster.node.moves.adapter import MoveAdapter
 from cluster.node.persistence.file_digests import left_files, loaded_files
@@ -145,6 +147,7 @@ class ClusterAdapter(ReplicationFacts):
     def _delete_keys_in_slots(self, slots: tuple[int, ...]) -> None:
         """Delete the keys of slots that another master now owns. Replicas get a DEL for each key (delKeysInSlot)."""
         server = self._server
+        server.kept.before_erasing(Reason.LOST_SLOTS, Evidence.NONE, slots)
         if server.moves is not None:
             server.moves.engine.slots_lost(sum(1 << slot for slot in set(slots)))
             server.moves.wake()
@@ -158,6 +161,9 @@ class ClusterAdapter(ReplicationFacts):
 
     def _empty_database(self) -> None:
         """Delete all keys, also from the append-only file. With old keys, the next start would claim their slots."""
+        door = self._server.kept
+        door.before_erasing(Reason.RESET, door.former_master.evidence())
+        door.origins.forget()
         self._server.tracking.all_keys_gone()
         self._server.keyspace.flush_all()
         self._server.loader.drop_indexes()

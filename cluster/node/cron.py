@@ -64,6 +64,7 @@ class Cron:
             (1000, self._drop_idle_clients),
             (100, server.saving.check_save_points),
             (100, server.stop_snapshot.check),
+            (100, server.kept.tick),
             (1000, server.aof.retry_write),
             (1000, lambda: server.replication.perform(server.replication.engine.cron(clock.monotonic_ms()))),
             (1000, self._note_memory),

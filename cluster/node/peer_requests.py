@@ -68,8 +68,7 @@ class PeerRequests:
             connection = idle.pop()
         else:
             connection = await PeerConnection.open(server, *address, uses_tls=server.settings.tls_cluster)
-            if not server.access.login_commands(*address) and self._may_send_password():
-                commands.insert(0, (b"AUTH", encode_text(server.settings.requirepass)))
+            commands[:0] = self.further_login(*address)
         reply: Reply = ConnectionError()
         try:
             reply = (await connection.ask(*commands))[-1]
@@ -81,6 +80,12 @@ class PeerRequests:
                     server.timers.call_at(clock.monotonic_ms() + IDLE_MS, lambda: self._close_idle(address))
                 self._idle[address].append(connection)
         return reply
+
+    def further_login(self, host: str, port: int) -> list[Sequence[bytes]]:
+        """Return the login with ``requirepass`` for a new connection, if that of replication does not apply."""
+        if self._server.access.login_commands(host, port) or not self._may_send_password():
+            return []
+        return [(b"AUTH", encode_text(self._server.settings.requirepass))]
 
     def _may_send_password(self) -> bool:
         settings = self._server.settings

@@ -27,6 +27,7 @@ from cluster.node.execution.handlers import Handlers
 from cluster.node.execution.scripts import Scripting
 from cluster.node.execution.slot_usage import SlotUsage
 from cluster.node.faults import Faults
+from cluster.node.kept.door import Door
 from cluster.node.memory.client_eviction import ClientLimit
 from cluster.node.memory.eviction import MemoryLimit
 from cluster.node.memory.garbage_collector import Collector
@@ -207,6 +208,8 @@ class Server:
         self.aof_adapter = ServerAofAdapter(self)
         self.aof: AppendOnlyFile = AppendOnlyFile(self.keyspace, self.settings, self.saving.saver, self.aof_adapter)
         self.aof_waits: AofWaits = AofWaits(self)
+        self.kept: Door = Door(self)
+        """The door through which this node erases keys on its own, and the files in which it has kept some."""
 
         # It counts the buffers of all parts above.
         self.memory_limit = MemoryLimit(self)

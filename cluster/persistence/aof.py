@@ -242,7 +242,11 @@ class AppendOnlyFile:
             for piece in pieces:
                 view, first = memoryview(piece), written
                 while written - first < len(piece):
-                    written += MACHINE.files.write(self.descriptor, view[written - first :])
+                    try:
+                        written += MACHINE.files.write(self.descriptor, view[written - first :])
+                    except OSError as refusal:
+                        if not self._host.make_room(refusal.errno or 0):
+                            raise
         except OSError as failure:
             problem = failure.errno or errno.EIO
         elapsed_us = clock.monotonic_us() - began_us

@@ -51,5 +51,8 @@ class AofAdapter(Protocol):
     def outlives_disk_errors(self) -> bool:
         """Return True if replies wait for other nodes after an error. The process need not end then."""
 
+    def make_room(self, error_number: int) -> bool:
+        """Free some room if this error says that the disk is full. Return whether to repeat the write."""
+
     def die(self) -> NoReturn:
         """End the process at once, without sending anything to clients or replicas."""

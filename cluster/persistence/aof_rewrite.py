@@ -86,6 +86,7 @@ class AofRewriting:
         options = self._saver.options(
             None,
             is_aof_base=True,
+            origin="",
             incremental_fsync=settings.aof_rewrite_incremental_fsync,
             bookmark=self._host.base_bookmark(),
         )

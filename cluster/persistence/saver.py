@@ -52,6 +52,8 @@ class SnapshotScheduler:
     """Returns the sources of the function libraries, which are part of every snapshot."""
     bookmark: Callable[[], str] = str
     """Returns the position of the data set in a durable shard, or nothing."""
+    origin: Callable[[], str] = str
+    """Returns the replication histories from which the data comes, or nothing."""
     ledger: Callable[[], Sequence[Entry]] = tuple
     """Returns the entries about whole moves of slots, which are part of every snapshot."""
     indexes: Callable[[], Sequence[Sequence[bytes]]] = tuple
@@ -65,6 +67,8 @@ class SnapshotScheduler:
     bgsave_started_unix_s: int = -1
     last_bgsave_duration_s: int = -1
     dirty_before_bgsave: int = 0
+    saved_changes: int = 0
+    """The changes that snapshots have taken out of ``keyspace.dirty``."""
     bgsave_scheduled: bool = False
     """True if BGSAVE SCHEDULE waits until no child runs."""
     saves: int = 0
@@ -119,6 +123,7 @@ class SnapshotScheduler:
                 used_memory_bytes=self.memory_bytes(),
                 place=place,
                 bookmark=self.bookmark(),
+                origin=self.origin(),
                 ledger=self.ledger(),
                 indexes=self.indexes(),
                 functions=self.functions(),
@@ -134,7 +139,7 @@ class SnapshotScheduler:
 
         Without ``has_place``, the snapshot names no position in the replication stream or in a durable shard.
         """
-        options = self.options(self.place()) if has_place else self.options(None, bookmark="")
+        options = self.options(self.place()) if has_place else self.options(None, bookmark="", origin="")
         unix_s = clock.unix_ms() // 1000
         self.files_begun += 1
         is_saved = save_file(self.keyspace, self.folder, self.settings.dbfilename, options, unix_s, self.log)
@@ -142,6 +147,7 @@ class SnapshotScheduler:
         if not is_saved:
             return False
         self.file_on_disk = self.files_begun
+        self.saved_changes += self.keyspace.dirty
         self.keyspace.dirty = self.dirty_before_bgsave = 0  # A running child's snapshot has no later changes.
         self.last_save_unix_s = clock.unix_ms() // 1000
         self.last_bgsave_ok = True
@@ -257,6 +263,7 @@ class SnapshotScheduler:
         if ended.success:
             self.log("notice", "Background saving terminated with success")
             self.file_on_disk = self._file_of_child
+            self.saved_changes += self.dirty_before_bgsave
             self.keyspace.dirty -= self.dirty_before_bgsave
             self.last_save_unix_s = clock.unix_ms() // 1000
             self.last_bgsave_ok = True

@@ -8,25 +8,20 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import groupby, islice
-from typing import Any, Final
+from itertools import groupby
+from typing import Any
 
 import attrs
 import hiredis
 
 from cluster.errors import HashslotError
-from cluster.keyspace.database import Database
 from cluster.keyspace.keyspace import Keyspace
 from cluster.keyspace.streams import StreamValue
 from cluster.native.kernel import id_text
-from cluster.native.table import Table
 from cluster.persistence.added_types import AddedType, added_type_of
 from cluster.persistence.aof_base_writer import commands_of, write_table
+from cluster.persistence.slot_parts import parts_of_slots
 from cluster.slots.ranges import bits_to_slots
-
-_KEYS_AT_ONCE: Final = 512
-WHOLE_SLOT_KEYS_MAX: Final = 50_000
-"""The values of a larger slot are not copied at once, because that would take much memory."""
 
 _encode: Callable[[tuple[bytes, ...]], bytes] = hiredis.pack_command  # type: ignore[assignment]
 
@@ -57,7 +52,7 @@ def write_slots(keyspace: Keyspace, order: SlotOrder, write: Callable[[bytes], o
     slots, selected = bits_to_slots(order.slots), 0
     # The last database comes first, so that a target without it refuses before much is sent.
     for index, database in sorted(keyspace.used.items(), reverse=True):
-        for values, expiries in _parts(database, slots):
+        for values, expiries in parts_of_slots(database, slots):
             if index != selected:
                 selected = index
                 write(_encode((b"SELECT", b"%d" % index)))
@@ -66,32 +61,6 @@ def write_slots(keyspace: Keyspace, order: SlotOrder, write: Callable[[bytes], o
             yield from write_table(values, expiries, write, one_by_one=bool(order.key_save_delay_us))
     if selected:
         write(_encode((b"SELECT", b"0")))
-
-
-def _parts(database: Database, slots: list[int]) -> Iterator[tuple[dict[bytes, Any], dict[bytes, int]]]:
-    """Yield the values and the expiry times of the keys in these slots, some keys at a time."""
-    table = database.table
-    group: list[int] = []
-    count = 0
-    for slot in slots:
-        size = table.slot_size(slot)
-        if size > WHOLE_SLOT_KEYS_MAX:
-            yield from _parts_of_large_slot(table, slot)
-        elif size:
-            group.append(slot)
-            count += size
-            if count >= _KEYS_AT_ONCE:
-                yield table.slots_part(group)
-                group, count = [], 0
-    if group:
-        yield table.slots_part(group)
-
-
-def _parts_of_large_slot(table: Table, slot: int) -> Iterator[tuple[dict[bytes, Any], dict[bytes, int]]]:
-    remaining = iter(table.slot_keys(slot, -1))
-    while keys := list(islice(remaining, _KEYS_AT_ONCE)):
-        expiries = {key: at_ms for key in keys if (at_ms := table.expire_at(key)) is not None}
-        yield {key: table.peek(key) for key in keys}, expiries
 
 
 def _write_rare_types(

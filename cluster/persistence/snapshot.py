@@ -34,6 +34,7 @@ from cluster.persistence.rdb_format import RDB_VERSION, VERSION_WITH_EXPIRING_FI
 from cluster.persistence.rdb_reader import LoadPolicy, RdbParser, RdbSink, load_slices
 from cluster.persistence.rdb_values import DEFAULTS
 from cluster.persistence.rdb_writer import RdbWriter
+from cluster.persistence.slot_parts import parts_of_slots
 from cluster.settings import Settings
 from cluster.slots.ledger import Entry, format_entry
 
@@ -53,6 +54,7 @@ PROGRESS_KEYS: Final = 1024
 """Progress is reported each time this number of keys was written."""
 LOAD_SLICE_KEYS: Final = 1000
 BOOKMARK_FIELD: Final = b"durable-bookmark"
+ORIGIN_FIELD: Final = b"hashslot-origin"
 LEDGER_FIELD: Final = b"hashslot-moves"
 INDEXES_FIELD: Final = b"hashslot-indexes"
 """The commands that create search indexes and aliases: a line for each, with percent-encoded words."""
@@ -75,6 +77,8 @@ class SnapshotOptions:
     """The position in the replication stream. None: the snapshot contains no such position."""
     bookmark: str = ""
     """The position in a durable shard."""
+    origin: str = ""
+    """The replication histories from which the data comes (replication/origin.py)."""
     ledger: Sequence[Entry] = ()
     """The whole moves of slots that the shard knows."""
     indexes: Sequence[Sequence[bytes]] = ()
@@ -82,6 +86,8 @@ class SnapshotOptions:
     is_aof_base: bool = False
     functions: Sequence[bytes] = ()
     include_keys: bool = True
+    slots: Sequence[int] = ()
+    """The only slots whose keys are written; none for all keys."""
     usage: Usage | None = None
     family: Family | None = None
     """The reader of expiring fields. None: the family that the settings name."""
@@ -131,6 +137,8 @@ def _aux_fields(options: SnapshotOptions, unix_s: int) -> Iterator[tuple[bytes, 
             yield place.open_slots_field, place.open_slots.encode()
     if options.bookmark:
         yield BOOKMARK_FIELD, options.bookmark.encode()
+    if options.origin and options.include_keys:
+        yield ORIGIN_FIELD, options.origin.encode()
     if options.ledger and options.include_keys:
         yield LEDGER_FIELD, "\n".join(map(format_entry, options.ledger)).encode()
     if options.indexes and options.include_keys:
@@ -151,13 +159,14 @@ def _write_database(
     count: int,
 ) -> int:
     """Write a database; return ``count`` plus the number of its keys."""
-    keys = len(database)
+    slots = options.slots if len(database) else ()
+    keys = sum(map(database.table.slot_size, slots)) if slots else len(database)
     if not keys:
         return count
-    writer.select(database.index, keys, database.table.expiring)
+    writer.select(database.index, keys, min(database.table.expiring, keys))
     is_simple = options.usage is None and not options.key_save_delay_us
     next_progress = count + PROGRESS_KEYS
-    for values, expires in database.parts():
+    for values, expires in parts_of_slots(database, slots) if slots else database.parts():
         if is_simple:
             steps = writer.table(values, expires)
         else:

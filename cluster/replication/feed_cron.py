@@ -90,6 +90,7 @@ class FeedCron:
             return
         # Without a backlog, the offset does not count further writes. A replica with this history could then not notice
         # that it lacks them. The replication id is therefore replaced together with the backlog.
+        self._feed.state.note_ancestor()
         self._feed.state.change_replication_id()
         self._feed.state.clear_replication_id2()
         self._feed.free_backlog()

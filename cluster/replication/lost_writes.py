@@ -113,6 +113,14 @@ def parse_commands(data: bytes) -> list[Command]:
     return commands
 
 
+def has_writes(stream: bytes) -> bool:
+    """Return whether a part of the stream has more than pings and messages, or is not whole."""
+    try:
+        return any(command[0].upper() not in (*MESSAGES, b"SELECT") for command in parse_commands(stream))
+    except ValueError:
+        return True
+
+
 def keys_by_count(commands: Iterable[tuple[int, Command]], keys_of: Callable[[Command], list[bytes]]) -> dict[Key, int]:
     """Return the number of writes for each key."""
     counts: dict[Key, int] = {}

@@ -264,6 +264,7 @@ class Role:
     def attach_to_new_history(self) -> None:
         """Drop the history when another data set replaces the old one. No replica can continue from it."""
         self.state.data_set_number += 1
+        self.state.ancestors = ()
         self.state.failed_command = b""
         self.state.has_complete_data = False
         self._discard_cached_master()

@@ -14,6 +14,7 @@ from random import Random
 
 import attrs
 
+from cluster.replication.origin import Span, with_ancestor
 from cluster.replication.places import Place, Places
 from cluster.shard_rules import DURABLE, ORDINARY, ShardRules
 
@@ -110,6 +111,8 @@ class ReplicationState:
     replid2: str = NO_REPLICATION_ID
     master_repl_offset: int = 0
     second_repl_offset: int = NO_OFFSET
+    ancestors: tuple[Span, ...] = ()
+    """The former histories that the data set contains, also those before ``replid2`` and before a restart."""
 
     master_host: str | None = None
     master_port: int = 0
@@ -218,6 +221,10 @@ class ReplicationState:
 
     # --- histories ---------------------------------------------------------------------------------------------------
 
+    def note_ancestor(self) -> None:
+        """Remember that the data set contains the present history up to its offset, because its id changes."""
+        self.ancestors = with_ancestor(Span.exactly(self.replid, self.master_repl_offset), self.ancestors)
+
     def change_replication_id(self) -> None:
         """Start a new history, from which no former replica can continue."""
         self.replid = new_replication_id(self.random)
@@ -234,6 +241,8 @@ class ReplicationState:
         A replica does this when it becomes master. Replicas with the same history up to this point can continue from
         it. They request the first byte that they lack, so the limit is one more than the offset.
         """
+        if self.has_complete_data:  # After an abandoned load, id and offset still name the data that was dropped.
+            self.note_ancestor()
         self.replid2 = self.replid
         self.second_repl_offset = self.master_repl_offset + 1
         self.change_replication_id()
@@ -304,6 +313,7 @@ class ReplicationState:
         assert self.cached_master is not None
         if new_replid == self.cached_master.replid:
             return False
+        self.note_ancestor()
         self.replid2 = self.cached_master.replid
         self.second_repl_offset = self.master_repl_offset + 1
         self.replid = new_replid

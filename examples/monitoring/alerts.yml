@@ -56,6 +56,10 @@ groups:
         expr: increase(hashslot_lost_writes_total[1h]) > 0
         labels: {severity: critical}
         annotations: {summary: "A failover has lost writes. Run redis-cluster-cli lost-writes."}
+      - alert: KeysErased
+        expr: hashslot_kept_files_with_missing_keys > 0
+        labels: {severity: critical}
+        annotations: {summary: "A node has kept keys that the cluster lacks. Run redis-cluster-cli lost-writes."}
       - alert: MoveStuck
         expr: hashslot_open_moves > 0 or hashslot_open_slots > 0
         for: 2h

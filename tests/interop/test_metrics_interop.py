@@ -135,6 +135,7 @@ STORIES: dict[str, list[tuple[str, str, str]]] = {
         ('hashslot_failovers_total{cause="command"}', "0+1", "0"),
     ],
     "WritesLost": [("hashslot_lost_writes_total", "7", "0+1")],
+    "KeysErased": [("hashslot_kept_files_with_missing_keys", "0", "1")],
     "MoveStuck": [("hashslot_open_slots", "0", "1")],
     "MemoryNearlyFull": [("redis_memory_used_bytes", "95", "95"), ("redis_memory_max_bytes", "0", "100")],
     "SaveFailed": [("redis_aof_last_write_status", "1", "0")],

@@ -66,6 +66,7 @@ class TestListening:
 
 def test_the_adapter_performs_local_effects_in_order(bench: ServerHarness) -> None:
     adapter, client, subscriber = ClusterAdapter(bench.server), bench.connect(), bench.connect()
+    bench.server.settings.save_lost_writes = False
     client.ask("SET", "k", "v")
     subscriber.ask("SUBSCRIBE", "news")
 

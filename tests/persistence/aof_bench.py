@@ -64,6 +64,9 @@ class Host:
     def watch_child(self) -> None:
         pass
 
+    def make_room(self, error_number: int) -> bool:
+        return False
+
     def outlives_disk_errors(self) -> bool:
         return False
 

@@ -7,7 +7,7 @@ import re
 import pytest
 
 from cluster.keyspace.keyspace import Keyspace
-from cluster.persistence import slot_snapshot
+from cluster.persistence import slot_parts
 from cluster.persistence.slot_snapshot import SlotOrder, write_slots
 from cluster.slots.hashing import key_slot
 from tests.support.sessions import ServerHarness
@@ -37,7 +37,7 @@ def test_the_commands_end_in_database_0() -> None:
 
 
 def test_each_key_of_small_and_large_slots_is_written_once_and_without_select(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(slot_snapshot, "WHOLE_SLOT_KEYS_MAX", 600)
+    monkeypatch.setattr(slot_parts, "WHOLE_SLOT_KEYS_MAX", 600)
     keyspace = Keyspace(1, has_slots=True)
     keys = [b"%b%d" % (tag, number) for number in range(1100) for tag in (b"{a}", b"")]
     expected = [encode("SET", key, "x") for key in keys] + [encode("PEXPIREAT", key, 9) for key in keys[::3]]

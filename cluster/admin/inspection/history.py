@@ -131,6 +131,8 @@ def _as_json(event: Event) -> dict[str, object]:
     if event.kind in (Kind.FAILOVER, Kind.SLOTS):
         former = None if event.former is None else _party(event.former)
         fields |= {"from": former, "slots": printable_name(event.slots), "slot_count": event.slot_count}
+    if event.kind is Kind.KEPT:
+        fields |= {"file": printable_name(event.file), "missing_keys": event.missing_keys or None}
     if event.kind is Kind.SLOTS:
         fields["until_unix_ms"] = event.until_ms
     if event.kind is Kind.FAILOVER:

@@ -55,7 +55,7 @@ def merge(testimonies: Sequence[Testimony]) -> list[Event]:
     seen = [_Seen(_located(event, one), one.node.node_id) for one in testimonies for event in one.events]
     seen.sort(key=lambda one: one.event.at_ms)
     events = [
-        *(one.event for one in seen if one.event.kind in (Kind.STARTED, Kind.STOPPED)),
+        *(one.event for one in seen if one.event.kind in (Kind.STARTED, Kind.STOPPED, Kind.KEPT)),
         *_changes_of_nodes([one for one in seen if one.event.kind in _OPPOSITES]),
         *map(_failover, _views_by_failover([one for one in seen if one.event.kind is Kind.FAILOVER])),
         *_moves(seen),

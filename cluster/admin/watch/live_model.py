@@ -476,7 +476,8 @@ class LiveModel:
 
 def _timeline_event(event: noted.Event) -> Event:
     """Return an event of ``history`` as a line of the timeline."""
-    is_bad = event.kind is noted.Kind.FAILED or (event.kind is noted.Kind.STARTED and event.cause is Cause.CRASH)
+    has_crashed = event.kind is noted.Kind.STARTED and event.cause is Cause.CRASH
+    is_bad = has_crashed or event.kind in (noted.Kind.FAILED, noted.Kind.KEPT)
     is_good = event.kind in (noted.Kind.FAILOVER, noted.Kind.BACK)
     facts = "".join(f"; {label}: {text}" for label, text in wording.details(event).items())
     severity = Severity.BAD if is_bad else Severity.GOOD if is_good else Severity.NOTE

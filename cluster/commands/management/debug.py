@@ -400,6 +400,7 @@ def _stringmatch_test(client: Session, arguments: list[bytes]) -> bytes:
 @subcommand(b"change-repl-id", 0)
 def _change_repl_id(client: Session, arguments: list[bytes]) -> bytes:
     client.server.log.warning("Changing replication IDs after receiving DEBUG change-repl-id")
+    client.server.replication.state.note_ancestor()
     client.server.replication.state.change_replication_id()
     client.server.replication.state.clear_replication_id2()
     return OK

@@ -96,6 +96,11 @@ class EventLog:
         self._observer.note_lost_writes(count, has_more=has_more)
         self._must_write.set()
 
+    def note_kept_file(self, name: str, missing_keys: int) -> None:
+        """Note that a kept file has keys which the cluster lacks."""
+        self._observer.note_kept_file(name, missing_keys, clock.monotonic_ms())
+        self._must_write.set()
+
     def clear(self) -> None:
         """Forget all events after CLUSTER RESET, because they are those of another cluster."""
         self.journal.clear()

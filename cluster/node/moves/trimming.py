@@ -12,8 +12,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock
+from cluster.kept_files import Reason
 from cluster.keyspace.database import Database
 from cluster.keyspace.effects import Housekeeping
+from cluster.node.kept.evidence import Evidence
 from cluster.slots.ranges import bits_to_slots
 
 if TYPE_CHECKING:
@@ -46,6 +48,7 @@ class Trimming:
         if self._timer is not None:
             self._timer.cancel()
         if slots:
+            self._server.kept.before_erasing(Reason.LOST_SLOTS, Evidence.FINISHED_MOVE, tuple(bits_to_slots(slots)))
             self._continue_in(1)
 
     def _continue_in(self, wait_ms: int) -> None:

@@ -107,6 +107,9 @@ class ServerAofAdapter:
     def outlives_disk_errors(self) -> bool:
         return self._server.shard.outlives_disk_errors()
 
+    def make_room(self, error_number: int) -> bool:
+        return self._server.kept.make_room(error_number)
+
     def die(self) -> NoReturn:
         MACHINE.process.exit(1)
 
@@ -192,6 +195,7 @@ async def load_at_start(server: Server) -> bool:
         if result is not LoadResult.NOT_EXIST:
             elapsed = clock.monotonic_s() - began
             server.log.notice(f"DB loaded from append only file: {elapsed:.3f} seconds")
+            server.kept.origins.aof_loaded()
         server.aof.open_at_start()
     except ConfigError as refusal:
         server.log.warning(str(refusal))

@@ -163,7 +163,7 @@ class SnapshotLoader:
             self.drop_indexes()
             server.scripting.functions.replace_all(Collection())
         sink = self.sink(server.keyspace, allow_duplicates=merge)
-        policy = self.policy(keeps_expired=self._is_replica(), skips_checksum=server.debug.skip_checksum_validation)
+        policy = self.policy(keeps_expired=self.is_replica(), skips_checksum=server.debug.skip_checksum_validation)
         loaded_keys = 0
         try:
             progress = self.begin_loading(MACHINE.files.stat(server.saving.path()).st_size)
@@ -203,7 +203,7 @@ class SnapshotLoader:
             return True
         began = clock.monotonic_s()
         progress = self.begin_loading(MACHINE.files.stat(path).st_size)
-        keeps_expired = self._is_replica() or server.shard.keeps_expired_keys()
+        keeps_expired = self.is_replica() or server.shard.keeps_expired_keys()
         policy = self.policy(keeps_expired=keeps_expired)
         parser: RdbParser | None = None
         loaded_keys = 0
@@ -238,6 +238,7 @@ class SnapshotLoader:
             server.ledger_records.snapshot_loaded(parser)
             self.take_indexes(parser)
             self._restore_history(parser)
+            server.kept.origins.snapshot_loaded(parser.aux)
             # Replicas that continue from this offset still have these keys, and need the deletions.
             for database, key in expired:
                 server.replication.feed.feed([(database, Housekeeping((server.keyspace.deletion_word, key)))])
@@ -292,11 +293,11 @@ class SnapshotLoader:
         if len(replid) == 40 and offset >= 0:
             self._server.shard.snapshot_loaded(replid, offset, aux.get(BOOKMARK_FIELD, b""))
             effects = self._server.replication.engine.restore_history(
-                replid, offset, database, clock.monotonic_ms(), as_replica=self._is_replica()
+                replid, offset, database, clock.monotonic_ms(), as_replica=self.is_replica()
             )
             self._server.replication.perform(effects)
 
-    def _is_replica(self) -> bool:
+    def is_replica(self) -> bool:
         """Return whether this node is a replica.
 
         In a cluster, nodes.conf says so: the node connects to its master only after the data is loaded.

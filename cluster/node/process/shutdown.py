@@ -292,6 +292,7 @@ class Stopping:
                 server.log.warning("Error trying to save the DB. Exit anyway.")
         if self.has_saved and self._options.with_cluster:
             server.stop_snapshot.write_note()
+        server.kept.process_ends()
         server.shard.process_ends(has_saved=self.has_saved, with_cluster=self._options.with_cluster)
         self.remove_pid_file()
         return True

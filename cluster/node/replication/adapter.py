@@ -208,6 +208,7 @@ class ReplicationAdapter:
 
     def follow(self, host: str, port: int) -> None:
         """Become a replica of the master at this address, or change the master."""
+        self._server.kept.former_master.note_leaving()
         self.perform(self.engine.set_master(host, port, clock.monotonic_ms()))
         self._note_master()  # RoleChanged waits for a snapshot that is being loaded.
 
@@ -218,6 +219,7 @@ class ReplicationAdapter:
     def become_master(self) -> None:
         """Execute the commands that the master has sent so far, then replace it."""
         self.finish_stream()
+        self._server.kept.former_master.note_leaving()
         self.perform(self.engine.unset_master(clock.monotonic_ms()))
 
     def link_lost(self, *, desynchronised: bool = False) -> None:

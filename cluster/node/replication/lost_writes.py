@@ -15,7 +15,7 @@ import os
 import re
 import time
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 import attrs
 import trio
@@ -50,6 +50,8 @@ FILES_MAX: Final = 10
 FILE_BYTES_MAX: Final = 128 << 20
 KEYS_ASKED_MAX: Final = 100_000
 """The most keys about which the new master is asked."""
+_SURELY_FITS_BYTES: Final = FILE_BYTES_MAX // 4
+"""A byte of the stream takes at most four in the file."""
 _BATCH: Final = 500
 _LOGGED_KEYS: Final = 10
 _FILE_NAME: Final = re.compile(rf"{PREFIX}\d{{8}}-\d{{6}}\.\d{{3}}-(\d+)\.txt")
@@ -77,6 +79,8 @@ class LostWrites:
         self._host, self._port = host, port
         self._handshake = handshake
         self._is_written = trio.Event()
+        self.has_all = False
+        """True once each write that the new master lacks is in the file, or if it lacks none."""
 
     async def wait(self) -> None:
         """Wait until the account is written, but not for long."""
@@ -100,11 +104,11 @@ class LostWrites:
             try:
                 uses_tls = self._server.settings.tls_replication
                 with await PeerConnection.open(self._server, self._host, self._port, uses_tls=uses_tls) as link:
-                    info = await _fields_of(link, b"INFO", b"replication")
+                    info = await link.fields_of(b"INFO", b"replication")
                     master.first_lost = parting_offset(own, info)
                     lost, counts = await in_thread(lambda: self._examine(master.first_lost))
                     if counts and master.first_lost is not None and self._server.settings.save_lost_writes:
-                        epoch = int((await _fields_of(link, b"CLUSTER", b"INFO")).get("cluster_my_epoch", "0"))
+                        epoch = int((await link.fields_of(b"CLUSTER", b"INFO")).get("cluster_my_epoch", "0"))
                         master.history = History(own.replid, master.first_lost, info.get("master_replid", ""), epoch)
                         await self._ask_about_keys(link, master, list(counts)[:KEYS_ASKED_MAX])
             except (OSError, ValueError) as failure:
@@ -113,10 +117,14 @@ class LostWrites:
             lost, counts = await in_thread(lambda: self._examine(master.first_lost))
         if lost is not None and self._server.events is not None:
             self._server.events.note_lost_writes(lost.writes, has_more=bool(lost.missing_bytes))
-        if lost is not None and lost.writes:
+        if lost is None:
+            return
+        is_saved = False
+        if lost.writes:
             self._report(lost, counts)
-            if self._server.settings.save_lost_writes:
-                await self._save(lost, counts, master)
+            is_saved = self._server.settings.save_lost_writes and await self._save(lost, counts, master)
+        fits = master.first_lost is not None and own.end_offset - master.first_lost <= _SURELY_FITS_BYTES
+        self.has_all = fits and not lost.missing_bytes and not lost.inherited_bytes and (is_saved or not lost.writes)
 
     def _examine(self, first_lost: int | None) -> tuple[LostStream | None, dict[Key, int]]:
         """Return the lost writes and their keys. Runs in a thread."""
@@ -148,7 +156,7 @@ class LostWrites:
             for key, selected, value, expires_ms in zip(batch, replies[::3], replies[1::3], replies[2::3], strict=True):
                 if selected == b"OK" and isinstance(value, bytes | None) and isinstance(expires_ms, int):
                     digests[key] = digest_of(value, expires_ms)
-        info = await _fields_of(link, b"INFO", b"replication")
+        info = await link.fields_of(b"INFO", b"replication")
         if not master.history.is_in_backlog(info):
             return  # PSYNC would make the master save a snapshot.
         end_offset = int(info.get("master_repl_offset", "0")) + 1
@@ -179,7 +187,7 @@ class LostWrites:
                 f"There are more: {lost.missing_bytes} bytes of earlier writes are no longer in the backlog."
             )
 
-    async def _save(self, lost: LostStream, counts: dict[Key, int], master: NewMaster) -> None:
+    async def _save(self, lost: LostStream, counts: dict[Key, int], master: NewMaster) -> bool:
         server = self._server
         seconds, milliseconds = divmod(clock.unix_ms(), 1000)
         moment = time.strftime("%Y%m%d-%H%M%S", time.gmtime(seconds))
@@ -191,15 +199,9 @@ class LostWrites:
             await in_thread(lambda: _write(path, header, lost))
         except OSError as failure:
             server.log.warning(f"Cannot save the lost writes to {path}: {reason_of(failure)}")
-        else:
-            server.log.warning(f"The lost writes are in {path}. redis-cluster-cli lost-writes can write them back.")
-
-
-async def _fields_of(link: PeerConnection, *command: bytes) -> dict[str, str]:
-    """Return the fields of the new master's reply to INFO or CLUSTER INFO; none if it refuses the command."""
-    (reply,) = await link.ask(command)
-    text: Any = reply.decode() if isinstance(reply, bytes) else ""
-    return dict(line.split(":", 1) for line in text.splitlines() if ":" in line)
+            return False
+        server.log.warning(f"The lost writes are in {path}. redis-cluster-cli lost-writes can write them back.")
+        return True
 
 
 def _header(

@@ -23,6 +23,7 @@ from cluster import clock
 from cluster.errors import reason_of
 from cluster.gossip.sockets import open_connection
 from cluster.machine import MACHINE
+from cluster.node.kept.full_sync import OldData
 from cluster.node.replication.lost_writes import LostWrites
 from cluster.node.replication.master_stream import MasterStream
 from cluster.node.replication.snapshot_receiver import (
@@ -47,6 +48,7 @@ from cluster.replication.link import (
     StreamData,
 )
 from cluster.replication.master_connection import MasterConnection
+from cluster.replication.origin import Span
 from cluster.replication.stream import StreamError
 
 if TYPE_CHECKING:
@@ -91,6 +93,7 @@ class ReplicaLink:
         self._loads_directly = False
         self._receiver: SnapshotReceiver | None = None
         self._lost_writes: LostWrites | None = None
+        self._old_data: OldData | None = None
         self._newline_sent_ms = 0
         self._is_applying = False
         """True while received commands are being run, with other tasks running in between."""
@@ -310,7 +313,7 @@ class ReplicaLink:
                 case ExpectSnapshot(replid, offset):
                     self._account_for_lost_writes()
                     self._perform_effects(self._connection.expect_snapshot(replid, offset, clock.monotonic_ms()))
-                    self._prepare_receiver(replid)
+                    self._prepare_receiver(replid, offset)
                 case SnapshotHeader() | SnapshotData() | SnapshotEnd():
                     await self._take_snapshot(action)
                 case StreamData(data):
@@ -331,7 +334,9 @@ class ReplicaLink:
             )
             self._server.nursery.start_soon(self._lost_writes.run)
 
-    def _prepare_receiver(self, replid: str) -> None:
+    def _prepare_receiver(self, replid: str, offset: int) -> None:
+        place = Span.exactly(replid, offset)
+        self._old_data = OldData(self._server, (self._host, self._port), place, self._lost_writes)
         try:
             self._receiver = new_receiver(
                 self._server, self._keep_link_alive, directly=self._loads_directly, replid=replid
@@ -341,9 +346,9 @@ class ReplicaLink:
 
     async def _take_snapshot(self, action: SnapshotHeader | SnapshotData | SnapshotEnd) -> None:
         """Process the next part of the snapshot. If it is unusable, end the attempt and start the next at once."""
-        receiver = self._receiver
+        receiver, old_data = self._receiver, self._old_data
         transfer = self._replication.state.transfer
-        assert receiver is not None
+        assert receiver is not None and old_data is not None
         try:
             match action:
                 case SnapshotHeader(size_bytes):
@@ -354,11 +359,15 @@ class ReplicaLink:
                         transfer.total_bytes = size_bytes or 0
                     await receiver.begin(size_bytes)
                 case SnapshotData(data):
+                    await old_data.note_data(data)
                     await receiver.write(data)
                     if transfer is not None:
                         transfer.read_bytes += len(data)
                 case SnapshotEnd(streamed):
-                    self._snapshot_loaded(await receiver.finish(), streamed)
+                    await old_data.release(self._keep_link_alive)
+                    loaded = await receiver.finish()
+                    self._replication.state.ancestors = old_data.master_origin.ancestors
+                    self._snapshot_loaded(loaded, streamed)
         except ReceiveError as problem:
             if self._closed:
                 return

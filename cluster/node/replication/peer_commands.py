@@ -73,6 +73,12 @@ class PeerConnection:
                 self._reader.feed(data)
         return replies
 
+    async def fields_of(self, *command: bytes) -> dict[str, str]:
+        """Return the fields of the reply to INFO or CLUSTER INFO; none if the server refuses. Raises ValueError."""
+        (reply,) = await self.ask(command)
+        text = reply.decode() if isinstance(reply, bytes) else ""
+        return dict(line.split(":", 1) for line in text.splitlines() if ":" in line)
+
     async def follow(self, replid: str, offset: int, end_offset: int) -> bytes | None:
         """Return the part of the server's replication stream between two offsets. None: it does not have all of it."""
         if end_offset - offset > REPLY_BYTES_MAX:

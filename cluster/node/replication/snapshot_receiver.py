@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 import trio
 
 from cluster import clock
-from cluster.durable_files import remove_quietly, sync_folder, write_all
+from cluster.durable_files import remove_quietly, sync_folder
 from cluster.errors import RdbError
 from cluster.keyspace.keyspace import Keyspace
 from cluster.machine import MACHINE
@@ -97,7 +97,7 @@ class FileReceiver:
     def __init__(self, server: Server, keep_alive: Callable[[], None]) -> None:
         self._server = server
         self._keep_alive = keep_alive
-        self._file: _TemporaryFile | None = _TemporaryFile(server.settings.dir)
+        self._file: _TemporaryFile | None = _TemporaryFile(server.settings.dir, server.kept.make_room)
         self._loading = False
 
     async def begin(self, size_bytes: int | None) -> None:
@@ -347,8 +347,9 @@ def _stream_database(server: Server, parser: RdbParser) -> int:
 class _TemporaryFile:
     """The file of a snapshot that is being received."""
 
-    def __init__(self, folder: str) -> None:
+    def __init__(self, folder: str, make_room: Callable[[int | None], bool]) -> None:
         self._folder = folder
+        self._make_room = make_room
         self.size_bytes = 0
         for attempt in range(5):
             name = f"temp-{clock.unix_ms() // 1000 + attempt}.{MACHINE.process.pid()}.rdb"
@@ -363,7 +364,13 @@ class _TemporaryFile:
 
     def write(self, data: bytes) -> None:
         self.size_bytes += len(data)
-        write_all(self._descriptor, data)
+        rest = memoryview(data)
+        while rest:
+            try:
+                rest = rest[MACHINE.files.write(self._descriptor, rest) :]
+            except OSError as failure:
+                if not self._make_room(failure.errno):
+                    raise
 
     async def sync(self) -> None:
         """Write the content to disk (fsync), in a thread because it may take long.

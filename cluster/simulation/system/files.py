@@ -22,6 +22,7 @@ _FLAGS: Final = {
     "wb": os.O_WRONLY | os.O_CREAT | os.O_TRUNC,
     "ab": os.O_WRONLY | os.O_CREAT | os.O_APPEND,
 }
+_ROOM_BYTES: Final = 1 << 40
 _PIECE_MS: Final = 100
 """A slow disk delivers a data file in pieces that take this long each. A node serves clients between them."""
 
@@ -184,6 +185,10 @@ class SimulatedFiles(Files):
 
         self._change(move, is_seen=True)
 
+    def link(self, source: Path, target: Path) -> None:
+        inode = self._find(source)
+        self._change(lambda: self._disk.change_names([(*self._place(target), inode)]))
+
     def unlink(self, path: Path) -> None:
         self._find(path)
         self._change(lambda: self._disk.change_names([(*self._place(path), None)]))
@@ -200,6 +205,9 @@ class SimulatedFiles(Files):
 
     def listdir(self, path: str) -> list[str]:
         return list(self._find(path).names)
+
+    def free_bytes(self, folder: str) -> int:
+        return _ROOM_BYTES if self._disk.free_bytes is None else self._disk.free_bytes
 
     def chdir(self, path: Path) -> None:
         self._find(path)

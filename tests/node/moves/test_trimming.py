@@ -31,7 +31,7 @@ class Master:
         moves = SimpleNamespace(engine=engine, wake=lambda: self.reports.append("wake"))
         self.units: list[list[tuple[int, list[bytes]]]] = []
         dispatcher = SimpleNamespace(end_unit=lambda is_atomic: self._end_unit())
-        parts = ("keyspace", "timers", "replication", "loader", "pauses", "scripting", "reactor")
+        parts = ("keyspace", "timers", "replication", "loader", "pauses", "scripting", "reactor", "kept")
         view: Any = SimpleNamespace(**{name: getattr(self.server, name) for name in parts})
         view.moves, view.dispatcher = moves, dispatcher
         self.trimming = Trimming(view)

@@ -24,7 +24,7 @@ def test_a_load_begins_after_lost_writes_are_saved_only_if_the_link_is_open(benc
     """REPLICAOF NO ONE can close the link after its task was woken, and before that task runs."""
     link: Any = ReplicaLink(bench.server, "127.0.0.1", 1)
     link._loads_directly = True
-    link._prepare_receiver("a" * 40)
+    link._prepare_receiver("a" * 40, 0)
     saved = trio.Event()
     link._lost_writes = SimpleNamespace(wait=saved.wait)
 

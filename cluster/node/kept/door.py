@@ -1,0 +1,246 @@
+"""``server.kept``: the door through which a node erases keys on its own.
+
+Rule        A node that saves its data erases keys on its own only if another node is known to have them or their
+            successors. Otherwise it first keeps them in a file. So a wrong rule about who keeps data costs no key.
+Callers     Each states its evidence (evidence.py): lost slots and a reset (node/cluster_mode.py), the end of a move
+            (node/moves/trimming.py), a full synchronisation (full_sync.py), and an ignored file (ignored_files.py).
+            What clients delete, expiry and eviction do not pass here.
+Invariants  No method raises an error of the disk. If no file can be kept, the log says so, and the caller goes on.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import shutil
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Final
+
+import attrs
+
+from cluster import clock
+from cluster.durable_files import Replacement, sync_folder
+from cluster.errors import reason_of
+from cluster.kept_files import AOF_SUFFIX, SNAPSHOT_SUFFIX, KeptFile, Reason, State
+from cluster.machine import MACHINE
+from cluster.node.kept import folder
+from cluster.node.kept.evidence import Evidence, Weight
+from cluster.node.kept.files import KeptFiles
+from cluster.node.kept.former_master import FormerMaster
+from cluster.node.kept.origins import Origins
+from cluster.node.kept.writing import Writing
+
+if TYPE_CHECKING:
+    from cluster.node.server import Server
+
+HEAD_START_MS: Final = 200
+"""The longest time for which a caller that cannot wait lets the child write, before it erases the keys."""
+CHILDREN_MAX: Final = 2
+"""Each child can double the node's memory."""
+_FULL: Final = (errno.ENOSPC, errno.EDQUOT)
+
+
+class Door:
+    """The door of one server."""
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self.files = KeptFiles(server)
+        self.origins = Origins(server)
+        self.former_master = FormerMaster(server)
+        self._writings: dict[Writing, KeptFile] = {}
+        self._last: tuple[object, str] = (None, "")
+        """The version of the last whole data set that was kept, and the path of its file."""
+        self._saved: tuple[object, str] = (None, "")
+        """The same for the last snapshot of replication/replaced_data.py."""
+
+    @property
+    def is_on(self) -> bool:
+        """True if this node saves its data, and ``save-lost-writes`` is on."""
+        settings = self._server.settings
+        return settings.save_lost_writes and bool(settings.save or settings.appendonly)
+
+    def start(self) -> None:
+        """Take up the files that earlier processes have kept."""
+        with contextlib.suppress(OSError):
+            for file in folder.find_files(self._server.settings.dir, self._port):
+                if not self.files.has(file.name):
+                    self.files.add(self._path_of(file.name), file)
+        for file in self.files.all():
+            if file.state is State.MISSING:
+                self._server.log.warning(f"The kept file {self._path_of(file.name)} had keys that the cluster lacked.")
+
+    # Keys in memory -----------------------------------------------------------------------------------------
+
+    def before_erasing(self, reason: Reason, evidence: Evidence, slots: tuple[int, ...] = ()) -> None:
+        """Keep the keys of these slots, or all keys, unless the evidence suffices. The caller erases them at once."""
+        if (writing := self.begin_keeping(reason, evidence, slots)) is not None:
+            writing.block(HEAD_START_MS)
+
+    def begin_keeping(self, reason: Reason, evidence: Evidence, slots: tuple[int, ...] = ()) -> Writing | None:
+        """Do as :meth:`before_erasing`, but return the child, if any, for a caller that can wait for its end."""
+        if evidence.weight is Weight.PROOF or not self.is_on or not (keys := self._count(slots)):
+            return None
+        state = State.QUIET if evidence.weight is Weight.LIKELY else State.UNCHECKED
+        file = KeptFile("", reason, state, keys)
+        if slots:
+            return self._fork(file, evidence, slots)
+        version = self.origins.version
+        if self._last[0] == version:  # An earlier attempt to replace this data set has failed.
+            path = self._last[1]
+            file = attrs.evolve(file, name=os.path.basename(path))
+            if running := next((writing for writing in self._writings if writing.path == path), None):
+                self._writings[running] = file
+                return running
+            if self.files.has(file.name):
+                self.files.add(path, file)
+                return None
+        if self._saved[0] == version and (path := self._link_snapshot(self._saved[1], file)):
+            self._last = version, path
+            return None
+        return self._fork(file, evidence, slots)
+
+    def _count(self, slots: tuple[int, ...]) -> int:
+        tables = [database.table for database in self._server.keyspace.databases if len(database.table)]
+        return sum(sum(map(table.slot_size, slots)) if slots else len(table) for table in tables)
+
+    def _fork(self, file: KeptFile, evidence: Evidence, slots: tuple[int, ...]) -> Writing | None:
+        server = self._server
+        if len(self._writings) >= CHILDREN_MAX:
+            oldest = next(iter(self._writings))
+            oldest.block()
+            self._finish(oldest)
+        path = self._new_path(SNAPSHOT_SUFFIX)
+        file = attrs.evolve(file, name=os.path.basename(path))
+        try:
+            writing = Writing(server, path, slots)
+        except OSError as failure:
+            server.log.warning(f"Cannot keep {file.keys} keys {file.reason.words}: fork: {reason_of(failure)}")
+            return None
+        folder.write_note(path, file)
+        self._writings[writing] = file
+        if not slots:
+            self._last = self.origins.version, path
+        server.log.notice(f"Keeping {file.keys} keys in {path}: {evidence.words}.")
+        return writing
+
+    def _finish(self, writing: Writing) -> None:
+        file = self._writings.pop(writing)
+        if (failure := writing.failure()) is None:
+            self._server.log.notice(f"Kept {file.keys} keys in {writing.path} {file.reason.words}.")
+            self.files.add(writing.path, file)
+        else:
+            folder.remove(writing.path)
+            self._server.log.warning(f"Cannot keep {file.keys} keys in {writing.path}: {failure}. They may be lost.")
+
+    def note_saved(self, path: str) -> None:
+        """Note a snapshot of the present data set. If these keys must be kept, a link to it suffices."""
+        self._saved = self.origins.version, path
+
+    def process_ends(self) -> None:
+        """Wait for all children, and record the origin of the complete append-only file."""
+        for writing in self._writings:
+            writing.block()
+        self.origins.record()
+
+    # Files that the start has ignored -----------------------------------------------------------------------
+
+    def keep_snapshot_file(self, path: str) -> bool:
+        """Give a snapshot a second name, and compare it with the cluster. Return whether it is kept."""
+        file = KeptFile("", Reason.IGNORED_FILE)
+        return self._server.settings.save_lost_writes and bool(self._link_snapshot(path, file))
+
+    def keep_aof_folder(self, paths: Sequence[str]) -> bool:
+        """Give the files of an AOF second names in a new folder, which is an alarm. Return whether they are kept."""
+        if not self._server.settings.save_lost_writes:
+            return False
+
+        def link_all(kept: str) -> None:
+            MACHINE.files.mkdir(kept, 0o700)
+            for path in paths:
+                _link(path, os.path.join(kept, os.path.basename(path)))
+            sync_folder(kept)
+
+        file = KeptFile("", Reason.IGNORED_FILE, State.MISSING)
+        if kept := self._keep_as(AOF_SUFFIX, file, "the append-only file", link_all):
+            self.files.raise_alarm(kept, file, "was not loaded, and may have keys that the cluster lacks")
+        return bool(kept)
+
+    def _link_snapshot(self, path: str, file: KeptFile) -> str:
+        return self._keep_as(SNAPSHOT_SUFFIX, file, path, lambda kept: _link(path, kept))
+
+    def _keep_as(self, suffix: str, file: KeptFile, what: str, create: Callable[[str], None]) -> str:
+        """Let ``create`` make a kept file at a new path. Return the path, or nothing after a failure."""
+        path = self._new_path(suffix)
+        try:
+            create(path)
+            sync_folder(os.path.dirname(path))
+        except OSError as failure:
+            folder.remove(path)
+            self._server.log.warning(f"Cannot keep {what} as {path}: {reason_of(failure)}")
+            return ""
+        self._server.log.notice(f"Kept {what} as {path}.")
+        self.files.add(path, attrs.evolve(file, name=os.path.basename(path)))
+        return path
+
+    # The disk -----------------------------------------------------------------------------------------------
+
+    def tick(self) -> None:
+        """Do the periodic work, ten times a second."""
+        if not self._server.aof.sync_in_progress:  # During a sync, the kernel may block a write.
+            self.origins.record()
+        for writing in [writing for writing in self._writings if writing.has_ended()]:
+            self._finish(writing)
+        if self.files:
+            self.files.tend()
+        if self._writings and not self._has_margin():
+            self.make_room(errno.ENOSPC)
+
+    def _has_margin(self) -> bool:
+        try:
+            return MACHINE.files.free_bytes(self._server.settings.dir) >= folder.MARGIN_BYTES
+        except OSError:
+            return True
+
+    def make_room(self, error_number: int | None) -> bool:
+        """Give up a kept file if another write has failed on a full disk. Return whether to repeat that write."""
+        if error_number not in _FULL:
+            return False
+        if self.files.give_way():
+            return True
+        if (writing := next(iter(self._writings), None)) is None:
+            return False
+        writing.kill()
+        self._finish(writing)
+        return True
+
+    @property
+    def _port(self) -> int:
+        return self._server.settings.port or self._server.settings.tls_port
+
+    def _path_of(self, name: str) -> str:
+        return os.path.join(MACHINE.files.abspath(self._server.settings.dir), name)
+
+    def _new_path(self, suffix: str) -> str:
+        taken = {writing.path for writing in self._writings}
+        unix_ms = clock.unix_ms()
+        while (path := self._path_of(folder.new_name(unix_ms, self._port, suffix))) in taken or _exists(path):
+            unix_ms += 1
+        return path
+
+
+def _exists(path: str) -> bool:
+    return MACHINE.files.exists(path, follow_symlinks=False)
+
+
+def _link(path: str, second_path: str) -> None:
+    """Give a file a second name, or copy it if the file system has no links. Raises OSError."""
+    try:
+        MACHINE.files.link(MACHINE.files.realpath(path), second_path)
+    except OSError:
+        with (
+            MACHINE.files.open_file(path, "rb") as source,
+            Replacement(second_path, second_path + folder.PART, mode=0o600) as target,
+        ):
+            shutil.copyfileobj(source, target)

@@ -1,0 +1,36 @@
+"""The evidence that a caller states at the door: why the keys that it erases are not the only copy."""
+
+from __future__ import annotations
+
+import enum
+
+
+class Weight(enum.Enum):
+    """The consequence of a piece of evidence."""
+
+    PROOF = enum.auto()
+    """The node keeps nothing."""
+    LIKELY = enum.auto()
+    """The node keeps the keys, but raises no alarm: a key that the cluster lacks was probably deleted by a client."""
+    NONE = enum.auto()
+    """The node keeps the keys, compares them with the cluster, and raises an alarm if some are missing there."""
+
+
+class Evidence(enum.Enum):
+    """The kinds of evidence, each with its weight and its words for the log."""
+
+    NONE = Weight.NONE, "no other node is known to have them"
+
+    FINISHED_MOVE = Weight.PROOF, "a move has ended, and the other shard has them"
+    PREFIX = Weight.PROOF, "the master has their whole history"
+    LOST_WRITES_FILE = Weight.PROOF, "the master has their history, and the file of lost writes has the rest"
+    LIVING_MASTER = Weight.PROOF, "the former master works, and has them"
+
+    CRASH = Weight.LIKELY, "the master has their history, perhaps without the last moment before a crash"
+    ELECTION = Weight.LIKELY, "the master was elected in their durable shard, so it has all acknowledged writes"
+    LINKED_MASTER = Weight.LIKELY, "the former master had them, and its link was up"
+    NO_RECORD = Weight.LIKELY, "they are a replica's, from an append-only file without a record of its origin"
+
+    def __init__(self, weight: Weight, words: str) -> None:
+        self.weight = weight
+        self.words = words

@@ -1,0 +1,132 @@
+"""The kept files in a node's ``dir``: their names, their notes, and their limits.
+
+Notes       ``<name>.note`` has the file's line of INFO, so that a restart changes no verdict. A file without a note is
+            unchecked. A snapshot is ``<name>.part`` until it is complete.
+Limits      The files give way to those that Redis has too. :func:`surplus` has the rules.
+"""
+
+from __future__ import annotations
+
+import calendar
+import contextlib
+import os
+import time
+from collections.abc import Iterable
+from typing import Final
+
+import attrs
+
+from cluster.durable_files import remove_quietly
+from cluster.kept_files import NAME, KeptFile, State, from_description
+from cluster.lost_writes_file import PREFIX
+from cluster.machine import MACHINE
+
+FILES_MAX: Final = 10
+QUIET_FILES_MAX: Final = 2
+AGE_S_MAX: Final = 30 * 86_400
+QUIET_AGE_S_MAX: Final = 86_400
+MARGIN_BYTES: Final = 4 << 20
+"""The room that stays free beyond that for a snapshot: for the log, nodes.conf and the next writes."""
+NOTE: Final = ".note"
+PART: Final = ".part"
+_TIME: Final = "%Y%m%d-%H%M%S"
+_NOTE_BYTES_MAX: Final = 1024
+
+
+def new_name(unix_ms: int, port: int, suffix: str) -> str:
+    """Return the name of a file that is kept at this time."""
+    seconds, milliseconds = divmod(unix_ms, 1000)
+    return f"{PREFIX}{time.strftime(_TIME, time.gmtime(seconds))}.{milliseconds:03}-{port}{suffix}"
+
+
+def _age_s(file: KeptFile, unix_s: int) -> int:
+    match = NAME.fullmatch(file.name)
+    assert match is not None
+    digits = match["time"].replace("-", "")
+    try:
+        return unix_s - calendar.timegm((int(digits[:4]), *(int(digits[at : at + 2]) for at in range(4, 14, 2))))
+    except ValueError:
+        return 0  # The name has no date.
+
+
+def by_worth(files: Iterable[KeptFile]) -> list[KeptFile]:
+    """Return the files in the order in which they go: quiet ones by age, then the others by size.
+
+    So the small files of a master that restarts empty again and again never displace the first, full one.
+    """
+    return sorted(files, key=lambda file: (0, 0, file.name) if _is_quiet(file) else (1, file.size_bytes, file.name))
+
+
+def _is_quiet(file: KeptFile) -> bool:
+    return file.state is State.QUIET
+
+
+def surplus(files: Iterable[KeptFile], unix_s: int, free_bytes: int, data_bytes: int) -> tuple[KeptFile, str] | None:
+    """Return the file that must go next, with the cause; None within all limits. ``data_bytes``: the data in memory."""
+    files = by_worth(files)
+    if not files:
+        return None
+    for file in files:
+        if _age_s(file, unix_s) > (QUIET_AGE_S_MAX if _is_quiet(file) else AGE_S_MAX):
+            return file, "it has reached the limit of its age"
+    if len(files) > FILES_MAX or sum(map(_is_quiet, files)) > QUIET_FILES_MAX:
+        return files[0], "there are too many such files"
+    # The next snapshot or rewrite needs room beside the present files. It is smaller than the data in memory.
+    if free_bytes < data_bytes + MARGIN_BYTES:
+        return files[0], "the disk is short of room"
+    if sum(file.size_bytes for file in files[:-1]) > free_bytes:
+        return files[0], "these files take more room than is free"
+    return None
+
+
+def find_files(folder: str, port: int, spared: Iterable[str] = ()) -> list[KeptFile]:
+    """Return the kept files of the node with this port, and remove notes and parts without a file. Raises OSError.
+
+    ``spared`` are the names of the files that are being written.
+    """
+    names = MACHINE.files.listdir(folder)
+    own = [name for name in names if (match := NAME.match(name)) and match["port"] == str(port)]
+    files = [_read(folder, name) for name in sorted(own) if NAME.fullmatch(name)]
+    alive = {*spared, *(file.name for file in files)}
+    for name in own:
+        stem, suffix = os.path.splitext(name)
+        if suffix in (NOTE, PART) and stem not in alive:
+            remove_quietly(os.path.join(folder, name))
+    return files
+
+
+def _read(folder: str, name: str) -> KeptFile:
+    path, noted = os.path.join(folder, name), None
+    with contextlib.suppress(OSError), MACHINE.files.open_file(path + NOTE, "rb") as note:
+        noted = from_description(note.read(_NOTE_BYTES_MAX).decode("latin-1"))
+    return attrs.evolve(noted or KeptFile(name), name=name, size_bytes=size_of(path))
+
+
+def size_of(path: str) -> int:
+    """Return the size of a kept snapshot or folder; 0 if it cannot be read."""
+    try:
+        return sum(MACHINE.files.stat(each).st_size for each in _paths_in(path))
+    except OSError:
+        return 0
+
+
+def _paths_in(path: str) -> list[str]:
+    files = MACHINE.files
+    return [os.path.join(path, name) for name in files.listdir(path)] if files.isdir(path) else [path]
+
+
+def write_note(path: str, file: KeptFile) -> None:
+    """Write the note of a file. Without it, the next start compares the file again."""
+    with contextlib.suppress(OSError), MACHINE.files.open_file(path + NOTE, "wb") as note:
+        note.write(file.describe().encode() + b"\n")
+
+
+def remove(path: str) -> None:
+    """Remove a kept snapshot or folder with its note, as far as the disk allows."""
+    with contextlib.suppress(OSError):
+        for each in _paths_in(path):
+            remove_quietly(each)
+        if MACHINE.files.isdir(path):
+            MACHINE.files.rmdir(path)
+    remove_quietly(path + PART)
+    remove_quietly(path + NOTE)

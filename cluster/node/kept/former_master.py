@@ -1,0 +1,44 @@
+"""The evidence of a replica that leaves its master: that master still has the replica's keys, if it is alive."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from cluster import clock
+from cluster.node.kept.evidence import Evidence
+
+if TYPE_CHECKING:
+    from cluster.node.server import Server
+
+VALID_MS: Final = 600_000
+"""The time for which the evidence counts. The former master may fail while the new one does not answer."""
+
+
+class FormerMaster:
+    """The master that one server has left last."""
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self._evidence = Evidence.NONE
+        self._left_ms = 0
+        self._version: object = None
+
+    def note_leaving(self) -> None:
+        """Note the state of the present master, before this server follows another one or becomes a master."""
+        if self._server.replication.state.link_up:
+            self._evidence, self._left_ms = self._of_linked_master(), clock.monotonic_ms()
+            self._version = self._server.kept.origins.version
+
+    def _of_linked_master(self) -> Evidence:
+        """Return the evidence of a link that is up. The link to a lost machine stays up until ``repl-timeout``."""
+        server, stream = self._server, self._server.replication.state
+        if server.cluster is None:
+            # Sentinels change the master because it has failed. Without them, an operator has given the order.
+            return Evidence.NONE if server.replication.is_monitored() else Evidence.LINKED_MASTER
+        living = {(node.ip, node.port) for node in server.cluster.nodes.values() if not node.is_suspected}
+        return Evidence.LIVING_MASTER if (stream.master_host, stream.master_port) in living else Evidence.NONE
+
+    def evidence(self) -> Evidence:
+        """Return the evidence that the former master has the present data set."""
+        is_current = self._version == self._server.kept.origins.version
+        return self._evidence if is_current and clock.monotonic_ms() - self._left_ms < VALID_MS else Evidence.NONE

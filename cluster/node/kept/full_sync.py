@@ -1,0 +1,140 @@
+"""The old data set of a replica during a full synchronisation: the evidence about it, and the wait for its file.
+
+The first bytes of the master's snapshot name its origin. If they give no proof, a child writes the old data set while
+the rest arrives. The replica replaces its data only when that child has ended.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from cluster.errors import RdbError
+from cluster.kept_files import Reason
+from cluster.node.kept.evidence import Evidence
+from cluster.node.kept.origins import origin_of_snapshot
+from cluster.node.replication.peer_commands import PeerConnection
+from cluster.persistence.rdb_cursor import Cursor, ShortRead
+from cluster.persistence.rdb_format import Opcode
+from cluster.persistence.snapshot import BOOKMARK_FIELD, ORIGIN_FIELD
+from cluster.replication.lost_writes import has_writes
+from cluster.replication.origin import Origin, Relation, Span, parse_origin, relate, with_ancestor
+
+if TYPE_CHECKING:
+    from cluster.node.kept.writing import Writing
+    from cluster.node.replication.lost_writes import LostWrites
+    from cluster.node.server import Server
+
+HEAD_BYTES: Final = 64 << 10
+"""The beginning of a snapshot in which its auxiliary fields are sought."""
+ENQUIRY_S: Final = 0.9
+"""The longest wait for the INFO of a master whose snapshots have no origin."""
+IDLE_BYTES_MAX: Final = 1 << 20
+"""The longest end of a stream that is searched for writes."""
+_MAGIC_BYTES: Final = 9
+
+
+class OldData:
+    """The data set that one snapshot of the master is about to replace."""
+
+    def __init__(self, server: Server, address: tuple[str, int], place: Span, lost_writes: LostWrites | None) -> None:
+        """``place`` is that of the snapshot. ``lost_writes`` is the account of a former master."""
+        self._server = server
+        self._address = address
+        self._place = place
+        self._lost_writes = lost_writes
+        self._head: bytes | None = b""
+        """The first bytes of the snapshot; None after the decision."""
+        self._writing: Writing | None = None
+        self.master_origin = Origin()
+
+    async def note_data(self, data: bytes) -> None:
+        """Note the next bytes of the snapshot, and decide when its head is complete."""
+        if self._head is not None:
+            self._head += data[:HEAD_BYTES]
+            if len(self._head) >= HEAD_BYTES:
+                await self._decide(self._head)
+
+    async def release(self, keep_alive: Callable[[], None]) -> None:
+        """Return when the old data set may be erased. ``keep_alive`` is called during a wait."""
+        if self._head is not None:
+            await self._decide(self._head)
+        while self._writing is not None and not self._writing.has_ended():
+            keep_alive()
+            with trio.move_on_after(0.1):
+                await self._writing.wait()
+            await trio.lowlevel.checkpoint_if_cancelled()  # The link can close just after the wake-up.
+
+    async def _decide(self, head: bytes) -> None:
+        self._head = None
+        door, aux = self._server.kept, _aux_fields(head)
+        ancestors = origin_of_snapshot(aux).ancestors
+        # A master that knows only SYNC names no history.
+        self.master_origin = Origin(None, with_ancestor(self._place, ancestors) if self._place.offset >= 0 else ())
+        if not door.is_on or not self._server.replication.has_keys():
+            return
+        if ORIGIN_FIELD not in aux and self._relation() is Relation.UNRELATED:
+            await self._ask_for_former_history()
+        self._writing = door.begin_keeping(Reason.FULL_SYNC, self._evidence(aux))
+
+    def _relation(self) -> Relation:
+        return relate(self._server.kept.origins.present(), self.master_origin, self._place.replid)
+
+    async def _ask_for_former_history(self) -> None:
+        """Add the one former history that a master of Redis, Valkey or an earlier release names in INFO."""
+        server, info = self._server, {}
+        with trio.move_on_after(ENQUIRY_S), contextlib.suppress(OSError, ValueError):
+            link = await PeerConnection.open(server, *self._address, uses_tls=server.settings.tls_replication)
+            with link:
+                info = await link.fields_of(b"INFO", b"replication")
+        await trio.lowlevel.checkpoint_if_cancelled()
+        first_foreign = info.get("second_repl_offset", "")
+        if info.get("master_replid") == self._place.replid and first_foreign.isdecimal() and len(first_foreign) < 20:
+            former = parse_origin(f"- {Span.exactly(info.get('master_replid2', ''), int(first_foreign) - 1)}")
+            self.master_origin = Origin(None, with_ancestor(self._place, former.ancestors))
+
+    # The evidence, the strongest first ----------------------------------------------------------------------
+
+    def _evidence(self, aux: Mapping[bytes, bytes]) -> Evidence:
+        relation = self._relation()
+        if relation is Relation.PREFIX or (relation is Relation.AHEAD and self._is_ahead_without_writes()):
+            return Evidence.PREFIX
+        if relation is Relation.UNRELATED:
+            return self._evidence_without_history()
+        if self._lost_writes is not None and self._lost_writes.has_all:
+            return Evidence.LOST_WRITES_FILE
+        if relation is Relation.NEAR:
+            return Evidence.CRASH
+        return Evidence.ELECTION if self._is_of_same_durable_shard(aux) else Evidence.NONE
+
+    def _is_ahead_without_writes(self) -> bool:
+        """Return whether the master lacks only pings and messages, as after the failover of an idle shard."""
+        stream, feed = self._server.replication.state, self._server.replication.feed
+        shared = self.master_origin.span_of(stream.replid)
+        feed.settle()
+        if shared is None or feed.backlog is None or shared.offset + 1 < feed.backlog.first_byte_offset:
+            return False
+        size = stream.master_repl_offset - shared.offset
+        return 0 < size <= IDLE_BYTES_MAX and not has_writes(feed.backlog.read(shared.offset + 1, size))
+
+    def _is_of_same_durable_shard(self, aux: Mapping[bytes, bytes]) -> bool:
+        """Return whether both data sets have a position in one durable shard. A takeover begins another shard."""
+        own = self._server.shard.snapshot_bookmark().partition(":")[0]
+        return bool(own) and own.encode() == aux.get(BOOKMARK_FIELD, b"").partition(b":")[0]
+
+    def _evidence_without_history(self) -> Evidence:
+        door = self._server.kept
+        return Evidence.NO_RECORD if door.origins.is_replica_without_record else door.former_master.evidence()
+
+
+def _aux_fields(head: bytes) -> dict[bytes, bytes]:
+    """Return the complete auxiliary fields at the beginning of a snapshot."""
+    cursor, fields = Cursor(head, _MAGIC_BYTES), {}
+    with contextlib.suppress(ShortRead, RdbError):  # The load reports damage.
+        while cursor.byte() == Opcode.AUX:
+            name = cursor.string()
+            fields[name] = cursor.string()
+    return fields

@@ -1,0 +1,163 @@
+"""The origin of this node's data set (replication/origin.py), and its way across restarts.
+
+Snapshots   A snapshot has its origin in an auxiliary field. Those of other servers name only their place.
+AOF         The append-only file stays as Redis writes it. The record ``<appendfilename>.origin`` beside it names the
+            origin of the file at some size. The cron renews the record, and a shutdown leaves an exact one.
+            After a crash, the file's further bytes tell about how much further the stream has gone.
+Invariants  The record is never synced. If it is missing, damaged or of other files, the origin is empty.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import zlib
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Final
+
+from cluster.machine import MACHINE
+from cluster.persistence.aof_adapter import AofState
+from cluster.persistence.snapshot import ORIGIN_FIELD
+from cluster.replication.origin import Origin, Span, parse_origin, with_ancestor
+
+if TYPE_CHECKING:
+    from cluster.node.server import Server
+
+RECORD_SUFFIX: Final = ".origin"
+SLACK_BYTES: Final = 128
+"""The bytes by which a stream may have grown more than the file since the record: a PING, a SELECT, a GETACK."""
+_RECORD_BYTES_MAX: Final = 8192
+_CHECKSUM_BYTES: Final = 8
+
+
+def origin_of_snapshot(aux: Mapping[bytes, bytes]) -> Origin:
+    """Return the origin that the auxiliary fields of a snapshot name."""
+    if ORIGIN_FIELD in aux:
+        return parse_origin(aux[ORIGIN_FIELD].decode("latin-1"))
+    replid, offset = (aux.get(name, b"").decode("latin-1") for name in (b"repl-id", b"repl-offset"))
+    return parse_origin(f"{replid}:{offset}:{offset} {replid}:{offset}:{offset}")
+
+
+class Origins:
+    """The origin of one server's data set."""
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self._stream = server.replication.state
+        self._loaded = Origin()
+        self._loaded_version: tuple[int, int] | None = None
+        self._lacks_record = False
+        self._recorded: tuple[object, ...] = ()
+        self._base: tuple[str, str] = ("", "")
+        """The name of the base of the append-only file, and its mark."""
+
+    @property
+    def version(self) -> tuple[int, int]:
+        """A value that changes whenever the data set does, except by expiry and eviction."""
+        return self._stream.data_set_number, self._server.saving.saver.saved_changes + self._server.keyspace.dirty
+
+    @property
+    def is_as_loaded(self) -> bool:
+        """True while the data set is the one that the start has loaded."""
+        return self.version == self._loaded_version
+
+    def present(self) -> Origin:
+        """Return the origin of the data set. Its place is the earliest known one, because most nodes have that."""
+        stream = self._stream
+        place, ancestors = self._loaded.place if self.is_as_loaded else None, stream.ancestors
+        if self._server.replication.feed.backlog is None:  # No stream counts the writes.
+            return Origin(place, ancestors)
+        replid, offset, _database = stream.last_write
+        if replid == stream.replid and offset < stream.second_repl_offset:
+            replid = stream.replid2
+        latest = Span.exactly(stream.replid, stream.master_repl_offset)
+        return Origin(place or Span.exactly(replid, offset), with_ancestor(latest, ancestors))
+
+    @property
+    def is_replica_without_record(self) -> bool:
+        """True while a replica has the data of an append-only file of Redis or of an earlier release."""
+        return self._lacks_record and self.is_as_loaded
+
+    def snapshot_loaded(self, aux: Mapping[bytes, bytes]) -> None:
+        """Take the origin of the snapshot that the start has loaded."""
+        self._start_from(origin_of_snapshot(aux))
+
+    def aof_loaded(self) -> None:
+        """Take the origin of the append-only file that the start has loaded."""
+        origin = self._read_record()
+        self._lacks_record = not origin.ancestors and self._server.loader.is_replica()
+        self._start_from(origin)
+
+    def _start_from(self, origin: Origin) -> None:
+        self._loaded, self._loaded_version = origin, self.version
+        self._stream.ancestors = origin.ancestors
+
+    def forget(self) -> None:
+        """Forget the origin, because the node erases the data set and takes no other in its place."""
+        self._loaded_version, self._stream.ancestors = None, ()
+
+    # The record beside the append-only file -----------------------------------------------------------------
+
+    def record(self) -> None:
+        """Renew the record if the append-only file has the whole data set. A failure costs only evidence."""
+        aof, stream = self._server.aof, self._stream
+        if aof.state is not AofState.ON or aof.buffer_bytes or self._is_in_a_command():
+            return
+        # The heartbeats of a durable shard move the offset all the time, but its members all know the last write.
+        offset = stream.last_write.offset if stream.rules.counts_positions else stream.master_repl_offset
+        facts = (aof.folder.manifest.base, aof.current_size, stream.replid, offset)
+        if facts == self._recorded or not (origin := str(self.present())):
+            return
+        with contextlib.suppress(OSError):
+            text = f"{self._base_mark()} {self._aof_bytes()} {origin}".encode()
+            descriptor = MACHINE.files.open(self._record_path(), os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o644)
+            try:
+                MACHINE.files.pwrite(descriptor, b"%08x %b\n" % (zlib.crc32(text), text), 0)
+            finally:
+                MACHINE.files.close(descriptor)
+            self._recorded = facts
+
+    def _is_in_a_command(self) -> bool:
+        return self._server.loader.is_loading or self._server.scripting.is_busy
+
+    def _read_record(self) -> Origin:
+        try:
+            with MACHINE.files.open_file(self._record_path(), "rb") as file:
+                checksum, _, text = file.read(_RECORD_BYTES_MAX).partition(b"\n")[0].partition(b" ")
+            mark, size, words = text.decode("latin-1").split(" ", 2)
+            if checksum != b"%08x" % zlib.crc32(text) or mark != self._base_mark():
+                return Origin()
+            return after_growth(parse_origin(words), self._aof_bytes() - int(size))
+        except (OSError, ValueError):
+            return Origin()
+
+    def _aof_bytes(self) -> int:
+        folder = self._server.aof.folder
+        return sum(MACHINE.files.stat(folder.path(file.name)).st_size for file in folder.manifest.files)
+
+    def _record_path(self) -> str:
+        return self._server.aof.folder.path(self._server.settings.appendfilename + RECORD_SUFFIX)
+
+    def _base_mark(self) -> str:
+        """Return a word that changes with the base file, also if an operator replaces it. Raises OSError."""
+        folder = self._server.aof.folder
+        base = folder.manifest.base
+        if base is None:
+            return "-"
+        if self._base[0] != base.name:
+            with MACHINE.files.open_file(folder.path(base.name), "rb") as file:
+                size = file.seek(0, os.SEEK_END)
+                file.seek(max(size - _CHECKSUM_BYTES, 0))
+                self._base = base.name, f"{zlib.crc32(os.fsencode(base.name)):08x}-{size}-{file.read().hex()}"
+        return self._base[1]
+
+
+def after_growth(recorded: Origin, grown_bytes: int) -> Origin:
+    """Return the origin of an append-only file that has grown by some bytes since its record, or has shrunk."""
+    if not grown_bytes or not recorded.ancestors:
+        return recorded
+    latest, *earlier = recorded.ancestors
+    span = Span(latest.replid, latest.offset, max(latest.reach + grown_bytes + SLACK_BYTES, 0))
+    if grown_bytes < 0:  # After a power cut or a truncation, the file may end in any of its histories.
+        span, earlier = span._replace(offset=0), []
+    return Origin(None if recorded.place is None else span, (span, *earlier))

@@ -1,0 +1,105 @@
+"""The origin of a data set: the replication histories from which it comes, and how far it has each of them.
+
+Role        Before a full synchronisation, a replica compares its origin with that of the master's snapshot. If its own
+            history is a prefix of the master's, the master has all its keys or their successors (cluster/node/kept/).
+            Redis remembers one former replication id, and none across a restart from an append-only file.
+Invariants  An origin is evidence about keys only. No partial synchronisation rests on it.
+Format      Words with blanks between them: the place, or ``-``, and then the ancestors, the latest first. Each is
+            ``<replication id>:<offset>:<reach>``.
+"""
+
+from __future__ import annotations
+
+import enum
+import re
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+import attrs
+
+ANCESTORS_MAX: Final = 32
+"""The most histories that a data set remembers. Each failover and each restart of a master adds one."""
+_NO_PLACE: Final = "-"
+_SPAN: Final = re.compile(r"([0-9a-f]{40}):(\d{1,19}):(\d{1,19})", re.ASCII)
+
+
+class Span(NamedTuple):
+    """The part of a history that a data set has: from its beginning to ``offset``, and perhaps to ``reach``.
+
+    The two differ only after a crash, because an append-only file has no offsets.
+    """
+
+    replid: str
+    offset: int
+    reach: int
+
+    @classmethod
+    def exactly(cls, replid: str, offset: int) -> Span:
+        return cls(replid, offset, offset)
+
+    def __str__(self) -> str:
+        return f"{self.replid}:{self.offset}:{self.reach}"
+
+
+class Relation(enum.Enum):
+    """The relation of a replica's data set to that of a master."""
+
+    PREFIX = enum.auto()
+    """The master has all of the replica's history."""
+    NEAR = enum.auto()
+    """One of them has crashed, and the histories part within the moment before that crash, or not at all."""
+    AHEAD = enum.auto()
+    """The master has only a beginning of the replica's history."""
+    UNRELATED = enum.auto()
+    """The master does not know the replica's history, or the replica has writes outside of any."""
+
+
+@attrs.frozen
+class Origin:
+    """The origin of one data set."""
+
+    place: Span | None = None
+    """The span that has all writes of the data set. None if no stream has counted its last writes."""
+    ancestors: tuple[Span, ...] = ()
+    """The spans that the data set contains, the latest first."""
+
+    def span_of(self, replid: str) -> Span | None:
+        """Return the part of a history that the data set contains, or None."""
+        return next((span for span in self.ancestors if span.replid == replid), None)
+
+    def __str__(self) -> str:
+        return " ".join((str(self.place or _NO_PLACE), *map(str, self.ancestors))) if self.ancestors else ""
+
+
+def parse_origin(text: str) -> Origin:
+    """Return the origin in a text. A text that is none gives the empty origin, which proves nothing."""
+    first, *others = text.split(" ", ANCESTORS_MAX + 1)[: ANCESTORS_MAX + 1]
+    place, ancestors = _parse_span(first), [span for word in others if (span := _parse_span(word)) is not None]
+    if len(ancestors) != len(others) or (place is None and first != _NO_PLACE):
+        return Origin()
+    return Origin(place, tuple(ancestors))
+
+
+def _parse_span(word: str) -> Span | None:
+    match = _SPAN.fullmatch(word)
+    return Span(match[1], int(match[2]), int(match[3])) if match else None
+
+
+def with_ancestor(latest: Span, earlier: Iterable[Span]) -> tuple[Span, ...]:
+    """Return the ancestors of a data set that has a further span. Of two spans of one history, the longer counts."""
+    spans = [latest, *earlier]
+    longest = max(span for span in spans if span.replid == latest.replid)
+    return (longest, *(span for span in spans if span.replid != latest.replid))[:ANCESTORS_MAX]
+
+
+def relate(own: Origin, master: Origin, master_replid: str) -> Relation:
+    """Return the relation of a replica's data set to a snapshot of the history ``master_replid``."""
+    place = own.place
+    shared = None if place is None else master.span_of(place.replid)
+    if place is None or shared is None:
+        return Relation.UNRELATED
+    # A history that goes on has every byte that a replica can have got from it.
+    end = place.offset if place.replid == master_replid else place.reach
+    if end <= shared.offset:
+        return Relation.PREFIX
+    return Relation.NEAR if place.offset <= shared.reach else Relation.AHEAD
