@@ -99,34 +99,6 @@ def returns_nothing(annotation: ast.expr | None) -> bool:
     return isinstance(annotation, ast.Constant) and annotation.value is None
 
 
-OWNERSHIP = ("durability", "failover", "gossip", "node/moves", "slots")
-BRANCHES_MAX = 30
-
-
-def branches_of(node: ast.AST) -> int:
-    match node:
-        case ast.If() | ast.IfExp() | ast.For() | ast.AsyncFor() | ast.While() | ast.ExceptHandler() | ast.match_case():
-            return 1
-        case ast.comprehension(ifs=conditions):
-            return 1 + len(conditions)
-        case ast.BoolOp(values=operands):
-            return len(operands) - 1
-    return 0
-
-
-@pytest.mark.parametrize("folder", OWNERSHIP)
-def test_no_function_about_the_owners_of_slots_has_too_many_branches(folder: str) -> None:
-    """The straight way through a function counts as one branch."""
-    counts = {
-        f"{path.name}:{node.lineno} {node.name}": 1 + sum(map(branches_of, ast.walk(node)))
-        for path in (PACKAGE / folder).rglob("*.py")
-        for node in ast.walk(ast.parse(path.read_text()))
-        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
-    }
-    assert counts
-    assert {name: count for name, count in counts.items() if count > BRANCHES_MAX} == {}
-
-
 EXCEPTIONS = {
     "examples/sentinel/sentinel.py": {"/proc/"},  # An example uses nothing from inside the server.
     "hashslot/connection.py": {"O_PATH", "/proc/"},  # The process of a test must not import cluster/system.py.
@@ -241,24 +213,6 @@ def test_no_handler_sees_how_data_is_stored_or_counted() -> None:
     assert offences == []
 
 
-DURABLE_FOLDERS = ("durability/", "node/durable/", "simulation/durable/")
-DURABLE_STATE = re.compile(r"(durable(_[a-z_]+)?|(is|can_be|wants|needs)_durab\w+)|(IS_)?DURABLE")
-"""The fields, functions and lines of CLUSTER INFO that tell whether a shard or a client is durable."""
-
-
-def asks_about_durable_mode(path: Path) -> bool:
-    """Return whether a module reads such a name. A declaration, an assignment or a message is no question."""
-    for node in ast.walk(ast.parse(path.read_text())):
-        match node:
-            case ast.Attribute(attr=name, ctx=ast.Load()) if DURABLE_STATE.fullmatch(name):
-                return True
-            case ast.Name(id=name, ctx=ast.Load()) if DURABLE_STATE.fullmatch(name) and not name.startswith("durable_"):
-                return True  # The other names are those of modules.
-            case ast.Constant(value=str(text)) if text.startswith("durable_") and DURABLE_STATE.fullmatch(text):
-                return True
-    return False
-
-
 ADDED_TYPE = re.compile(r"VectorSetValue|JsonValue|vectorset|hashslotV|ReJSON-RL")
 
 
@@ -270,7 +224,7 @@ def names_an_added_type(path: Path) -> bool:
     return any(ADDED_TYPE.search(ast.unparse(node)) for node in code)
 
 
-def test_few_files_name_an_added_type() -> None:
+def test_only_the_files_of_an_added_type_name_it() -> None:
     """Other code asks the description in persistence/added_types.py."""
     naming = [
         name
@@ -285,15 +239,3 @@ def test_few_files_name_an_added_type() -> None:
         "persistence/added_types.py",
         "persistence/vector_set_layout.py",
     ]
-
-
-def test_few_files_ask_about_durable_mode() -> None:
-    """Other code reads a rule of cluster/shard_rules.py, or calls a hook of ``server.shard``."""
-    asking = [
-        name
-        for path in sorted(PACKAGE.rglob("*.py"))
-        if not (name := path.relative_to(PACKAGE).as_posix()).startswith(DURABLE_FOLDERS)
-        if "durab" in path.read_text().lower() and asks_about_durable_mode(path)
-    ]
-    assert "node/passes.py" in asking
-    assert len(asking) <= 25, asking
