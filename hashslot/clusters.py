@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from inspect import signature
@@ -414,7 +415,8 @@ def _durable_field(node: Server, name: str) -> str:
 
 
 def _durable_position(node: Server) -> list[int]:
-    return [int(number) for number in _durable_field(node, "position").split(":") if number != "none"]
+    """Return the term and the index, or nothing. Hashslot 0.2 writes ``1:2`` for ``1-2``."""
+    return [int(number) for number in re.findall(r"\d+", _durable_field(node, "position"))]
 
 
 def _slots_of(shard: int, masters: int) -> str:

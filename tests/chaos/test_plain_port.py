@@ -96,7 +96,7 @@ def test_connections_to_a_silent_master_close_and_new_ones_wait_for_its_successo
             client.send("INCR", "silent")
         for node in replicas:
             eventually(lambda node=node: node.info()["plain_waiting_clients"] == "1")
-        latest = max(replicas, key=lambda node: [*map(int, node.cluster_info()["durable_position"].split(":"))])
+        latest = max(replicas, key=lambda node: [*map(int, node.cluster_info()["durable_position"].split("-"))])
         latest.call("CLUSTER", "FAILOVER", "FORCE")
         assert [client.recv_until_closed() for client in passed_on] == [b"", b""]
         assert sorted(client.reply() for client in new) == [1, 2]

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from unittest import mock
+
 import pytest
 
 import hashslot
+from hashslot.clusters import _durable_position
 
 DURABLE = {"durable-writes": "yes"}
 
@@ -36,3 +39,9 @@ def test_a_write_survives_its_master_without_wait(masters: int) -> None:
 def test_durable_writes_need_replicas() -> None:
     with pytest.raises(hashslot.StartError, match="needs replicas"):
         hashslot.Cluster(masters=1, replicas=0, directives=DURABLE).start()
+
+
+@pytest.mark.parametrize(("text", "position"), [(b"2-517", [2, 517]), (b"2:517", [2, 517]), (b"none", [])])
+def test_the_position_of_a_member_is_read_in_the_forms_of_all_releases(text: bytes, position: list[int]) -> None:
+    node = mock.Mock(call=lambda *_words: b"durable_position:%b\r\n" % text)
+    assert _durable_position(node) == position

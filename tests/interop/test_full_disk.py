@@ -305,8 +305,8 @@ def test_a_durable_shard_acknowledges_only_what_a_majority_has_stored(
         place.fill(victim)
         writer.send("SET", "big", DATA)
         eventually(lambda: persistence(victim)["aof_last_write_status"] == "err")
-        term, index = master.cluster_info()["durable_position"].split(":")
-        eventually(lambda: cluster.nodes[1].cluster_info()["durable_position"] == f"{term}:{index}")
+        term, index = master.cluster_info()["durable_position"].split("-")
+        eventually(lambda: cluster.nodes[1].cluster_info()["durable_position"] == f"{term}-{index}")
         assert int(master.cluster_info()["durable_committed"]) < int(index)
         assert not select.select([writer.sock], [], [], 0)[0]
 

@@ -256,7 +256,7 @@ class DurableMode(ShardHooks):
             "writes": shard.charter.mode if shard.is_active else self._server.settings.durable_writes,
             "state": "fail" if self._refusal else "disk-error" if shard.ctx.state.failing_files else "ok",
             "term": str(shard.term),
-            "position": f"{shard.position[0]}:{shard.position[1]}" if shard.has_data else "none",
+            "position": f"{shard.position[0]}-{shard.position[1]}" if shard.has_data else "none",
             "committed": str(self.engine.commits.committed),
             "members": ",".join(shard.ctx.state.durable_members),
             "silent_members": ",".join(self.engine.members.silent() if shard.is_active and not shard.exile else ()),
