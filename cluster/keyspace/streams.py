@@ -3,7 +3,7 @@
 Role        Adds, deletes, trims and finds entries, and maintains the counters that XINFO reports. Entries are stored in
             nodes (cluster/native/stream_nodes.py). Bisection finds the node of an id.
 Invariants  ``length`` is the number of live entries.
-            A node that loses its last entry by a deletion is removed. A trimmed node may stay empty, as in Redis.
+            Each node has a live entry. Redis can keep a trimmed node without one, which Redis 8.8 refuses to load.
             Ids of live entries are not greater than ``last_id``, unless XSETID was replicated from another server.
             A stream may be empty; its key stays.
 Source      t_stream.c, stream.h; rax.c for the number of nodes of the tree; debug.c (xorObjectDigest).
@@ -193,12 +193,10 @@ class StreamValue:
 
     def greatest_id(self) -> StreamId:
         """Return the id of the last live entry, or 0 if there is none."""
-        for node in reversed(self.nodes):
-            if not node.dead_count:
-                return node.last_id
-            if node.live_count:
-                return node.id_at(node.span(0, MAX_ID, 1, True)[0])
-        return 0
+        if not self.nodes:
+            return 0
+        node = self.nodes[-1]
+        return node.id_at(node.span(0, MAX_ID, 1, True)[0]) if node.dead_count else node.last_id
 
     def edge_id(self) -> StreamId:
         """Return the id of the first entry, even if it was deleted; the greatest possible id if there is none."""
@@ -247,6 +245,11 @@ class StreamValue:
             self.first_id = self._least_id()
         return deleted
 
+    def drop_empty_nodes(self) -> None:
+        """Remove the nodes without live entries, which the files of Redis and of Hashslot 0.2 can have."""
+        self.nodes = [node for node in self.nodes if node.live_count]
+        self._counted = self._counted_bytes = self._tree_nodes = 0
+
     def _drop_nodes(self, first: int, count: int) -> None:
         nodes = self.nodes
         for node in nodes[first : min(first + count, self._counted)]:
@@ -279,10 +282,12 @@ class StreamValue:
                     positions = node.span(0, MAX_ID, self.length - trim.threshold, False)
                 else:
                     positions = node.span(0, trim.threshold - 1, 0, False) if trim.threshold else []
-                if positions:
+                if len(positions) == live:
+                    dropped += 1  # The entries from the threshold on are deleted ones.
+                elif positions:
                     node.delete(positions)
-                    self.length -= len(positions)
-                    deleted += len(positions)
+                self.length -= len(positions)
+                deleted += len(positions)
             break
         if dropped:
             self._drop_nodes(0, dropped)

@@ -9,6 +9,7 @@ Layout      Nodes (an id of 16 bytes, big-endian, and a listpack with entries re
             statistics, which are ignored. Version 5 (8.8) ends each group with the ids that XNACK released. Both are
             known from the payloads of Redis 8.8. keyspace/producers.py and consumer_groups.py fit them into version 2.
 Invariants  Nodes are kept unchanged, including deleted entries, so that reading and writing gives the same bytes.
+            Only a node without live entries is dropped.
             The ids of live entries ascend, and the length is their number. Redis does not check this. This module
             corrects a wrong length; ``damaged_values`` repairs other damage.
 Units       ``*_ms`` are Unix milliseconds.
@@ -101,6 +102,7 @@ def read_stream(cursor: Cursor, version: int, read_nodes: NodeReader) -> StreamV
             raise cursor.error("Stream length inconsistent with rax entries")
         cursor.repair(WRONG_LENGTH)  # The release candidates of Redis 5.0 did not subtract deleted entries.
         stream.entries_added = max(stream.entries_added, stream.length)
+    stream.drop_empty_nodes()
     if greatest_id > stream.last_id:
         cursor.repair(LOW_LAST_ID)
         stream.last_id = greatest_id

@@ -392,3 +392,13 @@ def test_counters_wrap_as_64_bits_do(bench: ServerHarness, client: BenchClient) 
     assert client.ask("RESTORE", "t", "0", payload[payload.index(b"\n") + 1 : -2]) == b"+OK\r\n"
     assert b"entries-added\r\n:0\r\n" in client.ask("XINFO", "STREAM", "t")
     assert b"entries-read\r\n:-92233720368547758" in client.ask("XINFO", "GROUPS", "t")
+
+
+@pytest.mark.parametrize("trimming", ["XTRIM s MINID 3-0", "XADD s MINID 3-0 4-0 f v"])
+def test_trimming_leaves_no_node_without_entries(client: BenchClient, trimming: str) -> None:
+    client.ask("CONFIG", "SET", "stream-node-max-entries", "3")
+    for request in ("XADD s 1-0 f v", "XADD s 2-0 f v", "XADD s 3-0 f v", "XDEL s 3-0", trimming):
+        client.ask(*request.split())
+    left = int(trimming.startswith("XADD"))
+    assert client.ask("XLEN", "s") == b":%d\r\n" % left
+    assert b"radix-tree-keys\r\n:%d\r\n" % left in client.ask("XINFO", "STREAM", "s")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import random
 import re
+import shutil
 from collections.abc import Iterator
 from typing import Any
 
@@ -195,3 +196,24 @@ def test_records_and_released_entries_come_from_redis_8_8_and_pass_through_redis
         assert ours.call("XINFO", "GROUPS", "k") == real.call("XINFO", "GROUPS", "k")
         [(_key, entries)] = ours.call("XREADGROUP", "GROUP", "g", "d", "CLAIM", LONG_MS, "STREAMS", "k", ">")
         assert [entry[0] for entry in entries] == [ids[2], ids[0]]
+
+
+@pytest.mark.parametrize("origin", ["own trimming", "RESTORE", "snapshot of Redis 7.0"])
+def test_redis_8_8_loads_a_stream_whose_node_has_lost_all_entries(origin: str) -> None:
+    with OurNode() as ours, RealRedis() as old:
+        trimmer = ours if origin == "own trimming" else old
+        for request in ("XADD s 1-0 f v", "XADD s 2-0 f v", "XADD s 3-0 f v", "XDEL s 3-0", "XTRIM s MINID 3-0"):
+            trimmer.call(*request.split())
+        if origin == "RESTORE":
+            ours.call("RESTORE", "s", 0, old.call("DUMP", "s"))
+        elif trimmer is old:
+            old.call("SAVE")
+            ours.stop()
+            shutil.copy(old.directory / "dump.rdb", ours.directory)
+            ours.start()
+        ours.call("SAVE")
+        newer = make_server("redis-8.8")
+        shutil.copy(ours.directory / "dump.rdb", newer.directory)
+        with newer:
+            assert newer.call("RESTORE", "copy", 0, ours.call("DUMP", "s")) == b"OK"
+            assert [newer.call("XADD", key, "3-*", "f", "v") for key in ("s", "copy")] == [b"3-1"] * 2
