@@ -55,7 +55,10 @@ NO_REPLICA: Final = b"CLUSTERDOWN A durable shard needs a synchronized replica"
 NOT_IN_STEP: Final = b"CLUSTERDOWN This replica is not in step with the master of a durable shard"
 HALTED: Final = b"CLUSTERDOWN This node has left its durable shard after an internal error"
 STOPPED: Final = b"CLUSTERDOWN This node takes no part in its durable shard. See durable_stopped in CLUSTER INFO"
-ON_REPLICA: Final = "A replica of a durable shard has the value of its master. Send this command to the master"
+IGNORED: Final = (
+    "my shard is not durable, so my durable-writes {0} has no effect, and a failover can lose writes. Send "
+    "CONFIG SET durable-writes {0} to the master."
+)
 OPEN_SLOT: Final = "Slot {} is moving key by key. Finish that first, for example with redis-cluster-cli fix"
 FOREIGN_NODE: Final = "Node {} of this shard is not Hashslot, and cannot take part in durable writes"
 
@@ -86,6 +89,9 @@ class Durability:
         self._defended_ms = 0
         self._reminded_ms = 0
         self._foreign_id = ""
+        self.dropped_mode = ""
+        """The value that this node had as a replica of an ordinary shard, from its promotion until the next order."""
+        self._has_warned = False
         self.is_gathering = False
         """True if the writes of this pass wait for the next mark, and with them all replies that show data."""
         if ctx.state.durable_record:
@@ -113,6 +119,13 @@ class Durability:
             return self.shard.is_active
         master = self._ctx.state.myself.master
         return master is None or master.rules is DURABLE
+
+    @property
+    def ignored_mode(self) -> str:
+        """The value of ``durable-writes`` that this node was given, while its shard is ordinary; otherwise nothing."""
+        if self.is_wanted:
+            return ""
+        return self.dropped_mode if self.shard.wanted_mode == "no" else self.shard.wanted_mode
 
     # -- clients --------------------------------------------------------------------------------------
 
@@ -224,6 +237,7 @@ class Durability:
             shard.join(with_past(shard, first))
             shard.is_new = True
             self._election.lead()
+        self.dropped_mode = ""
         self.storage.follow_settings()
         if not shard.leads or shard.charter.mode == "no":
             shard.want_mode(shard.charter.mode)
@@ -232,6 +246,7 @@ class Durability:
 
     def _on_promotion(self) -> None:
         if not self.shard.is_active and self.shard.wanted_mode != "no":
+            self.dropped_mode = self.shard.wanted_mode
             self.shard.log("my shard is not durable, so I drop my own value of durable-writes.")
             self.shard.want_mode("no")
 
@@ -241,6 +256,9 @@ class Durability:
         stream_reserve.review(self.shard)
         if self.shard.has_ended:
             self.shard.tell([node for node in self._ctx.state.myself.replicas if node.rules is DURABLE], Kind.NEWS)
+        if not self._has_warned and self._replication.state.link_up and self.ignored_mode:
+            self._has_warned = True
+            self.shard.log(IGNORED.format(self.ignored_mode))
         if not self.is_wanted and not self.orders.are_waiting:
             return
         self._follow_orders()

@@ -2,6 +2,7 @@
 
 Rules       A master changes the mode only after every node of its shard has answered since the order.
             Its reply waits until every member has stored the charter with the new mode. charters.py issues that.
+            A replica takes no value that its shard does not have, because its OK would promise nothing.
             A sole member that waits for no replica needs nobody, because no other node can be elected in its shard.
 Units       Monotonic milliseconds.
 """
@@ -29,6 +30,8 @@ NOT_SERVING: Final = (
     "This master is not in step with its cluster or shard. Wait until it serves. If most members are gone for good, "
     "send CLUSTER FAILOVER TAKEOVER to the node with the greatest durable_position"
 )
+ON_MEMBER: Final = "A replica of a durable shard has the value of its master. Send this command to the master"
+ON_REPLICA: Final = "A replica cannot make its shard durable. Send this command to the master"
 
 
 class Orders:
@@ -52,6 +55,15 @@ class Orders:
         if shard.is_active and not shard.is_new:
             return mode != shard.charter.mode and myself.is_master and (self.need_majority() or not shard.leads)
         return mode != "no" and myself.is_master and bool(myself.replicas)
+
+    def refusal_of_replica(self, mode: str) -> str:
+        """Return why this node refuses the value ``mode`` as a replica, or nothing."""
+        shard = self._shard
+        if not shard.ctx.state.myself.is_replica:
+            return ""
+        if shard.is_active:
+            return "" if mode == shard.charter.mode else ON_MEMBER
+        return "" if mode == "no" else ON_REPLICA
 
     def unready_replica(self) -> Node | None:
         """Return a replica that would miss the beginning of durable writes, or is still in a durable shard.

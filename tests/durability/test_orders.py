@@ -46,6 +46,35 @@ def test_a_member_refuses_any_value_but_that_of_its_master() -> None:
     assert [switch(replica, "yes"), switch(master, "no"), switch(replica, "no")] == [b"OK"] * 3
 
 
+@pytest.mark.parametrize("mode", ["on-request", "yes"])
+@pytest.mark.parametrize("in_file", ["no", "yes"])
+def test_a_replica_of_an_ordinary_shard_refuses_to_promise(mode: str, in_file: str) -> None:
+    replica = ordinary_shard().nodes[1]
+    set_mode(replica, in_file)
+    with pytest.raises(CommandError, match="A replica cannot make its shard durable"):
+        switch(replica, mode)
+    assert replica.settings.durable_writes == in_file
+    assert switch(replica, "no") == b"OK"
+
+
+def ignored_by(node: DurableNode) -> bytes:
+    return bytes(node.command("CLUSTER", "INFO")).partition(b"durable_ignored_setting:")[2].partition(b"\r")[0]
+
+
+@pytest.mark.parametrize("order", ["no", "yes"])
+def test_a_value_without_effect_is_shown_also_after_a_promotion_until_an_order_decides(order: str) -> None:
+    shard = ordinary_shard()
+    master, heir, _ = shard.nodes
+    set_mode(heir, "yes")
+    shard.until(lambda: any("durable-writes yes has no effect" in line for line in heir.log))
+    assert (ignored_by(master), ignored_by(heir)) == (b"", b"yes")
+    heir.fail_over(FailoverMode.TAKEOVER)
+    shard.until(lambda: len(heir.replication.feed.replicas) == 2 and heir.accepts_queries())
+    assert (heir.settings.durable_writes, ignored_by(heir)) == ("no", b"yes")
+    assert switch(heir, order) == b"OK"
+    assert (heir.shard.is_active, ignored_by(heir)) == (order == "yes", b"")
+
+
 def test_at_the_ok_of_yes_all_nodes_have_stored_one_charter_under_a_new_id() -> None:
     shard = ordinary_shard()
     master, *replicas = shard.nodes
@@ -151,7 +180,7 @@ def test_yes_replaces_the_record_of_an_end_also_on_a_master_without_replicas() -
 def test_a_replica_ignores_its_own_setting_also_after_its_promotion() -> None:
     shard = ordinary_shard()
     replica = shard.nodes[1]
-    assert switch(replica, "yes") == b"OK"
+    set_mode(replica, "yes")
     assert not replica.durability.is_wanted
     replica.fail_over(FailoverMode.TAKEOVER)
     shard.run(TIMEOUT_MS)

@@ -202,6 +202,7 @@ def differences(facts: Sequence[Facts]) -> Iterator[Finding]:
     for setting in SETTINGS:
         for peers in setting.peers(facts):
             yield from _setting(setting, [fact for fact in peers if setting.name in fact.settings])
+    yield from _durable_writes(facts)
     yield from _plain_ports(facts)
     yield from _users([fact for fact in facts if fact.users is not None])
     yield from _libraries([fact for fact in facts if fact.libraries is not None and fact.node.is_master])
@@ -238,6 +239,32 @@ def _setting(setting: Setting, facts: Sequence[Facts]) -> Iterator[Finding]:
         if fact.text("config_file"):
             commands.append(redis_cli(fact.node.address, "CONFIG", "REWRITE"))
     yield _finding(text, others, commands, "; ".join(obstacles))
+
+
+def _durable_writes(facts: Sequence[Facts]) -> Iterator[Finding]:
+    """Name the nodes whose ``durable-writes`` is not their shard's. An operator may count on it, so this is an error.
+
+    A node of 0.2 has no ``durable_ignored_setting``. In a durable shard, each member takes its master's value.
+    """
+    for master in (fact for fact in facts if fact.node.is_master and not fact.text("durable_writes")):
+        shard = [fact for fact in facts if master.node.node_id in (fact.node.node_id, fact.node.master_id)]
+        others = [fact for fact in shard if _own_durable_writes(fact) != "no" and not fact.text("durable_stopped")]
+        if others:
+            mode = _own_durable_writes(others[0])
+            yield Finding(
+                Severity.ERROR,
+                f"durable-writes is {mode} for {_names(others)}, but the shard of {master.node.address} is not "
+                "durable: a failover can lose acknowledged writes",
+                "to make the shard durable, run: "
+                f"{redis_cli(master.node.address, 'CONFIG', 'SET', 'durable-writes', mode)}; to keep it as it is, "
+                "send these nodes CONFIG SET durable-writes no and CONFIG REWRITE",
+                nodes=tuple(fact.node.address for fact in others),
+            )
+
+
+def _own_durable_writes(fact: Facts) -> str:
+    mode = fact.text("durable_ignored_setting") or fact.settings.get("durable-writes")
+    return mode if mode in ("yes", "on-request") else "no"
 
 
 def _plain_ports(facts: Sequence[Facts]) -> Iterator[Finding]:

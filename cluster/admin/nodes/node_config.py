@@ -10,7 +10,13 @@ from cluster.admin.address import Address
 from cluster.admin.connection import Link, Reply, call, call_each, call_keys, call_text, info_field
 from cluster.admin.printable import printable_name
 
-_OWN_DIRECTIVES: Final = ("cluster-crash-timeout", "cluster-plain-name", "cluster-silence-timeout", "save-lost-writes")
+_OWN_DIRECTIVES: Final = (
+    "cluster-crash-timeout",
+    "cluster-plain-name",
+    "cluster-silence-timeout",
+    "durable-writes",
+    "save-lost-writes",
+)
 """The directives that CONFIG GET * leaves out."""
 
 

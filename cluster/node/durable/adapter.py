@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, cast
 
 from cluster import clock
-from cluster.durability.engine import FOREIGN_NODE, ON_REPLICA, OPEN_SLOT, Durability
+from cluster.durability.engine import FOREIGN_NODE, OPEN_SLOT, Durability
 from cluster.durability.held import HeldMessages, Publication
 from cluster.durability.records import MODES, Memory, parse_number
 from cluster.errors import CommandError, ConfigError
@@ -100,8 +100,8 @@ class DurableMode(ShardHooks):
         """Apply ``durable-writes``. Raises ConfigError if this shard cannot keep the promise."""
         shard, mode = self.engine.shard, self._server.settings.durable_writes
         state = shard.ctx.state
-        if shard.is_active and state.myself.is_replica and mode != shard.charter.mode:
-            raise ConfigError(ON_REPLICA)
+        if refusal := self.engine.orders.refusal_of_replica(mode):
+            raise ConfigError(refusal)
         if mode != "no":
             if node_id := self.engine.foreign_node_id():
                 raise ConfigError(FOREIGN_NODE.format(node_id))
@@ -142,6 +142,10 @@ class DurableMode(ShardHooks):
         modes = [mode for one, words in requests if one.name == b"config|set" for mode in _ordered_modes(words)]
         if not (modes or any(one.name in _SLOT_ORDERS for one, _ in requests)):
             return True
+        for reason in filter(None, map(orders.refusal_of_replica, modes)):  # Also a value that the replica has already.
+            raise CommandError(_REFUSED + reason.encode())
+        if "no" in modes:
+            self.engine.dropped_mode = ""
         now_ms = clock.monotonic_ms()
         if any(map(orders.needs_all, modes)) and not self.engine.foreign_node_id():
             obstacle = orders.ask(client.id, now_ms)
@@ -249,6 +253,11 @@ class DurableMode(ShardHooks):
             return self._refusal.decode().removeprefix("CLUSTERDOWN ") or None
         counts = shard.is_bound and self.engine.commits.has_acknowledged() and not shard.ctx.state.failing_files
         return None if counts else "this node does not count for the majority of its durable shard"
+
+    def ignored_info(self) -> str:
+        """Return the line for CLUSTER INFO of a node whose shard does not follow its ``durable-writes``, or nothing."""
+        mode = self.engine.ignored_mode
+        return f"durable_ignored_setting:{mode}\r\n" if mode else ""
 
     def info(self) -> str:
         shard = self.engine.shard

@@ -10,7 +10,7 @@ import pytest
 
 from cluster.admin.inspection.doctor import examine
 from cluster.admin.inspection.doctor_differences import SETTINGS
-from cluster.admin.inspection.doctor_facts import Facts, Finding
+from cluster.admin.inspection.doctor_facts import Facts, Finding, Severity
 from cluster.admin.nodes.node_config import shell_line
 from cluster.admin.nodes.user_rules import meaning, portable_rules
 from cluster.settings import Settings
@@ -29,6 +29,24 @@ def findings(usual: dict[str, Any], odd: dict[str, Any], *info: str) -> list[Fin
     """Examine a cluster whose first master has the ``odd`` facts, and these lines of INFO."""
     first, *others = _healthy()
     return examine([with_info(attrs.evolve(first, **odd), *info), *(attrs.evolve(fact, **usual) for fact in others)])
+
+
+@pytest.mark.parametrize(
+    ("usual", "odd", "info", "count"),
+    [
+        ("on-request", "no", "", 3),
+        ("no", "no", "durable_ignored_setting:on-request", 1),
+        ("no", "no", "", 0),
+        ("no", "yes", "durable_writes:yes", 0),
+    ],
+)
+def test_durable_writes_in_an_ordinary_shard_is_an_error(usual: str, odd: str, info: str, count: int) -> None:
+    found = findings({"settings": {"durable-writes": usual}}, {"settings": {"durable-writes": odd}}, info)
+
+    assert [finding.severity for finding in found] == [Severity.ERROR] * count
+    for finding in found[:1]:
+        assert "but the shard of 10.0.0.1:7000 is not durable" in finding.text
+        assert "redis-cli -h 10.0.0.1 -p 7000 CONFIG SET durable-writes on-request" in finding.advice
 
 
 def test_the_table_names_real_directives() -> None:
