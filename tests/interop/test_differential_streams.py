@@ -68,10 +68,10 @@ class StreamPair(Pair):
 
     def _real_has_empty_node(self) -> bool:
         """Return whether Redis has kept a node without entries. Hashslot removes it, so later nodes can differ."""
-        observer = self.sides[1].observer
         for key in KEYS:
-            if observer.ask(b"TYPE", key) == b"+stream\r\n":
-                raw = observer.ask(b"DUMP", key)
+            # Both servers get the requests, because their hits and misses are compared.
+            _, (kind, raw) = [[side.observer.ask(name, key) for name in (b"TYPE", b"DUMP")] for side in self.sides]
+            if kind == b"+stream\r\n":
                 payload = raw[raw.index(b"\r\n") + 2 : -2]
                 if Cursor(payload[1:]).length() != len(restore(payload).nodes):
                     return True
