@@ -176,7 +176,7 @@ class KeptReview:
 def _origin(listing: Listing) -> str:
     file = listing.file
     verdicts = {
-        State.MISSING: f"It has found {file.missing or 'some'} of them missing.",
+        State.MISSING: f"It has found {file.missing} of them missing." if file.missing else "It cannot compare them.",
         State.QUIET: "It raises no alarm.",
         State.UNCHECKED: "It has not compared them yet.",
     }
