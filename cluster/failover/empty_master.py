@@ -4,9 +4,9 @@ Role        Redis lets such a master serve, and its replicas copy the empty data
             replicas. Meanwhile it answers CLUSTERDOWN and refuses PSYNC. It orders a replica with keys to take over,
             whatever the age of these keys, and votes for it. So this works in a cluster of one shard too.
 Lacking     A master lacks data if it has loaded no key, unless its append-only file shows that clients deleted them.
-            Two kinds of snapshot count as lost data too, if a replica has a greater offset. A master without
-            persistence can load the snapshot of its time as a replica. A master with a lent role (restore.py) can load
-            one that is older than the lender's.
+            Three kinds of snapshot count as lost data only if a replica has a greater offset. One shows that clients
+            had deleted all keys (persistence/write_mark.py). A master without persistence can load the snapshot of its
+            time as a replica. A master with a lent role (restore.py) can load one that is older than the lender's.
 Limits      The master waits a node timeout for a replica that does not answer. Then it serves. A replica that was
             marked as FAIL before the start costs no more time than a start of Redis. A replica that returns before the
             first write still takes over. FLUSHALL and FLUSHDB end the wait.
@@ -17,6 +17,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from cluster.failover.restore import Files
 from cluster.gossip import health, outgoing, risks
 from cluster.gossip.effects import LogLevel, OrderByCommand, RefuseReplicas
 from cluster.gossip.engine_context import Context
@@ -39,6 +40,7 @@ class EmptyMaster:
         self._began_ms = 0
         """The time of the start; 0: this node does not lack data."""
         self._loaded_offset = 0
+        self._was_emptied = False
         self._rivals: list[Node] = []
         """The replicas whose data may be newer than the snapshot. Empty if this master has no keys."""
         self._former_masters: list[Node] = []
@@ -54,12 +56,12 @@ class EmptyMaster:
         ctx.hooks.on_tick.append(self.advance)
         ctx.hooks.on_config.append(lambda _sender, _header: self.advance())
 
-    def begin(self, *, has_loaded_writes: bool, rivals: list[Node]) -> None:
+    def begin(self, loaded: Files, rivals: list[Node]) -> None:
         """Start to wait if this master lacks data. ``rivals`` may have newer data than its snapshot."""
         ctx, myself = self._ctx, self._ctx.state.myself
         is_empty = ctx.facts.is_database_empty()
-        self._loaded_offset = ctx.facts.replication_offset()
-        if has_loaded_writes or not self._is_needed() or not (is_empty or (rivals and self._loaded_offset)):
+        self._loaded_offset, self._was_emptied = ctx.facts.replication_offset(), loaded.was_emptied
+        if loaded.has_writes or not self._is_needed() or not (is_empty or (rivals and self._loaded_offset)):
             return
         self._began_ms = ctx.now_ms
         idle = [node for node in ctx.state.nodes.values() if node.is_master and not node.slot_count]
@@ -118,8 +120,10 @@ class EmptyMaster:
             return False
         if not replica.repl_offset_ms:
             return True
-        if replica.repl_offset <= self._loaded_offset and (replica.repl_offset or self._rivals):
-            return False  # An append-only file has no offset, so 0 says nothing against an empty master.
+        # A replica that has loaded an append-only file reports 0. Its keys count only if this master has no valid file.
+        has_valid_snapshot = self._was_emptied or bool(self._rivals)
+        if replica.repl_offset <= self._loaded_offset and (replica.repl_offset or has_valid_snapshot):
+            return False
         if replica.risk == risks.UNKNOWN:
             return replica not in self._keyless and not replica.has_no_data
         return Condition.HAS_KEYS in replica.condition

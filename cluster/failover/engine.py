@@ -257,7 +257,7 @@ class ClusterEngine:
         ctx.now_ms = now_ms
         if ctx.hooks.wanted_rules().can_lose_data:
             rivals = self._restore.note_start(self.loaded_files)
-            self._empty_master.begin(has_loaded_writes=self.loaded_files.has_writes, rivals=rivals)
+            self._empty_master.begin(self.loaded_files, rivals)
         if state.myself.is_replica:
             self._recognise_foreign_data()
             self._gossip.start_replication()

@@ -46,7 +46,9 @@ class Files:
     is_current: bool = False
     """At a stop: the files have the present data."""
     has_writes: bool = False
-    """At a start: an append-only file with commands."""
+    """At a start: an append-only file of a data set that has been written to."""
+    was_emptied: bool = False
+    """At a start: a snapshot whose keys clients have deleted, or that have expired."""
     is_leftover: bool = False
     """At a start: a snapshot that is older than nodes.conf, so no operator has just put it in place."""
     is_copy: bool = False

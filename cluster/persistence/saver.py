@@ -27,6 +27,7 @@ from cluster.keyspace.keyspace import Keyspace
 from cluster.machine import MACHINE
 from cluster.persistence.child import ChildExit, ChildKind, ChildProcess, ChildReporter, fork_child
 from cluster.persistence.snapshot import Log, SnapshotOptions, remove_temp_file, save_file, write_snapshot
+from cluster.persistence.write_mark import WriteMark
 from cluster.replication.server_facts import SaveInfo
 from cluster.settings import Settings
 from cluster.slots.ledger import Entry
@@ -58,7 +59,10 @@ class SnapshotScheduler:
     """Returns the entries about whole moves of slots, which are part of every snapshot."""
     indexes: Callable[[], Sequence[Sequence[bytes]]] = tuple
     """Returns the commands that create the search indexes, which are part of every snapshot."""
+    offset: Callable[[], int] = int
+    """Returns the offset of the replication stream, also while ``place`` returns None."""
 
+    write_mark: WriteMark = attrs.field(factory=WriteMark)
     child: ChildProcess | None = None
     last_save_unix_s: int = 0
     """The time of the last successful snapshot, or of the server's start (LASTSAVE)."""
@@ -126,6 +130,7 @@ class SnapshotScheduler:
                 origin=self.origin(),
                 ledger=self.ledger(),
                 indexes=self.indexes(),
+                written_offset=self.write_mark.for_snapshot(self.keyspace, self.offset(), has_place=place is not None),
                 functions=self.functions(),
                 usage=saved_use(settings.maxmemory_policy),
             ),

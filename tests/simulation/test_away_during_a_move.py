@@ -127,6 +127,33 @@ def test_a_replica_that_missed_the_move_drops_the_moved_keys_as_master(files: st
 
 
 @both_moves
+def test_the_same_for_a_replica_that_has_seen_the_move_begin(how: str) -> None:
+    story = Story("aof", how)
+    master, target, replica = story.master, story.target, story.replica
+    if how == "whole":
+        master.command("DEBUG", "SLOTMIGRATION", "PREVENT-PAUSE", 1)
+        master.command("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", MOVED_SLOT, MOVED_SLOT, "NODE", target.node_id)
+    else:
+        KeyByKeyMove(story.world, MOVED_SLOT, master, target).open()
+    story.world.run_until(lambda: bool(replica.state.moves.moving or replica.state.migrating), LIMIT_MS)
+    story.stop(replica)
+    story.world.run(5000)
+    if how == "whole":
+        master.command("DEBUG", "SLOTMIGRATION", "PREVENT-PAUSE", 0)
+    else:
+        KeyByKeyMove(story.world, MOVED_SLOT, master, target).run()
+    story.world.run_until(lambda: target.serves(MOVED_SLOT), LIMIT_MS)
+    assert target.command("DEL", MOVED_KEY) == 1
+    story.world.run(500)
+    master.kill()
+    story.start(replica)
+
+    story.promote_replica()
+
+    story.check_return_of_slot(replica)
+
+
+@both_moves
 def test_the_keys_stay_away_if_the_new_master_restarts_from_its_old_snapshot(how: str) -> None:
     story = Story("snapshot", how)
     story.stop(story.replica)

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.failover.restore import Files
 from cluster.machine import MACHINE
+from cluster.node.persistence.emptied_files import has_logged_writes, is_emptied_snapshot
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -45,9 +46,9 @@ def loaded_files(server: Server) -> Files:
     """Return the files that the start has loaded."""
     if not server.settings.appendonly:
         paths, is_leftover = [server.saving.path()], _is_snapshot_older_than_nodes_conf(server)
-        return Files(*_digests(paths), is_leftover=is_leftover, is_copy=_is_copy(paths[0]))
-    folder = server.aof.folder
-    has_writes = any(folder.size(file.name) for file in folder.manifest.incrs)
+        was_emptied = is_emptied_snapshot(server)
+        return Files(*_digests(paths), was_emptied=was_emptied, is_leftover=is_leftover, is_copy=_is_copy(paths[0]))
+    has_writes = has_logged_writes(server)
     paths = _aof_paths(server)
     return Files(*_digests(paths), has_writes=has_writes, is_copy=any(map(_is_copy, paths[:1])))
 

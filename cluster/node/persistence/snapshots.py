@@ -37,6 +37,7 @@ class Snapshots:
             origin=lambda: str(server.kept.origins.present()),
             ledger=server.ledger_records.to_save,
             indexes=lambda: () if server.search is None else server.search.commands(),
+            offset=lambda: server.replication.state.master_repl_offset,
             last_save_unix_s=clock.unix_ms() // 1000,
         )
         self.is_relaying = False

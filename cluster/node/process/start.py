@@ -28,6 +28,7 @@ from cluster.node.config.live import Config
 from cluster.node.cron import Cron
 from cluster.node.execution.threads import Resolver
 from cluster.node.monitoring.log import Log, log_mode, log_start
+from cluster.node.persistence import emptied_files
 from cluster.node.persistence.aof import load_at_start
 from cluster.node.process.background import daemonize, hold_standard_streams, write_pid_file
 from cluster.node.process.cpu_affinity import confine
@@ -233,11 +234,12 @@ async def _load_data(server: Server) -> bool:
         server.log.warning(str(failure))
         return False
     server.stop_snapshot.note_start()
-    has_log = server.settings.appendonly and bool(server.aof.folder.manifest.files)
     loaded = await (load_at_start(server) if server.settings.appendonly else server.loader.load_at_start())
     if loaded:
         server.aof.rewrites.remove_history()
-        server.replication.engine.data_loaded(clock.monotonic_ms(), has_log=has_log)
+        emptied_files.note_load(server)
+        has_log, was_emptied = emptied_files.has_logged_writes(server), emptied_files.is_emptied_snapshot(server)
+        server.replication.engine.data_loaded(clock.monotonic_ms(), has_log=has_log, was_emptied=was_emptied)
     return loaded
 
 

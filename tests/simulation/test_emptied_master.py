@@ -1,0 +1,187 @@
+"""A master starts without keys. A replica takes over if they were lost, and does not if they were deleted."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from cluster.simulation.base import AnySimulation
+from cluster.simulation.machines.server import DIR, Configuration, SimulatedServer
+from cluster.simulation.members.world import MembersWorld
+from cluster.simulation.world import World
+from tests.sentinel.stories import started
+
+pytestmark = pytest.mark.slow
+
+JOBS, SLOT = "{b}jobs", 3300
+LIMIT_MS = 30_000
+FILES: dict[str, Configuration] = {
+    "snapshot": {"appendonly": False, "save": "3600 1"},
+    "aof": {"appendonly": True, "save": ""},
+    "commands": {"appendonly": True, "save": "", "aof_use_rdb_preamble": False},
+}
+
+
+def in_cluster(settings: Configuration) -> AnySimulation:
+    world = World(1, 0, cluster_node_timeout=3000, **settings)
+    world.start_cluster(1, 1)
+    return world
+
+
+def with_members(settings: Configuration) -> AnySimulation:
+    world = MembersWorld(1, cluster_node_timeout=3000, cluster_replicas=1, **settings)
+    world.start_cluster(3, 1)
+    world.heal()
+    world.run_until(world.is_whole, LIMIT_MS)
+    return world
+
+
+def under_sentinel(settings: Any) -> AnySimulation:
+    world = started(1, nodes=2, sentinels=1, down_after_milliseconds=30_000, **settings)
+    world.history.flushed(world.nodes[0])
+    world.nodes[0].command("FLUSHALL")
+    return world
+
+
+SET_UPS: dict[str, Callable[[Configuration], AnySimulation]] = {
+    "cluster": in_cluster,
+    "members": with_members,
+    "sentinel": under_sentinel,
+}
+
+
+class Story:
+    """A master and its replica."""
+
+    def __init__(self, set_up: str, files: str) -> None:
+        self.world = SET_UPS[set_up](FILES[files])
+        self.world.run_until(lambda: self.world.owner_of(SLOT) is not None, LIMIT_MS)
+        self.master = self.world.owner_of(SLOT)
+        (self.replica,) = [node for node in self.world.nodes if node.replication.state.master_host == self.master.ip]
+
+    def add_jobs(self) -> None:
+        self.master.command("RPUSH", JOBS, 1, 2, 3)
+        self.world.run(1500)
+
+    def save(self) -> None:
+        self.master.command("BGREWRITEAOF" if self.master.settings.appendonly else "BGSAVE")
+        self.world.run(500)
+
+    def stop(self, node: SimulatedServer, how: str = "sigterm") -> None:
+        if how == "kill":
+            node.kill()
+        else:
+            node.shut_down()
+        self.world.run_until(lambda: not node.is_running, LIMIT_MS)
+
+    def restart_master(self, how: str) -> None:
+        self.stop(self.master, how)
+        self.master.start()
+        self.world.run(300)
+
+    def jobs_in_the_end(self) -> list[int]:
+        """Return the number of keys on each node, once one of them follows the other."""
+        nodes = [self.master, self.replica]
+        self.world.run(1000)
+        self.world.run_until(lambda: any(node.replication.state.link_up for node in nodes), LIMIT_MS)
+        return [len(node.server.keyspace.databases[0]) for node in nodes]
+
+
+EMPTYINGS: dict[str, tuple[str | int, ...]] = {
+    "popped": ("LPOP", JOBS, 3),
+    "flushed": ("FLUSHALL",),
+    "expired": ("PEXPIRE", JOBS, 100),
+}
+
+
+WAYS = [
+    ("aof", "popped", True, "sigterm"),
+    ("aof", "expired", True, "kill"),
+    ("aof", "flushed", False, "kill"),
+    ("commands", "popped", True, "kill"),
+    ("snapshot", "popped", False, "sigterm"),
+    ("snapshot", "expired", True, "kill"),
+    ("snapshot", "flushed", False, "kill"),
+]
+
+
+@pytest.mark.parametrize(
+    ("set_up", "files", "emptying", "is_saved", "stop"),
+    [
+        *((set_up, *way) for set_up in ("cluster", "sentinel") for way in WAYS),
+        ("members", *WAYS[0]),
+        ("members", *WAYS[-1]),
+    ],
+)
+def test_a_stale_replica_brings_no_finished_job_back(
+    set_up: str, files: str, emptying: str, is_saved: bool, stop: str
+) -> None:
+    story = Story(set_up, files)
+    story.add_jobs()
+    story.stop(story.replica)
+    story.master.command(*EMPTYINGS[emptying])
+    story.world.run(500)
+    if is_saved:
+        story.save()
+
+    story.restart_master(stop)
+    story.restart_master("sigterm")  # The next files have the mark too.
+    story.replica.start()
+
+    assert story.jobs_in_the_end() == [0, 0]
+    assert story.replica.replication.state.is_replica
+    assert story.replica.disk.read(f"{DIR}/replaced-dump.rdb") is None
+
+
+@pytest.mark.parametrize("set_up", ["cluster", "sentinel"])
+@pytest.mark.parametrize("has_backlog", [True, False])
+def test_the_same_if_the_keys_of_the_snapshot_expire_while_the_master_is_down(set_up: str, has_backlog: bool) -> None:
+    story = Story(set_up, "snapshot")
+    story.add_jobs()
+    story.stop(story.replica)
+    story.master.command("CONFIG", "SET", "repl-backlog-ttl", 3600 if has_backlog else 1)
+    story.world.run(3000)
+    story.master.command("PEXPIRE", JOBS, 1000)
+    story.stop(story.master)
+    story.world.run(1000)
+
+    story.master.start()
+    story.replica.start()
+
+    assert story.jobs_in_the_end() == [0, 0]
+    assert story.replica.replication.state.is_replica
+
+
+@pytest.mark.parametrize("set_up", ["cluster", "sentinel"])
+def test_a_replica_with_later_writes_than_the_emptied_snapshot_takes_over(set_up: str) -> None:
+    story = Story(set_up, "snapshot")
+    story.add_jobs()
+    story.master.command("FLUSHALL")
+    story.add_jobs()
+
+    story.restart_master("kill")
+
+    assert story.jobs_in_the_end() == [1, 1]
+
+
+@pytest.mark.parametrize("set_up", ["cluster", "sentinel"])
+@pytest.mark.parametrize("files", FILES)
+def test_a_master_that_has_lost_its_files_yields_also_after_it_has_written_empty_ones(set_up: str, files: str) -> None:
+    story = Story(set_up, files)
+    master = story.master
+    story.add_jobs()
+    story.stop(story.replica)
+    story.stop(master)
+    kept = {path: content for path, content in master.disk.files(DIR).items() if path.endswith("nodes.conf")}
+    master.disk.replace_files(DIR, kept)
+    story.world.history.restored(master)
+    master.start()
+    story.world.run(300)
+    story.save()
+
+    story.restart_master("sigterm")
+    story.replica.start()
+
+    assert story.jobs_in_the_end() == [1, 1]
