@@ -284,12 +284,14 @@ class ClusterOperations:
     def _leave_shard(self) -> bool:
         """Make a replica the master of a new, empty shard. Return False on a master."""
         ctx = self._ctx
+        master = ctx.state.myself.master
+        has_living_master = master is not None and not master.is_suspected and ctx.facts.is_in_sync()
         if not ctx.state.turn_into_master(ctx.state.myself):
             return False
         ctx.state.durable_members = ()
         ctx.state.myself.own_shard_id = new_node_id(ctx.rng)
         ctx.emit(StopReplication())
-        ctx.emit(EmptyDatabase())
+        ctx.emit(EmptyDatabase(has_living_master))
         return True
 
     def failover(self, mode: FailoverMode, now_ms: int, motive: Motive = _BY_COMMAND) -> list[LocalEffect]:

@@ -96,6 +96,9 @@ class DropShardChannels:
 class EmptyDatabase:
     """Order to delete every key of every database, because a replica was reset."""
 
+    has_living_master: bool = False
+    """True if the replica's link to a master was up, and that master works. It has the keys then."""
+
 
 @attrs.frozen
 class PublishLocal:

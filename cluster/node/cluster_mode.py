@@ -109,8 +109,8 @@ class ClusterAdapter(ReplicationFacts):
                 case local.DropShardChannels(slots):
                     server.channels.close_slots(server.moves.spare_subscribers(slots) if server.moves else slots)
                     server.slot_usage.reset(slots)
-                case local.EmptyDatabase():
-                    self._empty_database()
+                case local.EmptyDatabase(has_living_master):
+                    self._empty_database(Evidence.LIVING_MASTER if has_living_master else Evidence.NONE)
                 case local.FinishPass():
                     assert self.durable is not None
                     self.durable.watch_stream()
@@ -159,11 +159,10 @@ class ClusterAdapter(ReplicationFacts):
         if server.keyspace.effects:
             server.dispatcher.end_unit()
 
-    def _empty_database(self) -> None:
+    def _empty_database(self, evidence: Evidence) -> None:
         """Delete all keys, also from the append-only file. With old keys, the next start would claim their slots."""
-        door = self._server.kept
-        door.before_erasing(Reason.RESET, door.former_master.evidence())
-        door.origins.forget()
+        self._server.kept.before_erasing(Reason.RESET, evidence)
+        self._server.kept.origins.forget()
         self._server.tracking.all_keys_gone()
         self._server.keyspace.flush_all()
         self._server.loader.drop_indexes()

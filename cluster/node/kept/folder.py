@@ -79,15 +79,12 @@ def surplus(files: Iterable[KeptFile], unix_s: int, free_bytes: int, data_bytes:
     return None
 
 
-def find_files(folder: str, port: int, spared: Iterable[str] = ()) -> list[KeptFile]:
-    """Return the kept files of the node with this port, and remove notes and parts without a file. Raises OSError.
-
-    ``spared`` are the names of the files that are being written.
-    """
+def find_files(folder: str, port: int) -> list[KeptFile]:
+    """Return the kept files of the node with this port, and remove notes and parts without a file. Raises OSError."""
     names = MACHINE.files.listdir(folder)
     own = [name for name in names if (match := NAME.match(name)) and match["port"] == str(port)]
     files = [_read(folder, name) for name in sorted(own) if NAME.fullmatch(name)]
-    alive = {*spared, *(file.name for file in files)}
+    alive = {file.name for file in files}
     for name in own:
         stem, suffix = os.path.splitext(name)
         if suffix in (NOTE, PART) and stem not in alive:

@@ -24,7 +24,7 @@ class FormerMaster:
         self._version: object = None
 
     def note_leaving(self) -> None:
-        """Note the state of the present master, before this server follows another one or becomes a master."""
+        """Note the state of the present master, before this server follows another one."""
         if self._server.replication.state.link_up:
             self._evidence, self._left_ms = self._of_linked_master(), clock.monotonic_ms()
             self._version = self._server.kept.origins.version

@@ -219,7 +219,6 @@ class ReplicationAdapter:
     def become_master(self) -> None:
         """Execute the commands that the master has sent so far, then replace it."""
         self.finish_stream()
-        self._server.kept.former_master.note_leaving()
         self.perform(self.engine.unset_master(clock.monotonic_ms()))
 
     def link_lost(self, *, desynchronised: bool = False) -> None:

@@ -1,0 +1,111 @@
+"""Simulated servers for the tests of kept files, and a client that keeps deleting keys."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Callable
+
+from cluster.kept_files import KeptFile, State, listed_in
+from cluster.persistence.rdb_entries import EntryParser
+from cluster.simulation.durable.world import DurableWorld
+from cluster.simulation.machines.server import DIR, Configuration, SimulatedServer
+from cluster.simulation.sentinel.world import SentinelWorld
+from cluster.simulation.world import World
+
+LIMIT_MS = 30_000
+SLOT = 3300
+"""The slot of the keys with the tag {b}. The first master has it."""
+FILES: dict[str, Configuration] = {"snapshot": {"appendonly": False, "save": "3600 1"}, "aof": {"save": ""}}
+FULL_SYNC = "MASTER <-> REPLICA sync: Finished with success"
+
+
+class Scene:
+    """A simulation whose first shard has keys. ``shard`` begins with its first master."""
+
+    def __init__(self, world: World | SentinelWorld, shard: list[SimulatedServer]) -> None:
+        self.world, self.shard = world, shard
+        self.jobs = 0
+        self.has_queue = False
+        self.fill("old", 20)
+
+    @classmethod
+    def of_cluster(cls, files: str = "aof", masters: int = 3, replicas: int = 1, **settings: int | bool | str) -> Scene:
+        kind = DurableWorld if "durable_writes" in settings else World
+        world = kind(1, 0, **FILES[files] | settings)
+        world.start_cluster(masters, replicas)
+        return cls(world, list(world.nodes[::masters]))
+
+    @classmethod
+    def of_replication(cls, files: str = "aof", servers: int = 2, **settings: int | bool | str) -> Scene:
+        world = SentinelWorld(1, servers, 0, **FILES[files] | {"min_replicas_to_write": 0} | settings)
+        world.start_servers()
+        return cls(world, list(world.nodes))
+
+    @property
+    def master(self) -> SimulatedServer:
+        (master,) = (server for server in self.shard if server.serves(SLOT))
+        return master
+
+    def fill(self, name: str, count: int, server: SimulatedServer | None = None) -> None:
+        pairs = (word for number in range(count) for word in (f"{{b}}{name}{number}", name))
+        assert (server or self.master).command("MSET", *pairs, wait_ms=1000) == b"OK"
+        self.world.run(300)
+
+    def start_queue(self) -> None:
+        """Let a client add a job and delete an earlier one, every 40 ms. Each stale copy then has deleted keys."""
+        self.has_queue = True
+        self._work()
+
+    def _work(self) -> None:
+        masters = [server for server in self.shard if server.serves(SLOT)]
+        if len(masters) == 1:
+            self.jobs += 1
+            requests = [["SET", f"{{b}}job{self.jobs}", "x"], ["DEL", f"{{b}}job{self.jobs - 3}"]]
+            masters[0].request(requests, lambda _replies: None)
+        if self.has_queue:
+            self.world.scheduler.after(40, self._work)
+
+    def until(self, condition: Callable[[], object]) -> None:
+        self.world.run_until(lambda: bool(condition()), LIMIT_MS)
+
+    def stop(self, *servers: SimulatedServer) -> None:
+        for server in servers:
+            server.shut_down()
+        self.until(lambda: not any(server.is_running for server in servers))
+
+    def is_in_step(self) -> bool:
+        running = [server for server in self.shard if server.is_running]
+        replicas = [server for server in running if not server.serves(SLOT)]
+        return len(running) - len(replicas) == 1 and all(each.replication.state.link_up for each in replicas)
+
+    def settle(self) -> None:
+        """Wait until the shard is in step, and each of its kept files has a verdict."""
+        self.world.run(300)
+        self.until(self.is_in_step)
+        self.world.run(1200)
+        self.until(lambda: all(file.state is not State.UNCHECKED for file in self.kept()))
+
+    def kept(self) -> list[KeptFile]:
+        return [file for server in self.world.nodes if server.is_running for file in kept_by(server)]
+
+    def states(self) -> list[State]:
+        return [file.state for file in self.kept()]
+
+
+def kept_by(server: SimulatedServer) -> list[KeptFile]:
+    return listed_in(server.command("INFO", "persistence", wait_ms=1000).decode())
+
+
+def keys_in(server: SimulatedServer, file: KeptFile) -> set[str]:
+    content = server.disk.read(f"{DIR}/{file.name}", is_synced=True)
+    assert content is not None
+    portions = EntryParser(len(content)).portions(io.BytesIO(content))
+    return {entry.key.decode() for entries in portions for entry in entries}
+
+
+def names(name: str, count: int) -> set[str]:
+    return {f"{{b}}{name}{number}" for number in range(count)}
+
+
+def logged(server: SimulatedServer, text: str) -> int:
+    return sum(text in line for line in server.log)

@@ -1,0 +1,304 @@
+"""A node that erases the only copy of some keys keeps them in a file, and reports that."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.kept_files import KeptFile, Reason, State
+from cluster.node.kept import folder
+from cluster.node.kept.folder import MARGIN_BYTES, remove
+from cluster.simulation.machines.server import DIR, PORT, SimulatedServer
+from cluster.simulation.operators.tool import Tool, contact
+from tests.node.kept.scenes import FILES, FULL_SYNC, SLOT, Scene, kept_by, keys_in, logged, names
+
+both_files = pytest.mark.parametrize("files", FILES)
+
+
+def return_from_older_volume(scene: Scene) -> SimulatedServer:
+    """Let the master start without its last five keys. Return its replica, which had them."""
+    master, replica = scene.shard
+    master.command("SAVE")
+    master.back_up()
+    scene.fill("new", 5)
+    scene.stop(master)
+    master.restore()
+    master.start()
+    return replica
+
+
+def only_file(scene: Scene, server: SimulatedServer) -> KeptFile:
+    scene.until(lambda: [file for file in kept_by(server) if file.state is not State.UNCHECKED])
+    (file,) = kept_by(server)
+    return file
+
+
+@both_files
+@pytest.mark.parametrize("load", ["disabled", "swapdb"])
+def test_a_replica_keeps_the_keys_that_a_master_from_an_older_volume_lacks(files: str, load: str) -> None:
+    scene = Scene.of_replication(files, repl_diskless_load=load)
+
+    replica = return_from_older_volume(scene)
+
+    file = only_file(scene, replica)
+    assert (file.reason, file.state, file.keys, file.missing) == (Reason.FULL_SYNC, State.MISSING, 25, 5)
+    assert keys_in(replica, file) == names("old", 20) | names("new", 5)
+    assert replica.command("DBSIZE") == 20
+    assert logged(replica, f"{file.name} has 5 keys that the cluster lacks") == 1
+
+
+def test_the_snapshot_of_a_running_volume_is_older_too() -> None:
+    """The master's files look like those of a crash, but the replica has much more than their last moment."""
+    scene = Scene.of_replication()
+    master, replica = scene.shard
+    master.command("SET", "{b}unrecorded", "x")
+    master.back_up()
+    scene.fill("new", 10)
+    master.kill()
+    master.restore()
+
+    master.start()
+
+    assert only_file(scene, replica).missing == 10
+
+
+def test_a_replaced_base_makes_the_record_of_the_origin_void() -> None:
+    scene = Scene.of_replication()
+    master, replica = scene.shard
+    master.command("SAVE")
+    backup = master.disk.read(f"{DIR}/dump.rdb")
+    scene.fill("new", 5)
+    master.command("BGREWRITEAOF")
+    scene.world.run(1500)
+    scene.stop(master)
+    (base,) = (path for path in master.disk.files(DIR) if path.endswith(".base.rdb"))
+    master.disk.write(base, backup)
+
+    master.start()
+
+    assert only_file(scene, replica).missing == 5
+
+
+def test_the_old_data_stays_until_its_file_is_complete() -> None:
+    scene = Scene.of_replication("snapshot")
+    replica = return_from_older_volume(scene)
+    replica.child_ms = 4000
+    scene.until(lambda: logged(replica, "Keeping 25 keys"))
+
+    scene.world.run(1000)
+    assert replica.command("DBSIZE") == 25
+    scene.until(lambda: replica.command("DBSIZE") == 20)
+    replica.cut_power()
+    replica.start()
+
+    assert keys_in(replica, only_file(scene, replica)) >= names("new", 5)
+
+
+def test_a_repeated_synchronisation_keeps_no_second_file() -> None:
+    scene = Scene.of_replication()
+    replica = return_from_older_volume(scene)
+    replica.child_ms = 4000
+    scene.until(lambda: logged(replica, "Keeping 25 keys"))
+
+    replica.command("REPLICAOF", "10.0.0.99", PORT)
+    replica.command("REPLICAOF", scene.master.ip, PORT)
+    scene.settle()
+
+    assert only_file(scene, replica).missing == 5
+    assert logged(replica, "Keeping 25 keys") == 1
+
+
+def test_a_master_that_is_told_to_follow_a_stranger_keeps_its_keys() -> None:
+    scene = Scene.of_replication()
+    master, stranger = scene.shard
+    scene.stop(stranger)
+    stranger.disk.replace_files(DIR, {})
+    scene.world.partition([stranger])
+    stranger.start()
+    stranger.command("REPLICAOF", "NO", "ONE")
+    scene.world.mend_network()
+
+    master.command("REPLICAOF", stranger.ip, PORT)
+
+    assert only_file(scene, master).missing == 20
+
+
+def test_a_file_that_adds_no_key_is_no_alarm_and_stays_quiet_after_a_restart() -> None:
+    scene = Scene.of_replication()
+    replica = return_from_older_volume(scene)
+    scene.until(lambda: scene.shard[0].serves(SLOT))
+    scene.fill("new", 5)
+    assert only_file(scene, replica).state is State.QUIET
+
+    scene.master.command("DEL", "{b}new0")
+    scene.stop(replica)
+    replica.start()
+    scene.settle()
+
+    assert scene.states() == [State.QUIET]
+    assert not logged(replica, "lacks")
+
+
+def test_expired_keys_are_not_missing() -> None:
+    scene = Scene.of_replication()
+    master, replica = scene.shard
+    master.back_up()
+    master.command("SET", "{b}short", "x", "PX", 500)
+    scene.fill("new", 5)
+    scene.stop(master)
+    master.restore()
+    scene.world.run(500)
+
+    master.start()
+
+    assert (only_file(scene, replica).keys, only_file(scene, replica).missing) == (26, 5)
+
+
+@pytest.mark.parametrize("end", ["keys return", "file is deleted"])
+def test_an_alarm_outlasts_a_restart_and_ends_with_its_cause(end: str) -> None:
+    scene = Scene.of_replication()
+    replica = return_from_older_volume(scene)
+    file = only_file(scene, replica)
+    scene.stop(replica)
+    replica.start()
+    scene.settle()
+    assert kept_by(replica) == [file]
+
+    if end == "keys return":
+        scene.fill("new", 5)
+        scene.until(lambda: scene.states() == [State.QUIET])
+    else:
+        replica.disk.write(f"{DIR}/{file.name}", None)
+        scene.until(lambda: not kept_by(replica))
+        assert not [path for path in replica.disk.files(DIR) if file.name in path]
+
+
+@pytest.mark.parametrize("settings", [{"save_lost_writes": False}, {"appendonly": False}], ids=str)
+def test_nothing_is_kept_if_the_node_saves_nothing_or_the_directive_is_off(settings: dict[str, bool]) -> None:
+    scene = Scene.of_replication(**settings)
+
+    replica = return_from_older_volume(scene)
+    scene.settle()
+
+    assert replica.command("DBSIZE") == 20
+    assert not [path for path in replica.disk.files(DIR) if "lost-writes" in path]
+
+
+def test_a_node_that_cannot_write_the_file_says_so_and_goes_on() -> None:
+    scene = Scene.of_replication("snapshot", repl_diskless_load="swapdb")
+    scene.shard[1].disk.free_bytes = 0
+
+    replica = return_from_older_volume(scene)
+    scene.settle()
+
+    assert logged(replica, FULL_SYNC) == 2
+    assert logged(replica, "No space left on device. They may be lost.") == 1
+    assert not [path for path in replica.disk.files(DIR) if "lost-writes" in path]
+
+
+def test_a_kept_file_gives_way_when_the_disk_is_short() -> None:
+    scene = Scene.of_replication()
+    replica = return_from_older_volume(scene)
+    file = only_file(scene, replica)
+
+    replica.disk.free_bytes = MARGIN_BYTES
+    scene.until(lambda: not kept_by(replica))
+
+    assert replica.disk.read(f"{DIR}/{file.name}") is None
+    assert logged(replica, "because the disk is short of room. Its keys may be lost.") == 1
+
+
+def test_a_write_to_the_append_only_file_takes_the_room_of_a_kept_file(monkeypatch: pytest.MonkeyPatch) -> None:
+    """With ``appendfsync always``, a failed write would end the process."""
+    scene = Scene.of_replication(appendfsync="always")
+    replica = return_from_older_volume(scene)
+    file = only_file(scene, replica)
+    scene.settle()
+    replica.command("REPLICAOF", "NO", "ONE")
+
+    def remove_and_free(path: str) -> None:  # A simulated disk stays full.
+        remove(path)
+        replica.disk.free_bytes = None
+
+    monkeypatch.setattr(folder, "remove", remove_and_free)
+    replica.disk.free_bytes = 0
+    assert replica.command("SET", "a", "b") == b"OK"
+
+    assert replica.disk.read(f"{DIR}/{file.name}") is None
+
+
+# In a cluster -------------------------------------------------------------------------------------------------
+
+
+def claim_slot(scene: Scene) -> SimulatedServer:
+    """Let the third master take the slot with the keys, without a move. Return that master."""
+    claimant = scene.world.nodes[2]
+    claimant.command("CLUSTER", "SETSLOT", SLOT, "NODE", claimant.node_id)
+    claimant.command("CLUSTER", "BUMPEPOCH")
+    return claimant
+
+
+@both_files
+def test_a_master_keeps_the_keys_of_a_slot_that_another_master_claims(files: str) -> None:
+    scene = Scene.of_cluster(files, replicas=0)
+    master = scene.master
+    master.command("SET", "{f}stays", "x")
+
+    claimant = claim_slot(scene)
+    scene.fill("old", 2, claimant)
+
+    file = only_file(scene, master)
+    assert (file.reason, file.state, file.keys, file.missing) == (Reason.LOST_SLOTS, State.MISSING, 20, 18)
+    assert keys_in(master, file) == names("old", 20)
+    assert master.command("DBSIZE") == 1
+    tool = Tool(scene.world)
+    assert tool.call("history", contact(claimant)) == 0
+    assert any(f"{contact(master)} keeps 18 keys that the cluster lacks in {file.name}" in line for line in tool.lines)
+
+
+def test_the_file_of_lost_slots_is_on_the_disk_before_their_deletion() -> None:
+    scene = Scene.of_cluster(replicas=0, appendfsync="always")
+    master = scene.master
+    claim_slot(scene)
+    while not any(b"DEL" in content for content in master.disk.files(DIR).values()):
+        scene.world.run(1)
+
+    master.cut_power()
+    master.start()
+
+    assert keys_in(master, only_file(scene, master)) == names("old", 20)
+
+
+def test_a_file_that_cannot_be_compared_is_an_alarm() -> None:
+    scene = Scene.of_cluster(replicas=0)
+    master = scene.master
+
+    claim_slot(scene).command("ACL", "SETUSER", "default", "-exists")
+
+    file = only_file(scene, master)
+    assert (file.state, file.missing) == (State.MISSING, 0)
+    assert logged(master, "cannot be compared with it") == 1
+
+
+def test_a_reset_keeps_the_keys_of_a_replica_whose_master_is_gone() -> None:
+    scene = Scene.of_cluster(masters=1)
+    master, replica = scene.shard
+    master.kill()
+    scene.world.run(100)
+
+    replica.command("CLUSTER", "RESET", "HARD", wait_ms=1000)
+
+    file = only_file(scene, replica)
+    assert (file.reason, file.missing) == (Reason.RESET, 20)
+    assert keys_in(replica, file) == names("old", 20)
+
+
+def test_a_link_to_a_silent_master_is_no_evidence() -> None:
+    scene = Scene.of_cluster(masters=1)
+    master, replica = scene.shard
+    master.cut_power()
+    scene.until(lambda: replica.state.myself.master.is_suspected)
+    assert replica.replication.state.link_up
+
+    replica.command("CLUSTER", "RESET", "HARD", wait_ms=1000)
+
+    assert only_file(scene, replica).missing == 20

@@ -1,0 +1,80 @@
+"""The limits of kept files, and what a start finds in the folder."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from cluster.kept_files import KeptFile, Reason, State
+from cluster.node.kept.folder import (
+    AGE_S_MAX,
+    FILES_MAX,
+    MARGIN_BYTES,
+    QUIET_AGE_S_MAX,
+    QUIET_FILES_MAX,
+    find_files,
+    new_name,
+    surplus,
+)
+
+NOW_S = 1_800_000_000
+PLENTY = 1 << 40
+
+
+def file(age_s: int, state: State = State.MISSING, size_bytes: int = 1000) -> KeptFile:
+    return KeptFile(new_name((NOW_S - age_s) * 1000, 7000, ".rdb"), state=state, size_bytes=size_bytes)
+
+
+def next_to_go(files: list[KeptFile], free_bytes: int = PLENTY, data_bytes: int = 0) -> KeptFile | None:
+    found = surplus(files, NOW_S, free_bytes, data_bytes)
+    return found and found[0]
+
+
+@pytest.mark.parametrize(("state", "age_s"), [(State.MISSING, AGE_S_MAX), (State.QUIET, QUIET_AGE_S_MAX)])
+def test_a_file_goes_at_its_age(state: State, age_s: int) -> None:
+    assert next_to_go([file(age_s, state)]) is None
+    assert next_to_go([file(0, State.QUIET), file(age_s + 1, state)]) == file(age_s + 1, state)
+
+
+def test_many_small_files_do_not_displace_an_older_full_one() -> None:
+    files = [file(100, size_bytes=1_000_000), *(file(age_s) for age_s in range(FILES_MAX - 1))]
+
+    assert next_to_go(files) is None
+    assert next_to_go([*files, file(50, size_bytes=10)]) == file(50, size_bytes=10)
+
+
+def test_the_oldest_quiet_file_goes_first() -> None:
+    files = [file(100, size_bytes=1), *(file(age_s, State.QUIET) for age_s in range(QUIET_FILES_MAX))]
+
+    assert next_to_go(files) is None
+    assert next_to_go([*files, file(50, State.QUIET, 1_000_000)]) == file(50, State.QUIET, 1_000_000)
+
+
+def test_files_leave_room_for_a_snapshot_of_the_data() -> None:
+    assert next_to_go([file(0)], MARGIN_BYTES + 500, data_bytes=500) is None
+    assert next_to_go([file(0)], MARGIN_BYTES + 500, data_bytes=501) == file(0)
+
+
+def test_only_the_most_valuable_file_may_be_larger_than_the_free_room() -> None:
+    large, second = file(0, size_bytes=10 * MARGIN_BYTES), file(1, size_bytes=2 * MARGIN_BYTES)
+
+    assert next_to_go([large, second], 2 * MARGIN_BYTES) is None
+    assert next_to_go([large, second], 2 * MARGIN_BYTES - 1) == second
+
+
+def test_a_name_without_a_date_has_no_age() -> None:
+    assert next_to_go([KeptFile("lost-writes-00009999-999999.000-7000.rdb")]) is None
+
+
+def test_a_start_finds_its_own_files_with_their_notes_and_removes_their_remains(tmp_path: Path) -> None:
+    noted, bare, unfinished = (file(age_s).name for age_s in (3, 2, 1))
+    foreign = [new_name(0, 70000, ".rdb"), new_name(0, 7001, ".rdb.part"), new_name(0, 7000, ".txt"), f"{bare}.copy"]
+    for name in (noted, bare, f"{unfinished}.part", f"{unfinished}.note", *foreign):
+        (tmp_path / name).write_bytes(b"12345")
+    (tmp_path / f"{noted}.note").write_text(KeptFile(noted, Reason.RESET, State.QUIET, 7).describe())
+
+    found = find_files(str(tmp_path), 7000)
+
+    assert found == [KeptFile(noted, Reason.RESET, State.QUIET, 7, 0, 5), KeptFile(bare, size_bytes=5)]
+    assert {path.name for path in tmp_path.iterdir()} == {noted, f"{noted}.note", bare, *foreign}

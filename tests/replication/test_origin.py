@@ -1,0 +1,51 @@
+"""The relation of two data sets by their histories."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from cluster.replication.origin import ANCESTORS_MAX, Origin, Relation, Span, parse_origin, relate, with_ancestor
+
+OLD, NEW, OTHER = "a" * 40, "b" * 40, "c" * 40
+MASTER = Origin(None, (Span.exactly(NEW, 500), Span.exactly(OLD, 100)))
+CRASHED_MASTER = Origin(None, (Span.exactly(NEW, 500), Span(OLD, 100, 150)))
+
+
+@pytest.mark.parametrize(
+    ("place", "master", "relation"),
+    [
+        (Span.exactly(OLD, 100), MASTER, Relation.PREFIX),
+        (Span.exactly(OLD, 101), MASTER, Relation.AHEAD),
+        (Span.exactly(NEW, 500), MASTER, Relation.PREFIX),
+        (Span.exactly(NEW, 501), MASTER, Relation.AHEAD),
+        (Span(OLD, 50, 100), MASTER, Relation.PREFIX),
+        (Span(OLD, 100, 101), MASTER, Relation.NEAR),
+        (Span(OLD, 101, 200), MASTER, Relation.AHEAD),
+        (Span(NEW, 500, 600), MASTER, Relation.PREFIX),
+        (Span.exactly(OLD, 150), CRASHED_MASTER, Relation.NEAR),
+        (Span.exactly(OLD, 151), CRASHED_MASTER, Relation.AHEAD),
+        (Span.exactly(OTHER, 0), MASTER, Relation.UNRELATED),
+        (None, MASTER, Relation.UNRELATED),
+    ],
+)
+def test_the_relation_to_a_master(place: Span | None, master: Origin, relation: Relation) -> None:
+    assert relate(Origin(place, MASTER.ancestors), master, NEW) is relation
+
+
+def test_a_data_set_remembers_the_longer_span_of_each_of_its_latest_histories() -> None:
+    many = [Span.exactly(f"{number:040x}", 1) for number in range(ANCESTORS_MAX)]
+
+    assert with_ancestor(Span.exactly(OLD, 50), MASTER.ancestors) == MASTER.ancestors[::-1]
+    assert with_ancestor(Span.exactly(NEW, 1), many) == (Span.exactly(NEW, 1), *many[:-1])
+
+
+@pytest.mark.parametrize("origin", [Origin(), MASTER, Origin(Span(OLD, 1, 2), CRASHED_MASTER.ancestors)])
+def test_an_origin_survives_its_text(origin: Origin) -> None:
+    assert parse_origin(str(origin)) == origin
+
+
+@given(st.text(st.sampled_from(" :-1x²\n"), min_size=1).filter(lambda text: not text.isdecimal()))
+def test_a_damaged_text_proves_nothing(damage: str) -> None:
+    assert parse_origin(f"{MASTER}{damage}") == Origin()
