@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, Self
 
 from checks.chaos import keys_in
-from cluster.replication.empty_master import YOUNG_MS
+from cluster.replication.empty_master_guard import YOUNG_MS
 from cluster.simulation.faults import Fault
 from cluster.simulation.operators.promises import EMPTY_MS
 from cluster.simulation.runs import Run

@@ -1,6 +1,6 @@
 """A replica whose master runs Redis or an old 0.1 build, and has restarted without its data: the replica takes over.
 
-Role        Such a master does not follow empty_master.py. After a start it reports the cluster as down for a moment,
+Role        Such a master does not follow lost_data_wait.py. After a start it reports the cluster as down for a moment,
             and an offset that is not greater than this replica's. The replica then refuses snapshots, and asks it for
             DBSIZE. If the master has no keys, the replica starts an election as CLUSTER FAILOVER FORCE does.
 Limits      The replica gives up when the master serves, because the master may have new writes then.

@@ -20,9 +20,9 @@ from collections.abc import Iterable
 from cluster.errors import CommandError
 from cluster.failover import election, epochs, manual, planned_stop, replica_migration, voting
 from cluster.failover.empty_foreign_master import EmptyForeignMaster
-from cluster.failover.empty_master import EmptyMaster
+from cluster.failover.lent_role import NO_FILES, Files, LentRole
+from cluster.failover.lost_data_wait import LostDataWait
 from cluster.failover.operations import ClusterOperations
-from cluster.failover.restore import NO_FILES, Files, Restore
 from cluster.gossip import failure_detector, health, links, membership, outdated_keys, outgoing
 from cluster.gossip.checkpoint import Checkpoint, Scope
 from cluster.gossip.effects import Effect, LocalEffect, LogLevel
@@ -62,8 +62,8 @@ class ClusterEngine:
         election.register(self._ctx)
         self.loaded_files = NO_FILES
         """The files that the start has loaded. The adapter sets this before ``verify_config_with_data``."""
-        self._restore = Restore(self._ctx)
-        self._empty_master = EmptyMaster(self._ctx)
+        self._lent_role = LentRole(self._ctx)
+        self._lost_data_wait = LostDataWait(self._ctx)
         self._empty_foreign_master = EmptyForeignMaster(self._ctx)
         outdated_keys.register(self._ctx)
         hooks = self._ctx.hooks
@@ -161,7 +161,7 @@ class ClusterEngine:
     def trust_configuration(self, now_ms: int) -> list[LocalEffect]:
         """Serve at once, without the usual delays. The caller knows that no other node has taken this node's slots."""
         self._ctx.now_ms = now_ms
-        self._empty_master.trust()
+        self._lost_data_wait.trust()
         health.trust_configuration(self._ctx)
         return self._ctx.take_local()
 
@@ -234,13 +234,13 @@ class ClusterEngine:
         if peer is self.state.myself.master:
             self._empty_foreign_master.note_answer(has_keys=has_keys)
         else:
-            self._empty_master.note_answer(peer, has_keys=has_keys)
+            self._lost_data_wait.note_answer(peer, has_keys=has_keys)
         return self._ctx.take_local()
 
     def note_exit(self, files: Iterable[Files], now_ms: int) -> None:
         """Record the data files at the end of a shutdown. The next ``before_sleep`` saves the record and all news."""
         self._ctx.now_ms = now_ms
-        self._restore.note_stop(files, was_master=self.planned_stop.was_master)
+        self._lent_role.note_stop(files, was_master=self.planned_stop.was_master)
         if self.state.has_unsaved_news:
             self._ctx.todo(SAVE_FSYNC)
 
@@ -250,14 +250,14 @@ class ClusterEngine:
         A master takes over slots without an owner for which it has keys. It marks slots of other nodes for which it has
         keys as importing, unless it knows that these keys are outdated (gossip/outdated_keys.py).
         A replica finds out whether its keys belong to its present shard, and starts to replicate.
-        A backup (restore.py) and lost data (empty_master.py) show here too.
+        A backup (lent_role.py) and lost data (lost_data_wait.py) show here too.
         Call ``before_sleep`` after this, to save the result.
         """
         ctx, state = self._ctx, self.state
         ctx.now_ms = now_ms
         if ctx.hooks.wanted_rules().can_lose_data:
-            rivals = self._restore.note_start(self.loaded_files)
-            self._empty_master.begin(self.loaded_files, rivals)
+            rivals = self._lent_role.note_start(self.loaded_files)
+            self._lost_data_wait.begin(self.loaded_files, rivals)
         if state.myself.is_replica:
             self._recognise_foreign_data()
             self._gossip.start_replication()

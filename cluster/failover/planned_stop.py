@@ -3,7 +3,7 @@
 Role        On the master: say who could take over, and order a replica to do it. On the replica: begin a manual
             failover (manual.py) on that order. successor_search.py decides when, and which replica.
 Successor   The role passes only to a replica that keeps data at least as well as the master (gossip/risks.py). It is
-            lent, so that the master can take it back with a backup (restore.py).
+            lent, so that the master can take it back with a backup (lent_role.py).
 Messages    A node that shuts down sets the flag STOPPING in its messages. The order is MFSTART from a master to its
             replica. Replicas of Redis and of old 0.1 builds get the command ``CLUSTER FAILOVER`` instead.
 Invariants  The master pauses writes only when the replica asks for it. A replica may get the order late, when the

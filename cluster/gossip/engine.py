@@ -23,7 +23,7 @@ from cluster.gossip import (
     risks,
     silence,
     slot_config,
-    succession,
+    successor_by_shard_id,
 )
 from cluster.gossip.effects import Effect, LogLevel, PublishLocal, SaveConfig, StartReplication
 from cluster.gossip.engine_context import SAVE, SAVE_FSYNC, SAVE_UPDATE, Context
@@ -218,9 +218,9 @@ class GossipEngine:
             ctx.state.pongs.merge(body.pong_times, ctx.state.to_unix_ms(ctx.now_ms))
         extensions.process(ctx, sender, header, body)
         if sender.former_master is not None:
-            succession.follow(ctx, sender, body.shard_id)
+            successor_by_shard_id.follow(ctx, sender, body.shard_id)
         if sender is ctx.state.possible_successor:
-            succession.follow_unless_foreign(ctx, sender, body.shard_id)
+            successor_by_shard_id.follow_unless_foreign(ctx, sender, body.shard_id)
 
     def _check_peer(self, link: Link, sender: Node | None, header: Header) -> Node | None:
         """Return the node that answered on an outbound link, or None if it is not the one that was expected.

@@ -44,8 +44,8 @@ class Condition(enum.IntFlag):
 
     HAS_KEYS = 1  # A replica that has keys of its shard.
     WAS_IN_STEP = 2  # A replica that may replace its crashed master before the node timeout (crashes.py).
-    LACKS_DATA = 4  # A master that has started without its data (failover/empty_master.py).
-    HOLDS_BACKUP = 8  # A node that may have started with a backup (failover/restore.py).
+    LACKS_DATA = 4  # A master that has started without its data (failover/lost_data_wait.py).
+    HOLDS_BACKUP = 8  # A node that may have started with a backup (failover/lent_role.py).
     FEEDS_ALL = 16  # A master whose replicas are in step, although some cannot report that (crashes.py).
     IS_DURABLE = 32  # A node whose shard elects its master by itself (cluster/durability).
     HAS_BAD_DISK = 64  # A member of such a shard that cannot write one of its files.
@@ -128,7 +128,7 @@ class Node:
     master: Node | None = None
     """The master that it replicates. None for a master, and for a replica whose master is not known here."""
     former_master: Node | None = attrs.field(default=None, repr=False)
-    """The master that it replicated before it became a master, until succession.py has judged that change."""
+    """The master that it replicated before its promotion, until successor_by_shard_id.py has judged that change."""
     replicas: list[Node] = attrs.field(factory=list)
     members: int = 0
     """The digest of all nodes that it knows (Header.members); 0 for a node of Redis."""

@@ -389,7 +389,7 @@ def _leave_sub_replica_position(ctx: Context, my_master: Node) -> None:
         LogLevel.WARNING,
         f"I'm a sub-replica! Reconfiguring myself as a replica of grandmaster {ctx.named(grandmaster)}",
     )
-    is_moving = bool(ctx.state.importing or ctx.state.moves.moving)  # See succession.py.
+    is_moving = bool(ctx.state.importing or ctx.state.moves.moving)  # See successor_by_shard_id.py.
     has_replaced = my_master in (grandmaster.master, grandmaster.former_master)
     set_my_master(ctx, grandmaster, is_successor=is_moving and has_replaced)
     ctx.todo(SAVE_UPDATE_FSYNC)

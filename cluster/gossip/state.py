@@ -31,7 +31,7 @@ FOREVER_MS: Final = 1 << 60
 
 
 class Backup(enum.Enum):
-    """This node's knowledge of whether it has started with a backup (failover/restore.py)."""
+    """This node's knowledge of whether it has started with a backup (failover/lent_role.py)."""
 
     NONE = enum.auto()
     POSSIBLE = enum.auto()
@@ -175,7 +175,7 @@ class ClusterState:
     grants: str = ""
     """The moves that this node's shard has granted and not yet released, as one word of that module. It is saved."""
     possible_successor: Node | None = attrs.field(default=None, repr=False)
-    """A master that has taken all slots of this node's shard, until succession.py has judged whether to follow it."""
+    """A master that has taken all slots of this node's shard, until successor_by_shard_id.py has judged it."""
     current_epoch: int = 0
     last_vote_epoch: int = 0
     size: int = 1

@@ -17,7 +17,7 @@ from random import Random
 from cluster.housekeeping import ReportException, attempt, reraise
 from cluster.replication.coordinated_failover import CoordinatedFailover
 from cluster.replication.effects import Effect, Log, StartSnapshot
-from cluster.replication.empty_master import EmptyMasterGuard
+from cluster.replication.empty_master_guard import EmptyMasterGuard
 from cluster.replication.feed import ReplicationFeed
 from cluster.replication.feed_cron import FeedCron
 from cluster.replication.full_sync import FullSync

@@ -51,7 +51,7 @@ class Capability(enum.Flag):
 
 HAS_DATA = b"has-data"
 TAKES_OVER = b"takes-over"
-"""Values of REPLCONF capa that only nodes of this project send. See empty_master.py."""
+"""Values of REPLCONF capa that only nodes of this project send. See empty_master_guard.py."""
 NODE_ID_PREFIX = b"node-id="
 """The beginning of the value of REPLCONF capa by which a node of a cluster names itself. See durability/copies.py."""
 

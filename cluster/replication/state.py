@@ -131,7 +131,7 @@ class ReplicationState:
     """True after a completed synchronisation with the current master."""
 
     started_empty: bool = False
-    """True for a master that may have lost its data in its restart. See empty_master.py, also for the next fields."""
+    """True for a master that may have lost its data. See empty_master_guard.py, also for the next fields."""
     is_yielding: bool = False
     """True while such a master refuses writes, so that Sentinels promote a replica."""
     has_yielded: bool = False

@@ -9,7 +9,7 @@ Crashes     When the process of a master is gone, its machine refuses connection
             to replace it: after a failed failover, the next one comes late. The rule is off by default, because a
             restart looks like a crash, and a replaced master accepts writes when it returns.
 Lost data   A master that has restarted without its data yields to a replica that has it, and is down at once. See
-            cluster/replication/empty_master.py.
+            cluster/replication/empty_master_guard.py.
 Stalls      While this process is stopped, it cannot receive answers. So that time does not count as time without an
             answer. After a long stall, or a jump of the clock, the Sentinel does not act for a while (TILT).
 Source      The part "SENTINEL availability checks" of sentinel.c; sentinelCheckTiltCondition().

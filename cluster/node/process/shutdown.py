@@ -1,6 +1,6 @@
 """SHUTDOWN, and the signals that request it (prepareForShutdown, finishShutdown in server.c).
 
-Order: in a cluster, let a replica take over (succession.py). If there is none, pause writes and wait for lagging
+Order: in a cluster, let a replica take over (handover.py). If there is none, pause writes and wait for lagging
 replicas. Both take at most shutdown-timeout. Then kill a running child, save if requested or if there are save points,
 remove the pid file, send the rest of the stream to replicas, exit with 0. A failed save cancels the shutdown unless it
 is forced. Units: monotonic ms.
@@ -20,7 +20,7 @@ from cluster.causes import CLUSTER_STOPPER, Cause, Motive
 from cluster.durable_files import remove_quietly
 from cluster.errors import CommandError
 from cluster.machine import MACHINE
-from cluster.node.process.succession import Succession
+from cluster.node.process.handover import Handover
 from cluster.persistence.aof_adapter import AofState
 from cluster.persistence.snapshot import remove_temp_file
 from cluster.replication.replica import ReplicaState
@@ -59,7 +59,7 @@ class Stopping:
         self._signal: str | None = None
         """The signal that requested the shutdown, until the shutdown is done or cancelled."""
         self._deadline_ms = 0
-        self._succession: Succession | None = None
+        self._handover: Handover | None = None
         """The search for a new master. None outside of cluster mode, and if the node is not to wait for it."""
         self._waits_for_replicas = False
         """True while writes are paused so that the replicas catch up."""
@@ -113,7 +113,7 @@ class Stopping:
             if options.failover:
                 wait_ms = wait_ms or self._server.settings.cluster_manual_failover_timeout
             if wait_ms:
-                self._succession = Succession(server)
+                self._handover = Handover(server)
         self._deadline_ms = clock.monotonic_ms() + wait_ms
         if wait_ms and self._must_wait():
             if client is not None:
@@ -174,12 +174,12 @@ class Stopping:
 
     def _must_wait_for_nodes(self) -> bool:
         """Return whether the shutdown has to wait for a new master, or for lagging replicas."""
-        succession, options = self._succession, self._options
+        handover, options = self._handover, self._options
         assert options is not None
-        if succession is not None:
-            if succession.advance():
+        if handover is not None:
+            if handover.advance():
                 return True
-            if succession.is_done:
+            if handover.is_done:
                 return False
         if options.now or not self._server.settings.shutdown_timeout or self._replicas_are_in_step():
             return False
@@ -269,8 +269,8 @@ class Stopping:
         """Do all that must precede the end of the process; return False if the process must continue."""
         server = self._server
         assert self._options is not None
-        if self._succession is not None:
-            self._succession.log_failure()
+        if self._handover is not None:
+            self._handover.log_failure()
         self._log_replicas()
         if self._options.safe and not self._may_leave_slots(self._options):
             return False
@@ -350,7 +350,7 @@ class Stopping:
         self._options = None
         self._signal = None
         self._deadline_ms = 0
-        self._succession = None
+        self._handover = None
         self._waits_for_replicas = False
         if self._server.engine is not None and self._server.bus is not None:
             self._server.engine.planned_stop.announce(clock.monotonic_ms(), is_stopping=False)

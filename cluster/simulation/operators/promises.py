@@ -24,7 +24,7 @@ import attrs
 
 from cluster.persistence.rdb_cursor import Cursor
 from cluster.persistence.rdb_entries import EntryParser
-from cluster.replication.empty_master import YOUNG_MS
+from cluster.replication.empty_master_guard import YOUNG_MS
 from cluster.simulation.clients.keys import numbers_in
 from cluster.simulation.judges.history import History, Write
 from cluster.simulation.operators.steps import SNAPSHOT

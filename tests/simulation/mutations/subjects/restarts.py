@@ -45,7 +45,7 @@ MUTATIONS = [
     ),
     Mutation(
         "backup-dropped",
-        "cluster/failover/restore.py",
+        "cluster/failover/lent_role.py",
         " and is_replaced and ",
         " and False and ",
         "a master that starts with a backup stays a replica",
@@ -53,7 +53,7 @@ MUTATIONS = [
     ),
     Mutation(
         "any-file-is-backup",
-        "cluster/failover/restore.py",
+        "cluster/failover/lent_role.py",
         " and is_replaced and ",
         " and ",
         "a master takes its role back with the files of its stop",
@@ -77,7 +77,7 @@ MUTATIONS = [
     ),
     Mutation(
         "lender-is-wiped",
-        "cluster/failover/restore.py",
+        "cluster/failover/lent_role.py",
         " or node.node_id == state.lender_id]",
         "]",
         "a successor that returns with an old snapshot replaces the newer one of the former master",

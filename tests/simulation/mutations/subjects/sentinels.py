@@ -37,7 +37,7 @@ MUTATIONS = [
     ),
     Mutation(
         "empty-master-wipes-replicas",
-        "cluster/replication/empty_master.py",
+        "cluster/replication/empty_master_guard.py",
         "            if announced.takes_over and self._may_yield(now_ms):",
         "            if False:",
         "a master that comes back empty replaces the data of its replicas",

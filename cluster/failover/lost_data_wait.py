@@ -6,7 +6,7 @@ Role        Redis lets such a master serve, and its replicas copy the empty data
 Lacking     A master lacks data if it has loaded no key, unless its append-only file shows that clients deleted them.
             Three kinds of snapshot count as lost data only if a replica has a greater offset. One shows that clients
             had deleted all keys (persistence/write_mark.py). A master without persistence can load the snapshot of its
-            time as a replica. A master with a lent role (restore.py) can load one that is older than the lender's.
+            time as a replica. A master with a lent role (lent_role.py) can load one that is older than the lender's.
 Limits      The master waits a node timeout for a replica that does not answer. Then it serves. A replica that was
             marked as FAIL before the start costs no more time than a start of Redis. A replica that returns before the
             first write still takes over. FLUSHALL and FLUSHDB end the wait.
@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.failover.restore import Files
+from cluster.failover.lent_role import Files
 from cluster.gossip import health, outgoing, risks
 from cluster.gossip.effects import LogLevel, OrderByCommand, RefuseReplicas
 from cluster.gossip.engine_context import Context
@@ -32,7 +32,7 @@ RETRY_MS: Final = 1000
 """The least time between two orders. A random time up to as much is added, because masters can start together."""
 
 
-class EmptyMaster:
+class LostDataWait:
     """The wait of a master for replicas that have more data."""
 
     def __init__(self, ctx: Context) -> None:

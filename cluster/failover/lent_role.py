@@ -1,4 +1,4 @@
-"""Restores: a master that was stopped and starts with a backup gets its role back.
+"""The lent role: a master that was stopped and starts with a backup gets its role back.
 
 Role        Redis does not replace a master that returns within the node timeout. So an operator can stop it, replace
             its files and start it, and the replicas copy the backup. Here a replica takes over at the stop
@@ -58,7 +58,7 @@ class Files:
 NO_FILES: Final = Files()
 
 
-class Restore:
+class LentRole:
     """The loan of a master's role, on the lender and on the other nodes of its shard."""
 
     def __init__(self, ctx: Context) -> None:

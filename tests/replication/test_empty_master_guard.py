@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from cluster.errors import CommandError
-from cluster.replication.empty_master import OFFER_MS, PROTECTION_MS, YIELD_MS, YOUNG_MS
+from cluster.replication.empty_master_guard import OFFER_MS, PROTECTION_MS, YIELD_MS, YOUNG_MS
 from cluster.simulation.machines.server import DIR, PORT
 from cluster.simulation.sentinel.machines import WatchedServer
 from cluster.simulation.sentinel.plans import CACHE

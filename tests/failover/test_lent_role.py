@@ -5,7 +5,7 @@ from __future__ import annotations
 import attrs
 import pytest
 
-from cluster.failover.restore import Files
+from cluster.failover.lent_role import Files
 from cluster.gossip import risks
 from cluster.gossip.effects import SaveDroppedBackup, StartReplication, StopReplication
 from cluster.gossip.messages import Fail, MessageFlags, MessageType

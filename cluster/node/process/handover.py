@@ -1,4 +1,4 @@
-"""The succession of a master that shuts down in cluster mode: a replica takes over before the process ends.
+"""The handover of a master that shuts down in cluster mode: a replica takes over before the process ends.
 
 Steps       Choose a replica (cluster/failover/successor_search.py), and order it to take over (planned_stop.py beside
             it). When it has done so, this node redirects clients for a moment. Then it can stop, and no client notices.
@@ -24,8 +24,8 @@ REDIRECT_MS_MAX: Final = 1000
 """The longest time for which it redirects clients."""
 
 
-class Succession:
-    """The succession of one master, during one shutdown."""
+class Handover:
+    """The handover of one master, during one shutdown."""
 
     def __init__(self, server: Server) -> None:
         self._server = server

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.failover.restore import Files
+from cluster.failover.lent_role import Files
 from cluster.gossip import risks
 from cluster.gossip.effects import Effect, OrderByCommand, RefuseReplicas
 from cluster.gossip.messages import Fail, MessageFlags, MessageType
