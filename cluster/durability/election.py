@@ -39,12 +39,12 @@ RETIREMENT_MS: Final = 2000
 COMPLAIN_MS: Final = 10_000
 
 TOO_FEW_MEMBERS: Final = (
-    "too many members are away or have lost their data. If they cannot return, send CLUSTER FAILOVER TAKEOVER to the "
-    "node with the greatest durable_position."
+    "too many members are away or have lost their data. Start them, unless another master serves the slots. If they "
+    "cannot return, send CLUSTER FAILOVER TAKEOVER to the member with the greatest durable_position."
 )
 OTHER_SHARD: Final = (
-    "my master {} leads another durable shard now. If I was removed before durable-writes no and yes, send me "
-    "CLUSTER RESET and add me again. Otherwise start the other members of my shard."
+    "my master {} leads another durable shard now. If that master serves, copy my files, send me CLUSTER RESET and "
+    "add me again. Otherwise start the other members of my shard."
 )
 
 
@@ -202,6 +202,8 @@ class Election:
         promotions.keep(ctx, promotion)
         for hook in ctx.hooks.on_promotion:
             hook()
+        if lineage.is_unused(shard.charter):  # Also after a restart, because a crash can undo the deletions.
+            self.takeover.slots.drop_moved_keys()
         health.trust_configuration(ctx)
         ctx.todo(SAVE_UPDATE_FSYNC)
         outgoing.broadcast_pong(ctx)
@@ -238,7 +240,7 @@ class Election:
     def _take_over(self) -> None:
         """Found a new shard, as its master and only member. The other nodes decide whether they join (lineage.py)."""
         shard = self._shard
-        charter, loss = lineage.found(shard), self._describe_loss()
+        charter, loss = lineage.found(shard, self.takeover.slots.settle()), self._describe_loss()
         shard.log(f"taking over without a majority (user request). I begin the new shard {charter.shard_id}. {loss}")
         shard.charter, shard.members_since, shard.exile, shard.is_new = charter, charter.position, None, False
         shard.enter_term(charter.position[0])

@@ -24,7 +24,7 @@ from cluster.durability.failed_commands import FailedCommands
 from cluster.durability.files import Files
 from cluster.durability.identities import KEY_MESSAGE, Identities
 from cluster.durability.invariants import Invariants
-from cluster.durability.lineage import Lineage, with_past
+from cluster.durability.lineage import Lineage, is_unused, with_past
 from cluster.durability.members import Members
 from cluster.durability.orders import Orders
 from cluster.durability.records import Charter, Kind, Note, decode_note
@@ -105,6 +105,7 @@ class Durability:
         ctx.hooks.on_tick.append(self._tick)
         ctx.hooks.on_todo.append(self._on_todo)
         ctx.hooks.on_header.append(self._on_header)
+        ctx.hooks.on_unknown_ping.append(self._election.takeover.slots.on_unknown_ping)
         ctx.hooks.on_promotion.append(self._on_promotion)
         ctx.hooks.wanted_rules = lambda: DURABLE if self.is_wanted else ORDINARY
         ctx.hooks.electors = lambda: [node for node in map(ctx.state.find, ctx.state.durable_members) if node]
@@ -325,6 +326,10 @@ class Durability:
         if is_gossip and self._is_replaced_by(header):
             self.shard.charter = self.shard.charter._replace(mode="no", position=(self.shard.term + 1, 0))
             self.shard.end()
+        if self.shard.is_active and is_gossip:
+            self._election.takeover.slots.on_gossip(sender, header)
+            if self.shard.leads and is_unused(self.shard.charter):
+                self._election.takeover.slots.yield_to(sender, header)
         if self.shard.leads and self._ctx.state.migrating:
             slots.follow_target(self._ctx.state, sender, header)
         if self.shard.is_active and is_gossip and slots.is_rival(self.shard, sender, header):

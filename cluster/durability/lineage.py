@@ -16,7 +16,7 @@ from typing import Final
 
 from cluster.durability import slots
 from cluster.durability.commits import Commits
-from cluster.durability.records import NOWHERE, PAST_MAX, Charter, Exile, Kind, Note, Position
+from cluster.durability.records import NOWHERE, PAST_MAX, Charter, Exile, Kind, Note, Position, Slots
 from cluster.durability.shard import Shard
 from cluster.durability.takeover import Takeover
 from cluster.gossip import slot_config
@@ -31,28 +31,29 @@ AHEAD_MS: Final = 2000
 REMEDIES: Final = {
     Exile.SUPERSEDED: (
         "a takeover has split my shard, and I may have writes that the other part lacks. I keep them, and take no "
-        "part. To give them up and join, send me CLUSTER REPLICATE with the id of the master. Copy my files first. "
-        "If you have removed me, send me CLUSTER RESET instead, and add me with redis-cluster-cli add-node."
+        "part. While my CLUSTER INFO shows durable_stopped and my master serves, you can give them up: copy my files, "
+        "and send me CLUSTER REPLICATE with the id of the master. If you have removed me, send me CLUSTER RESET "
+        "instead, and add me with redis-cluster-cli add-node."
     ),
     Exile.REMOVED: (
-        "I was removed from my shard, and take no part. Stop me, or send me CLUSTER RESET and add me with "
-        "redis-cluster-cli add-node."
+        "I was removed from my shard, and take no part. While my CLUSTER INFO shows durable_stopped and the shard "
+        "serves, stop me, or send me CLUSTER RESET and add me with redis-cluster-cli add-node."
     ),
 }
 AHEAD: Final = (
-    "node {} has taken over with less data than I have, and serves nobody yet. To keep my writes, start the other "
-    "members, or send CLUSTER FAILOVER TAKEOVER to me."
+    "node {} has taken over with less data than I have, and serves nobody yet. While my CLUSTER INFO shows "
+    "durable_stopped:ahead, you can keep my writes: start the other members, or send CLUSTER FAILOVER TAKEOVER to me."
 )
 
 
-def found(shard: Shard) -> Charter:
+def found(shard: Shard, held: Slots) -> Charter:
     """Return the first charter of the shard that this node founds. A child that has never served is no parent."""
     old = shard.charter
-    parents = old.parents if _is_unused(old) else ((old.shard_id, shard.position), *old.parents[: PAST_MAX - 1])
+    parents = old.parents if is_unused(old) else ((old.shard_id, shard.position), *old.parents[: PAST_MAX - 1])
     if not shard.has_data:
         parents = tuple((shard_id, _least_position(shard)) for shard_id, _ in parents)
     # Acknowledgements name no shard. In a new term, those that are under way do not count.
-    return Charter(new_node_id(shard.ctx.rng), (shard.term + 1, 0), old.mode, (shard.my_id,), old.slots, parents)
+    return Charter(new_node_id(shard.ctx.rng), (shard.term + 1, 0), old.mode, (shard.my_id,), held, parents)
 
 
 def with_past(shard: Shard, first: Charter) -> Charter:
@@ -69,14 +70,14 @@ def _least_position(shard: Shard) -> Position:
     return NOWHERE if shard.ctx.facts.is_database_empty() or shard.ctx.has_foreign_data() else (0, 1)
 
 
-def _is_unused(charter: Charter) -> bool:
+def is_unused(charter: Charter) -> bool:
     """Return whether a takeover has founded this shard, and it cannot have acknowledged a write."""
     return bool(charter.parents) and len(charter.members) == 1 and not charter.removed and charter.mode != "no"
 
 
 def _rank(charter: Charter, ancestor_id: str) -> tuple[bool, Position, str]:
     """Return whether a shard can have writes of its own since this ancestor, and what it took from there."""
-    has_served = not _is_unused(charter) or charter.parents[0][0] != ancestor_id
+    has_served = not is_unused(charter) or charter.parents[0][0] != ancestor_id
     return has_served, dict(charter.parents)[ancestor_id], charter.shard_id
 
 
@@ -131,6 +132,7 @@ class Lineage:
         claimed = int.from_bytes(header.slots, "little")
         if note.kind is Kind.LEFT:
             self._takeover.on_outsider(sender)
+            self._takeover.slots.on_outsider(sender)
         elif common_id and theirs.shard_id != mine.shard_id:
             return self._on_relative(sender, note, common_id, claimed)
         if note.kind is Kind.REMOVED:

@@ -29,8 +29,9 @@ NEEDED_MEMBER: Final = (
     "forget the members in durable_silent_members of CLUSTER INFO"
 )
 NO_MAJORITY: Final = (
-    "ERR The durable shard cannot remove node {}, because only {} of its {} members answer. Start the others. If they "
-    "are gone for good, send CLUSTER FAILOVER TAKEOVER to the node with the greatest durable_position"
+    "ERR The durable shard cannot remove node {}, because only {} of its {} members answer. Start the others, "
+    "unless another master serves the slots. If they are gone for good, send CLUSTER FAILOVER TAKEOVER to the member "
+    "with the greatest durable_position"
 )
 
 

@@ -92,11 +92,16 @@ def may_give_up(shard: Shard, slot: int, claimant: Node) -> bool:
 
 
 def is_rival(shard: Shard, sender: Node, header: Header) -> bool:
-    """Return whether a master that is no member claims the shard's first slot, as a master does after a takeover."""
+    """Return whether a master that is no member claims the shard's slots, as a master does after a takeover.
+
+    The first slot is enough, unless the master has the shard's id. Its first slot can be another one after a move.
+    """
     owned = shard.charter.slots.owned
     if not owned or header.master_id is not None or sender.node_id in shard.charter.members:
         return False
-    return bool(int.from_bytes(header.slots, "little") >> owned[0].start & 1)
+    is_of_my_shard = sender.shard_id == shard.ctx.state.myself.shard_id
+    watched = ranges_to_bits(owned) if is_of_my_shard else 1 << owned[0].start
+    return bool(int.from_bytes(header.slots, "little") & watched)
 
 
 def follow_target(state: ClusterState, sender: Node, header: Header) -> None:

@@ -2,7 +2,7 @@
 
 Invariants  While a majority answers, the order is an ordinary election. There is one exception: that majority has no
             master, and can elect none. No node takes over while a member with more data answers, while a member's port
-            accepts connections without an answer, or during its own load.
+            accepts connections without an answer, or during its own load. taker_slots.py has the rules about slots.
 Units       Monotonic milliseconds.
 """
 
@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from cluster.durability.records import Kind, Memory, Note, Position
 from cluster.durability.shard import Shard
+from cluster.durability.taker_slots import TakerSlots
 from cluster.failover import manual
 from cluster.gossip import links
 from cluster.gossip.nodes import Node
@@ -38,6 +39,7 @@ class Takeover:
 
     def __init__(self, shard: Shard) -> None:
         self._shard = shard
+        self.slots = TakerSlots(shard)
         self._order: ManualFailoverState | None = None
         self._until_ms = 0
         self._decided_ms = 0
@@ -79,12 +81,14 @@ class Takeover:
             self._order, self._answers = ctx.state.manual, {}
             self._accepted_ms, self._outsiders = {}, set()
             self._until_ms = ctx.now_ms + hearing_ms
+            self.slots.begin()
         elif ctx.age_ms(self._decided_ms) > STALL_MS:
             self._until_ms += ctx.age_ms(self._decided_ms)
         self._decided_ms = ctx.now_ms
         if ctx.age_ms(self._asked_ms) >= ASK_MS:
             self._asked_ms = ctx.now_ms
-            shard.tell(shard.peers(), Kind.POLL, is_urgent=True)
+            shard.tell(self._asked_nodes(), Kind.POLL, is_urgent=True)
+        self.slots.ask()
         mine = _Answer(shard.position, shard.memory, shard.has_data, shard.leads)
         known = self._answers | {shard.my_id: mine}
         answers = {node_id: known[node_id] for node_id in shard.charter.members if node_id in known}
@@ -107,7 +111,21 @@ class Takeover:
             return False
         elif busy:
             self.refuse(f"member {busy[0]} accepts connections, but does not answer. Wait for it, or stop it")
-        return not (richer or busy)
+        return not (richer or busy) and self._knows_slots()
+
+    def _asked_nodes(self) -> list[Node]:
+        """Return the members, and the nodes that have joined their shard while this node was away."""
+        shard, myself = self._shard, self._shard.ctx.state.myself
+        others = [node for node in shard.ctx.state.nodes.values() if node.shard_id == myself.shard_id]
+        return [node for node in dict.fromkeys([*shard.peers(), *others]) if node is not myself]
+
+    def _knows_slots(self) -> bool:
+        """Return whether the cluster's answers settle the slots. End the order if they leave a doubt."""
+        if self.slots.needs_hearing and self._shard.ctx.now_ms < self._until_ms:
+            return False
+        if objection := self.slots.objection():
+            self.refuse(objection)
+        return not objection
 
     def _accepts(self, node_id: str) -> bool:
         """Return whether a member's port accepts connections. Only a new connection proves that."""

@@ -159,6 +159,8 @@ class GossipEngine:
         self._learn_my_address(link, is_meet=is_meet)
         if sender is None:  # Later messages on this link must not look overtaken (_take_config).
             link.config_epoch = max(link.config_epoch, header.config_epoch)
+            for hook in () if is_meet else ctx.hooks.on_unknown_ping:
+                hook(header)
         if sender is None and is_meet:
             ip = membership.sender_address(link, header)
             if ip:

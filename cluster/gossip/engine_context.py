@@ -36,6 +36,8 @@ class Hooks:
 
     on_header: list[Callable[[Node, Header], None]] = attrs.field(factory=list)
     """Called after the header of a known sender was read, for messages of any type."""
+    on_unknown_ping: list[Callable[[Header], None]] = attrs.field(factory=list)
+    """Called for a PING of a node that knows this one, and is not known here."""
     on_config: list[Callable[[Node, Header], None]] = attrs.field(factory=list)
     """Called after a PING, PONG or MEET of a known sender has updated its role and slots here."""
     on_new_master: list[Callable[[], None]] = attrs.field(factory=list)

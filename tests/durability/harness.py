@@ -289,5 +289,5 @@ class ShardHarness:
 
     def _note_acks(self, end: Endpoint, data: bytes) -> None:
         self._show(end, data)
-        if end.port == PORT:
-            cast(_RecordedNode, end.host).acks += [(int(term), int(index)) for term, index in _ACK.findall(data)]
+        if end.port == PORT and isinstance(end.host, _RecordedNode):
+            end.host.acks += [(int(term), int(index)) for term, index in _ACK.findall(data)]

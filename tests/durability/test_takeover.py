@@ -123,7 +123,9 @@ def test_a_new_replica_takes_over_before_it_is_in_the_shard_only_if_all_members_
 def test_a_node_that_takes_over_alone_deletes_the_keys_of_its_former_shard() -> None:
     shard = ShardHarness(shards=2)
     taker = next(node for node in shard.nodes if node.state.myself.master is node.state.owners[0])
-    shard.cut(taker)
+    for node in shard.nodes[::2]:
+        if node is not taker:
+            node.cut_power()
     taker.inside(lambda: taker.server.keyspace.databases[0].set_string(log_key(16000), entry(1)))
     assert taker.numbers(16000)
     taker.replication.state.has_synchronised, taker.state.has_foreign_data = False, True
