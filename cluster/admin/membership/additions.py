@@ -12,13 +12,20 @@ from collections.abc import Sequence
 
 from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
+from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import call, read_info
 from cluster.admin.errors import CannotConnect, NodeError, Refused, ReplyError
 from cluster.admin.inspection.check import check_cluster
 from cluster.admin.inspection.copy_config import copy_command, copy_config
 from cluster.admin.membership.create import connect_empty_node, to_place, wait_for_state_ok
-from cluster.admin.membership.data_checks import require_fit, require_no_rivals, require_other_copy
+from cluster.admin.membership.data_checks import (
+    require_fit,
+    require_no_rivals,
+    require_no_sole_writes,
+    require_other_copy,
+)
 from cluster.admin.membership.join import introduce, meet_command, wait_for_join
+from cluster.admin.nodes.durable_shards import is_only_member
 from cluster.admin.nodes.failing_replicas import failure_of
 from cluster.admin.nodes.node_config import read_libraries, read_users
 from cluster.admin.nodes.view import (
@@ -68,6 +75,7 @@ def replicate(context: Context, replica: Address, master_name: str) -> bool:
     if node.slots:
         raise Refused(f"[ERR] Node {node.address} is not empty! Reshard data away and try again.")
     require_fit(master, node)
+    require_no_sole_writes(view, node)
     if node.master_id != master.node_id:
         require_other_copy(view, node)
     configure_replica(context, node, master)
@@ -118,7 +126,8 @@ def add_node(context: Context, newcomer: Address, contact: Address, as_replica: 
     console = context.console
     console.info(f">>> Adding node {newcomer} to cluster {contact}")
     view = load_view(context, contact)
-    if not check_cluster(context, view).is_healthy:
+    is_healthy = check_cluster(context, view).is_healthy
+    if not is_healthy and not (as_replica and _needs_replica_for_repair(view, master_name)):
         return False
     master = _named_master(view, master_name) if as_replica and master_name is not None else None
     try:
@@ -136,15 +145,28 @@ def add_node(context: Context, newcomer: Address, contact: Address, as_replica: 
     _bring_users(context, view, node, master)
     console.info(f">>> Send CLUSTER MEET to node {newcomer} to make it join the cluster.")
     call(node.link, *meet_command(view.contact))
-    wait_for_join(context, [*view.nodes, node], [node])
+    wait_for_join(context, [*view.nodes, node], [node], must_agree=is_healthy)
     if master is not None:
         configure_replica(context, node, master)
     # A node that has just joined refuses commands for a moment. Without this wait, a rebalance directly after fails.
-    if not wait_for_state_ok(context, [node]):
+    if not is_healthy:
+        console.warn(f"*** The cluster has other problems. Next: {PROGRAM} fix {contact}")
+    elif not wait_for_state_ok(context, [node]):
         console.warn(f"*** {newcomer} has joined the cluster, but does not serve yet.")
     if not console.has_left_out:
         console.ok("[OK] New node added correctly.")
     return True
+
+
+def _needs_replica_for_repair(view: ClusterView, master_name: str | None) -> bool:
+    """Return whether the named master is alone in a durable shard, which ``fix`` cannot repair without a replica.
+
+    A master with a rival gets none: a shard that has served stops a former member with more data.
+    """
+    master = view.find(master_name) if master_name else None
+    if master is None or not is_only_member(master):
+        return False
+    return all(other is master or other.slots.isdisjoint(master.slots) for other in view.masters)
 
 
 def _master_by_zones(view: ClusterView, newcomer: ClusterNode) -> ClusterNode:

@@ -10,7 +10,7 @@ from cluster.admin.connection import read_info
 from cluster.admin.errors import Refused
 from cluster.admin.inspection.check import count_keys
 from cluster.admin.nodes.databases import require_databases, total_keys
-from cluster.admin.nodes.durable_shards import require_eligible
+from cluster.admin.nodes.durable_shards import require_eligible, sole_writes
 from cluster.admin.nodes.node_config import redis_cli
 from cluster.admin.nodes.node_table import slots_text
 from cluster.admin.nodes.plain_shards import require_can_follow
@@ -44,6 +44,15 @@ def require_other_copy(view: ClusterView, replica: ClusterNode) -> None:
             hint="Start the master, or let the replica take over (CLUSTER FAILOVER TAKEOVER). To give up the keys:\n"
             f"  {redis_cli(replica.address, 'CLUSTER', 'RESET')}",
         )
+
+
+def require_no_sole_writes(view: ClusterView, node: ClusterNode) -> None:
+    """Refuse to empty or to drop a node of a durable shard that may have acknowledged writes which its master lacks."""
+    if reason := sole_writes(view, node):
+        hint = "To keep its data, stop the node, and keep its directory. del-node then removes it from the cluster."
+        if node.is_replica:
+            hint += f"\nTo give up its data:\n  {redis_cli(node.address, 'CLUSTER', 'RESET')}"
+        raise Refused(f"[ERR] {node.address} {reason}. Nothing was changed.", hint=hint)
 
 
 def require_no_import(view: ClusterView, node_id: str) -> None:

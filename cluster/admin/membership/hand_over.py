@@ -24,6 +24,7 @@ from cluster.admin.inspection.check import check_cluster
 from cluster.admin.inspection.doctor import node_timeout_ms
 from cluster.admin.interrupt import StopAtNextStep
 from cluster.admin.membership.create import connect_empty_node, wait_for_state_ok
+from cluster.admin.membership.data_checks import require_no_sole_writes
 from cluster.admin.membership.hand_over_differences import require_same_setup
 from cluster.admin.membership.hand_over_plan import (
     Member,
@@ -88,6 +89,8 @@ def hand_over(
                 hint="Hand the cluster over to nodes of Hashslot first, and from those to the new nodes.",
             )
         require_databases(old, new)
+        for node in (old, new):
+            require_no_sole_writes(view, node)
         master = work.node(old.master_id or old.node_id)
         durable_shards.require_eligible(master, new)
         modules = ",".join(sorted(module_names(new.link, new_info)))

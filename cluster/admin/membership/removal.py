@@ -1,7 +1,7 @@
 """``del-node``: remove a node from its cluster, whether it answers or not.
 
 Invariants  No node with slots, in a move, or with the only copy of keys is removed. About the slots of a silent node,
-            all others are asked.
+            all others are asked. No node that a takeover has spared is reset, or gets another master.
             A server that has another id than the cluster expects at its address gets no order. A second run finishes
             a removal.
 Source      clusterManagerCommandDeleteNode in redis-cli.c, which knows only the nodes that answer.
@@ -17,7 +17,7 @@ from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import call
 from cluster.admin.errors import NodeError, Refused, ReplyError
 from cluster.admin.inspection.check import check_cluster
-from cluster.admin.membership.data_checks import require_no_import, require_other_copy
+from cluster.admin.membership.data_checks import require_no_import, require_no_sole_writes, require_other_copy
 from cluster.admin.nodes.durable_shards import remove_member
 from cluster.admin.nodes.node_table import NodeRow
 from cluster.admin.nodes.view import SHORTEST_ID_PREFIX, ClusterNode, ClusterView, load_view, read_nodes
@@ -51,7 +51,8 @@ def delete_node(context: Context, contact: Address, name: str, moving: MoveOptio
             raise Refused(f"[ERR] {describe_job(view, job)}.", hint="Try again after its end, or add --move-slots.")
     if node is None:
         _refuse_slots(node_id, rows, contact)
-    else:
+    _spare_sole_writes(view, node_id)
+    if node is not None:
         require_other_copy(view, node)
     require_no_import(view, node_id)
     masters = [master for master in view.masters if master.node_id in members]
@@ -67,6 +68,13 @@ def delete_node(context: Context, contact: Address, name: str, moving: MoveOptio
         call(node.link, "CLUSTER", "RESET", "SOFT")
     _report_untold(context, [row for row in listed.values() if row.node_id != node_id and row.node_id not in members])
     return all(outcomes)
+
+
+def _spare_sole_writes(view: ClusterView, node_id: str) -> None:
+    """Check each node that the removal empties: the node itself, and its replicas, which get another master."""
+    for node in (*view.nodes, *view.failed_nodes):
+        if node_id in (node.node_id, node.master_id):
+            require_no_sole_writes(view, node)
 
 
 def _report_untold(context: Context, rows: list[NodeRow]) -> None:

@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from cluster.admin.cli_context import Context
 from cluster.admin.command_table import PROGRAM
-from cluster.admin.connection import call, call_text, info_field
+from cluster.admin.connection import call, call_text, info_field, read_info
 from cluster.admin.errors import Refused, ReplyError
+from cluster.admin.nodes.databases import total_keys
 from cluster.admin.nodes.view import ClusterNode, ClusterView
 from cluster.shard_rules import DURABLE, ORDINARY, ShardRules
 
@@ -22,23 +23,44 @@ _REMOVAL_TIMEOUT_MS = 5000
 _POLL_MS = 100
 _TURN_ON = ("CONFIG", "SET", "durable-writes", "yes")
 _NO_MAJORITY_ADVICE = (
-    "start its members; if most are gone for good, send CLUSTER FAILOVER TAKEOVER to the node with the greatest "
+    "start its members; if most are gone for good, send CLUSTER FAILOVER TAKEOVER to the member with the greatest "
     "durable_position"
 )
+_REPLACED_ADVICE = (
+    "stop it, and keep its files; do not start its other members, because their majority would take the slots and the "
+    "keys from {}"
+)
 _DISK_ADVICE = "make room on its disk, or repair the disk; the node then returns by itself"
+_AHEAD_ADVICE = "start the other members, or send CLUSTER FAILOVER TAKEOVER to this node"
+
+
+class _Stop(NamedTuple):
+    """The meaning of a value of ``durable_stopped``, and the remedy while the node's master serves or does not."""
+
+    meaning: str
+    beside_master: str
+    without_master: str
+
+
 _STOPS = {
-    "removed": ("was removed from its durable shard", "stop it, or send it CLUSTER RESET and add it with add-node"),
-    "superseded": (
+    "removed": _Stop(
+        "was removed from its durable shard",
+        "stop it, or send it CLUSTER RESET and add it with add-node",
+        "stop it, and keep its files until the shard serves again",
+    ),
+    "superseded": _Stop(
         "has stopped after a takeover, and may have writes that its master lacks",
         "copy its files if you need those writes, and send it CLUSTER REPLICATE with the id of the master; "
         "if you have removed it, send it CLUSTER RESET instead, and add it with add-node",
+        "first repair the shard of its master, which does not serve; if no node of that shard is left, send "
+        "CLUSTER FAILOVER TAKEOVER to the stopped node with the greatest durable_position",
     ),
-    "ahead": (
-        "has more data than the node that has taken over",
-        "start the other members, or send CLUSTER FAILOVER TAKEOVER to this node",
-    ),
+    "ahead": _Stop("has more data than the node that has taken over", _AHEAD_ADVICE, _AHEAD_ADVICE),
 }
-"""The meaning of each value of ``durable_stopped``, and the remedy."""
+_SPARED = ("superseded", "ahead")
+"""The values of ``durable_stopped`` on a node that keeps writes which the taker lacks."""
+_SERVING = ("ok", "disk-error")
+"""The values of ``durable_state`` on a master that has a majority."""
 _POWER_FAILURES = {
     "memory": "A crash of most of its nodes loses writes, and needs an operator (appendonly no).",
     "written": "A power failure of most of its nodes can lose the latest writes (appendfsync is not always).",
@@ -90,22 +112,74 @@ def has_stopped(fact: Facts) -> bool:
     return fact.text("durable_stopped") in _STOPS
 
 
+def is_only_member(node: ClusterNode) -> bool:
+    """Return whether a node is alone in a durable shard, as after a takeover."""
+    return _members(node) == [node.node_id]
+
+
+def sole_writes(view: ClusterView, node: ClusterNode) -> str:
+    """Return why a node may have the only copy of acknowledged writes, as the rest of a sentence; or nothing.
+
+    A node that has just started, or is cut off from the taker, does not show ``durable_stopped`` yet.
+    """
+    members, stopped = set(_members(node)), _field(node, "stopped")
+    if not members or stopped == "removed" or not total_keys(info := read_info(node.link)):
+        return ""
+    if stopped in _SPARED:
+        return _STOPS[stopped].meaning
+    has_followed_master = info.get("master_link_status") == "up"
+    if has_followed_master or any(set(_members(one)) == members and _has_majority(one) for one in view.masters):
+        return ""
+    return "may have writes that no other node has, because no master of its durable shard has a majority"
+
+
+def require_majorities(view: ClusterView) -> None:
+    """Raise Refused if a durable master with slots has no majority. It does not tell which keys it has."""
+    for node in view.masters:
+        if node.slots and not _serves(node, _field(node, "state")):
+            add = f"Add a replica first: {PROGRAM} add-node <new node> {node.address} --master-id {node.address}"
+            raise Refused(
+                f"[ERR] The durable shard of {node.address} has no majority. Nothing was changed.",
+                hint=add if is_only_member(node) else _check_hint(node),
+            )
+
+
+def _check_hint(node: ClusterNode) -> str:
+    return f"The remedy depends on the other nodes: {PROGRAM} check {node.address}"
+
+
+def _has_majority(master: ClusterNode) -> bool:
+    return _field(master, "state") in _SERVING
+
+
+def _serves(node: ClusterNode, durable_state: str | None) -> bool:
+    """Return whether a node is a master with slots, and has a majority if its shard is durable."""
+    return node.is_master and bool(node.slots) and (not durable_state or durable_state in _SERVING)
+
+
+def _stop_advice(node: ClusterNode, stop: _Stop, serving: Sequence[ClusterNode]) -> str:
+    """Return the remedy for a stopped node. It gives up its data only for that of a master that serves."""
+    has_master = any(master.node_id == node.master_id for master in serving)
+    return stop.beside_master if has_master else stop.without_master
+
+
 def findings(facts: Sequence[Facts]) -> Iterator[Finding]:
     """Examine the durable shards for ``doctor``."""
     from cluster.admin.inspection.doctor_facts import Finding, Severity  # noqa: PLC0415 - Only doctor needs them.
 
     with_bad_disk = {fact.node.node_id for fact in facts if fact.text("durable_failing_files")}
+    serving = [fact.node for fact in facts if _serves(fact.node, fact.text("durable_state"))]
     for fact in facts:
         if files := fact.text("durable_failing_files"):
             yield Finding(Severity.ERROR, _disk_problem(fact.node, files), _DISK_ADVICE)
         if stop := _STOPS.get(fact.text("durable_stopped")):
-            yield Finding(Severity.ERROR, f"{fact.node.address} {stop[0]}", stop[1])
+            yield Finding(Severity.ERROR, f"{fact.node.address} {stop.meaning}", _stop_advice(fact.node, stop, serving))
             continue
         if not fact.node.slots or not fact.text("durable_state"):
             continue
         shard = f"the durable shard of {fact.node.address}"
         if fact.text("durable_state") == "fail":
-            advice = _majority_advice(fact.text("durable_members").split(","), with_bad_disk)
+            advice = _majority_advice(fact.node, fact.text("durable_members").split(","), with_bad_disk, serving)
             yield Finding(Severity.ERROR, f"{shard} has no majority, and refuses queries", advice)
             continue
         for node_id in filter(None, fact.text("durable_silent_members").split(",")):
@@ -118,8 +192,16 @@ def _disk_problem(node: ClusterNode, files: str) -> str:
     return f"{node.address} cannot write its files ({files}), so its durable shard cannot rely on it"
 
 
-def _majority_advice(members: Sequence[str], with_bad_disk: Set[str]) -> str:
-    """Return the remedy for a shard without a majority."""
+def _majority_advice(
+    master: ClusterNode, members: Sequence[str], with_bad_disk: Set[str], serving: Sequence[ClusterNode]
+) -> str:
+    """Return the remedy for a shard without a majority.
+
+    If other masters serve all its slots, the shard has gone on elsewhere. With some, its master has missed a move.
+    """
+    heirs = [node for node in serving if not node.slots.isdisjoint(master.slots)]
+    if master.slots <= set().union(*(node.slots for node in heirs)):
+        return _REPLACED_ADVICE.format(", ".join(str(node.address) for node in heirs))
     if not with_bad_disk.isdisjoint(members):
         return "repair the disks of its members"
     return _NO_MAJORITY_ADVICE if len(members) > 1 else "add a replica"
@@ -166,7 +248,7 @@ def require_eligible(master: ClusterNode, replica: ClusterNode) -> None:
     if len(_members(master)) > 2 and _field(master, "state") == "fail":
         raise Refused(
             f"[ERR] The durable shard of {master.address} has no majority, so it cannot take a new member.",
-            hint=f"To repair it, {_NO_MAJORITY_ADVICE}.",
+            hint=_check_hint(master),
         )
     if _field(master, "writes") is not None and not can_be_durable([replica]):
         raise Refused(
@@ -212,7 +294,8 @@ def report(context: Context, view: ClusterView) -> list[str]:
     """Print which failures each shard survives, if any shard is durable. Return the errors among the lines."""
     masters = [node for node in view.masters if node.slots]
     modes = [_field(node, "writes") for node in masters]
-    if not any(modes):
+    stops = {node.node_id: _STOPS.get(_field(node, "stopped") or "") for node in view.nodes}
+    if not any(modes) and not any(stops.values()):
         return []
     console, errors = context.console, []
     console.info(">>> Check durable shards...")
@@ -223,21 +306,21 @@ def report(context: Context, view: ClusterView) -> list[str]:
             errors.append(f"[ERR] {_disk_problem(node, files)}.")
             console.error(errors[-1])
             console.line(f"   To repair it, {_DISK_ADVICE}.")
-    stops = {node.node_id: _STOPS.get(_field(node, "stopped") or "") for node in view.nodes}
+    serving = [node for node in masters if _serves(node, _field(node, "state"))]
     for node in view.nodes:
         if stop := stops[node.node_id]:
-            errors.append(f"[ERR] {node.address} {stop[0]}.")
+            errors.append(f"[ERR] {node.address} {stop.meaning}.")
             console.error(errors[-1])
-            console.line(f"   To repair it, {stop[1]}.")
+            console.line(f"   To repair it, {_stop_advice(node, stop, serving)}.")
     for master, mode in zip(masters, modes, strict=True):
         if stops[master.node_id]:
             continue
         if mode is None:
             console.warn(f"[WARNING] The shard of {master.address} is not durable: a failover can lose writes.")
-        elif _field(master, "state") not in ("ok", "disk-error"):
+        elif master not in serving:
             errors.append(f"[ERR] The durable shard of {master.address} has no majority, and refuses queries.")
             console.error(errors[-1])
-            console.line(f"   To repair it, {_majority_advice(_members(master), with_bad_disk)}.")
+            console.line(f"   To repair it, {_majority_advice(master, _members(master), with_bad_disk, serving)}.")
         elif master.node_id not in with_bad_disk:
             _describe(context, view, master, mode, with_bad_disk)
     return errors

@@ -21,6 +21,7 @@ from cluster.admin.connection import ErrorReply, call
 from cluster.admin.errors import Refused, ReplyError
 from cluster.admin.inspection.check import Findings, agree_outside, check_cluster, count_keys, uncovered_slots
 from cluster.admin.inspection.overview import show_keys
+from cluster.admin.nodes.durable_shards import require_majorities
 from cluster.admin.nodes.node_table import slots_text
 from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view, read_myself
 from cluster.admin.printable import printable_name
@@ -78,6 +79,7 @@ def _checked_repairs(
             "and is rarely what you want to do.",
             hint="Start these masters again, or let their replicas take over. Then run fix.",
         )
+    require_majorities(view)
     nodes = read_evidence(view, slots)
     plan = plan_repairs(nodes, slots, rng, gives_up=options.with_unreachable_masters)
     if plan.obstacles:

@@ -305,11 +305,13 @@ def test_a_plan_that_the_cluster_has_outdated_does_not_run() -> None:
     cluster = three_masters()
     for node in cluster.nodes:
         del node.owners[SLOT]
-    three = cluster.nodes[2]
+    three, asked = cluster.nodes[2], []
 
     def claims(node: object, command: object) -> None:
-        if node is three and command == [b"CLUSTER", b"INFO"]:  # The last question for the evidence.
-            three.owners[SLOT] = three.node_id
+        if node is three:
+            asked.append(command)
+            if command == [b"CLUSTER", b"INFO"] and [b"CLUSTER", b"COUNTKEYSINSLOT", b"%d" % SLOT] in asked:
+                three.owners[SLOT] = three.node_id  # That was the last question for the evidence.
 
     cluster.after = claims
     with pytest.raises(Refused, match="The slots have changed"):

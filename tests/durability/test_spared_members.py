@@ -1,0 +1,96 @@
+"""The real CLI and the members whose writes a takeover has spared."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.durability.records import Exile
+from cluster.simulation.durable.node import DurableNode
+from cluster.simulation.operators.tool import Tool, contact
+from tests.durability.harness import TIMEOUT_MS, ShardHarness
+from tests.durability.test_takeover import has_logged, taken_over_by_laggards
+
+
+def with_superseded_member() -> tuple[ShardHarness, DurableNode, DurableNode]:
+    """Return a shard, the only running node that has the write 1, and the taker, which serves."""
+    shard = taken_over_by_laggards(5, 2)
+    fuller, taker = shard.nodes[1], shard.nodes[-1]
+    shard.until(taker.admits_clients)
+    fuller.start()
+    shard.until(lambda: not fuller.is_starting and fuller.shard.exile is Exile.SUPERSEDED)
+    shard.run(TIMEOUT_MS)
+    return shard, fuller, taker
+
+
+def refusal(shard: ShardHarness, *words: str) -> str:
+    """Run the tool, which must fail. Return its output as one line."""
+    tool = Tool(shard.world)
+    assert tool.call(*words) == 1, tool.lines
+    shard.run(TIMEOUT_MS)
+    return " ".join(" ".join(tool.lines).split())
+
+
+@pytest.mark.parametrize("command", ["del-node", "replicate"])
+def test_no_command_empties_a_superseded_member(command: str) -> None:
+    shard, fuller, taker = with_superseded_member()
+    nodes = (taker, fuller) if command == "del-node" else (fuller, taker)
+
+    assert "may have writes that its master lacks. Nothing was changed" in refusal(shard, command, *map(contact, nodes))
+
+    assert shard.values(fuller) == [1] and fuller.node_id in taker.state.nodes
+
+
+def test_hand_over_makes_no_replica_of_a_superseded_member() -> None:
+    shard, fuller, taker = with_superseded_member()
+    for node in (taker, shard.nodes[3], fuller):
+        for lost in (shard.nodes[0], shard.nodes[2]):
+            shard.forget(node, lost)
+
+    assert "Nothing was changed" in refusal(shard, "hand-over", contact(taker), f"{contact(taker)}={contact(fuller)}")
+
+
+@pytest.mark.parametrize("remedy", ["stop", "reset"])
+def test_del_node_removes_a_superseded_member_after_either_remedy(remedy: str) -> None:
+    shard, fuller, taker = with_superseded_member()
+    fuller.kill() if remedy == "stop" else fuller.command("CLUSTER", "RESET")
+
+    Tool(shard.world).call("del-node", contact(taker), fuller.node_id)
+
+    assert fuller.node_id not in taker.state.nodes
+
+
+def test_del_node_spares_a_fuller_member_that_has_not_heard_of_the_takeover() -> None:
+    shard = taken_over_by_laggards(5, 2)
+    fuller, taker = shard.nodes[1], shard.nodes[-1]
+    shard.until(taker.admits_clients)
+    shard.cut(fuller)
+    fuller.start()
+    shard.until(lambda: not fuller.is_starting)
+
+    assert "Nothing was changed" in refusal(shard, "del-node", contact(taker), contact(fuller))
+
+    assert shard.values(fuller) == [1]
+
+
+def test_del_node_of_the_lost_master_gives_its_fuller_replica_no_other_master() -> None:
+    shard = taken_over_by_laggards(3, 1)
+    lost, fuller, taker = shard.nodes
+    fuller.start()
+    shard.until(lambda: has_logged(fuller, "with less data than I have"))
+    shard.run(TIMEOUT_MS)
+
+    text = refusal(shard, "del-node", contact(taker), lost.node_id)
+
+    assert f"{contact(fuller)} has more data than the node that has taken over" in text
+    assert shard.values(fuller) == [1]
+
+
+@pytest.mark.parametrize("command", ["check", "doctor"])
+def test_the_tool_advises_to_empty_a_superseded_member_only_while_its_master_serves(command: str) -> None:
+    shard, fuller, taker = with_superseded_member()
+    assert "CLUSTER REPLICATE" in refusal(shard, command, contact(fuller))
+
+    taker.kill()
+
+    text = refusal(shard, command, contact(fuller))
+    assert "repair the shard of its master" in text and "CLUSTER REPLICATE" not in text and "RESET" not in text

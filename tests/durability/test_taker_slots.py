@@ -1,0 +1,285 @@
+"""The slots of a member that takes over after it has missed moves."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import pytest
+
+from cluster.failover.operations import FailoverMode
+from cluster.simulation.clients.keys import log_key
+from cluster.simulation.durable.node import DurableNode
+from cluster.simulation.operators.tool import Tool, contact
+from tests.durability.harness import SLOT, TIMEOUT_MS, ShardHarness
+from tests.durability.test_elections import restart
+from tests.durability.test_takeover import has_logged, written
+
+pytestmark = pytest.mark.slow
+
+KEPT = 1
+"""A slot of the first shard that never moves."""
+THEIRS = 16000
+"""A slot of the last shard."""
+
+
+def order(node: DurableNode, *words: str | bytes | int) -> object:
+    return node.command(*words, wait_ms=2 * TIMEOUT_MS)
+
+
+class Story(ShardHarness):
+    """Durable shards of three, of which the first has keys in SLOT and KEPT. ``other`` leads the last shard."""
+
+    def __init__(self, shards: int = 2, *, is_other_durable: bool = True) -> None:
+        super().__init__(shards=shards, appendfsync="always", cluster_allow_replica_migration=False)
+        self.members, self.others = self.nodes[::shards], self.nodes[shards - 1 :: shards]
+        self.master, self.heir, self.taker = self.members
+        self.other = self.others[0]
+        if not is_other_durable:
+            order(self.other, "CONFIG", "SET", "durable-writes", "no")
+        written(self, self.master, 1)
+        order(self.master, "SET", log_key(KEPT), "")
+        self.run(50)
+
+    def move(self, slot: int, source: DurableNode, target: DurableNode) -> None:
+        self.until(source.admits_clients if source.shard.is_active else source.accepts_queries)
+        order(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.node_id)
+        self.until(lambda: target.state.myself.owns(slot) and not source.moves.engine.ledger.open)
+        self.run(200)
+
+    def miss_loss(self, absent: DurableNode, *also_absent: DurableNode) -> None:
+        """Move SLOT away and write to it while nodes are down. Then only ``absent`` is left of the first shard."""
+        for node in (absent, *also_absent):
+            node.kill()
+        self.move(SLOT, self.elected([node for node in self.members if node is not absent]), self.other)
+        self.until(self.other.accepts_queries)
+        order(self.other, "APPEND", log_key(SLOT), b"")
+        self.lose_all_but(absent)
+
+    def lose_all_but(self, survivor: DurableNode) -> None:
+        for node in self.members:
+            if node.is_running:
+                node.kill()
+        self.start(survivor)
+
+    def start(self, *nodes: DurableNode) -> None:
+        for node in nodes:
+            node.start()
+        self.until(lambda: not any(node.is_starting for node in nodes))
+
+    def take_over(self, node: DurableNode) -> str:
+        """Send TAKEOVER. Return the reason of a refusal, or nothing."""
+        lines = len(node.log)
+        node.fail_over(FailoverMode.TAKEOVER)
+        self.until(lambda: not node.state.manual.end_ms)
+        self.run(TIMEOUT_MS)
+        return "" if node.leads else next(line for line in node.log[lines:] if "no takeover" in line)
+
+    def owners(self, slot: int, nodes: Sequence[DurableNode]) -> set[str]:
+        return {getattr(node.state.owners[slot], "node_id", "") for node in nodes}
+
+    def assert_slot_has_left(self, taker: DurableNode) -> None:
+        assert [self.values(node) for node in (*self.others, taker)] == [[1], [1], [1], []]
+        assert self.owners(SLOT, [*self.others, taker]) == {self.other.node_id}
+        assert self.owners(KEPT, [*self.others, taker]) == {taker.node_id} and key_count(taker) == 1
+
+
+def key_count(node: DurableNode) -> int:
+    return len(node.server.keyspace.databases[0])
+
+
+@pytest.mark.parametrize("is_other_durable", [False, True])
+@pytest.mark.parametrize("role", ["taker", "master"])
+def test_a_taker_leaves_a_slot_that_has_moved_and_deletes_its_keys(role: str, is_other_durable: bool) -> None:
+    story = Story(is_other_durable=is_other_durable)
+    taker = getattr(story, role)
+    story.miss_loss(taker)
+
+    assert not story.take_over(taker)
+
+    story.assert_slot_has_left(taker)
+    restart(taker)
+    story.until(lambda: not taker.is_starting)
+    assert not story.take_over(taker)
+    story.assert_slot_has_left(taker)
+
+
+def test_a_taker_gets_a_slot_that_has_come_and_add_node_brings_the_shard_back() -> None:
+    story = Story()
+    story.taker.kill()
+    story.move(THEIRS, story.other, story.master)
+    story.lose_all_but(story.taker)
+
+    assert not story.take_over(story.taker)
+
+    assert story.owners(THEIRS, [story.taker, *story.others]) == {story.taker.node_id}
+    spare, taker = story.world.add_node(), contact(story.taker)
+    story.until(lambda: spare.has_started)
+    assert Tool(story.world).call("add-node", contact(spare), taker, "--master-id", taker) == 0
+    story.until(story.taker.admits_clients)
+
+
+def test_add_node_and_fix_give_a_taker_the_slot_of_which_no_node_could_tell_it() -> None:
+    story = Story(1)
+    order(story.master, "CLUSTER", "DELSLOTS", THEIRS)
+    story.run(200)
+    order(story.taker, "CLUSTER", "DELSLOTS", THEIRS)
+    story.taker.kill()
+    order(story.master, "CLUSTER", "ADDSLOTS", THEIRS)
+    story.lose_all_but(story.taker)
+    assert not story.take_over(story.taker) and not story.taker.state.myself.owns(THEIRS)
+
+    tool, spare, taker = Tool(story.world), story.world.add_node(), contact(story.taker)
+    fix = ("fix", taker, "--fix-with-unreachable-masters")
+    assert tool.call(*fix) == 1 and "Add a replica first" in tool.lines[-1]
+    assert tool.call("add-node", contact(spare), taker, "--master-id", taker) == 0
+    story.until(story.taker.admits_clients)
+    assert tool.call(*fix) == 0
+
+    assert story.taker.state.myself.owns(THEIRS)
+
+
+def test_a_taker_that_hears_no_other_shard_waits_for_one() -> None:
+    story = Story(is_other_durable=False)
+    story.miss_loss(story.taker)
+    story.cut(story.taker)
+
+    assert f"may have moved to master {story.other.node_id}" in story.take_over(story.taker)
+
+    assert story.values(story.taker) == [1]
+    story.mend()
+    story.run(TIMEOUT_MS)
+    assert not story.take_over(story.taker)
+    story.assert_slot_has_left(story.taker)
+
+
+@pytest.mark.parametrize("role", ["taker", "master"])
+def test_a_taker_claims_the_slot_of_a_silent_shard_only_after_forget(role: str) -> None:
+    story = Story(3)
+    taker = getattr(story, role)
+    story.miss_loss(taker)
+    for node in story.others:
+        node.kill()
+
+    assert f"may have moved to master {story.other.node_id}" in story.take_over(taker)
+
+    story.forget(taker, story.other)
+    assert not story.take_over(taker)
+    assert taker.state.myself.owns(SLOT) and story.values(taker) == [1]
+
+
+def test_a_silent_shard_does_not_stop_a_taker_that_has_missed_no_move() -> None:
+    story = Story(3)
+    for node in (*story.others, story.master, story.heir):
+        node.kill()
+
+    assert not story.take_over(story.taker)
+
+
+def test_a_taker_that_has_heard_only_an_outdated_node_yields_to_the_owner() -> None:
+    story = Story(is_other_durable=False)
+    witness = story.others[2]
+    story.miss_loss(story.taker, witness)
+    story.cut(story.taker, witness)
+    story.start(witness)
+    assert not story.take_over(story.taker) and story.taker.state.myself.owns(SLOT)
+
+    story.mend()
+
+    story.until(lambda: has_logged(story.taker, "I give them up") and witness.replication.state.link_up)
+    story.run(TIMEOUT_MS)
+    story.assert_slot_has_left(story.taker)
+
+
+def test_the_outdated_claim_of_a_replica_costs_the_taker_no_slot() -> None:
+    story = Story(is_other_durable=False)
+    outdated = story.others[2]
+    outdated.kill()
+    story.move(THEIRS, story.other, story.master)
+    order(story.master, "SET", log_key(THEIRS), "")
+    story.run(50)
+    for node in (story.master, story.heir, *story.others[:2]):
+        node.kill()
+    story.start(outdated)
+
+    assert not story.take_over(story.taker)
+
+    assert story.taker.state.myself.owns(THEIRS) and key_count(story.taker) == 3
+
+
+def test_no_node_takes_over_against_a_master_that_it_does_not_know() -> None:
+    story = Story(1)
+    story.taker.kill()
+    story.world.settings["durable_writes"] = "no"
+    story.other = newcomer = story.nodes[story.world.add_node().index]
+    story.until(lambda: newcomer.has_started)
+    story.world.meet(newcomer, story.master)
+    story.until(lambda: story.taker.node_id in newcomer.state.nodes and newcomer.accepts_queries())
+    story.move(SLOT, story.master, newcomer)
+    story.lose_all_but(story.taker)
+
+    assert f"master {newcomer.node_id} claims slots" in story.take_over(story.taker)
+
+    story.world.meet(story.taker, newcomer)
+    story.run(TIMEOUT_MS)
+    assert not story.take_over(story.taker)
+    assert (story.values(newcomer), story.values(story.taker)) == ([1], [])
+
+
+def test_a_node_whose_slots_have_all_left_keeps_its_keys() -> None:
+    story = Story(is_other_durable=False)
+    for node in story.members:
+        node.kill()
+    story.run(3 * TIMEOUT_MS)
+    for words in (("DELSLOTSRANGE", 0, 8191), ("ADDSLOTSRANGE", 0, 8191), ("BUMPEPOCH",)):
+        order(story.other, "CLUSTER", *words)
+    story.start(story.taker)
+
+    assert "belong to other shards" in story.take_over(story.taker)
+
+    assert story.values(story.taker) == [1] and story.other.state.myself.owns(SLOT)
+
+
+def gone_on_without_durable_writes() -> tuple[Story, DurableNode]:
+    """Return a shard that was taken over, and its ordinary master, which has never been in a durable shard."""
+    story = Story(1)
+    for node in (story.master, story.heir):
+        node.kill()
+    story.take_over(story.taker)
+    order(story.taker, "CONFIG", "SET", "durable-writes", "no")
+    story.world.settings["durable_writes"] = "no"
+    successor = story.nodes[story.world.add_node().index]
+    story.until(lambda: successor.has_started)
+    tool, taker = Tool(story.world), contact(story.taker)
+    assert tool.call("add-node", contact(successor), taker, "--master-id", taker) == 0
+    story.run(TIMEOUT_MS)
+    story.taker.kill()
+    successor.command("CLUSTER", "FAILOVER", "TAKEOVER")
+    story.until(successor.accepts_queries)
+    return story, successor
+
+
+@pytest.mark.parametrize("role", ["heir", "master"])
+def test_no_former_member_takes_over_from_a_later_master_that_is_not_durable(role: str) -> None:
+    story, successor = gone_on_without_durable_writes()
+    former = getattr(story, role)
+    story.start(former)
+    story.world.meet(former, successor)
+    story.run(TIMEOUT_MS)
+
+    assert f"gone on without this node, and node {successor.node_id}" in story.take_over(former)
+
+    assert successor.state.myself.is_master and story.values(former) == [1]
+
+
+@pytest.mark.parametrize("command", ["check", "doctor"])
+def test_the_tool_advises_against_the_return_of_a_majority_whose_slots_another_master_serves(command: str) -> None:
+    story, successor = gone_on_without_durable_writes()
+    story.start(story.master)
+    story.world.meet(story.master, successor)
+    story.run(TIMEOUT_MS)
+    tool = Tool(story.world)
+
+    assert tool.call(command, contact(story.master)) == 1
+
+    text = " ".join(" ".join(tool.lines).split())
+    assert "not start its other members" in text and "TAKEOVER" not in text
