@@ -77,18 +77,7 @@ class Takeover:
         """Return True if this node must take over alone now. End the order, or make it a manual failover, if not."""
         shard, ctx = self._shard, self._shard.ctx
         hearing_ms = min(HEARING_MS, ctx.settings.cluster_manual_failover_timeout // 2)
-        if self._order is not ctx.state.manual:
-            self._order, self._answers = ctx.state.manual, {}
-            self._accepted_ms, self._outsiders = {}, set()
-            self._until_ms = ctx.now_ms + hearing_ms
-            self.slots.begin()
-        elif ctx.age_ms(self._decided_ms) > STALL_MS:
-            self._until_ms += ctx.age_ms(self._decided_ms)
-        self._decided_ms = ctx.now_ms
-        if ctx.age_ms(self._asked_ms) >= ASK_MS:
-            self._asked_ms = ctx.now_ms
-            shard.tell(self._asked_nodes(), Kind.POLL, is_urgent=True)
-        self.slots.ask()
+        self._ask(hearing_ms)
         mine = _Answer(shard.position, shard.memory, shard.has_data, shard.leads)
         known = self._answers | {shard.my_id: mine}
         answers = {node_id: known[node_id] for node_id in shard.charter.members if node_id in known}
@@ -112,6 +101,22 @@ class Takeover:
         elif busy:
             self.refuse(f"member {busy[0]} accepts connections, but does not answer. Wait for it, or stop it")
         return not (richer or busy) and self._knows_slots()
+
+    def _ask(self, hearing_ms: int) -> None:
+        """Begin the hearing for a new order, or go on with it."""
+        shard, ctx = self._shard, self._shard.ctx
+        if self._order is not ctx.state.manual:
+            self._order, self._answers = ctx.state.manual, {}
+            self._accepted_ms, self._outsiders = {}, set()
+            self._until_ms = ctx.now_ms + hearing_ms
+            self.slots.begin()
+        elif ctx.age_ms(self._decided_ms) > STALL_MS:
+            self._until_ms += ctx.age_ms(self._decided_ms)
+        self._decided_ms = ctx.now_ms
+        if ctx.age_ms(self._asked_ms) >= ASK_MS:
+            self._asked_ms = ctx.now_ms
+            shard.tell(self._asked_nodes(), Kind.POLL, is_urgent=True)
+        self.slots.ask()
 
     def _asked_nodes(self) -> list[Node]:
         """Return the members, and the nodes that have joined their shard while this node was away."""
