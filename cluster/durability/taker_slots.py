@@ -219,6 +219,7 @@ class TakerSlots:
         theirs = _union(node.slot_bits for node in state.nodes.values() if not self._is_of_my_shard(node))
         moved = (slot for slot in bits_to_slots(theirs & ~state.moves.moving) if slot not in state.importing)
         if state.myself.slot_count and (slots := tuple(filter(ctx.facts.keys_in_slot, moved))):
+            state.outdated_slots |= sum(1 << slot for slot in slots)  # For a start from an older snapshot.
             ctx.emit(DeleteKeysInSlots(slots))
 
     # -- the nodes --------------------------------------------------------------------------------------

@@ -73,6 +73,11 @@ class Door:
 
     # Keys in memory -----------------------------------------------------------------------------------------
 
+    @property
+    def is_writing(self) -> bool:
+        """True while a child writes a file."""
+        return bool(self._writings)
+
     def before_erasing(self, reason: Reason, evidence: Evidence, slots: tuple[int, ...] = ()) -> None:
         """Keep the keys of these slots, or all keys, unless the evidence suffices. The caller erases them at once."""
         if (writing := self.begin_keeping(reason, evidence, slots)) is not None:

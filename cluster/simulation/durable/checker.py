@@ -86,6 +86,8 @@ class DurableChecker(Checker):
             return
         if self._masters.setdefault((shard.charter.shard_id, shard.term), node) is not node:
             self.fail(f"{node} is the second master of term {shard.term}")
+        if node.server.kept.is_writing:
+            return  # A taker waits for that child before it deletes the keys of slots that have left.
         owners, myself = node.state.owners, node.state.myself
         for slot in BUSY_SLOTS:
             if owners[slot] is not myself and node.numbers(slot) and not self._may_have_keys(node, slot):
