@@ -108,7 +108,7 @@ class Election:
             if ctx.now_ms >= self._ballot_until_ms:
                 self._collect(Kind.SUPPORT)
                 # A node that cannot be elected polls too: a master answers it, and so does a node with a later charter.
-                shard.tell(shard.peers(), Kind.POLL, is_urgent=is_ordered)
+                shard.tell(shard.peers(), Kind.POLL, is_ordered=is_ordered)
             elif self._asked == (Kind.VOTE, shard.term):
                 self._request_votes()
 
@@ -118,7 +118,7 @@ class Election:
 
     def _request_votes(self) -> None:
         self._shard.save()  # If that fails, the request is not sent.
-        self._shard.tell(self._shard.peers(), Kind.REQUEST, is_urgent=self._has_consent())
+        self._shard.tell(self._shard.peers(), Kind.REQUEST, has_consent=self._has_consent())
 
     def _has_consent(self) -> bool:
         """Return whether the last master is for this node. With its vote, it has given up its lease."""
@@ -277,16 +277,16 @@ class Election:
     def on_poll(self, sender: Node, note: Note) -> None:
         """Tell a node whether it would get this node's vote."""
         shard, commits = self._shard, self._commits
-        if sender is self._ctx.state.myself.master and note.term == shard.term and not note.is_urgent:
+        if sender is self._ctx.state.myself.master and note.term == shard.term and not note.is_ordered:
             shard.heard_ms = 0  # The master has restarted or resigned.
             self._has_master_stepped_down = True
             if note.position < shard.position:
                 shard.returned_ms = 0  # That master cannot be elected.
         if shard.members_since <= note.position < shard.charter.position:
             shard.send([sender], Note(Kind.MEMBERS, shard.term, shard.charter, shard.members_since))
-        if note.is_urgent:
+        if note.is_ordered:
             if not shard.leads:  # A master answers with LEAD.
-                shard.tell([sender], Kind.STATUS, is_urgent=shard.has_data or shard.is_loading)
+                shard.tell([sender], Kind.STATUS, has_data=shard.has_data or shard.is_loading)
             is_open = not shard.leads or commits.committed >= commits.needed_index()
         else:
             is_open = self.misses_master() and self._ctx.now_ms >= self._ballot_until_ms
@@ -319,7 +319,7 @@ class Election:
         shard = self._shard
         if shard.voted_for not in ("", sender.node_id) or not self._is_up_to_date(note):
             return
-        if self._ctx.now_ms < shard.promised_until_ms and not note.is_urgent:
+        if self._ctx.now_ms < shard.promised_until_ms and not note.has_consent:
             if self._ctx.now_ms >= self._ballot_until_ms:
                 self._asked = None
                 self._await_outcome()  # The candidate asks again. An election in a later term would displace it.
@@ -349,7 +349,7 @@ class Election:
         stream.required_replid = note.replid
         if stream.master is not None and stream.master.replid == note.replid:
             stream.replid = note.replid  # DEBUG CHANGE-REPL-ID on this replica has only renamed the master's history.
-        stream.places.master_is_restarted = note.is_urgent
+        stream.places.master_is_restarted = note.is_restarted
         if myself.master is not master:
             ctx.state.turn_into_master(master)
             slots.assign(shard, master, claimed)

@@ -166,7 +166,7 @@ class Lineage:
                 self._child = (asking_id, shard.ctx.now_ms)
             if commits.has_majority_since(max(self._child[1], shard.ctx.now_ms - shard.ctx.node_timeout_ms)):
                 shard.tell([sender], Kind.LIVES)
-        elif note.is_urgent and not is_removed:  # Without an answer, a removed node takes nothing over.
+        elif note.is_ordered and not is_removed:  # Without an answer, a removed node takes nothing over.
             self._answer_taker(link, note, common_id)
 
     def _answer_taker(self, link: Link, note: Note, common_id: str) -> None:
@@ -174,7 +174,7 @@ class Lineage:
         shard = self._shard
         is_my_shard = note.charter.shard_id == shard.charter.shard_id
         if shard.exile and is_my_shard:
-            shard.reply(link, Note(Kind.STATUS, shard.term, shard.charter, shard.position, is_urgent=shard.has_data))
+            shard.reply(link, Note(Kind.STATUS, shard.term, shard.charter, shard.position, flag=shard.has_data))
         elif not (shard.is_active and common_id and (is_my_shard or shard.has_data)):
             shard.reply(link, Note(Kind.LEFT, note.term, note.charter))
 

@@ -79,7 +79,7 @@ class Kind(enum.IntEnum):
     LEFT = 6
     """The sender is not in this shard."""
     STATUS = 7
-    """The answer of any member to an urgent POLL. Old 0.1 builds ignore this kind and the next."""
+    """The answer of any member to an ordered POLL. Old 0.1 builds ignore this kind and the next."""
     MEMBERS = 8
     """The members of the charter have not changed since ``position``."""
     REMOVED = 9
@@ -103,11 +103,29 @@ class Note(NamedTuple):
     charter: Charter
     position: Position = NOWHERE
     memory: Memory = Memory.LOST
-    is_urgent: bool = False
-    """POLL: an operator has ordered the failover. REQUEST: the former master has voted for the sender.
-    LEAD: the sender's stream begins behind its last write, as after a restart.
-    STATUS: the sender has complete data, or loads a snapshot."""
+    flag: bool = False
+    """One bit, whose meaning depends on the kind. Read it through the properties below."""
     replid: str = ""
+
+    @property
+    def is_ordered(self) -> bool:
+        """True in a POLL if an operator has ordered the failover."""
+        return self.flag and self.kind is Kind.POLL
+
+    @property
+    def has_consent(self) -> bool:
+        """True in a REQUEST if the former master has voted for the sender."""
+        return self.flag and self.kind is Kind.REQUEST
+
+    @property
+    def is_restarted(self) -> bool:
+        """True in a LEAD if the sender's stream begins behind its last write, as after a restart."""
+        return self.flag and self.kind is Kind.LEAD
+
+    @property
+    def has_data(self) -> bool:
+        """True in a STATUS if the sender has complete data, or loads a snapshot."""
+        return self.flag and self.kind is Kind.STATUS
 
 
 def format_charter(charter: Charter) -> str:
@@ -137,15 +155,15 @@ def parse_charter(text: str) -> Charter:
 
 def encode_note(note: Note) -> bytes:
     """Return the payload of a bus message."""
-    numbers = (note.kind, note.term, *note.position, note.memory, note.is_urgent)
+    numbers = (note.kind, note.term, *note.position, note.memory, note.flag)
     return b"%d %d %d %d %d %d " % numbers + f"{note.replid} {format_charter(note.charter)}".encode()
 
 
 def decode_note(payload: bytes) -> Note:
     """Read the result of :func:`encode_note`."""
     *numbers, replid, charter = payload.decode("ascii").split(" ", 7)
-    kind, term, data_term, index, memory, is_urgent = map(parse_number, numbers)
-    return Note(Kind(kind), term, parse_charter(charter), (data_term, index), Memory(memory), bool(is_urgent), replid)
+    kind, term, data_term, index, memory, flag = map(parse_number, numbers)
+    return Note(Kind(kind), term, parse_charter(charter), (data_term, index), Memory(memory), bool(flag), replid)
 
 
 def parse_number(text: str) -> int:

@@ -238,12 +238,19 @@ class Shard:
         """Return the nodes that must know this master: the members, and its other replicas."""
         return list(dict.fromkeys([*self.peers(), *self.ctx.state.myself.replicas]))
 
-    def tell(self, nodes: Iterable[Node], kind: Kind, *, is_urgent: bool = False) -> None:
-        """Send a note with this node's state."""
-        replid = self.replication.state.replid
-        if kind is Kind.LEAD:
-            is_urgent = self.replication.feed.begins_with_own_history()
-        self.send(nodes, Note(kind, self.term, self.charter, self.position, self.memory, is_urgent, replid))
+    def tell(
+        self,
+        nodes: Iterable[Node],
+        kind: Kind,
+        *,
+        is_ordered: bool = False,
+        has_consent: bool = False,
+        has_data: bool = False,
+    ) -> None:
+        """Send a note with this node's state. Each keyword belongs to one kind, as the property of Note does."""
+        is_restarted = kind is Kind.LEAD and self.replication.feed.begins_with_own_history()
+        flag, replid = is_ordered or has_consent or has_data or is_restarted, self.replication.state.replid
+        self.send(nodes, Note(kind, self.term, self.charter, self.position, self.memory, flag, replid))
 
     def send(self, nodes: Iterable[Node], note: Note) -> None:
         """Send a note to those of ``nodes`` to which a connection exists. Notes are repeated, so none is queued."""

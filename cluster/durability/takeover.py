@@ -65,7 +65,7 @@ class Takeover:
         if self._order is not self._shard.ctx.state.manual or note.kind in (Kind.LEFT, Kind.MEMBERS):
             return
         if note.kind is Kind.STATUS:
-            has_data = note.is_urgent
+            has_data = note.has_data
         elif known := self._answers.get(sender.node_id):
             has_data = known.has_data
         else:
@@ -115,7 +115,7 @@ class Takeover:
         self._decided_ms = ctx.now_ms
         if ctx.age_ms(self._asked_ms) >= ASK_MS:
             self._asked_ms = ctx.now_ms
-            shard.tell(self._asked_nodes(), Kind.POLL, is_urgent=True)
+            shard.tell(self._asked_nodes(), Kind.POLL, is_ordered=True)
         self.slots.ask()
 
     def _asked_nodes(self) -> list[Node]:

@@ -33,3 +33,13 @@ def test_a_damaged_note_is_refused_or_valid(at: int, length: int, text: str) -> 
     with suppress(ValueError):
         note = decode_note(PAYLOAD[:at] + text.encode() + PAYLOAD[at + length :])
         assert decode_note(encode_note(note)) == note
+
+
+def test_the_flag_of_a_note_has_one_meaning_for_each_of_four_kinds() -> None:
+    names = {Kind.POLL: "is_ordered", Kind.REQUEST: "has_consent", Kind.LEAD: "is_restarted", Kind.STATUS: "has_data"}
+    for kind in Kind:
+        for flag in (False, True):
+            payload = encode_note(NOTE._replace(kind=kind, flag=flag))
+            meanings = [name for name in names.values() if getattr(decode_note(payload), name)]
+            assert payload.split()[5] == b"%d" % flag
+            assert meanings == ([names[kind]] if flag and kind in names else [])

@@ -50,8 +50,8 @@ MUTATIONS = [
     Mutation(
         "durable-loading-rival",
         "cluster/durability/election.py",
-        "is_urgent=shard.has_data or shard.is_loading",
-        "is_urgent=shard.has_data",
+        "has_data=shard.has_data or shard.is_loading",
+        "has_data=shard.has_data",
         "a member that loads the last writes answers a taker as an empty node",
         "durable-takeovers",
         12,
