@@ -269,7 +269,7 @@ class Election:
     def _describe_loss(self) -> str:
         term, index = self._shard.position
         if self._shard.has_data:
-            return f"This node lacks all writes after position {term}:{index}."
+            return f"This node lacks all writes after position {term}-{index}."
         return "This node has no position, and may lack any write."
 
     # -- the voter ------------------------------------------------------------------------------------
