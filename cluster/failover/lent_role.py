@@ -51,6 +51,8 @@ class Files:
     """At a start: a snapshot whose keys clients have deleted, or that have expired."""
     is_leftover: bool = False
     """At a start: a snapshot that is older than nodes.conf, so no operator has just put it in place."""
+    is_never_renewed: bool = False
+    """At a start: a snapshot in place of a missing append-only file, on a node without save points."""
     is_copy: bool = False
     """At a start: the times of the files suggest that they were copied here. This never decides which data stays."""
 
@@ -106,7 +108,7 @@ class LentRole:
         self._forget_stop()
         if is_replaced or loaded.content in digests:
             return []
-        is_unwanted = loaded.is_leftover and myself.risk == risks.SAVES_NOTHING
+        is_unwanted = loaded.is_leftover and (myself.risk == risks.SAVES_NOTHING or loaded.is_never_renewed)
         return [node for node in myself.replicas if is_unwanted or node.node_id == state.lender_id]
 
     def _forget_stop(self) -> None:

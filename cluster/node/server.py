@@ -28,6 +28,7 @@ from cluster.node.execution.scripts import Scripting
 from cluster.node.execution.slot_usage import SlotUsage
 from cluster.node.faults import Faults
 from cluster.node.kept.door import Door
+from cluster.node.kept.ignored_files import IgnoredFiles
 from cluster.node.memory.client_eviction import ClientLimit
 from cluster.node.memory.eviction import MemoryLimit
 from cluster.node.memory.garbage_collector import Collector
@@ -205,6 +206,7 @@ class Server:
         self.loader: SnapshotLoader = SnapshotLoader(self)
         self.stop_snapshot: StopSnapshot = StopSnapshot(self)
         self.backups: Backups = Backups(self)
+        self.ignored_files: IgnoredFiles = IgnoredFiles(self)
         self.aof_adapter = ServerAofAdapter(self)
         self.aof: AppendOnlyFile = AppendOnlyFile(self.keyspace, self.settings, self.saving.saver, self.aof_adapter)
         self.aof_waits: AofWaits = AofWaits(self)

@@ -393,8 +393,12 @@ class AppendOnlyFile:
 
     # On and off -------------------------------------------------------------------------------------------------
 
-    def open_at_start(self) -> None:
-        """Open the file for new commands after the data was loaded. Raises ConfigError if the server must not start."""
+    def open_at_start(self, *, is_from_snapshot: bool = False) -> None:
+        """Open the file for new commands after the data was loaded. Raises ConfigError if the server must not start.
+
+        ``is_from_snapshot``: the files are missing or empty, and a new base gets the data. The manifest names that base
+        last, so the start after a crash finds the snapshot or a complete file.
+        """
         if self.state is not AofState.ON:
             return
         folder = self.folder
@@ -405,13 +409,15 @@ class AppendOnlyFile:
             raise ConfigError(f"Can't open or create append-only dir {folder.name}: {failure.strerror}") from None
         manifest = folder.manifest
         has_incrs = bool(manifest.incrs)
-        if manifest.base is None and not has_incrs:
+        if is_from_snapshot or (manifest.base is None and not has_incrs):
             as_rdb = self._settings.aof_use_rdb_preamble
             manifest = manifest.with_base(filename, as_rdb=as_rdb)
             assert manifest.base is not None
             if not self.rewrites.write_base(folder.path(manifest.base.name), self._host.log, as_rdb=as_rdb):
                 raise ConfigError("The append only file could not be created")
             self._host.log("notice", f"Creating AOF base file {manifest.base.name} on server start")
+            if is_from_snapshot:
+                self.current_size = self.rewrite_base_size = folder.size(manifest.base.name)
         if not has_incrs:
             manifest = manifest.with_incr(filename)
         name = manifest.incrs[-1].name

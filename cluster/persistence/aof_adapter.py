@@ -45,6 +45,9 @@ class AofAdapter(Protocol):
     def base_bookmark(self) -> str:
         """Return the position of the data set in a durable shard, for a new base; or nothing."""
 
+    def file_completed(self) -> None:
+        """Note that the first rewrite has ended, so that the file has the whole data set."""
+
     def file_begun(self) -> None:
         """Write what a new incr file must have before its rewrite ends."""
 

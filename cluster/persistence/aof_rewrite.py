@@ -187,6 +187,7 @@ class AofRewriting:
                 self._host.log("notice", "Background AOF rewrite finished successfully")
                 if self._aof.state is AofState.WAIT_REWRITE:
                     self._aof.state = AofState.ON
+                    self._host.file_completed()
                 elapsed_us = clock.monotonic_us() - began_us
                 self._host.log("verbose", f"Background AOF rewrite signal handler took {elapsed_us}us")
             else:

@@ -61,6 +61,8 @@ class SnapshotScheduler:
     """Returns the commands that create the search indexes, which are part of every snapshot."""
     offset: Callable[[], int] = int
     """Returns the offset of the replication stream, also while ``place`` returns None."""
+    aof_stamp: Callable[[], str] = str
+    """Returns the words about the append-only file for ``dbfilename``, or nothing."""
 
     write_mark: WriteMark = attrs.field(factory=WriteMark)
     child: ChildProcess | None = None
@@ -145,6 +147,7 @@ class SnapshotScheduler:
         Without ``has_place``, the snapshot names no position in the replication stream or in a durable shard.
         """
         options = self.options(self.place()) if has_place else self.options(None, bookmark="", origin="")
+        options = attrs.evolve(options, aof_stamp=self.aof_stamp())
         unix_s = clock.unix_ms() // 1000
         self.files_begun += 1
         is_saved = save_file(self.keyspace, self.folder, self.settings.dbfilename, options, unix_s, self.log)
@@ -166,7 +169,7 @@ class SnapshotScheduler:
         now_unix_s = clock.unix_ms() // 1000
         self.dirty_before_bgsave = self.keyspace.dirty
         self.last_bgsave_try_unix_s = now_unix_s
-        options = self.options(place or self.place(), family=family)
+        options = self.options(place or self.place(), family=family, aof_stamp=self.aof_stamp())
         keyspace, folder, filename = self.keyspace, self.folder, self.settings.dbfilename
 
         def work(reporter: ChildReporter) -> bool:

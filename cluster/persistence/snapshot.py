@@ -57,6 +57,7 @@ LOAD_SLICE_KEYS: Final = 1000
 BOOKMARK_FIELD: Final = b"durable-bookmark"
 ORIGIN_FIELD: Final = b"hashslot-origin"
 LEDGER_FIELD: Final = b"hashslot-moves"
+AOF_FIELD: Final = b"hashslot-aof"
 INDEXES_FIELD: Final = b"hashslot-indexes"
 """The commands that create search indexes and aliases: a line for each, with percent-encoded words."""
 
@@ -86,6 +87,8 @@ class SnapshotOptions:
     """The commands that create the search indexes and their aliases."""
     written_offset: int | None = None
     """The value of the mark of write_mark.py. None: the snapshot has no mark."""
+    aof_stamp: str = ""
+    """The append-only file that lies beside the snapshot (node/kept/ignored_files.py)."""
     is_aof_base: bool = False
     functions: Sequence[bytes] = ()
     include_keys: bool = True
@@ -131,6 +134,8 @@ def _aux_fields(options: SnapshotOptions, unix_s: int) -> Iterator[tuple[bytes, 
     yield b"redis-bits", b"64"
     yield b"ctime", b"%d" % unix_s
     yield b"used-mem", b"%d" % options.used_memory_bytes
+    if options.aof_stamp:
+        yield AOF_FIELD, options.aof_stamp.encode()
     place = options.place
     if place is not None:
         yield b"repl-stream-db", b"%d" % place.stream_database

@@ -58,6 +58,9 @@ class Host:
     def base_bookmark(self) -> str:
         return ""
 
+    def file_completed(self) -> None:
+        pass
+
     def file_begun(self) -> None:
         pass
 

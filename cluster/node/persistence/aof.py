@@ -41,6 +41,13 @@ class ServerAofAdapter:
 
     def __init__(self, server: Server) -> None:
         self._server = server
+        self.has_loaded_snapshot = False
+        """True if the AOF is on, but the start has loaded the snapshot, and begun the AOF with its data."""
+
+    @property
+    def has_loaded_aof(self) -> bool:
+        """At the start: True if the data comes from the AOF, and not from the snapshot."""
+        return self._server.settings.appendonly and not self.has_loaded_snapshot
 
     def log(self, level: str, text: str) -> None:
         self._server.log.at_level(level, text)
@@ -100,6 +107,9 @@ class ServerAofAdapter:
 
     def base_bookmark(self) -> str:
         return self._server.shard.base_bookmark()
+
+    def file_completed(self) -> None:
+        self._server.ignored_files.aof_begun()
 
     def file_begun(self) -> None:
         self._server.shard.file_begun()
@@ -180,6 +190,9 @@ async def load_at_start(server: Server) -> bool:
     began = clock.monotonic_s()
     slices = load_slices(server)
     try:
+        server.aof.folder.upgrade()
+        if server.ignored_files.must_load_snapshot():
+            return await _begin_with_snapshot(server)
         while True:
             try:
                 commands = next(slices)
@@ -200,6 +213,19 @@ async def load_at_start(server: Server) -> bool:
     except ConfigError as refusal:
         server.log.warning(str(refusal))
         return False
+    return True
+
+
+async def _begin_with_snapshot(server: Server) -> bool:
+    """Load the snapshot, and write its data as the base of the AOF. Redis starts empty. Raises ConfigError."""
+    path = server.saving.path()
+    server.log.warning(f"The append only file is missing or empty, so it begins with the data of {path}.")
+    if not await server.loader.load_at_start():
+        server.log.warning(f"To start without that data, move {path} away.")
+        return False
+    if not server.exit_requested.is_set():  # A shutdown ends the load early, and the base would lack keys.
+        server.aof_adapter.has_loaded_snapshot = True
+        server.aof.open_at_start(is_from_snapshot=True)
     return True
 
 

@@ -21,7 +21,7 @@ _HEAD_BYTES: Final = 64
 def note_load(server: Server) -> None:
     """Take the mark of an append-only file, or the offset of an emptied snapshot, at the end of the start's load."""
     mark, state, cluster = server.saving.saver.write_mark, server.replication.state, server.cluster
-    if server.settings.appendonly:
+    if server.aof_adapter.has_loaded_aof:
         folder = server.aof.folder
         has_commands = any(folder.size(file.name) for file in folder.manifest.incrs)
         mark.is_set |= has_commands or _has_annotation(server) or any(map(len, server.keyspace.databases))
@@ -33,7 +33,7 @@ def note_load(server: Server) -> None:
 
 def has_logged_writes(server: Server) -> bool:
     """Return whether the start has loaded an append-only file of a data set that has been written to."""
-    return server.settings.appendonly and server.saving.saver.write_mark.is_set
+    return server.aof_adapter.has_loaded_aof and server.saving.saver.write_mark.is_set
 
 
 def is_emptied_snapshot(server: Server) -> bool:
@@ -42,7 +42,8 @@ def is_emptied_snapshot(server: Server) -> bool:
     A server without save points does not keep its snapshot current, so that file proves nothing.
     """
     settings, is_empty = server.settings, not any(map(len, server.keyspace.databases))
-    return bool(settings.save) and not settings.appendonly and is_empty and server.saving.saver.write_mark.is_set
+    is_snapshot = not server.aof_adapter.has_loaded_aof
+    return bool(settings.save) and is_snapshot and is_empty and server.saving.saver.write_mark.is_set
 
 
 def _has_annotation(server: Server) -> bool:

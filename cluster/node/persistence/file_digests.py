@@ -44,13 +44,23 @@ def left_files(server: Server, *, has_saved: bool) -> list[Files]:
 
 def loaded_files(server: Server) -> Files:
     """Return the files that the start has loaded."""
-    if not server.settings.appendonly:
+    if not server.aof_adapter.has_loaded_aof:
         paths, is_leftover = [server.saving.path()], _is_snapshot_older_than_nodes_conf(server)
-        was_emptied = is_emptied_snapshot(server)
-        return Files(*_digests(paths), was_emptied=was_emptied, is_leftover=is_leftover, is_copy=_is_copy(paths[0]))
+        return Files(
+            *_digests(paths),
+            was_emptied=is_emptied_snapshot(server),
+            is_leftover=is_leftover,
+            is_never_renewed=server.settings.appendonly and not server.settings.save,
+            is_copy=_is_copy(paths[0]),
+        )
     has_writes = has_logged_writes(server)
     paths = _aof_paths(server)
     return Files(*_digests(paths), has_writes=has_writes, is_copy=any(map(_is_copy, paths[:1])))
+
+
+def content_digest(paths: Iterable[str]) -> str:
+    """Return a digest that a copy of the files has too. Missing files count as empty ones."""
+    return _digests(paths)[0]
 
 
 def _is_copy(path: str) -> bool:

@@ -38,6 +38,7 @@ class Snapshots:
             ledger=server.ledger_records.to_save,
             indexes=lambda: () if server.search is None else server.search.commands(),
             offset=lambda: server.replication.state.master_repl_offset,
+            aof_stamp=lambda: server.ignored_files.stamp(),  # noqa: PLW0108 - The server builds that part later.
             last_save_unix_s=clock.unix_ms() // 1000,
         )
         self.is_relaying = False

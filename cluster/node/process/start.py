@@ -165,6 +165,7 @@ async def _serve(server: Server, in_background: bool) -> int:
             return 1
         if not server.exit_requested.is_set():
             server.kept.start()
+            server.ignored_files.review()
             join_cluster(server)
             serve()
             nursery.start_soon(cron.run)
@@ -226,7 +227,7 @@ async def _load(server: Server, serve: Callable[[], None]) -> bool:
 
 
 async def _load_data(server: Server) -> bool:
-    """Load the AOF if it is on, else the snapshot; return False if the node must not start."""
+    """Load the AOF if it is on and has begun, else the snapshot; return False if the node must not start."""
     try:
         # Read the manifest even if the AOF is off: if it is turned on later, its file numbers continue.
         server.aof.folder.load()

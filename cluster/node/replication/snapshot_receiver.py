@@ -131,6 +131,7 @@ class FileReceiver:
                 path = file.rename_to(name)  # Redis drops the old data first, and has none if this fails.
             finally:
                 server.saving.saver.note_own_file()
+            server.ignored_files.snapshot_received()
             self._file = None
             server.replication.perform(server.replication.engine.attach_to_new_history())
             server.log.notice("MASTER <-> REPLICA sync: Flushing old data")

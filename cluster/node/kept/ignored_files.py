@@ -1,0 +1,364 @@
+"""The data file that a start does not load: ``dump.rdb`` beside an append-only file (AOF), or the AOF with it off.
+
+Role        A later save overwrites that snapshot, and a later rewrite deletes that AOF. So the start keeps the file,
+            unless a rule of :func:`evidence_for_snapshot` or :func:`evidence_for_aof` finds its keys, or their
+            successors, in the loaded data.
+Note        ``<appendfilename>.snapshots`` lies beside the manifest. It has a name for the AOF, and the digests of the
+            snapshot and of the AOF that need no keeping. A snapshot names the AOF that was beside it, and that AOF's
+            end (:class:`Stamp`). So a save does not change the note.
+            The folders of Redis and of Hashslot 0.2 have no note. Times and a sample of keys decide there.
+Units       ``*_s`` are seconds since 1970.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import enum
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+import attrs
+
+from cluster import clock
+from cluster.durable_files import Replacement
+from cluster.errors import RdbError, reason_of
+from cluster.keyspace.digest import EMPTY_DIGEST
+from cluster.keyspace.keyspace import Keyspace
+from cluster.keyspace.values import mix_value
+from cluster.machine import MACHINE
+from cluster.node.persistence.file_digests import SAVE_BYTES_PER_S, SAVE_S, content_digest
+from cluster.persistence.aof_adapter import AofState
+from cluster.persistence.aof_manifest import manifest_name
+from cluster.persistence.rdb_reader import LoadPolicy, RdbParser, RdbSink, load_slices
+from cluster.persistence.snapshot import AOF_FIELD, BOOKMARK_FIELD, LEDGER_FIELD
+from cluster.persistence.snapshot_head import SnapshotHead, read_head
+from cluster.persistence.write_mark import WRITTEN_FIELD
+
+if TYPE_CHECKING:
+    from cluster.node.server import Server
+
+NOTE_SUFFIX: Final = ".snapshots"
+SAMPLE_KEYS: Final = 10_000
+SAMPLE_BYTES: Final = 8 << 20
+"""A start compares at most this much of a snapshot with the loaded data."""
+_NOTE_BYTES_MAX: Final = 256
+_NONE: Final = "-"
+
+
+class Evidence(enum.Enum):
+    """The reasons for which an ignored file needs no keeping."""
+
+    EMPTY = "it has no keys"
+    NOTED = "the note names it"
+    SAVED_BESIDE_AOF = "the node has saved it while the append-only file got every write"
+    SAVED_AT_END_OF_AOF = "the append-only file has not grown since the node has saved the snapshot"
+    OLDER = "it is older than the loaded file"
+    COPIED_TOGETHER = "both files were copied here, so their times say nothing"
+    SAME_KEYS = "the loaded data has its keys, with the same values"
+
+
+class Match(enum.Enum):
+    """The outcome of comparing a snapshot with the loaded data."""
+
+    NO = enum.auto()
+    SAMPLE = enum.auto()
+    """The first keys are equal, and so are the sizes of their databases."""
+    ALL = enum.auto()
+
+
+class Note(NamedTuple):
+    """The content of the note."""
+
+    aof_name: str
+    snapshot_digest: str = _NONE
+    aof_digest: str = _NONE
+
+
+class Stamp(NamedTuple):
+    """The words of a snapshot about the AOF in its folder, at the beginning of the save."""
+
+    aof_name: str = ""
+    state: str = ""
+    end: str = ""
+
+
+@attrs.frozen
+class FileFacts:
+    """The facts about a snapshot, or about all files of an AOF."""
+
+    digest: str = ""
+    is_empty: bool = True
+    begun_s: int | None = None
+    """The beginning of the save of the snapshot, or of the AOF's base."""
+    written_s: float = 0
+    """The last write. A copy may keep this time."""
+    placed_s: float = 0
+    """The last change of any kind. No copy keeps this time."""
+    is_copy: bool = False
+    """True if the snapshot, or the AOF's base, came here later than its save would have ended."""
+
+
+@attrs.frozen
+class Folder:
+    """The facts about the data files of a node."""
+
+    snapshot: FileFacts
+    aof: FileFacts
+    aof_end: str = ""
+    stamp: Stamp = attrs.field(factory=Stamp)
+    note: Note | None = None
+
+    @property
+    def is_stamp_of_this_aof(self) -> bool:
+        return self.note is not None and self.stamp.aof_name == self.note.aof_name
+
+    @property
+    def was_snapshot_put_in(self) -> bool:
+        """True if only the snapshot is a copy, and the AOF has not changed since it came."""
+        return self.snapshot.is_copy and not self.aof.is_copy and self.snapshot.placed_s > self.aof.placed_s
+
+
+# The rules ------------------------------------------------------------------------------------------------------
+
+
+def evidence_in_note(folder: Folder) -> Evidence | None:
+    """Return what the note proves about the snapshot, or None."""
+    if folder.note is not None and folder.snapshot.digest == folder.note.snapshot_digest:
+        return Evidence.NOTED  # The AOF has begun with its successors, or a master has it, or it is kept already.
+    if folder.is_stamp_of_this_aof and folder.stamp.state == AofState.ON.value:
+        # An operator who puts an own backup back wants its keys, although clients have deleted them.
+        return None if folder.was_snapshot_put_in else Evidence.SAVED_BESIDE_AOF
+    return None
+
+
+def evidence_for_snapshot(folder: Folder, compare: Callable[[], Match]) -> Evidence | None:
+    """Return why the data of the AOF has the snapshot's keys or their successors, or None."""
+    snapshot, aof = folder.snapshot, folder.aof
+    if snapshot.is_empty:
+        return Evidence.EMPTY
+    if evidence := evidence_in_note(folder):
+        return evidence
+    if folder.note is not None:
+        # The note knows every snapshot of this AOF. So this one is from a time without the AOF, or from elsewhere.
+        return Evidence.SAME_KEYS if compare() is Match.ALL else None
+    # After a crash, the AOF has gone on since the save. An old backup looks the same, but has come later.
+    has_begun_earlier = snapshot.begun_s is not None and snapshot.begun_s + 1 <= aof.written_s
+    if (has_begun_earlier or snapshot.written_s < aof.written_s) and not folder.was_snapshot_put_in:
+        return Evidence.OLDER
+    # After a shutdown, the snapshot is the later file, as after a time without the AOF. Only the keys differ.
+    return None if compare() is Match.NO else Evidence.SAME_KEYS
+
+
+def evidence_for_aof(folder: Folder) -> Evidence | None:
+    """Return why the data of the snapshot, if there is one, has the AOF's keys or their successors, or None."""
+    snapshot, aof = folder.snapshot, folder.aof
+    if aof.is_empty:
+        return Evidence.EMPTY
+    if folder.note is not None:
+        if aof.digest == folder.note.aof_digest:
+            return Evidence.NOTED  # An earlier start has judged it, or a master's data has replaced it.
+        is_at_end = folder.is_stamp_of_this_aof and folder.stamp.end == folder.aof_end
+        return Evidence.SAVED_AT_END_OF_AOF if is_at_end else None
+    if snapshot.begun_s is None or snapshot.begun_s < (aof.begun_s or 0):
+        return None  # No snapshot was saved since the AOF has begun.
+    if snapshot.is_copy and aof.is_copy:
+        return Evidence.COPIED_TOGETHER
+    # The snapshot lacks the writes after the beginning of its save, which it names only to the second.
+    return Evidence.OLDER if aof.written_s <= min(snapshot.written_s, snapshot.begun_s + 1) else None
+
+
+# The node -------------------------------------------------------------------------------------------------------
+
+
+class IgnoredFiles:
+    """The data files of one server, and its note."""
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self._note: Note | None = None
+
+    def must_load_snapshot(self) -> bool:
+        """Return whether a start with the AOF on must load the snapshot, because the AOF has never had anything.
+
+        Redis and Hashslot 0.2 create such an AOF when they start with ``appendonly yes`` beside a snapshot.
+        An AOF that a rewrite has emptied has a later base, or its note names the snapshot.
+        """
+        server = self._server
+        manifest = server.aof.folder.manifest
+        if not manifest.files:
+            return MACHINE.files.exists(server.saving.path())
+        try:
+            if manifest.base_number > 1 or not self._is_aof_untouched():
+                return False
+            head = read_head(server.saving.path())
+            return head.is_snapshot and not head.is_empty and evidence_in_note(self._folder()) is None
+        except OSError:
+            return False
+
+    def review(self) -> None:
+        """Keep the file that the start has ignored, unless a rule finds its keys. Call this before any write."""
+        server = self._server
+        server.saving.saver.note_own_file()
+        if not server.aof.folder.manifest.files:
+            return
+        try:
+            folder = self._folder()
+        except OSError as failure:
+            server.log.warning(f"Cannot examine the data file that this start has ignored: {reason_of(failure)}")
+            return
+        self._note = folder.note
+        if server.settings.appendonly:
+            self._review_snapshot(folder)
+        else:
+            self._review_aof(folder)
+
+    def _review_snapshot(self, folder: Folder) -> None:
+        server, path = self._server, self._server.saving.path()
+        if evidence_in_note(folder) is not None:
+            return
+        is_settled = server.aof_adapter.has_loaded_snapshot or evidence_for_snapshot(folder, self._compare) is not None
+        if not is_settled:
+            server.log.warning(f"This start ignores {path}, which may have keys that the append-only file lacks.")
+            is_settled = server.kept.keep_snapshot_file(path)
+        self._write_note(snapshot_digest=folder.snapshot.digest if is_settled else _NONE)
+
+    def _review_aof(self, folder: Folder) -> None:
+        server = self._server
+        if evidence_for_aof(folder) is None:
+            server.log.warning(
+                "This start ignores the append-only file, because appendonly is no. "
+                "That file may have writes which the loaded data lacks."
+            )
+            manifest = server.aof.folder.path(manifest_name(server.settings.appendfilename))
+            if not server.kept.keep_aof_folder([manifest, *self._aof_paths()]):
+                self._note = None  # No later snapshot may claim to have the data of this AOF.
+                return
+        self._write_note(aof_digest=folder.aof.digest)
+
+    # While the node runs ----------------------------------------------------------------------------------------
+
+    def stamp(self) -> str:
+        """Return the words for a snapshot that begins now, or nothing."""
+        if self._note is None:
+            return ""
+        state = AofState.ON if self._server.aof.state is AofState.ON else AofState.OFF
+        try:
+            return " ".join(Stamp(self._note.aof_name, state.value, self._aof_end()))
+        except OSError:
+            return ""
+
+    def aof_begun(self) -> None:
+        """Note that a new AOF has the whole data set, and so the successors of the node's own snapshot."""
+        saving = self._server.saving
+        self._write_note(snapshot_digest=_NONE if saving.saver.was_file_replaced() else content_digest([saving.path()]))
+
+    def snapshot_received(self) -> None:
+        """Note that the snapshot is the master's, and replaces the data of the AOF."""
+        if self._note is not None:
+            snapshot, aof = content_digest([self._server.saving.path()]), content_digest(self._aof_paths())
+            self._write_note(snapshot_digest=snapshot, aof_digest=_NONE if self._server.settings.appendonly else aof)
+
+    # The files --------------------------------------------------------------------------------------------------
+
+    def _note_path(self) -> str:
+        return self._server.aof.folder.path(self._server.settings.appendfilename + NOTE_SUFFIX)
+
+    def _read_note(self) -> Note | None:
+        try:
+            with MACHINE.files.open_file(self._note_path(), "rb") as file:
+                words = file.read(_NOTE_BYTES_MAX).decode("ascii").split()
+        except (OSError, ValueError):
+            return None
+        return Note(*words) if len(words) == len(Note._fields) else None
+
+    def _write_note(self, **digests: str) -> None:
+        """Change the note, or create it. After a failure, the next start may keep a file without need."""
+        old, path = self._read_note(), self._note_path()
+        note = (old or Note(self._server.run_id[:16]))._replace(**digests)
+        self._note = old
+        with contextlib.suppress(OSError):
+            if note != old:
+                with Replacement(path, path + ".tmp") as file:
+                    file.write(" ".join(note).encode() + b"\n")
+            self._note = note
+
+    def _aof_paths(self) -> list[str]:
+        folder = self._server.aof.folder
+        return [folder.path(file.name) for file in folder.manifest.files]
+
+    def _aof_end(self) -> str:
+        """Return a word that changes with each write to the AOF, and with each rewrite. Raises OSError."""
+        aof = self._server.aof
+        manifest = aof.folder.manifest
+        size = sum(MACHINE.files.stat(path).st_size for path in self._aof_paths()[-1:])
+        return f"{manifest.base_number}.{manifest.incr_number}.{size + aof.buffer_bytes}"
+
+    def _is_aof_untouched(self) -> bool:
+        """Return whether the AOF has no key, function or command, and no sign of earlier ones. Raises OSError."""
+        signs = (BOOKMARK_FIELD, LEDGER_FIELD, WRITTEN_FIELD)
+        return all(head.is_empty and head.aux.keys().isdisjoint(signs) for head in map(read_head, self._aof_paths()))
+
+    def _folder(self) -> Folder:
+        """Collect the facts. The manifest must list a file. Raises OSError."""
+        path, aof_paths = self._server.saving.path(), self._aof_paths()
+        head, snapshot = SnapshotHead(), FileFacts(content_digest([]))
+        if MACHINE.files.exists(path):
+            head = read_head(path)
+            snapshot = _facts_of([path], head, is_empty=head.is_empty)
+        aof_heads = [read_head(each) for each in aof_paths]
+        aof = _facts_of(aof_paths, aof_heads[0], is_empty=all(each.is_empty for each in aof_heads))
+        words = head.aux.get(AOF_FIELD, b"").decode("latin-1").split()
+        stamp = Stamp(*words) if len(words) == len(Stamp._fields) else Stamp()
+        return Folder(snapshot, aof, self._aof_end(), stamp, self._read_note())
+
+    def _compare(self) -> Match:
+        return compare(self._server.saving.path(), self._server.keyspace)
+
+
+def _facts_of(paths: list[str], first: SnapshotHead, *, is_empty: bool) -> FileFacts:
+    states = [MACHINE.files.stat(path) for path in paths]
+    begun_s, save_s = first.begun_unix_s, SAVE_S + states[0].st_size / SAVE_BYTES_PER_S
+    return FileFacts(
+        digest=content_digest(paths),
+        is_empty=is_empty,
+        begun_s=begun_s,
+        written_s=max((state.st_mtime for state in states if state.st_size), default=0),
+        placed_s=max(state.st_ctime for state in states),
+        is_copy=begun_s is None or states[0].st_ctime > begun_s + save_s,
+    )
+
+
+class _Comparison(RdbSink):
+    """A receiver that looks for the keys of a snapshot in the loaded data."""
+
+    def __init__(self, keyspace: Keyspace) -> None:
+        self._databases = keyspace.databases
+        self.has_equal_values = self.has_equal_sizes = True
+
+    def key(self, database: int, key: bytes, value: Any, *_times: int | None) -> None:
+        loaded = self._databases[database].peek(key)
+        self.has_equal_values &= loaded is not None and _digest(loaded) == _digest(value)
+
+    def resize(self, database: int, keys: int, expires: int) -> None:
+        self.has_equal_sizes &= keys == len(self._databases[database])
+
+
+def _digest(value: Any) -> bytes:
+    return mix_value(EMPTY_DIGEST, value, expires=False)
+
+
+def compare(path: str, keyspace: Keyspace) -> Match:
+    """Compare the beginning of a snapshot with the loaded data. A file that cannot be read does not match."""
+    sink = _Comparison(keyspace)
+    try:
+        with MACHINE.files.open_file(path, "rb", buffering=0) as file:
+            size = MACHINE.files.fstat(file.fileno()).st_size
+            parser = RdbParser(sink, LoadPolicy(False, clock.unix_ms(), len(keyspace.databases), size))
+            for _offset in load_slices(parser, file, SAMPLE_KEYS // 10):
+                if not sink.has_equal_values:
+                    return Match.NO
+                if parser.counts.keys_loaded > SAMPLE_KEYS or file.tell() > SAMPLE_BYTES:
+                    return Match.SAMPLE if sink.has_equal_sizes else Match.NO
+    except (OSError, RdbError):
+        return Match.NO
+    return Match.ALL

@@ -1,0 +1,48 @@
+"""The beginning of a snapshot file: its auxiliary fields, and whether anything follows them."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Mapping
+from typing import Final
+
+import attrs
+
+from cluster.errors import RdbError
+from cluster.machine import MACHINE
+from cluster.persistence.rdb_cursor import Cursor, ShortRead
+from cluster.persistence.rdb_format import MAGIC, VALKEY_MAGIC, Opcode
+
+HEAD_BYTES: Final = 4096
+_SIGNATURE_BYTES: Final = 9
+
+
+@attrs.frozen
+class SnapshotHead:
+    """The facts in the first HEAD_BYTES of a file."""
+
+    is_snapshot: bool = False
+    aux: Mapping[bytes, bytes] = attrs.field(factory=dict)
+    is_empty: bool = False
+    """True for a file without bytes, and for a snapshot that ends after its auxiliary fields."""
+
+    @property
+    def begun_unix_s(self) -> int | None:
+        """The second in which the save has begun, if the file names it."""
+        text = self.aux.get(b"ctime", b"")
+        return int(text) if text.isdigit() and len(text) < 20 else None
+
+
+def read_head(path: str) -> SnapshotHead:
+    """Read the beginning of a file, which may be damaged or no snapshot. Raises OSError."""
+    with MACHINE.files.open_file(path, "rb") as file:
+        data = file.read(HEAD_BYTES)
+    if not data.startswith((MAGIC, VALKEY_MAGIC)):
+        return SnapshotHead(is_empty=not data)
+    cursor, aux, is_empty = Cursor(data, _SIGNATURE_BYTES), {}, False
+    with contextlib.suppress(ShortRead, RdbError):
+        while (code := cursor.byte()) == Opcode.AUX:
+            name = cursor.string()
+            aux[name] = cursor.string()
+        is_empty = code == Opcode.EOF and len(data) - cursor.position <= 8  # Only the checksum follows.
+    return SnapshotHead(True, aux, is_empty)

@@ -1,0 +1,337 @@
+"""A start loads a snapshot for a missing append-only file, and keeps an ignored file that may have the only copy."""
+
+from __future__ import annotations
+
+import functools
+import os
+import shutil
+from collections.abc import Callable
+from typing import Any, cast
+
+import attrs
+import pytest
+
+from cluster import kept_files
+from cluster.node.kept import ignored_files
+from cluster.node.kept.ignored_files import (
+    NOTE_SUFFIX,
+    Evidence,
+    FileFacts,
+    Folder,
+    Match,
+    Note,
+    evidence_for_aof,
+    evidence_for_snapshot,
+)
+from cluster.simulation.machines.server import DIR, SimulatedServer
+from cluster.simulation.storage.world import ChainWorld, StorageHistory
+from cluster.simulation.world import World
+from tests.durability.harness import ShardHarness
+from tests.support.servers import OurNode, RealRedis, StartFailure
+
+DUMP = f"{DIR}/dump.rdb"
+AOF_FOLDER = f"{DIR}/appendonlydir"
+NOTE = f"{AOF_FOLDER}/appendonly.aof{NOTE_SUFFIX}"
+
+
+class Story:
+    """A server without cluster mode, and its operator. Each step takes some seconds."""
+
+    def __init__(self, replicas: int = 0, **settings: Any) -> None:
+        self.world = ChainWorld(1, **{"appendonly": True, "appendfsync": "always", "save": "3600 1"} | settings)
+        self.world.start_cluster(1, replicas)
+        self.node: SimulatedServer = self.world.nodes[-1]
+
+    def send(self, *requests: str) -> None:
+        for request in requests:
+            self.node.command(*request.split())
+            self.world.run(3000)
+
+    def stop(self, how: str = "shut_down") -> None:
+        getattr(self.node, how)()
+        self.world.run(3000)
+        assert not self.node.is_running
+
+    def start(self, **settings: Any) -> None:
+        self.world.settings |= settings
+        self.node.start()
+        self.world.run(3000)
+
+    def restart(self, how: str = "shut_down", **settings: Any) -> None:
+        self.stop(how)
+        self.start(**settings)
+
+    def copy_volume(self) -> None:
+        self.node.disk.replace_files(DIR, self.node.disk.files(DIR))
+
+    def data(self) -> list[bytes]:
+        return sorted(self.node.command("KEYS", "*"))
+
+    def kept(self, word: bytes = b"") -> list[str]:
+        """Return the suffixes of the kept files that contain a word."""
+        files = self.node.disk.files(DIR)
+        names = {path.removeprefix(DIR).split("/")[1] for path, content in files.items() if word in content}
+        return [name[-3:] for name in sorted(names) if kept_files.NAME.fullmatch(name)]
+
+
+@functools.cache
+def foreign_snapshot() -> bytes | None:
+    """Return the snapshot of another server. Call this before a story begins, because one world runs at a time."""
+    source = Story()
+    source.send("SET only-copy 1", "SAVE")
+    return source.node.disk.read(DUMP)
+
+
+# appendonly yes beside a snapshot ---------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("preamble", [True, False])
+def test_a_new_aof_begins_with_the_data_of_the_snapshot(preamble: bool) -> None:
+    story = Story(appendonly=False, aof_use_rdb_preamble=preamble)
+    story.send("SET order paid")
+    story.restart(appendonly=True)
+    story.send("SET later 1")
+    story.stop("cut_power")
+    story.node.disk.write(DUMP, None)
+    story.start()
+    assert (story.data(), story.kept()) == ([b"later", b"order"], [])
+
+
+def test_a_crash_before_the_manifest_names_the_new_base_loses_nothing() -> None:
+    story = Story(appendonly=False)
+    story.send("SET order paid")
+    story.restart(appendonly=True)
+    story.stop("kill")
+    for path in story.node.disk.files(AOF_FOLDER):
+        story.node.disk.write(path, b"REDIS00" if path.endswith(".rdb") else None)
+    story.start()
+    story.restart("cut_power")
+    assert (story.data(), story.kept()) == ([b"order"], [])
+
+
+@pytest.mark.parametrize("preamble", [True, False])
+def test_an_aof_that_never_had_anything_counts_as_missing(preamble: bool) -> None:
+    snapshot, story = foreign_snapshot(), Story(aof_use_rdb_preamble=preamble)
+    story.stop("kill")
+    story.node.disk.write(NOTE, None)
+    story.node.disk.write(DUMP, snapshot)
+    cast(StorageHistory, story.world.history).diary(story.node).cut_off()  # The judge expects the old data.
+    story.start()
+    assert story.data() == [b"only-copy"]
+    story.send("DEL only-copy")
+    story.restart("kill")
+    assert (story.data(), story.kept()) == ([], [])
+
+
+@pytest.mark.parametrize(("was_on", "rewrite"), [(True, "BGREWRITEAOF"), (False, "CONFIG SET appendonly yes")])
+def test_an_aof_of_an_emptied_data_set_brings_no_old_snapshot_back(was_on: bool, rewrite: str) -> None:
+    story = Story(appendonly=was_on)
+    story.send("SET job 1", "SAVE", "DEL job", rewrite)
+    story.restart("kill", appendonly=True)
+    assert (story.data(), story.kept()) == ([], [])
+
+
+def test_a_damaged_snapshot_ends_the_start_and_begins_no_aof() -> None:
+    with OurNode() as node:
+        node.call("SET", "order", "paid")
+        node.call("SAVE")
+        node.stop()
+        dump = node.directory / "dump.rdb"
+        os.truncate(dump, dump.stat().st_size - 12)
+        node.directives["appendonly"] = "yes"
+        with pytest.raises(StartFailure):
+            node.start()
+        assert "To start without that data, move" in node.log_text()
+        assert not (node.directory / "appendonlydir").exists()
+
+
+def test_a_durable_shard_that_turns_the_aof_on_at_a_stop_of_all_members_serves_again() -> None:
+    shard = ShardHarness(appendonly=False, save="3600 1")
+    shard.nodes[0].command("SET", "order", "paid", wait_ms=100)
+    for node in shard.nodes:
+        node.request([["SHUTDOWN", "NOW"]], lambda _replies: None)
+    shard.until(lambda: not any(node.is_running for node in shard.nodes))
+    shard.world.settings |= {"appendonly": True, "appendfsync": "always"}
+    for stop in (SimulatedServer.cut_power, lambda _node: None):
+        for node in shard.nodes:
+            node.start()
+        shard.settle()
+        assert shard.elected(shard.nodes).command("GET", "order", wait_ms=100) == b"paid"
+        for node in shard.nodes:
+            stop(node)
+
+
+@pytest.mark.slow
+def test_a_master_that_turns_the_aof_on_does_not_take_its_own_snapshot_for_a_backup() -> None:
+    world = World(1, 0, appendonly=False, save="3600 1", cluster_node_timeout=5000)
+    world.start_cluster(3, 1)
+    master, heir = world.nodes[0], world.nodes[3]
+    master.command("SET", "b", "old")
+    master.shut_down()
+    world.run_until(lambda: not master.is_running and heir.state.myself.is_master, 5000)
+    heir.command("SET", "b", "new")
+    world.own_settings[0] = {"appendonly": True}
+    master.start()
+    world.run(4000)
+    assert heir.command("GET", "b") == b"new"
+
+
+@pytest.mark.slow
+def test_a_master_without_save_points_yields_if_it_has_only_an_old_snapshot() -> None:
+    world = World(1, 0, appendonly=False, save="", cluster_node_timeout=5000, cluster_crash_timeout=0)
+    world.start_cluster(3, 1)
+    master, replica = world.nodes[0], world.nodes[3]
+    for request in ("SET b old", "SAVE", "SET b new", "CLUSTER SAVECONFIG"):
+        master.command(*request.split())
+        world.run(500)
+    master.kill()
+    world.own_settings[0] = {"appendonly": True}
+    master.start()
+    world.run(8000)
+    assert replica.state.myself.is_master and replica.command("GET", "b") == b"new"
+
+
+# Ignored files ----------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("has_note", [True, False], ids=["own folder", "folder of 0.2"])
+@pytest.mark.parametrize("is_copied", [False, True], ids=["in place", "copied"])
+@pytest.mark.parametrize(("how", "appendonly"), [("shut_down", True), ("kill", True), ("shut_down", False)])
+def test_an_ordinary_restart_keeps_nothing(how: str, appendonly: bool, is_copied: bool, has_note: bool) -> None:
+    story = Story()
+    story.send("SET job 1", "SET order paid", "BGSAVE", "DEL job")
+    story.stop(how)
+    if not has_note:
+        story.node.disk.write(NOTE, None)
+    if is_copied:
+        story.copy_volume()
+    story.start(appendonly=appendonly)
+    story.restart("kill")
+    story.send("SET later 1")
+    story.restart()
+    assert (story.data(), story.kept()) == ([b"later", b"order"], [])
+
+
+@pytest.mark.parametrize("has_new_aof", [True, False])
+def test_the_snapshot_of_a_full_synchronisation_is_not_kept(has_new_aof: bool) -> None:
+    story = Story(replicas=1, repl_diskless_sync_delay=0)
+    master, replica = story.world.nodes
+    story.stop()
+    for request in ("SET job 1", "SET order paid", "DEBUG CHANGE-REPL-ID"):
+        master.command(*request.split())
+    replica.start()
+    story.world.run_until(lambda: b"order" in (replica.disk.read(DUMP) or b""), 5000)
+    if has_new_aof:
+        story.world.run(3000)
+    else:
+        replica.kill()
+    master.command("DEL", "job")
+    story.world.run(100)
+    if replica.is_running:
+        replica.kill()
+    story.start()
+    assert not any("This start ignores" in line for line in replica.log)
+
+
+def run_without_aof(story: Story) -> None:
+    story.restart(appendonly=False)
+    story.send("SET only-copy 1")
+    story.stop()
+
+
+def turn_the_aof_off(story: Story) -> None:
+    story.send("CONFIG SET appendonly no", "SET only-copy 1")
+    story.stop()
+
+
+def put_a_foreign_snapshot_in(story: Story) -> None:
+    story.send("SET a 1", "SET b 1")
+    story.stop("kill")
+    story.node.disk.write(DUMP, foreign_snapshot())
+
+
+def put_an_own_backup_back(story: Story) -> None:
+    story.send("SET only-copy 1", "SAVE", "DEL only-copy")
+    backup = story.node.disk.read(DUMP)
+    story.stop()
+    story.node.disk.write(DUMP, backup)
+
+
+@pytest.mark.parametrize("has_note", [True, False], ids=["own folder", "folder of 0.2"])
+@pytest.mark.parametrize(
+    "cause", [run_without_aof, turn_the_aof_off, put_a_foreign_snapshot_in, put_an_own_backup_back]
+)
+def test_a_snapshot_with_keys_that_the_aof_never_had_is_kept_once(
+    cause: Callable[[Story], None], has_note: bool
+) -> None:
+    foreign_snapshot()
+    story = Story()
+    story.send("SET order paid")
+    cause(story)
+    if not has_note:
+        story.node.disk.write(NOTE, None)
+    story.start(appendonly=True)
+    story.restart("kill")
+    story.restart()
+    assert b"only-copy" not in story.data()
+    assert story.kept() == story.kept(b"only-copy") == ["rdb"]
+
+
+@pytest.mark.parametrize("has_note", [True, False], ids=["own folder", "folder of 0.2"])
+@pytest.mark.parametrize("save", ["PING", "SAVE"])
+def test_an_aof_that_is_newer_than_the_loaded_snapshot_is_kept_once(save: str, has_note: bool) -> None:
+    story = Story(appendonly=False)
+    story.send("SET order paid", "CONFIG SET appendonly yes", save, "SET only-copy 1")
+    story.stop("kill")
+    if not has_note:
+        story.node.disk.write(NOTE, None)
+    story.start()
+    story.restart("kill")
+    story.send("CONFIG SET appendonly yes")
+    assert story.kept() == story.kept(b"only-copy") == ["aof"]
+    assert b"state=missing" in story.node.command("INFO", "persistence")
+
+
+def test_an_aof_that_was_turned_off_before_the_last_save_is_not_kept() -> None:
+    story = Story()
+    story.send("SET job 1", "CONFIG SET appendonly no", "DEL job", "SET order paid")
+    story.restart(appendonly=False)
+    assert (story.data(), story.kept()) == ([b"order"], [])
+
+
+@pytest.mark.parametrize(("change", "match"), [("PING", Match.SAMPLE), ("SET extra 1", Match.NO)])
+def test_a_large_snapshot_is_compared_by_a_sample_and_its_size(
+    change: str, match: Match, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(ignored_files, "SAMPLE_KEYS", 10)
+    story = Story()
+    story.send("DEBUG POPULATE 50", "SAVE", change)
+    assert story.node.inside(lambda: ignored_files.compare(DUMP, story.node.server.keyspace)) is match
+
+
+def test_a_sample_is_enough_only_without_a_note() -> None:
+    aof = FileFacts("aof", False, 10, 20, 20)
+    folder = Folder(FileFacts("snapshot", False, 30, 30, 30), aof)
+    assert evidence_for_snapshot(folder, lambda: Match.SAMPLE) is Evidence.SAME_KEYS
+    assert evidence_for_snapshot(attrs.evolve(folder, note=Note("name")), lambda: Match.SAMPLE) is None
+
+
+def test_a_copied_aof_that_has_begun_after_the_snapshot_is_kept() -> None:
+    snapshot = FileFacts("snapshot", False, 30, 90, 90, is_copy=True)
+    assert evidence_for_aof(Folder(snapshot, attrs.evolve(snapshot, begun_s=40))) is None
+    assert evidence_for_aof(Folder(snapshot, attrs.evolve(snapshot, begun_s=20))) is Evidence.COPIED_TOGETHER
+
+
+@pytest.mark.real_redis
+@pytest.mark.parametrize("appendonly", ["yes", "no"])
+def test_nothing_is_kept_in_the_folder_of_a_redis_that_has_shut_down(appendonly: str) -> None:
+    with RealRedis(appendonly="yes", save="3600 1") as real:
+        for request in ("SET a 1", "RPUSH l x y", "HSET h f v", "ZADD z 1.5 m", "SADD s 1 2", "XADD x * f v"):
+            real.call(*request.split())
+        real.stop()
+        ours = OurNode(appendonly=appendonly)
+        shutil.copytree(real.directory / "appendonlydir", ours.directory / "appendonlydir")
+        shutil.copy2(real.directory / "dump.rdb", ours.directory)
+        with ours:
+            assert ours.call("DBSIZE") == 6
+            assert "This start ignores" not in ours.log_text()
