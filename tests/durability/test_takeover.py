@@ -131,6 +131,7 @@ def test_a_node_that_takes_over_alone_deletes_the_keys_of_its_former_shard() -> 
     taker.replication.state.has_synchronised, taker.state.has_foreign_data = False, True
     taker.fail_over(FailoverMode.TAKEOVER)
     shard.until(lambda: taker.shard.leads)
+    shard.run(TIMEOUT_MS)  # It first keeps the keys in a file.
     assert not taker.numbers(16000)
 
 
