@@ -6,6 +6,7 @@ Child       A child gives way to a parent whose master proves a majority, and to
             never had a second member, it has acknowledged nothing, and its nodes can join the other shard.
 Stopped     A stopped node is a replica that does not synchronise. So it keeps its data, claims no slots and redirects.
             It gives no vote. It goes on when a master of its own shard calls it, or an operator gives it a master.
+Cases       takeover_cases.py names each case, and gives its reason.
 Spec        checks/models/takeover.pml
 """
 
@@ -19,6 +20,7 @@ from cluster.durability.commits import Commits
 from cluster.durability.records import NOWHERE, PAST_MAX, Charter, Exile, Kind, Note, Position, Slots
 from cluster.durability.shard import Shard
 from cluster.durability.takeover import Takeover
+from cluster.durability.takeover_cases import Fate, Poll, Rank, Reply, fate_in_parent, fate_in_sibling, reply_to
 from cluster.gossip import slot_config
 from cluster.gossip.failure_detector import is_answering
 from cluster.gossip.messages import Header
@@ -75,10 +77,10 @@ def is_unused(charter: Charter) -> bool:
     return bool(charter.parents) and len(charter.members) == 1 and not charter.removed and charter.mode != "no"
 
 
-def _rank(charter: Charter, ancestor_id: str) -> tuple[bool, Position, str]:
+def _rank(charter: Charter, ancestor_id: str) -> Rank:
     """Return whether a shard can have writes of its own since this ancestor, and what it took from there."""
     has_served = not is_unused(charter) or charter.parents[0][0] != ancestor_id
-    return has_served, dict(charter.parents)[ancestor_id], charter.shard_id
+    return Rank(has_served, dict(charter.parents)[ancestor_id], charter.shard_id)
 
 
 class Lineage:
@@ -150,24 +152,36 @@ class Lineage:
 
     def _answer(self, link: Link, sender: Node | None, header: Header, note: Note, common_id: str) -> None:
         """Answer a poll that no election of this node's shard will see."""
-        shard, commits, mine, asking_id = self._shard, self._commits, self._shard.charter, note.charter.shard_id
-        is_master = shard.leads and shard.position[1] > 0
-        is_descendant = common_id not in ("", mine.shard_id)
-        is_removed = sender is None and header.sender in mine.removed and (shard.is_active or shard.has_ended)
-        if sender is None and is_master and (is_descendant or is_removed):
-            if is_descendant or commits.committed >= mine.position[1]:
+        shard, mine, asking_id = self._shard, self._shard.charter, note.charter.shard_id
+        poll = Poll(
+            is_known=sender is not None,
+            is_removed=sender is None and header.sender in mine.removed and (shard.is_active or shard.has_ended),
+            is_from_parent_or_sibling=common_id not in ("", mine.shard_id),
+            is_from_child=common_id == mine.shard_id != asking_id and bool(common_id),
+            is_ordered=note.is_ordered,
+            leads=shard.leads and shard.position[1] > 0,
+            is_charter_committed=self._commits.committed >= mine.position[1],
+            serves_ended_shard=shard.has_ended and shard.ctx.state.myself.slot_count > 0,
+        )
+        match reply_to(poll):
+            case Reply.REMOVED:
                 shard.reply(link, Note(Kind.REMOVED, shard.term, mine))
-        elif is_descendant and is_master and sender is not None:
-            shard.tell([sender], Kind.LEAD)
-        elif (is_descendant or is_removed) and shard.has_ended and shard.ctx.state.myself.slot_count:
-            shard.reply(link, Note(Kind.REMOVED if sender is None else Kind.NEWS, shard.term, mine))
-        elif common_id and asking_id != mine.shard_id and is_master and sender is not None:
-            if self._child[0] != asking_id:
-                self._child = (asking_id, shard.ctx.now_ms)
-            if commits.has_majority_since(max(self._child[1], shard.ctx.now_ms - shard.ctx.node_timeout_ms)):
-                shard.tell([sender], Kind.LIVES)
-        elif note.is_ordered and not is_removed:  # Without an answer, a removed node takes nothing over.
-            self._answer_taker(link, note, common_id)
+            case Reply.ENDED:
+                shard.reply(link, Note(Kind.NEWS, shard.term, mine))
+            case Reply.CALL if sender is not None:
+                shard.tell([sender], Kind.LEAD)
+            case Reply.PROVE_MAJORITY if sender is not None:
+                self._prove_majority(sender, asking_id)
+            case Reply.OWN_STATE:
+                self._answer_taker(link, note, common_id)
+
+    def _prove_majority(self, sender: Node, child_id: str) -> None:
+        """Tell a child that this master lives, after a majority has followed it since the child's first poll."""
+        shard, ctx = self._shard, self._shard.ctx
+        if self._child[0] != child_id:
+            self._child = (child_id, ctx.now_ms)
+        if self._commits.has_majority_since(max(self._child[1], ctx.now_ms - ctx.node_timeout_ms)):
+            shard.tell([sender], Kind.LIVES)
 
     def _answer_taker(self, link: Link, note: Note, common_id: str) -> None:
         """Tell a node that wants to take over what this one has, if it has stopped, or that it is an outsider."""
@@ -180,7 +194,7 @@ class Lineage:
 
     def _on_relative(self, sender: Node, note: Note, common_id: str, claimed: int) -> bool:
         """Join the sender's shard, stop, or stay. Return False if this node has joined, and must follow the note."""
-        shard, mine, theirs = self._shard, self._shard.charter, note.charter
+        shard, theirs = self._shard, note.charter
         if common_id == theirs.shard_id:
             if note.kind is Kind.LEAD:
                 shard.tell([sender], Kind.POLL)
@@ -189,42 +203,48 @@ class Lineage:
             return True
         if not (note.kind in (Kind.LEAD, Kind.REMOVED) or (note.kind is Kind.NEWS and theirs.mode == "no")):
             return True
-        has_served, origin, _ = rank = _rank(theirs, common_id)
-        if common_id == mine.shard_id:
-            has_more, may_stay = max(shard.position, _least_position(shard)) > origin, not has_served
-            if not (self._is_adrift() or sender is shard.ctx.state.myself.master):
-                return True
-        else:
-            have_served, position, _ = my_rank = _rank(mine, common_id)
-            is_founder = shard.has_data and mine.members[0] == shard.my_id
-            # A node that has joined has no position until it has synchronised, but may have all of its founder's data.
-            has_origin = is_founder or _least_position(shard) != NOWHERE
-            has_more, may_stay = have_served or (has_origin and position > origin), False
-            if my_rank > rank and (have_served or is_founder or not self._is_adrift()):
-                return True
-        if has_more and may_stay:
+        fate = self._fate(sender, _rank(theirs, common_id), common_id)
+        if fate is Fate.AHEAD:
             if not self.status(shard.ctx.now_ms):
                 shard.log(AHEAD.format(sender.node_id))
             self._ahead_ms = shard.ctx.now_ms
             self._takeover.on_outsider(sender)
+        if fate in (Fate.STAY, Fate.AHEAD):
             return True
         self._takeover.refuse(f"node {sender.node_id} has taken over already")
-        if note.kind is Kind.REMOVED or has_more:
-            self._stop(Exile.SUPERSEDED if has_more else Exile.REMOVED, sender, claimed)
-        elif not shard.is_loading:
-            shard.log(f"node {sender.node_id} has taken over, and has all my data. I join its shard.")
-            self._follow(sender, claimed)
-            if note.kind is Kind.NEWS:
-                shard.want_mode("no")
-                shard.leave()
-            else:
-                shard.join(theirs)
-                return False
+        if fate is Fate.SUPERSEDED:
+            self._stop(Exile.SUPERSEDED, sender, claimed)
+        elif note.kind is Kind.REMOVED:  # The sender has forgotten this node, and would not take it.
+            self._stop(Exile.REMOVED, sender, claimed)
+        elif not shard.is_loading:  # The end of a load changes the position. The sender calls again.
+            return not self._join(sender, note, claimed)
         return True
+
+    def _fate(self, sender: Node, theirs: Rank, common_id: str) -> Fate:
+        """Return what the call of a child's or a sibling's master means for this node."""
+        shard, mine, least = self._shard, self._shard.charter, _least_position(self._shard)
+        if common_id == mine.shard_id:
+            has_own_master = not self._is_adrift() and sender is not shard.ctx.state.myself.master
+            return fate_in_parent(max(shard.position, least), theirs, has_own_master=has_own_master)
+        is_founder = shard.has_data and mine.members[0] == shard.my_id
+        my_rank, has_keys = _rank(mine, common_id), least != NOWHERE
+        return fate_in_sibling(my_rank, theirs, is_founder=is_founder, has_keys=has_keys, is_adrift=self._is_adrift())
+
+    def _join(self, master: Node, note: Note, claimed: int) -> bool:
+        """Become a replica of a master that has all data of this node. Return whether its shard is durable."""
+        shard = self._shard
+        shard.log(f"node {master.node_id} has taken over, and has all my data. I join its shard.")
+        self._follow(master, claimed)
+        if note.kind is Kind.NEWS:
+            shard.want_mode("no")
+            shard.leave()
+        else:
+            shard.join(note.charter)
+        return shard.is_active
 
     def _give_way_to_parent(self, master: Node, note: Note, claimed: int) -> None:
         shard = self._shard
-        if _rank(shard.charter, note.charter.shard_id)[0]:
+        if _rank(shard.charter, note.charter.shard_id).has_served:
             self._stop(Exile.SUPERSEDED, master, claimed)
             return
         shard.log(f"the majority around node {master.node_id} lives, so I undo the takeover and return to it.")

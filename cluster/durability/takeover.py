@@ -2,7 +2,8 @@
 
 Invariants  While a majority answers, the order is an ordinary election. There is one exception: that majority has no
             master, and can elect none. No node takes over while a member with more data answers, while a member's port
-            accepts connections without an answer, or during its own load. taker_slots.py has the rules about slots.
+            accepts connections without an answer, or during its own load. takeover_cases.py has the reasons,
+            and taker_slots.py the rules about slots.
 Units       Monotonic milliseconds.
 """
 
@@ -12,6 +13,7 @@ from typing import Final, NamedTuple
 
 from cluster.durability.records import Kind, Memory, Note, Position
 from cluster.durability.shard import Shard
+from cluster.durability.takeover_cases import Hearing, Verdict, verdict_of
 from cluster.durability.taker_slots import TakerSlots
 from cluster.failover import manual
 from cluster.gossip import links
@@ -81,26 +83,31 @@ class Takeover:
         mine = _Answer(shard.position, shard.memory, shard.has_data, shard.leads)
         known = self._answers | {shard.my_id: mine}
         answers = {node_id: known[node_id] for node_id in shard.charter.members if node_id in known}
-        has_majority = len(answers) >= shard.charter.quorum
-        if has_majority and not shard.exile and any(answer.leads for answer in answers.values()):
-            self._ask_master()
-            return False
         silent = [node_id for node_id in shard.charter.members if node_id not in (*answers, *self._outsiders)]
-        busy = [
-            node_id for node_id in silent if self._until_ms - ctx.now_ms <= hearing_ms // 2 and self._accepts(node_id)
-        ]
-        if shard.is_loading or (silent and ctx.now_ms < self._until_ms):
-            return False
+        is_second_half = self._until_ms - ctx.now_ms <= hearing_ms // 2
+        busy = [node_id for node_id in silent if is_second_half and self._accepts(node_id)]
         least = mine.position if mine.has_data else (-1, 0)
         richer = [node_id for node_id, answer in answers.items() if answer.has_data and answer.position > least]
         voters = [answer.memory for answer in answers.values() if answer.position <= mine.position]
-        if richer:
-            self.refuse(f"member {richer[0]} has more data than this node")
-        elif mine.has_data and not shard.exile and shard.is_enough(voters):
-            return False
-        elif busy:
-            self.refuse(f"member {busy[0]} accepts connections, but does not answer. Wait for it, or stop it")
-        return not (richer or busy) and self._knows_slots()
+        hearing = Hearing(
+            has_master=len(answers) >= shard.charter.quorum and any(answer.leads for answer in answers.values()),
+            can_be_elected=mine.has_data and shard.is_enough(voters),
+            is_stopped=shard.exile is not None,
+            is_loading=shard.is_loading,
+            awaits_member=bool(silent) and ctx.now_ms < self._until_ms,
+            has_richer_member=bool(richer),
+            has_busy_member=bool(busy),
+        )
+        match verdict_of(hearing):
+            case Verdict.ASK_MASTER:
+                self._ask_master()
+            case Verdict.RICHER_MEMBER:
+                self.refuse(f"member {richer[0]} has more data than this node")
+            case Verdict.BUSY_MEMBER:
+                self.refuse(f"member {busy[0]} accepts connections, but does not answer. Wait for it, or stop it")
+            case Verdict.ALONE:
+                return self._knows_slots()
+        return False
 
     def _ask(self, hearing_ms: int) -> None:
         """Begin the hearing for a new order, or go on with it."""

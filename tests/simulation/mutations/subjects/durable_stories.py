@@ -59,8 +59,8 @@ MUTATIONS = [
     Mutation(
         "durable-loading-taker",
         "cluster/durability/takeover.py",
-        "if shard.is_loading or (",
-        "if (",
+        "is_loading=shard.is_loading,",
+        "is_loading=False,",
         "a node takes over in the middle of a load",
         "durable-takeovers",
         1,
@@ -76,9 +76,9 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-richer-member-joins",
-        "cluster/durability/lineage.py",
-        "max(shard.position, _least_position(shard)) > origin, not has_served",
-        "False, False",
+        "cluster/durability/takeover_cases.py",
+        "if position <= child.origin:",
+        "if True:",
         "a member with more data joins a taker",
         "durable-splits",
         3,

@@ -1,0 +1,151 @@
+"""The cases of a takeover and of its aftermath, each with its reason.
+
+Role        Pure functions from facts to a named case. takeover.py and lineage.py collect the facts, and act.
+Words       A takeover founds a child of the taker's former shard, which is the parent. Two children are siblings.
+            A shard has served if it can have acknowledged a write.
+"""
+
+from __future__ import annotations
+
+import enum
+from typing import NamedTuple
+
+from cluster.durability.records import Position
+
+# -- the node that has got CLUSTER FAILOVER TAKEOVER ----------------------------------------------------
+
+
+class Verdict(enum.Enum):
+    """The results of a hearing, in the order of their precedence."""
+
+    ASK_MASTER = enum.auto()
+    """A master and a majority answer. An ordinary failover loses nothing."""
+    WAIT = enum.auto()
+    """A member may still answer, or the end of this node's load changes its position."""
+    RICHER_MEMBER = enum.auto()
+    """A member with more data answers. A new shard would lack writes that can still be saved."""
+    ELECTION = enum.auto()
+    """The members that answer can elect this node. So the shard and its promise go on."""
+    BUSY_MEMBER = enum.auto()
+    """A silent member's port accepts connections. That member runs, and may have more data."""
+    ALONE = enum.auto()
+    """The shard cannot go on in any other way."""
+
+
+class Hearing(NamedTuple):
+    """The facts that a node has collected since the order."""
+
+    has_master: bool = False
+    """True if a majority answers, and one of its members leads."""
+    can_be_elected: bool = False
+    is_stopped: bool = False
+    """True if this node has stopped in its shard. It gets no votes and no stream there."""
+    is_loading: bool = False
+    awaits_member: bool = False
+    has_richer_member: bool = False
+    has_busy_member: bool = False
+
+
+def verdict_of(hearing: Hearing) -> Verdict:
+    """Return the first verdict that applies."""
+    cases = (
+        (Verdict.ASK_MASTER, hearing.has_master and not hearing.is_stopped),
+        (Verdict.WAIT, hearing.is_loading or hearing.awaits_member),
+        (Verdict.RICHER_MEMBER, hearing.has_richer_member),
+        (Verdict.ELECTION, hearing.can_be_elected and not hearing.is_stopped),
+        (Verdict.BUSY_MEMBER, hearing.has_busy_member),
+    )
+    return next((verdict for verdict, applies in cases if applies), Verdict.ALONE)
+
+
+# -- the node that gets a poll --------------------------------------------------------------------------
+
+
+class Reply(enum.Enum):
+    """The replies to a poll, apart from those of an election."""
+
+    REMOVED = enum.auto()
+    """The asker is forgotten, and its shard goes on here. Without this reply, it would go on claiming the slots."""
+    CALL = enum.auto()
+    """The asker is in the parent or in a sibling. This master's charter lets it decide whether to join."""
+    ENDED = enum.auto()
+    """The shard goes on here without durable writes, so no master calls the asker."""
+    PROVE_MAJORITY = enum.auto()
+    """The asker is in a child. A child gives way only to a majority that has lived since the takeover."""
+    OWN_STATE = enum.auto()
+    """The asker may take over, and would otherwise take this node for a busy member."""
+    NONE = enum.auto()
+
+
+class Poll(NamedTuple):
+    """The facts about a poll and its receiver."""
+
+    is_known: bool = True
+    """False if the receiver has forgotten the asker, or has never known it."""
+    is_removed: bool = False
+    """True if the asker is unknown, and the receiver's charter names it as a former member."""
+    is_from_parent_or_sibling: bool = False
+    is_from_child: bool = False
+    is_ordered: bool = False
+    leads: bool = False
+    is_charter_committed: bool = False
+    serves_ended_shard: bool = False
+
+
+def reply_to(poll: Poll) -> Reply:
+    """Return the first reply that applies."""
+    if poll.leads and poll.is_from_parent_or_sibling:
+        return Reply.CALL if poll.is_known else Reply.REMOVED
+    if poll.leads and poll.is_removed:
+        # A successor can undo a removal that is not committed, and then needs the member.
+        return Reply.REMOVED if poll.is_charter_committed else Reply.NONE
+    if poll.serves_ended_shard and (poll.is_from_parent_or_sibling or poll.is_removed):
+        return Reply.ENDED if poll.is_known else Reply.REMOVED
+    if poll.leads and poll.is_from_child and poll.is_known:
+        return Reply.PROVE_MAJORITY
+    # A removed node takes the silent receiver for a busy member, and so takes nothing over.
+    return Reply.OWN_STATE if poll.is_ordered and not poll.is_removed else Reply.NONE
+
+
+# -- the node that the master of a child or a sibling calls ---------------------------------------------
+
+
+class Fate(enum.Enum):
+    """The results of a call from a related shard."""
+
+    STAY = enum.auto()
+    """This node's shard has the better right, so the caller must give way."""
+    AHEAD = enum.auto()
+    """This node has more, and the caller has acknowledged nothing. So all writes can still be saved."""
+    SUPERSEDED = enum.auto()
+    """Each side may have writes that the other lacks. This node stops, and an operator decides about its data."""
+    JOIN = enum.auto()
+    """The caller has all data of this node, so a copy loses nothing."""
+
+
+class Rank(NamedTuple):
+    """The right of a child among its siblings. The greater rank goes on."""
+
+    has_served: bool
+    origin: Position
+    """The position in the common ancestor with which the child began."""
+    shard_id: str
+
+
+def fate_in_parent(position: Position, child: Rank, *, has_own_master: bool) -> Fate:
+    """Return the fate of a node of the parent. ``has_own_master``: a master with a majority leads that node."""
+    if has_own_master:
+        return Fate.STAY
+    if position <= child.origin:
+        return Fate.JOIN
+    return Fate.SUPERSEDED if child.has_served else Fate.AHEAD
+
+
+def fate_in_sibling(mine: Rank, theirs: Rank, *, is_founder: bool, has_keys: bool, is_adrift: bool) -> Fate:
+    """Return the fate of a node of a sibling. ``is_adrift``: it knows no master with a majority."""
+    # A node that has only joined an unused shard cannot lead it. Without its founder, it would wait for ever.
+    if mine > theirs and (mine.has_served or is_founder or not is_adrift):
+        return Fate.STAY
+    # A node that has joined has no position until it has synchronised, but may have all of its founder's data.
+    has_later_origin = (is_founder or has_keys) and mine.origin > theirs.origin
+    return Fate.SUPERSEDED if mine.has_served or has_later_origin else Fate.JOIN

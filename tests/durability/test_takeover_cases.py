@@ -1,0 +1,100 @@
+"""Each case of a takeover, and each fact that decides between two cases."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.durability.records import Position
+from cluster.durability.takeover_cases import (
+    Fate,
+    Hearing,
+    Poll,
+    Rank,
+    Reply,
+    Verdict,
+    fate_in_parent,
+    fate_in_sibling,
+    reply_to,
+    verdict_of,
+)
+
+
+@pytest.mark.parametrize(
+    ("facts", "verdict"),
+    [
+        ("", Verdict.ALONE),
+        ("has_master awaits_member has_richer_member", Verdict.ASK_MASTER),
+        ("has_master is_stopped", Verdict.ALONE),
+        ("is_loading has_richer_member", Verdict.WAIT),
+        ("awaits_member has_busy_member", Verdict.WAIT),
+        ("has_richer_member can_be_elected", Verdict.RICHER_MEMBER),
+        ("can_be_elected has_busy_member", Verdict.ELECTION),
+        ("can_be_elected is_stopped", Verdict.ALONE),
+        ("has_busy_member", Verdict.BUSY_MEMBER),
+    ],
+)
+def test_the_verdict_of_a_hearing(facts: str, verdict: Verdict) -> None:
+    assert verdict_of(Hearing(**dict.fromkeys(facts.split(), True))) is verdict
+
+
+@pytest.mark.parametrize(
+    ("facts", "reply"),
+    [
+        ("is_known leads", Reply.NONE),
+        ("is_known leads is_from_parent_or_sibling is_ordered", Reply.CALL),
+        ("leads is_from_parent_or_sibling", Reply.REMOVED),
+        ("is_known is_from_parent_or_sibling", Reply.NONE),
+        ("leads is_removed is_charter_committed", Reply.REMOVED),
+        ("leads is_removed is_ordered", Reply.NONE),
+        ("is_removed is_charter_committed is_ordered", Reply.NONE),
+        ("is_known serves_ended_shard is_from_parent_or_sibling", Reply.ENDED),
+        ("serves_ended_shard is_from_parent_or_sibling", Reply.REMOVED),
+        ("serves_ended_shard is_removed", Reply.REMOVED),
+        ("is_known serves_ended_shard", Reply.NONE),
+        ("is_known leads is_from_child is_ordered", Reply.PROVE_MAJORITY),
+        ("leads is_from_child", Reply.NONE),
+        ("is_known is_from_child", Reply.NONE),
+        ("is_known is_ordered", Reply.OWN_STATE),
+    ],
+)
+def test_the_reply_to_a_poll(facts: str, reply: Reply) -> None:
+    assert reply_to(Poll(*(name in facts.split() for name in Poll._fields))) is reply
+
+
+UNUSED = Rank(False, (1, 5), "b")
+RICHER = Rank(False, (1, 6), "a")
+SERVED = Rank(True, (1, 4), "a")
+
+
+@pytest.mark.parametrize(
+    ("position", "child", "has_own_master", "fate"),
+    [
+        ((1, 5), UNUSED, True, Fate.STAY),
+        ((1, 5), UNUSED, False, Fate.JOIN),
+        ((1, 4), SERVED, False, Fate.JOIN),
+        ((1, 6), UNUSED, False, Fate.AHEAD),
+        ((2, 0), SERVED, False, Fate.SUPERSEDED),
+    ],
+)
+def test_the_fate_of_a_node_of_the_parent(position: Position, child: Rank, has_own_master: bool, fate: Fate) -> None:
+    assert fate_in_parent(position, child, has_own_master=has_own_master) is fate
+
+
+@pytest.mark.parametrize(
+    ("mine", "theirs", "facts", "fate"),
+    [
+        (SERVED, RICHER, "is_adrift", Fate.STAY),
+        (RICHER, UNUSED, "is_founder is_adrift", Fate.STAY),
+        (RICHER, UNUSED, "", Fate.STAY),
+        (RICHER, UNUSED, "is_adrift", Fate.JOIN),
+        (RICHER, UNUSED, "is_adrift has_keys", Fate.SUPERSEDED),
+        (RICHER, SERVED, "is_founder", Fate.SUPERSEDED),
+        (UNUSED, RICHER, "is_founder has_keys", Fate.JOIN),
+        (UNUSED, UNUSED._replace(shard_id="c"), "is_founder has_keys", Fate.JOIN),
+        (SERVED, SERVED._replace(shard_id="c"), "", Fate.SUPERSEDED),
+    ],
+)
+def test_the_fate_of_a_node_of_a_sibling(mine: Rank, theirs: Rank, facts: str, fate: Fate) -> None:
+    named = {name: name in facts.split() for name in ("is_founder", "has_keys", "is_adrift")}
+
+    assert fate_in_sibling(mine, theirs, **named) is fate
