@@ -191,6 +191,27 @@ def test_a_master_without_save_points_yields_if_it_has_only_an_old_snapshot() ->
     assert replica.state.myself.is_master and replica.command("GET", "b") == b"new"
 
 
+@pytest.mark.slow
+def test_the_new_aof_has_the_ledger_of_the_snapshot() -> None:
+    world = World(1, 0, appendonly=False, save="3600 1", cluster_node_timeout=5000, cluster_crash_timeout=0)
+    world.start_cluster(3, 0)
+    source, target, _ = world.nodes
+    source.command("SET", "b", "moved")
+    source.command("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 3300, 3300, "NODE", target.node_id)
+    world.run_until(lambda: target.serves(3300) and not target.state.moves.moving, 10_000)
+    world.run(1000)
+    ledger = target.server.ledger_records.to_save()
+    target.command("SAVE")
+    world.own_settings[1] = {"appendonly": True}
+    for _start in range(2):
+        target.kill()
+        target.start()
+        world.run_until(target.accepts_queries, 10_000)
+        target.disk.write(DUMP, None)
+    assert ledger and target.server.ledger_records.to_save() == ledger
+    assert target.command("GET", "b") == b"moved"
+
+
 # Ignored files ----------------------------------------------------------------------------------------------------
 
 
