@@ -10,6 +10,7 @@ from cluster.failover.operations import FailoverMode
 from cluster.simulation.clients.keys import log_key
 from cluster.simulation.durable.node import DurableNode
 from cluster.simulation.operators.tool import Tool, contact
+from cluster.slots.ranges import SlotRange
 from tests.durability.harness import SLOT, TIMEOUT_MS, ShardHarness
 from tests.durability.test_elections import restart
 from tests.durability.test_takeover import has_logged, written
@@ -136,6 +137,48 @@ def test_add_node_and_fix_give_a_taker_the_slot_of_which_no_node_could_tell_it()
     assert tool.call(*fix) == 0
 
     assert story.taker.state.myself.owns(THEIRS)
+
+
+@pytest.mark.parametrize("is_export", [True, False])
+def test_a_taker_that_has_missed_the_end_of_a_whole_move_follows_its_outcome(is_export: bool) -> None:
+    story = Story()
+    taker, slot = story.taker, SLOT if is_export else THEIRS
+    source, target = (story.master, story.other) if is_export else (story.other, story.master)
+    source.order("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.node_id)
+    story.until(lambda: taker.moves.engine.ledger.open and taker.has_synced_file)
+    taker.kill()
+    story.until(lambda: target.state.myself.owns(slot) and not source.moves.engine.ledger.open)
+    story.run(200)
+    story.lose_all_but(taker)
+    assert taker.moves.engine.ledger.open
+
+    assert not story.take_over(taker)
+
+    spare, name = story.world.add_node(), contact(taker)
+    story.until(lambda: spare.has_started)
+    assert Tool(story.world).call("add-node", contact(spare), name, "--master-id", name) == 0
+    story.until(lambda: taker.admits_clients() and not taker.moves.engine.ledger.open)
+    if is_export:
+        story.assert_slot_has_left(taker)
+    else:
+        assert story.owners(THEIRS, [taker, *story.others]) == {taker.node_id}
+
+
+def test_a_taker_closes_the_slots_whose_moves_key_by_key_have_ended() -> None:
+    story = Story()
+    taker = story.taker
+    taker.kill()
+    story.move(THEIRS, story.other, story.master)
+    story.move(SLOT, story.master, story.other)
+    story.lose_all_but(taker)
+    charter, peer_id = taker.shard.charter, story.other.node_id
+    migrating, importing = ((peer_id, (SlotRange(SLOT, KEPT),)),), ((peer_id, (SlotRange(THEIRS, THEIRS + 1),)),)
+    taker.shard.charter = charter._replace(slots=charter.slots._replace(migrating=migrating, importing=importing))
+
+    assert not story.take_over(taker)
+
+    story.assert_slot_has_left(taker)
+    assert (list(taker.state.migrating), list(taker.state.importing)) == ([KEPT], [THEIRS + 1])
 
 
 def test_a_taker_that_hears_no_other_shard_waits_for_one() -> None:
