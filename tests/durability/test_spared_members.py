@@ -8,7 +8,7 @@ from cluster.durability.records import Exile
 from cluster.simulation.durable.node import DurableNode
 from cluster.simulation.operators.tool import Tool, contact
 from tests.durability.harness import TIMEOUT_MS, ShardHarness
-from tests.durability.test_takeover import has_logged, taken_over_by_laggards
+from tests.durability.test_takeover import has_logged, taken_over_by_laggards, written
 
 
 def with_superseded_member() -> tuple[ShardHarness, DurableNode, DurableNode]:
@@ -16,6 +16,7 @@ def with_superseded_member() -> tuple[ShardHarness, DurableNode, DurableNode]:
     shard = taken_over_by_laggards(5, 2)
     fuller, taker = shard.nodes[1], shard.nodes[-1]
     shard.until(taker.admits_clients)
+    written(shard, taker, 2)
     fuller.start()
     shard.until(lambda: not fuller.is_starting and fuller.shard.exile is Exile.SUPERSEDED)
     shard.run(TIMEOUT_MS)
@@ -63,6 +64,7 @@ def test_del_node_spares_a_fuller_member_that_has_not_heard_of_the_takeover() ->
     shard = taken_over_by_laggards(5, 2)
     fuller, taker = shard.nodes[1], shard.nodes[-1]
     shard.until(taker.admits_clients)
+    written(shard, taker, 2)
     shard.cut(fuller)
     fuller.start()
     shard.until(lambda: not fuller.is_starting)
