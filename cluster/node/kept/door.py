@@ -130,13 +130,14 @@ class Door:
         server.log.notice(f"Keeping {file.keys} keys in {path}: {evidence.words}.")
         return writing
 
-    def _finish(self, writing: Writing) -> None:
+    def _finish(self, writing: Writing, cause_of_kill: str = "") -> None:
         file = self._writings.pop(writing)
         if (failure := writing.failure()) is None:
             self._server.log.notice(f"Kept {file.keys} keys in {writing.path} {file.reason.words}.")
             self.files.add(writing.path, file)
         else:
             folder.remove(writing.path)
+            failure = cause_of_kill or failure
             self._server.log.warning(f"Cannot keep {file.keys} keys in {writing.path}: {failure}. They may be lost.")
 
     def note_saved(self, path: str) -> None:
@@ -217,7 +218,7 @@ class Door:
         if (writing := next(iter(self._writings), None)) is None:
             return False
         writing.kill()
-        self._finish(writing)
+        self._finish(writing, "the disk is short of room")
         return True
 
     @property

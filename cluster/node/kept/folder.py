@@ -10,6 +10,7 @@ from __future__ import annotations
 import calendar
 import contextlib
 import os
+import stat
 import time
 from collections.abc import Iterable
 from typing import Final
@@ -83,13 +84,22 @@ def find_files(folder: str, port: int) -> list[KeptFile]:
     """Return the kept files of the node with this port, and remove notes and parts without a file. Raises OSError."""
     names = MACHINE.files.listdir(folder)
     own = [name for name in names if (match := NAME.match(name)) and match["port"] == str(port)]
-    files = [_read(folder, name) for name in sorted(own) if NAME.fullmatch(name)]
+    plain = [name for name in sorted(own) if _kind_of(os.path.join(folder, name)) in (stat.S_IFREG, stat.S_IFDIR)]
+    files = [_read(folder, name) for name in plain if NAME.fullmatch(name)]
     alive = {file.name for file in files}
     for name in own:
         stem, suffix = os.path.splitext(name)
         if suffix in (NOTE, PART) and stem not in alive:
             remove_quietly(os.path.join(folder, name))
     return files
+
+
+def _kind_of(path: str) -> int:
+    """Return the type of a file, or 0. A link is not followed, because it leads to an operator's files."""
+    try:
+        return stat.S_IFMT(MACHINE.files.stat(path, follow_symlinks=False).st_mode)
+    except OSError:
+        return 0
 
 
 def _read(folder: str, name: str) -> KeptFile:
@@ -108,8 +118,8 @@ def size_of(path: str) -> int:
 
 
 def _paths_in(path: str) -> list[str]:
-    files = MACHINE.files
-    return [os.path.join(path, name) for name in files.listdir(path)] if files.isdir(path) else [path]
+    is_folder = _kind_of(path) == stat.S_IFDIR
+    return [os.path.join(path, name) for name in MACHINE.files.listdir(path)] if is_folder else [path]
 
 
 def write_note(path: str, file: KeptFile) -> None:

@@ -35,8 +35,15 @@ class FormerMaster:
         if server.cluster is None:
             # Sentinels change the master because it has failed. Without them, an operator has given the order.
             return Evidence.NONE if server.replication.is_monitored() else Evidence.LINKED_MASTER
-        living = {(node.ip, node.port) for node in server.cluster.nodes.values() if not node.is_suspected}
-        return Evidence.LIVING_MASTER if (stream.master_host, stream.master_port) in living else Evidence.NONE
+        living = {(node.ip, node.port): node for node in server.cluster.nodes.values() if not node.is_suspected}
+        if (master := living.get((stream.master_host or "", stream.master_port))) is None:
+            return Evidence.NONE
+        # A master that has lost its last slot erases its keys too, and keeps them only if it saves its data.
+        return Evidence.LIVING_MASTER if master.slot_count else Evidence.LINKED_MASTER
+
+    def note_arrival(self) -> None:
+        """Forget the former master, because the stream of another has begun. The former one may copy that master."""
+        self._evidence = Evidence.NONE
 
     def evidence(self) -> Evidence:
         """Return the evidence that the former master has the present data set."""

@@ -207,6 +207,19 @@ def test_a_kept_file_gives_way_when_the_disk_is_short() -> None:
     assert logged(replica, "because the disk is short of room. Its keys may be lost.") == 1
 
 
+def test_a_child_gives_way_when_the_disk_is_short() -> None:
+    scene = Scene.of_replication()
+    replica = return_from_older_volume(scene)
+    replica.child_ms = 4000
+    scene.until(lambda: logged(replica, "Keeping 25 keys"))
+
+    replica.disk.free_bytes = MARGIN_BYTES - 1
+    scene.until(lambda: logged(replica, FULL_SYNC) == 2)
+
+    assert logged(replica, ".rdb: the disk is short of room. They may be lost.") == 1
+    assert not [path for path in replica.disk.files(DIR) if "lost-writes" in path]
+
+
 def test_a_write_to_the_append_only_file_takes_the_room_of_a_kept_file(monkeypatch: pytest.MonkeyPatch) -> None:
     """With ``appendfsync always``, a failed write would end the process."""
     scene = Scene.of_replication(appendfsync="always")
@@ -302,3 +315,38 @@ def test_a_link_to_a_silent_master_is_no_evidence() -> None:
     replica.command("CLUSTER", "RESET", "HARD", wait_ms=1000)
 
     assert only_file(scene, replica).missing == 20
+
+
+def test_a_former_master_is_no_evidence_once_the_replica_follows_its_successor() -> None:
+    scene = Scene.of_cluster(masters=1, replicas=2)
+    former, successor, replica = scene.shard
+    older_files = successor.disk.files(DIR)
+    scene.fill("new", 5)
+    successor.command("CLUSTER", "FAILOVER")
+    scene.until(lambda: successor.serves(SLOT))
+    scene.settle()
+    former.kill()
+    scene.world.run(8000)
+    successor.kill()
+
+    for path, content in older_files.items():
+        if "appendonlydir" in path:
+            successor.disk.write(path, content)
+    successor.start()
+
+    assert only_file(scene, replica).missing == 5
+
+
+def test_a_master_that_has_lost_its_last_slot_is_no_proof_for_its_replica() -> None:
+    """That master erases its keys too, and keeps nothing if it saves nothing."""
+    scene = Scene.of_cluster(masters=2)
+    (master, replica), claimant = scene.shard, scene.world.nodes[1]
+    master.command("CONFIG", "SET", "appendonly", "no")
+    master.command("SET", "k8036", "x")  # Slot 8191, its last one.
+    move = ("--from", master.node_id, "--to", claimant.node_id, "--slots", 8191)
+    assert Tool(scene.world).call("reshard", contact(master), *move) == 0
+
+    claimant.command("CLUSTER", "SETSLOT", 8191, "NODE", claimant.node_id)
+    claimant.command("CLUSTER", "BUMPEPOCH")
+
+    assert "k8036" in keys_in(replica, only_file(scene, replica))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import pytest
@@ -15,6 +16,7 @@ from cluster.node.kept.folder import (
     QUIET_FILES_MAX,
     find_files,
     new_name,
+    remove,
     surplus,
 )
 
@@ -78,3 +80,23 @@ def test_a_start_finds_its_own_files_with_their_notes_and_removes_their_remains(
 
     assert found == [KeptFile(noted, Reason.RESET, State.QUIET, 7, 0, 5), KeptFile(bare, size_bytes=5)]
     assert {path.name for path in tmp_path.iterdir()} == {noted, f"{noted}.note", bare, *foreign}
+
+
+def test_a_start_leaves_links_and_pipes_alone(tmp_path: Path) -> None:
+    """A link leads to an operator's files. A pipe would stop the node that opens it."""
+    (tmp_path / "archive").mkdir()
+    (tmp_path / new_name(0, 7000, ".aof")).symlink_to("archive")
+    os.mkfifo(tmp_path / new_name(0, 7000, ".rdb"))
+
+    assert find_files(str(tmp_path), 7000) == []
+
+
+def test_a_folder_that_an_operator_has_replaced_by_a_link_loses_only_that_link(tmp_path: Path) -> None:
+    (tmp_path / "archive").mkdir()
+    (tmp_path / "archive" / "appendonly.aof.manifest").touch()
+    link = tmp_path / new_name(0, 7000, ".aof")
+    link.symlink_to("archive")
+
+    remove(str(link))
+
+    assert [path.name for path in sorted(tmp_path.rglob("*"))] == ["archive", "appendonly.aof.manifest"]
