@@ -10,6 +10,8 @@ from cluster.simulation.operators.tool import Tool, contact
 from tests.durability.harness import TIMEOUT_MS, ShardHarness
 from tests.durability.test_takeover import has_logged, taken_over_by_laggards, written
 
+pytestmark = pytest.mark.slow
+
 
 def with_superseded_member() -> tuple[ShardHarness, DurableNode, DurableNode]:
     """Return a shard, the only running node that has the write 1, and the taker, which serves."""
@@ -69,7 +71,7 @@ def test_del_node_spares_a_fuller_member_that_has_not_heard_of_the_takeover() ->
     fuller.start()
     shard.until(lambda: not fuller.is_starting)
 
-    assert "Nothing was changed" in refusal(shard, "del-node", contact(taker), contact(fuller))
+    assert "may have writes that no other node has" in refusal(shard, "del-node", contact(taker), contact(fuller))
 
     assert shard.values(fuller) == [1]
 
