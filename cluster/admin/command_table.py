@@ -218,6 +218,7 @@ def _restore_options(parser: argparse.ArgumentParser) -> None:
     add("--match", action="append", default=[], metavar="PATTERN", help="only keys that match, as in SCAN; repeatable")
     mode = parser.add_mutually_exclusive_group()
     mode.add_argument("--missing", action="store_true", help="only the keys that the target lacks; its others stay")
+    mode.add_argument("--overwrite", action="store_true", help="also the keys that the target has; its others stay")
     mode.add_argument(
         "--replace", action="store_true", help="first delete the target's keys: all, or those of --slots and --match"
     )

@@ -171,6 +171,7 @@ def run_restore(context: Context, arguments: argparse.Namespace) -> bool:
         slots=None if arguments.slots is None else parse_slots(arguments.slots),
         patterns=tuple(map(os.fsencode, arguments.match)),
         only_missing=arguments.missing,
+        overwrites=arguments.overwrite,
         skips_unreadable=arguments.skip_unreadable,
         accept=getattr(arguments, "yes", False),
     )

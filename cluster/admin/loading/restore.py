@@ -1,8 +1,9 @@
 """``restore``: load RDB files into a running cluster of any shape, or into a single server.
 
 Invariants  All checks (restore_plan.py) come before the first write.
-            Without ``replace``, no value is lost. A whole restore then needs a target whose keys are all in the files,
-            with the same values and expiry times. An interrupted restore leaves only such keys, so it can be repeated.
+            By default, no value is lost. A whole restore then needs a target whose keys are all in the files, with the
+            same values and expiry times. An interrupted restore leaves only such keys, so it can be repeated.
+            With ``overwrites``, the selected keys of the files replace those of the target. No key is deleted.
             With ``replace``, the target's keys in the selection become those of the files. Other keys stay.
             No key is deleted unless the files are still as they were checked.
 """
@@ -99,7 +100,8 @@ def _show_plan(console: Console, plan: Plan, options: RestoreOptions) -> None:
         for address, count in (+plan.doomed).items():
             console.line(f"  {address}: {count} keys")
     kept = f" The target keeps its own value for {plan.present} others." if plan.present else ""
-    console.line(f"To restore: {plan.keys - plan.present} keys.{kept}")
+    overwritten = " They overwrite the target's keys of the same names." if options.overwrites else ""
+    console.line(f"To restore: {plan.keys - plan.present} keys.{kept}{overwritten}")
     verb = "to overwrite" if plan.replaces_libraries else "that keep the target's code"
     lists = {
         "Function libraries to add": plan.new_libraries,
@@ -144,7 +146,7 @@ def _load(console: Console, files: Files, plan: Plan, loader: KeyLoader, options
         lacking = list(create_indexes(router.link(router.masters[0]), indexes))
         console.info(f">>> Restoring to {len(router.masters)} masters")
         with contextlib.closing(batches(console, "Restoring (KB)", files, plan.selection)) as chosen:
-            if options.is_partial and not options.replace:
+            if options.is_partial and not (options.replace or options.overwrites):
                 for batch in chosen:
                     loader.add(batch)
             else:

@@ -48,13 +48,15 @@ class RestoreOptions:
     slots: Set[int] | None = None
     patterns: tuple[bytes, ...] = ()
     only_missing: bool = False
+    overwrites: bool = False
     skips_unreadable: bool = False
     accept: bool = False
 
     @property
     def is_partial(self) -> bool:
         """Whether the options ask for a part of the backup, which goes into a target that is in use."""
-        return bool(self.only_missing or self.patterns or (self.slots is not None and self.slots != ALL_SLOTS))
+        has_selection = bool(self.patterns) or (self.slots is not None and self.slots != ALL_SLOTS)
+        return self.only_missing or self.overwrites or has_selection
 
 
 @attrs.define
@@ -197,6 +199,8 @@ def check_target(console: Console, files: Files, plan: Plan, loader: KeyLoader, 
     freed: Counter[Address] | None = None  # None: all keys of the target make room.
     if options.replace:
         freed = _plan_deletion(files, plan, loader, options)
+    elif options.overwrites:
+        freed = Counter()
     elif options.is_partial:
         freed = Counter()
         _plan_additions(console, files, plan, loader, options.only_missing)

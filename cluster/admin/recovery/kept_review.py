@@ -160,9 +160,9 @@ class KeptReview:
             text = "A missing key may have been deleted on purpose. To restore all that is missing (or add --match):"
             steps[text] = self._command("restore", path, "--missing")
         if key := next((entry.key for entry in differing.first if b"\0" not in entry.key), None):
-            text = "If a key differs, its present value may be the newer one. To take one key from the file:"
+            text = "The present value may be the newer one. To take one key from the file (without --match, all keys):"
             pattern = os.fsdecode(_GLOB_SPECIAL.sub(rb"\\\g<0>", key))
-            steps[text] = self._command("restore", path, "--match", pattern, "--replace")
+            steps[text] = self._command("restore", path, "--match", pattern, "--overwrite")
         for text, command in steps.items():
             console.line(f"{text}\n  {command}")
         console.line("When you need nothing more from the file, delete it on its node.")

@@ -133,6 +133,16 @@ def test_replace_spares_the_slots_that_a_kept_file_lacks(source: Server, single:
         tool("restore", single.address, saved(source, tmp_path / NAME), "--replace")
 
 
+def test_overwrite_takes_all_values_of_the_file_and_deletes_no_key(
+    source: Server, single: Server, tmp_path: Path
+) -> None:
+    source.call("MSET", "both", "file", "only-file", "file"), single.call("MSET", "both", "own", "only-own", "own")
+
+    tool("restore", single.address, saved(source, tmp_path / NAME), "--overwrite")
+
+    assert single.call("MGET", "both", "only-file", "only-own") == [b"file", b"file", b"own"]
+
+
 def test_the_folder_of_a_node_is_restored_without_its_kept_files(
     source: Server, single: Server, tmp_path: Path
 ) -> None:
