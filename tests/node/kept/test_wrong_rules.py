@@ -1,0 +1,120 @@
+"""Three rules about who keeps data are made wrong, so that nodes erase the only copy of some keys.
+
+The steps of docs/how-to/bring-back-erased-keys.md must then bring back every erased key, with its value.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable
+
+import pytest
+
+from cluster.admin.membership import data_checks
+from cluster.durability.taker_slots import TakerSlots
+from cluster.gossip import outdated_keys
+from cluster.gossip.effects import DeleteKeysInSlots
+from cluster.kept_files import State
+from cluster.simulation.machines.node import SimulatedNode
+from cluster.simulation.machines.server import DIR
+from cluster.simulation.operators.tool import Tool, contact
+from cluster.simulation.world import World
+from tests.durability import test_spared_members, test_taker_slots
+from tests.node.kept.scenes import LIMIT_MS, kept_by
+from tests.simulation import test_away_during_a_move
+
+pytestmark = pytest.mark.slow
+Values = dict[str, bytes | None]
+
+
+def values(node: SimulatedNode, keys: Iterable[str]) -> Values:
+    return {key: node.command("GET", key, wait_ms=1000) for key in keys}
+
+
+def write(node: SimulatedNode, keys: Iterable[str], value: str) -> Values:
+    for key in keys:
+        assert node.command("SET", key, value, wait_ms=1000) == b"OK"
+    return dict.fromkeys(keys, value.encode())
+
+
+def alarms(node: SimulatedNode) -> list[str]:
+    return [f"{DIR}/{file.name}" for file in kept_by(node) if file.state is State.MISSING]
+
+
+def follow_the_page(world: World, member: SimulatedNode, *keepers: SimulatedNode) -> None:
+    """Bring back the keys that some nodes have erased. ``member`` is any node of the cluster."""
+    tool, files = Tool(world), []
+    world.run_until(lambda: all(map(alarms, keepers)), LIMIT_MS)
+    for keeper in keepers:
+        assert tool.call("doctor", contact(keeper)) == 1
+        files += [(keeper, path) for path in alarms(keeper)]
+        assert all(path in " ".join(tool.lines) for path in alarms(keeper))
+
+    for keeper, path in files:
+        tool.disk.write(path, keeper.disk.read(path))
+        assert tool.call("lost-writes", contact(member), path) == 0, tool.lines
+        for words in [shlex.split(line)[1:] for line in tool.lines if line.lstrip().startswith("redis-cluster-cli ")]:
+            if "--match" in words:  # The operator takes the file's values for all keys.
+                del words[words.index("--match") : words.index("--match") + 2]
+            tool.call(*words)  # The status is 1 if a lost node does not answer.
+        assert tool.call("lost-writes", contact(member), path) == 0
+        assert any("adds nothing" in line for line in tool.lines), tool.lines
+        keeper.disk.write(path, None)
+
+    world.run_until(lambda: not any(map(alarms, keepers)), LIMIT_MS)
+
+
+def test_a_taker_claims_slots_that_have_left_its_shard(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(TakerSlots, "settle", lambda self: self._shard.charter.slots)
+    story = test_taker_slots.Story(is_other_durable=False)
+    changed, created = ([f"{{06S}}{name}{number}" for number in range(10)] for name in ("changed", "created"))
+    write(story.master, changed, "old")
+    story.run(200)
+    story.miss_loss(story.taker)
+    expected = write(story.other, changed + created, "new")
+    assert not story.take_over(story.taker)
+    spare, taker = story.world.add_node(), contact(story.taker)
+    story.until(lambda: spare.has_started)
+    assert Tool(story.world).call("add-node", contact(spare), taker, "--master-id", taker) == 0
+    story.until(story.taker.admits_clients)
+    assert values(story.taker, expected) == dict.fromkeys(changed, b"old") | dict.fromkeys(created)
+    assert [node.command("CLUSTER", "COUNTKEYSINSLOT", 0) for node in story.others] == [0, 0, 0]
+
+    follow_the_page(story.world, story.taker, story.other)
+
+    assert values(story.taker, expected) == expected
+
+
+def test_a_master_with_an_old_folder_wipes_its_shard(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(
+        outdated_keys, "note_lost_slots", lambda ctx, _claimant, slots, **_: ctx.emit(DeleteKeysInSlots(tuple(slots)))
+    )
+    story = test_away_during_a_move.Story("snapshot", "key-by-key")
+    world, master, replica = story.world, story.master, story.replica
+    expected = write(master, [f"{{f}}{number}" for number in range(20)], "never moved")
+    master.command("SAVE")
+    master.back_up()
+    story.move_away_and_delete(master)
+    story.stop(master)
+    master.restore()
+    story.start(master, hears_first=replica)
+    world.run_until(lambda: replica.state.myself.is_replica and replica.replication.state.link_up, LIMIT_MS)
+    world.run_until(master.accepts_queries, LIMIT_MS)
+    assert master.command("DBSIZE") == replica.command("DBSIZE") == 0
+
+    follow_the_page(world, master, master, replica)
+
+    assert values(master, expected) == expected
+
+
+def test_del_node_erases_the_member_that_a_takeover_has_spared(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(data_checks, "sole_writes", lambda *_: "")
+    shard, fuller, taker = test_spared_members.with_superseded_member()
+    erased = fuller.contents()
+    assert not erased.items() <= taker.contents().items()
+    Tool(shard.world).call("del-node", contact(taker), fuller.node_id)
+    assert not fuller.contents()
+
+    follow_the_page(shard.world, taker, fuller)
+
+    assert erased.items() <= taker.contents().items()
