@@ -21,6 +21,8 @@ from cluster.slots.ranges import SlotRangeError, bits_to_ranges, is_node_id, par
 GONE_MAX: Final = 64
 """The number of replaced nodes that a node remembers."""
 SHORT_ID_LENGTH: Final = 12
+MODES: Final = ("no", "on-request", "yes")
+"""The values of ``durable-writes``, from the weakest promise to the strongest."""
 
 
 class Stage(enum.Enum):
@@ -128,7 +130,7 @@ def _number(end: int) -> Callable[[Any], int]:
 _any_text: Final = _text(bool)
 _node_id: Final = _text(is_node_id, may_be_empty=False)
 _entry: Final = _text(lambda text: str(parse_member(text)) == text)
-_mode: Final = _text(("no", "on-request", "yes").__contains__, may_be_empty=False)
+_mode: Final = _text(MODES.__contains__, may_be_empty=False)
 _READERS: Final[dict[str, Callable[[Any], Any]]] = {
     "node_id": _node_id,
     "stage": Stage,

@@ -29,6 +29,7 @@ from cluster.forming.cards import GONE_MAX, IN_CLUSTER, SHORT_ID_LENGTH, Card, R
 from cluster.forming.places import Place
 from cluster.forming.survey import Survey
 from cluster.forming.upkeep import FORGOTTEN, Upkeep
+from cluster.forming.waiting import MustWait
 from cluster.gossip import links
 from cluster.gossip.effects import LogLevel, RefuseReplicas
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
@@ -133,11 +134,15 @@ class Forming:
     # -- messages -----------------------------------------------------------------------------------
 
     def _on_ping(self, link: Link, sender: Node | None, message: Message) -> None:
-        upkeep = self._upkeep
-        if self.stage is Stage.EMPTY if upkeep is None else message.header.sender in upkeep.record.gone:
+        if self._ignores_pings_of(message.header.sender):
             links.close_link(self._ctx, link)
         else:
             self._answer_ping(link, sender, message)
+
+    def _ignores_pings_of(self, node_id: str) -> bool:
+        if self._upkeep is None:
+            return self.stage is Stage.EMPTY  # The sender would take this node for the one that had its address.
+        return node_id in self._upkeep.record.gone  # With an answer, a replaced node would serve, or lose its data.
 
     def on_card(self, link: Link, header: Header, body: Module) -> None:
         """Answer a call, or take the answer to one."""
@@ -159,11 +164,17 @@ class Forming:
             record = Record() if self._upkeep is None else self._upkeep.record
             card = card._replace(rows=table.describe(self._ctx, record))
         if card.stage is Stage.EMPTY and asker.is_confirming and not is_mine:
-            self.calls.drop_all()
-        contact = self.calls.contacts.get(asker.entry)
-        if contact is not None and (contact.answer is None or contact.answer.card[:2] != asker[:2]):
+            self.calls.drop_all()  # An answer that is under way may have the table of an earlier founder.
+        if self._is_news(asker):
             self.calls.call_soon(asker.entry)
         self.calls.send(link, ANSWER, card)
+
+    def _is_news(self, asker: Card) -> bool:
+        """Return whether a question shows another node, or another stage, than the last answer from its entry."""
+        contact = self.calls.contacts.get(asker.entry)
+        if contact is None or contact.answer is None:
+            return True
+        return (contact.answer.card.node_id, contact.answer.card.stage) != (asker.node_id, asker.stage)
 
     # -- time ---------------------------------------------------------------------------------------
 
@@ -179,7 +190,8 @@ class Forming:
             self.reason = upkeep.advance(survey)
             if upkeep.must_begin_anew(survey):
                 self._begin_anew()
-        elif self._upkeep is not None and stage is Stage.REMOVED:
+        elif stage is Stage.REMOVED:
+            assert self._upkeep is not None  # Only a node with a record can have left a cluster.
             self._upkeep.record.stage, self._upkeep.record.mode = Stage.MEMBER, "no"  # For its return by add-node.
         stage = self.stage
         self.reason = _OUTSIDE.get(stage, self.reason)
@@ -196,38 +208,43 @@ class Forming:
                 ctx.log(LogLevel.WARNING, f"Cluster members: {self.reason}.")
 
     def _call(self, stage: Stage) -> None:
-        upkeep, hurried_ms = self._upkeep, self.calls.hurried_ms
-        if upkeep is None or stage is not Stage.MEMBER or upkeep.has_vacancy or self.reason == FORGOTTEN:
-            self.calls.advance(lambda _entry: hurried_ms, self._card)
+        upkeep, hurried_ms = self._upkeep if stage is Stage.MEMBER else None, self.calls.hurried_ms
+        if upkeep is None or upkeep.has_vacancy or self.reason == FORGOTTEN:
+            self.calls.advance(lambda _entry: hurried_ms, self._card)  # This node, or an heir, waits for the answers.
         else:
             heard = upkeep.heard_entries()
             self.calls.advance(lambda entry: max(hurried_ms, REST_MS if entry in heard else SEARCH_MS), self._card)
 
     def _seek(self, survey: Survey) -> str:
-        """Found the cluster, or take a place in it. Return why this empty node cannot do that yet."""
-        settings, me = self._ctx.settings, self._card()
-        last_round, self._round = self._round, None
-        entries = survey.entries_of(me.node_id)
-        if len(entries) > 1:
-            return f"{entries[0]} and {entries[1]} both lead to this node"
-        if not entries:
-            return survey.gaps() or "no entry of cluster-members leads to this node"
-        if any(card.rows for card in survey.members()):
-            place = places.find_place(survey, me, settings.cluster_replicas)
-        elif objection := places.objection_to_founding(survey, me, settings.cluster_replicas):
-            return objection
-        elif me.entry != min(survey.contacts):
-            return f"waiting for {min(survey.contacts)} to found the cluster; it must reach all members"
-        else:
-            ids = tuple(survey.cards)
-            self._round = last_round if last_round and last_round[0] == ids else (ids, self._ctx.now_ms)
-            if any(answer.asked_ms < self._round[1] for answer in survey.answers.values()):
-                return "waiting for all members to confirm the founding"
-            place = places.found(survey, settings.cluster_replicas, self.own.shard.wanted_mode)
-        if isinstance(place, str):
-            return place
+        """Found the cluster, or take a place in it. Return the reason for which this node waits."""
+        try:
+            place = self._choose_place(survey)
+        except MustWait as reason:
+            return str(reason)
         self._enter(place, survey)
         return "waiting for the other nodes to connect"
+
+    def _choose_place(self, survey: Survey) -> Place:
+        """Return the place of this empty node. Raises MustWait."""
+        me, replicas = self._card(), self._ctx.settings.cluster_replicas
+        last_round, self._round = self._round, None  # Each other reason to wait ends the confirmation.
+        entries = survey.entries_of(me.node_id)
+        if len(entries) > 1:
+            raise MustWait(f"{entries[0]} and {entries[1]} both lead to this node")
+        if not entries:
+            raise MustWait(survey.gaps() or "no entry of cluster-members leads to this node")
+        if any(card.rows for card in survey.members()):
+            return places.find_place(survey, me, replicas)
+
+        places.require_fit_founders(survey, me, replicas)
+        founder = min(survey.contacts)
+        if me.entry != founder:
+            raise MustWait(f"waiting for {founder} to found the cluster; it must reach all members")
+        ids = tuple(survey.cards)
+        self._round = last_round if last_round and last_round[0] == ids else (ids, self._ctx.now_ms)
+        if any(answer.asked_ms < self._round[1] for answer in survey.answers.values()):
+            raise MustWait("waiting for all members to confirm the founding")
+        return places.found(survey, replicas, self.own.shard.wanted_mode)
 
     def _enter(self, place: Place, survey: Survey) -> None:
         ctx, myself = self._ctx, self._ctx.state.myself

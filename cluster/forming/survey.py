@@ -12,6 +12,7 @@ from typing import Final
 
 from cluster.forming.calls import Calls
 from cluster.forming.cards import IN_CLUSTER, Card, Row, Stage
+from cluster.placement import NewNode
 
 PATIENCE_MS: Final = 30_000
 """The time for which Kubernetes lets resolvers keep an address."""
@@ -40,9 +41,15 @@ class Survey:
     def entries_of(self, node_id: str) -> list[str]:
         return [entry for entry, answer in self.answers.items() if answer.card.node_id == node_id]
 
+    def as_new_node(self, node_id: str, ip: str = "") -> NewNode:
+        """Return a node as the rules of placement take it. Only a node that answers has a zone."""
+        answer = next((answer for answer in self.answers.values() if answer.card.node_id == node_id), None)
+        return NewNode(node_id, ip) if answer is None else NewNode(node_id, answer.host, answer.card.zone)
+
     def gaps(self, rows: Sequence[Row] = ()) -> str:
         """Return why not every entry has a node of its own, or nothing. A node that the cluster hears counts too."""
         empty = [answer for answer in self.answers.values() if answer.card.stage is Stage.EMPTY]
+        # The cluster still hears a machine that has just lost its power. So its word counts only after CHECK_MS.
         is_checked = all(self._now_ms - answer.since_ms >= CHECK_MS for answer in empty)
         heard = {row.entry for row in rows if row.is_heard and is_checked}
         silent = [entry for entry in self.contacts if entry not in self.answers and entry not in heard]
@@ -76,13 +83,17 @@ class Survey:
         """Return the id of the heir for the id of each node that has lost its disk."""
         empty, is_sure = self.empty_nodes(rows), not self.gaps(rows)
         missing = [row for row in self.missing(rows) if row.node_id not in self.gone]
+        # The usual case: an empty node answers at the entry of a missing one.
         heirs = {
             row.node_id: empty[row.entry]
             for row in missing
             if row.entry in empty and (is_sure or self._now_ms - self.answers[row.entry].since_ms >= PATIENCE_MS)
         }
-        if is_sure:  # In a list of addresses, the entries change hands when the addresses do.
-            taken = {entry for row in rows for entry in self.entries_of(row.node_id)}
-            ousted = sorted(row.node_id for row in missing if row.entry in taken and row.node_id not in heirs)
-            heirs |= zip(ousted, [node_id for node_id in empty.values() if node_id not in heirs.values()], strict=False)
-        return heirs
+        if not is_sure:
+            return heirs
+        # In a list of addresses, the entries change hands when the addresses do. A known node then answers at the entry
+        # of a missing one. Each node sorts both sides, so all of them form the same pairs.
+        taken = {entry for row in rows for entry in self.entries_of(row.node_id)}
+        displaced = sorted(row.node_id for row in missing if row.entry in taken)
+        spare = [node_id for node_id in empty.values() if node_id not in heirs.values()]
+        return heirs | dict(zip(displaced, spare, strict=False))

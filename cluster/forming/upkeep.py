@@ -14,8 +14,8 @@ from cluster.durability.founding import OwnShard
 from cluster.failover import election
 from cluster.forming import table
 from cluster.forming.cards import IN_CLUSTER, Card, Record, Stage
-from cluster.forming.places import LOST_MASTERS
 from cluster.forming.survey import Survey
+from cluster.forming.waiting import LOST_MASTERS
 from cluster.gossip import health, links, membership, outgoing, slot_config
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE, SAVE_UPDATE, SAVE_UPDATE_FSYNC, Context
@@ -70,24 +70,33 @@ class Upkeep:
     # -- cards --------------------------------------------------------------------------------------
 
     def on_card(self, link: Link, header: Header, card: Card) -> None:
-        """Learn from the card of another node, in a question or in an answer."""
-        ctx, state, record = self._ctx, self._ctx.state, self.record
-        if state.myself.node_id in card.gone:
-            record.stage = Stage.REPLACED
+        """Use the card of another node, from a question or from an answer."""
+        if self._ctx.state.myself.node_id in card.gone:
+            self.record.stage = Stage.REPLACED
             self.save()
-            return
-        if card.stage is Stage.EMPTY:
+        elif card.stage is Stage.EMPTY:
             self._on_empty_node(card.node_id, (membership.sender_address(link, header), header.bus_port))
-        node = state.find(card.node_id)
-        if card.stage not in IN_CLUSTER or card.node_id in record.gone or not card.knows(state.myself.node_id):
-            return
+        elif self._is_of_my_cluster(card):
+            self._on_peer(link, header, card)
+
+    def _is_of_my_cluster(self, card: Card) -> bool:
+        """Return whether a card counts. A replaced node has an outdated view, and a foreign node another one."""
+        is_replaced = card.node_id in self.record.gone
+        return card.stage in IN_CLUSTER and not is_replaced and card.knows(self._ctx.state.myself.node_id)
+
+    def _on_peer(self, link: Link, header: Header, card: Card) -> None:
+        ctx, state, record = self._ctx, self._ctx.state, self.record
         gone = [node_id for node_id in card.gone if node_id in state.nodes and node_id not in record.gone]
+        node = state.find(card.node_id)
         if node is None:
-            if not (gone or card.stage is Stage.JOINING) or membership.is_forgotten(ctx, card.node_id):
+            # Only a newcomer or an heir adds itself. Any other unknown node may be one that an operator has removed.
+            is_new = card.stage is Stage.JOINING or bool(gone)
+            if not is_new or membership.is_forgotten(ctx, card.node_id):
                 return
             node = Node(card.node_id, NO_FLAGS, created_ms=ctx.now_ms)
             state.add_node(node)
         record.gone += gone
+        # For an entry of this node's list, its own calls are the better evidence (_note_entries).
         if card.entry and (card.entry not in ctx.settings.cluster_members or node.node_id not in record.entries):
             record.entries[node.node_id] = card.entry
         if not table.is_heard(ctx, node) and membership.update_address(ctx, node, link, header):
@@ -99,7 +108,7 @@ class Upkeep:
         ctx = self._ctx
         for node in filter(None, map(ctx.state.find, self.record.entries)):
             if (node.ip, node.bus_port) == address and node.node_id != node_id and not table.is_heard(ctx, node):
-                membership.lose_address(ctx, node)
+                membership.lose_address(ctx, node)  # The empty node has that address now.
                 links.close_link(ctx, node.link)
                 ctx.todo(SAVE)
             elif ctx.age_ms(node.data_received_ms) >= HEARING_MS:
@@ -119,7 +128,7 @@ class Upkeep:
         ctx, record = self._ctx, self.record
         for node_id in survey.cards:
             found = {entry: survey.answers[entry].asked_ms for entry in survey.entries_of(node_id)}
-            if node_id in ctx.state.nodes and record.entries.get(node_id) not in found:
+            if record.entries.get(node_id) not in found:
                 record.entries[node_id] = max(found, key=found.__getitem__)
         record.entries = {node_id: entry for node_id, entry in record.entries.items() if node_id in ctx.state.nodes}
         record.shards = {node_id: table.shard_of(ctx, record, ctx.state.nodes[node_id]) for node_id in record.entries}
@@ -164,7 +173,9 @@ class Upkeep:
             return ""
         peers = [node for node in ctx.state.nodes.values() if not node.is_myself and not node.in_handshake]
         serves = any(card.stage is Stage.MEMBER and card.knows(myself.node_id) for card in survey.cards.values())
-        if record.stage is Stage.JOINING or serves:
+        if (
+            record.stage is Stage.JOINING or serves
+        ):  # A running cluster may have silent nodes. At least one must connect.
             peers = [node for node in peers if table.is_heard(ctx, node)] or peers
         lacking = [node for node in peers if node.inbound_link is None]
         copies = self._lacking_copies() if record.stage is Stage.FOUNDING else ""
@@ -211,21 +222,25 @@ class Upkeep:
         self.has_vacancy = bool(survey.missing(rows))
         if master is None:
             return ""
-        master.has_lost_disk = self.has_vacancy and master.node_id in survey.heirs(rows)
-        if not master.has_lost_disk or not master.slot_count:
+        master.has_lost_disk = master.node_id in survey.heirs(rows)
+        if not master.has_lost_disk or not master.slot_count:  # Without slots, the heir becomes the master.
             self._orphaned_ms = 0
-        elif not ctx.state.rules.is_elected_by_masters:
+            return ""
+        if not ctx.state.rules.is_elected_by_masters:  # A durable shard holds its own election.
             if self.is_void and survey.are_void([node.node_id for node in master.replicas]):
                 self._own.give_up()  # The shard has never served. The heir begins it anew.
-        elif not master.rules.is_elected_by_masters or not election.has_data_of_shard(ctx):
-            pass
-        elif not health.has_heard_majority(ctx):
-            return LOST_MASTERS
-        else:
-            self._stand_for_election(master)
+            return ""
+        if not master.rules.is_elected_by_masters:
+            return ""  # The shard is durable, and this replica is no member yet. It may lack acknowledged writes.
+        if not election.has_data_of_shard(ctx):
+            return ""  # Another replica may have a complete copy.
+        if not health.has_heard_majority(ctx):
+            return LOST_MASTERS  # The votes could not arrive.
+        self._stand_for_election(master)
         return ""
 
     def _stand_for_election(self, master: Node) -> None:
+        """Begin an election in this replica's turn. Those that may fail over go first, then those with more data."""
         ctx, myself = self._ctx, self._ctx.state.myself
         if not self._orphaned_ms:
             self._orphaned_ms = ctx.now_ms
@@ -240,13 +255,14 @@ class Upkeep:
             election.force(ctx, Cause.EMPTY_MASTER)
 
     def _forget_replaced(self) -> str:
+        """Forget the replaced nodes that the cluster can do without. Return the objection of a durable shard."""
         ctx, myself = self._ctx, self._ctx.state.myself
         reason = ""
         for node in filter(None, map(ctx.state.find, self.record.gone)):
             if node is myself.master and not node.slot_count:
                 self._follow_heir(node)
             if node.slot_count or node is myself.master or node is myself:
-                continue
+                continue  # Slots must keep an owner, and a replica its master, until a successor has taken over.
             if objection := ctx.hooks.objection_to_removal(node):
                 reason = objection.removeprefix("ERR ")
                 continue
@@ -261,5 +277,6 @@ class Upkeep:
         ctx = self._ctx
         heads = [node for node in ctx.state.nodes.values() if node.is_master and node.shard_id == master.shard_id]
         heir = next((node for node in heads if node.node_id not in self.record.gone), None)
+        # A master without slots may be empty. A replica with keys does not copy it.
         if heir is not None and (heir.slot_count or ctx.facts.is_database_empty()):
             slot_config.follow_successor(ctx, heir, is_successor=True)

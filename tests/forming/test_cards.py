@@ -21,7 +21,15 @@ def test_a_card_is_read_as_it_was_written_also_with_a_later_field() -> None:
 
 @pytest.mark.parametrize(
     "damage",
-    [{"node_id": ""}, {"entry": "a:1\nb"}, {"epoch": -1}, {"gone": 3}, {"rows": [{"node_id": ID, "slots": "16384"}]}],
+    [
+        {"node_id": ""},
+        {"zone": 1},
+        {"epoch": 1.0},
+        {"entry": "a:1\nb"},
+        {"epoch": -1},
+        {"gone": 3},
+        {"rows": [{"node_id": ID, "slots": "16384"}]},
+    ],
 )
 def test_a_damaged_card_is_refused(damage: dict[str, object]) -> None:
     with pytest.raises(ValueError):  # The text is of no use to anybody.
@@ -32,6 +40,14 @@ def test_a_record_is_read_as_it_was_written() -> None:
     record = Record(Stage.JOINING, "yes", {ID: "[::1]:7000@9"}, {ID: OTHER}, [OTHER])
 
     assert parse_record(str(record)) == record
+    assert parse_record(str(Record())) == Record()
+
+
+def test_a_card_knows_nodes_by_the_beginnings_of_their_ids() -> None:
+    card = CARD._replace(known=(ID[:12],))
+
+    assert card.knows(ID)
+    assert not card.knows(OTHER)
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,16 @@
+"""The outcome of a rule that gives an empty node no place yet, and the reasons that several rules share."""
+
+from __future__ import annotations
+
+from typing import Final
+
+_TAKEOVER: Final = (
+    "If their disks cannot return, send CLUSTER FAILOVER TAKEOVER to the shard's node with the most data, "
+    "or run redis-cluster-cli fix if there is none"
+)
+LOST_MASTERS: Final = f"most masters are away or have lost their disks. {_TAKEOVER}"
+LOST_MEMBERS: Final = f"most members of the durable shard are away or have lost their disks. {_TAKEOVER}"
+
+
+class MustWait(Exception):
+    """The reason for which an empty node takes no place now. The log and CLUSTER INFO show its text."""
