@@ -14,7 +14,7 @@ from cluster.admin.address import BUS_PORT_OFFSET, resolve_ip
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import REPLY_TIMEOUT_S, Argument, raise_error
 from cluster.admin.errors import Refused, UsageError
-from cluster.admin.nodes.node_table import ownership
+from cluster.admin.nodes.node_table import NodeRow, ownership
 from cluster.admin.nodes.tokens import require_one_token
 from cluster.admin.nodes.view import ClusterNode, read_nodes
 
@@ -46,6 +46,38 @@ def introduce(first: ClusterNode, others: Sequence[ClusterNode]) -> None:
         raise_error(node.link, node.link.receive())
 
 
+class _Tables:
+    """The latest CLUSTER NODES of each node that joins. The others meet the first one."""
+
+    def __init__(self, nodes: Sequence[ClusterNode]) -> None:
+        self._nodes = nodes
+        self._ids = {node.node_id for node in nodes}
+        self._tables: list[list[NodeRow]] = []
+        self._known: list[set[str]] = []
+        """The ids in each table. A node in handshake has a random placeholder as its id, which does not count."""
+
+    def read(self) -> None:
+        self._tables = [read_nodes(node.link, REPLY_TIMEOUT_S) for node in self._nodes]  # Many joining nodes are busy.
+        self._known = [{row.node_id for row in rows if not row.is_in_handshake} for rows in self._tables]
+
+    def count_of_nodes_that_know_all(self) -> int:
+        return sum(self._ids <= known for known in self._known)
+
+    def agree_on_owners(self) -> bool:
+        return len(set(map(ownership, self._tables))) == 1
+
+    def lack_a_handshake(self) -> bool:
+        """Return whether a node is still alone, or has a handshake that has not ended."""
+        return any(len(rows) == 1 or any(row.is_in_handshake for row in rows) for rows in self._tables)
+
+    def needs_meet(self, node: ClusterNode) -> bool:
+        """Return whether a further CLUSTER MEET of ``node`` with the first node is useful and safe."""
+        of_first, its = self._known[0], self._known[[one.node_id for one in self._nodes].index(node.node_id)]
+        has_met = self._nodes[0].node_id in its and node.node_id in of_first
+        is_in_other_cluster = bool(its - self._ids - of_first)  # A MEET would merge the two clusters.
+        return not has_met and not is_in_other_cluster
+
+
 def wait_for_join(
     context: Context, nodes: Sequence[ClusterNode], new: Sequence[ClusterNode], must_agree: bool = True
 ) -> None:
@@ -58,24 +90,16 @@ def wait_for_join(
     console.line("Waiting for the cluster to join")
     warn_after_ms = _WARN_AFTER_MS + _WARN_AFTER_MS_PER_NODE * len(nodes)
     give_up_after_ms = warn_after_ms * _GIVE_UP_FACTOR
-    has_warned = is_shut_out = False
-    seconds = 0
-    met: set[str] = set()
-    ids = {node.node_id for node in nodes}
+    tables = _Tables(nodes)
+    seconds, has_warned = 0, False
 
     with console.progress("Joining", len(nodes)) as bar:
 
         def has_joined() -> bool:
-            nonlocal is_shut_out, met
-            tables = [read_nodes(node.link, REPLY_TIMEOUT_S) for node in nodes]  # Many joining nodes are busy.
-            # A node in handshake has a random placeholder as its id.
-            known = [{row.node_id for row in rows if not row.is_in_handshake} for rows in tables]
-            met = {node.node_id for node, its in zip(nodes, known, strict=True) if nodes[0].node_id in its} & known[0]
-            met |= {node.node_id for node, its in zip(nodes, known, strict=True) if its - ids - known[0]}
-            knowing = sum(ids <= its for its in known)
+            tables.read()
+            knowing = tables.count_of_nodes_that_know_all()
             bar.show(knowing)
-            is_shut_out = any(len(rows) == 1 or any(row.is_in_handshake for row in rows) for rows in tables)
-            return knowing == len(nodes) and (len(set(map(ownership, tables))) == 1 or not must_agree)
+            return knowing == len(nodes) and (tables.agree_on_owners() or not must_agree)
 
         def on_wait(waited_ms: int) -> None:
             nonlocal seconds, has_warned
@@ -83,10 +107,13 @@ def wait_for_join(
                 seconds += 1
                 if not bar.replaces_lines:
                     console.part(".")
-                if is_shut_out:
+                # Each second: different tokens end the wait at once, because no handshake can succeed then.
+                if tables.lack_a_handshake():
                     require_one_token(context, nodes)
-                if seconds % _MEET_AGAIN_S == 0 and (strangers := [node for node in new if node.node_id not in met]):
+                # Every ten seconds: a handshake may have timed out.
+                if seconds % _MEET_AGAIN_S == 0 and (strangers := list(filter(tables.needs_meet, new))):
                     introduce(nodes[0], strangers)
+            # Once: the links that are down show the operator which port to open, while there is still time.
             if waited_ms > warn_after_ms and not has_warned:
                 has_warned = True
                 _warn_of_missing_links(context, nodes)

@@ -8,7 +8,7 @@ Invariants  Costly slots are tried first, so that few move. Ordinary slots move 
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Set
+from collections.abc import Callable, Mapping, Set
 from itertools import pairwise
 
 _COSTLY_PART = 100
@@ -32,76 +32,131 @@ def plan_by_cost(
 
     The plan is empty if no move helps, as when one slot costs more than a master's share.
     """
-    loads = loads_of(slots_of, costs)
-    total = sum(loads.values())
-    shares = _shares(total, weights)
-    excess = {node_id: loads[node_id] - share for node_id, share in shares.items()}
-    first_owners = {slot: node_id for node_id, slots in slots_of.items() for slot in slots}
-    owners = dict(first_owners)
-    costly = {slot: cost for slot, cost in costs.items() if cost * _COSTLY_PART * len(shares) > total}
-    by_cost = sorted(owners, key=lambda slot: (-costly.get(slot, 0), slot))
-
-    def taker_of(slot: int, last: str) -> str:
-        """Return the last taker while it has room for an ordinary slot, or else the master that lacks most."""
-        if slot not in costly and costs.get(slot, 0) <= -excess[last]:
-            return last
-        return min(excess, key=excess.__getitem__)
-
-    def is_off(node_id: str) -> bool:
-        return abs(excess[node_id]) > shares[node_id] * threshold_percent / 100
-
-    if threshold_percent <= 0 or (set(owners.values()) <= shares.keys() and not any(map(is_off, shares))):
+    plan = _Plan(slots_of, costs, weights, threshold_percent)
+    if threshold_percent <= 0:
         return None  # As without --by, a threshold of 0 turns the command off.
-    sharing = {node_id: weights[node_id] for node_id in shares}
-    while by_cost and len(sharing) > 1:
-        slot, cost = by_cost[0], costs.get(by_cost[0], 0)
-        keeper = max(sharing, key=lambda node_id: (sharing[node_id], node_id == owners[slot], -loads[node_id]))
-        if cost <= shares[keeper]:
-            break
-        loads[owners[slot]] -= cost
-        loads[keeper] += cost
-        owners[slot], shares[keeper], total = keeper, cost, total - cost
-        del sharing[keeper], by_cost[0]
-        shares |= _shares(total, sharing)
-        excess |= {node_id: loads[node_id] - share for node_id, share in shares.items()}
-    homeless = [slot for slot in by_cost if owners[slot] not in shares]
-    takers = list(shares)
-    last = takers[0]
-    for rank, slot in enumerate(homeless):
-        if cost := costs.get(slot, 0):
-            owners[slot] = last = taker_of(slot, last)
-            excess[last] += cost
-        else:
-            owners[slot] = takers[rank * len(takers) // len(homeless)]
+    if not plan.has_slots_on_weight_zero() and not plan.has_master_off_its_share():
+        return None
+    plan.set_hot_slots_apart()  # First, because that changes the shares of the other masters.
+    plan.empty_masters_of_weight_zero()  # These slots must move anyway, and may be all that the others lack.
+    plan.even_out()
+    plan.close_holes()  # Last, because it moves only slots without a cost.
+    return plan.moves()
 
-    def sweep(*, may_overshoot: bool) -> bool:
-        has_moved, taker = False, min(excess, key=excess.__getitem__)
-        for slot in by_cost:
-            cost, giver = costs.get(slot, 0), owners[slot]
-            taker = taker_of(slot, taker)
-            if may_overshoot:
-                helps = excess[giver] > 0 and cost + 1 <= excess[giver] - excess[taker]
-                helps = helps and (is_off(giver) or is_off(taker))
+
+class _Plan:
+    """The owner of each slot, while the phases of :func:`plan_by_cost` change it."""
+
+    def __init__(
+        self,
+        slots_of: Mapping[str, Set[int]],
+        costs: Mapping[int, int],
+        weights: Mapping[str, float],
+        threshold_percent: float,
+    ) -> None:
+        self._costs, self._weights, self._threshold_percent = costs, weights, threshold_percent
+        self._first_loads = loads_of(slots_of, costs)
+        total = sum(self._first_loads.values())
+        self._shares = _shares(total, weights)
+        """The load that each master should have. A master of weight 0 has no entry."""
+        self._excess = {node_id: self._first_loads[node_id] - share for node_id, share in self._shares.items()}
+        """The planned load of each of these masters, minus its share."""
+        self._first_owners = {slot: node_id for node_id, slots in slots_of.items() for slot in slots}
+        self._owners = dict(self._first_owners)
+        self._costly = {slot: cost for slot, cost in costs.items() if cost * _COSTLY_PART * len(self._shares) > total}
+        self._movable = sorted(self._owners, key=lambda slot: (-self._costly.get(slot, 0), slot))
+        """The slots that may still move: the costly ones by their cost, then the ordinary ones by their number."""
+
+    def has_slots_on_weight_zero(self) -> bool:
+        return not set(self._owners.values()) <= self._shares.keys()
+
+    def has_master_off_its_share(self) -> bool:
+        return any(map(self._is_off, self._shares))
+
+    def set_hot_slots_apart(self) -> None:
+        """Give each slot that costs more than any share a master of its own. The others share the rest."""
+        owners, shares, loads = self._owners, self._shares, dict(self._first_loads)
+        rest = sum(loads.values())
+        sharing = {node_id: self._weights[node_id] for node_id in shares}
+        while self._movable and len(sharing) > 1:
+            slot = self._movable[0]
+            cost = self._costs.get(slot, 0)
+            # The greatest weight comes closest to that cost. Among equals, the present owner spares a move.
+            keeper = max(sharing, key=lambda node_id: (sharing[node_id], node_id == owners[slot], -loads[node_id]))
+            if cost <= shares[keeper]:
+                break
+            loads[owners[slot]] -= cost
+            loads[keeper] += cost
+            owners[slot], shares[keeper], rest = keeper, cost, rest - cost
+            del sharing[keeper], self._movable[0]
+            shares |= _shares(rest, sharing)
+        self._excess = {node_id: loads[node_id] - share for node_id, share in shares.items()}
+
+    def empty_masters_of_weight_zero(self) -> None:
+        """Give their slots to the masters that lack load. Slots without a cost go to all masters, in equal ranges."""
+        leaving = [slot for slot in self._movable if self._owners[slot] not in self._shares]
+        targets = list(self._shares)
+        target = targets[0]
+        for rank, slot in enumerate(leaving):
+            if cost := self._costs.get(slot, 0):
+                self._owners[slot] = target = self._target_of(slot, target)
+                self._excess[target] += cost
             else:
-                helps = cost <= min(excess[giver], -excess[taker])
-            if cost and helps:
-                owners[slot] = taker
-                excess[giver] -= cost
-                excess[taker] += cost
+                self._owners[slot] = targets[rank * len(targets) // len(leaving)]
+
+    def even_out(self) -> None:
+        """Move the slots that fit, and then those that overshoot a share, until no move helps."""
+        if self.has_master_off_its_share():
+            self._sweep(self._fits)
+            while self._sweep(self._narrows_the_gap):
+                pass
+
+    def close_holes(self) -> None:
+        """Let the slots without a cost between two ordinary slots go with them, so that a range stays whole."""
+        owners = self._owners
+        for left, right in pairwise(slot for slot in sorted(owners) if self._costs.get(slot)):
+            between = range(left, right + 1)
+            is_one_move = owners[left] == owners[right] and len(set(map(self._first_owners.get, between))) == 1
+            if is_one_move and left not in self._costly and right not in self._costly:
+                owners |= dict.fromkeys(between, owners[left])
+
+    def moves(self) -> dict[tuple[str, str], list[int]]:
+        moves: dict[tuple[str, str], list[int]] = {}
+        for slot, owner in sorted(self._owners.items()):
+            if owner != self._first_owners[slot]:
+                moves.setdefault((self._first_owners[slot], owner), []).append(slot)
+        return moves
+
+    def _sweep(self, helps: Callable[[int, str, str], bool]) -> bool:
+        """Offer each slot once to a master that lacks load. Return whether a slot has moved."""
+        has_moved, target = False, self._neediest()
+        for slot in self._movable:
+            cost, source = self._costs.get(slot, 0), self._owners[slot]
+            target = self._target_of(slot, target)
+            if cost and helps(cost, source, target):
+                self._owners[slot] = target
+                self._excess[source] -= cost
+                self._excess[target] += cost
                 has_moved = True
         return has_moved
 
-    if any(map(is_off, shares)):
-        sweep(may_overshoot=False)
-        while sweep(may_overshoot=True):
-            pass
-    for left, right in pairwise(slot for slot in sorted(owners) if costs.get(slot)):
-        between = range(left, right + 1)
-        is_one_move = owners[left] == owners[right] and len({first_owners.get(slot) for slot in between}) == 1
-        if is_one_move and left not in costly and right not in costly:
-            owners |= dict.fromkeys(between, owners[left])
-    plan: dict[tuple[str, str], list[int]] = {}
-    for slot in sorted(owners):
-        if owners[slot] != first_owners[slot]:
-            plan.setdefault((first_owners[slot], owners[slot]), []).append(slot)
-    return plan
+    def _fits(self, cost: int, source: str, target: str) -> bool:
+        """Return whether a move takes neither master past its share."""
+        return cost <= min(self._excess[source], -self._excess[target])
+
+    def _narrows_the_gap(self, cost: int, source: str, target: str) -> bool:
+        """Return whether a move is needed, and brings the two masters closer. So no slot moves back and forth."""
+        is_closer = self._excess[source] > 0 and cost + 1 <= self._excess[source] - self._excess[target]
+        return is_closer and (self._is_off(source) or self._is_off(target))
+
+    def _target_of(self, slot: int, last: str) -> str:
+        """Return the last target while it has room for an ordinary slot, or else the master that lacks most."""
+        if slot not in self._costly and self._costs.get(slot, 0) <= -self._excess[last]:
+            return last
+        return self._neediest()
+
+    def _neediest(self) -> str:
+        return min(self._excess, key=self._excess.__getitem__)
+
+    def _is_off(self, node_id: str) -> bool:
+        return abs(self._excess[node_id]) > self._shares[node_id] * self._threshold_percent / 100

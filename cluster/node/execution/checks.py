@@ -112,16 +112,23 @@ class CommandChecks:
         return row
 
     def admit(self, client: Client, row: Command, argv: list[bytes]) -> bool:
-        """Return True if a request may run now, False if it must wait. Raises CommandError for a refused request."""
+        """Return True if a request may run now, False if it must wait. Raises CommandError for a refused request.
+
+        Each request passes here. So the phases stand in one function, and a usual request calls only ``serves``.
+        """
         server = self._server
         conditions = self._conditions
         transaction = client.transaction
+
+        # 1. Flags. A script counts with its declared flags and EXEC with its queue, so that each is judged as a whole.
         flags = self._flags_of(row, argv) if row.runs_script else row.flags
         if row.is_exec and transaction is not None:
             for queued_row, queued_argv in transaction.queue:
                 flags |= self._flags_of(queued_row, queued_argv) & _OF_ANY_QUEUED
         is_write = flags & Flag.WRITE != 0
 
+        # 2. Rights. They come first, so that a client without them is told nothing about the node, and evicts no key.
+        # A node that lags behind the shared records would judge by outdated users, so the request waits before that.
         if not conditions.is_ordinary and server.sharing is not None and server.sharing.holds(client, row, argv):
             return self._postpone(client, argv)
         if not client.authenticated and not flags & Flag.NO_AUTH and not server.acl.default.needs_no_password:
@@ -130,17 +137,25 @@ class CommandChecks:
             raise self._rejected(row, server.settings.dialect.not_in_transaction.replace(b"{name}", row.name))
         if not client.user.is_unrestricted:
             self._check_permission(client, row, argv)
+
+        # 3. Place. A request for another node is redirected whatever the state of this one: a replica answers MOVED,
+        # not READONLY. The wait for a whole move comes first, because its switch decides which node serves the slot.
         if not conditions.is_ordinary and self._waits_for_move(client, row, argv):
             return self._postpone(client, argv)
+        # A replica runs all that its master sends, for any slot.
         if (row.has_keys or row.is_exec) and server.cluster is not None and not client.is_master_link:
             if not self._slots.serves(client, row, argv, is_write):
                 if not client.is_plain:
                     self._redirect(client, row, argv, is_write=is_write)
                 elif not self._serves_plain(client):
                     return False
+        # Without cluster mode, CLIENT CAPA redirect takes the place of routing.
         if client.follows_redirects and (is_write or (flags & Flag.READONLY and not client.readonly)):
             if not self._check_role(client, row):
                 return self._postpone(client, argv)
+
+        # 4. Memory. Clients are evicted before keys, because their buffers may be all that exceeds the limit.
+        # Keys are evicted before the command runs, so that none vanishes while a handler uses it.
         if server.client_limit.limit_bytes:
             server.client_limit.check(client)
         if conditions.limits_memory:
@@ -148,6 +163,9 @@ class CommandChecks:
         if server.keyspace.observed and server.tracking.clients:
             server.tracking.send_pending()  # For evicted keys: before a reply with their new values.
             server.tracking.limit()
+
+        # 5. State of the server. Refusals come before pauses, so that no client waits only to get an error.
+        # A fault of DEBUG FAULT comes last: it hits only a request that would have run.
         is_subscriber = client.subscriptions is not None and client.is_subscriber()
         if not conditions.is_ordinary or is_subscriber or client.replica is not None:
             self._check_state(client, row, flags)
@@ -157,11 +175,15 @@ class CommandChecks:
                 if server.faults.must_wait(client, row, argv, is_write=is_write):
                     return False
         elif is_write and (conditions.is_read_only or conditions.min_replicas > self._feed.good_replicas):
-            self._check_replication(client, row)
+            self._check_replication(client, row)  # The only part of _check_state that is_ordinary does not rule out.
+
+        # 6. Durable shards. Redis has no such checks, so they come after all of its own, whose errors stay the same.
+        # The reply of a command that uses data must wait for a majority, which shows_data tells the end of the pass.
         if row.uses_data and not conditions.refuses_data:
             client.shows_data = True
         elif row.uses_data and not self._may_use_data(client, row):
             return not client.close_after_reply and self._postpone(client, argv)
+        # A change of mode or slots is last, because it may ask the other members. In a transaction, EXEC does that.
         if server.orders is not None and (row.is_exec or (transaction is None and flags & Flag.ADMIN)):
             try:
                 return server.orders.admit_order(client, row, argv) or self._postpone(client, argv)
