@@ -32,7 +32,7 @@ install-wheel = $(BIN)/python -m pip install --quiet --disable-pip-version-check
 	--no-index --find-links dist hashslot && touch $(1)/.done
 
 .DEFAULT_GOAL := help
-.PHONY: help docs reference setup simulate mutations chaos six-node six-node-status six-node-stop sentinel sentinel-status sentinel-stop plain-port plain-port-status plain-port-stop test test-all test-build release release-tests release-computing fuzz-wheel quick test-compiled test-python-build test-plain test-upgrade test-packaging test-clients test-pythons test-platforms test-sanitizer explore fuzz compat check format compiled wheels bench clean distclean redis
+.PHONY: help docs reference setup simulate mutations conditions chaos six-node six-node-status six-node-stop sentinel sentinel-status sentinel-stop plain-port plain-port-status plain-port-stop test test-all test-build release release-tests release-computing fuzz-wheel quick test-compiled test-python-build test-plain test-upgrade test-packaging test-clients test-pythons test-platforms test-sanitizer explore fuzz compat check format compiled wheels bench clean distclean redis
 
 help:  ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -138,6 +138,9 @@ simulate: $(VENV)/.development  ## simulated clusters with faults, for MINUTES=5
 mutations: $(VENV)/.development  ## put small errors into the engines, and look whether the simulator finds each in MINUTES=10
 	nice $(BIN)/python -m tests.simulation.mutations --minutes $(MINUTES) $(addprefix --only ,$(ONLY)) \
 		$(addprefix --jobs ,$(filter-out auto,$(JOBS)))
+
+conditions: $(VENV)/.testing  ## negate or drop each condition of the rules about data, and list what their direct tests miss; ONLY=forming
+	nice $(BIN)/python -m tests.conditions $(ONLY)
 
 chaos: $(VENV)/.development redis  ## real clusters while masters are killed, stopped and cut off, and an operator's routines; MINUTES=10 for each kind
 	$(BIN)/python -m checks.chaos --minutes $(MINUTES)

@@ -1,0 +1,23 @@
+"""The files whose rules decide who keeps data, each with its direct tests."""
+
+from typing import Final
+
+_TAKEOVER: Final = ["tests/durability/test_takeover.py", "tests/durability/test_spared_members.py"]
+TESTS: Final = {
+    "cluster/forming/calls.py": ["tests/forming/test_calls.py"],
+    "cluster/forming/cards.py": ["tests/forming/test_cards.py"],
+    "cluster/forming/engine.py": ["tests/forming/test_engine.py"],
+    "cluster/forming/heirs.py": ["tests/forming/test_heirs.py"],
+    "cluster/forming/newcomers.py": ["tests/forming/test_newcomers.py"],
+    "cluster/forming/places.py": ["tests/forming/test_places.py"],
+    "cluster/forming/survey.py": ["tests/forming/test_survey.py"],
+    "cluster/forming/table.py": ["tests/forming/test_table.py"],
+    "cluster/forming/upkeep.py": ["tests/forming/test_upkeep.py"],
+    "cluster/durability/lineage.py": _TAKEOVER,
+    "cluster/durability/takeover.py": _TAKEOVER,
+    "cluster/durability/takeover_cases.py": ["tests/durability/test_takeover_cases.py"],
+    "cluster/failover/lent_role.py": ["tests/failover/test_lent_role.py"],
+    "cluster/failover/lost_data_wait.py": ["tests/failover/test_lost_data_wait.py"],
+    "cluster/slots/exports.py": ["tests/slots/test_exports.py", "tests/slots/test_old_files.py"],
+    "cluster/slots/imports.py": ["tests/slots/test_imports.py", "tests/slots/test_old_files.py"],
+}
