@@ -29,6 +29,7 @@ from cluster.node.kept.evidence import Evidence, Weight
 from cluster.node.kept.files import KeptFiles
 from cluster.node.kept.former_master import FormerMaster
 from cluster.node.kept.origins import Origins
+from cluster.node.kept.room import Room
 from cluster.node.kept.writing import Writing
 
 if TYPE_CHECKING:
@@ -49,6 +50,7 @@ class Door:
         self.files = KeptFiles(server)
         self.origins = Origins(server)
         self.former_master = FormerMaster(server)
+        self.room = Room(server)
         self._writings: dict[Writing, KeptFile] = {}
         self._last: tuple[object, str] = (None, "")
         """The version of the last whole data set that was kept, and the path of its file."""
@@ -198,8 +200,9 @@ class Door:
             self.origins.record()
         for writing in [writing for writing in self._writings if writing.has_ended()]:
             self._finish(writing)
+        self.room.look()
         if self.files:
-            self.files.tend()
+            self.files.tend(self.room.needed_bytes())
         if self._writings and not self._has_margin():
             self.make_room(errno.ENOSPC)
 

@@ -28,6 +28,7 @@ class Evidence(enum.Enum):
 
     CRASH = Weight.LIKELY, "the master has their history, perhaps without the last moment before a crash"
     ELECTION = Weight.LIKELY, "the master was elected in their durable shard, so it has all acknowledged writes"
+    FAILOVER = Weight.LIKELY, "their former master works, and reports the writes that a failover has lost"
     LINKED_MASTER = Weight.LIKELY, "the former master had them, and its link was up"
     NO_RECORD = Weight.LIKELY, "they are a replica's, from an append-only file without a record of its origin"
 

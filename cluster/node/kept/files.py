@@ -81,8 +81,8 @@ class KeptFiles:
 
     # Limits -------------------------------------------------------------------------------------------------
 
-    def tend(self) -> None:
-        """Forget the files that an operator has deleted, and remove those beyond a limit."""
+    def tend(self, needed_bytes: int) -> None:
+        """Forget the files that an operator has deleted, and remove those beyond a limit. See room.py for the size."""
         for watch in list(self._watches.values()):
             try:
                 MACHINE.files.stat(watch.path)
@@ -95,7 +95,7 @@ class KeptFiles:
                 free_bytes = MACHINE.files.free_bytes(self._server.settings.dir)
             except OSError:
                 return
-            found = folder.surplus(self.all(), clock.unix_ms() // 1000, free_bytes, self._server.keyspace.table_bytes())
+            found = folder.surplus(self.all(), clock.unix_ms() // 1000, free_bytes, needed_bytes)
             if found is None:
                 return
             self._give_up(*found)

@@ -25,7 +25,8 @@ from cluster.machine import MACHINE
 FILES_MAX: Final = 10
 QUIET_FILES_MAX: Final = 2
 AGE_S_MAX: Final = 30 * 86_400
-QUIET_AGE_S_MAX: Final = 86_400
+QUIET_AGE_S_MAX: Final = 7 * 86_400
+"""A quiet file can still have newer values than the cluster."""
 MARGIN_BYTES: Final = 4 << 20
 """The room that stays free beyond that for a snapshot: for the log, nodes.conf and the next writes."""
 NOTE: Final = ".note"
@@ -62,8 +63,8 @@ def _is_quiet(file: KeptFile) -> bool:
     return file.state is State.QUIET
 
 
-def surplus(files: Iterable[KeptFile], unix_s: int, free_bytes: int, data_bytes: int) -> tuple[KeptFile, str] | None:
-    """Return the file that must go next, with the cause; None within all limits. ``data_bytes``: the data in memory."""
+def surplus(files: Iterable[KeptFile], unix_s: int, free_bytes: int, next_bytes: int) -> tuple[KeptFile, str] | None:
+    """Return the file that must go next, with the cause; None within all limits. ``next_bytes``: see room.py."""
     files = by_worth(files)
     if not files:
         return None
@@ -72,8 +73,7 @@ def surplus(files: Iterable[KeptFile], unix_s: int, free_bytes: int, data_bytes:
             return file, "it has reached the limit of its age"
     if len(files) > FILES_MAX or sum(map(_is_quiet, files)) > QUIET_FILES_MAX:
         return files[0], "there are too many such files"
-    # The next snapshot or rewrite needs room beside the present files. It is smaller than the data in memory.
-    if free_bytes < data_bytes + MARGIN_BYTES:
+    if free_bytes < next_bytes + MARGIN_BYTES:
         return files[0], "the disk is short of room"
     if sum(file.size_bytes for file in files[:-1]) > free_bytes:
         return files[0], "these files take more room than is free"

@@ -12,6 +12,8 @@ if TYPE_CHECKING:
 
 VALID_MS: Final = 600_000
 """The time for which the evidence counts. The former master may fail while the new one does not answer."""
+HELLO_MS: Final = 2500
+"""The longest silence of a working master that Sentinels monitor. Each of them publishes there every two seconds."""
 
 
 class FormerMaster:
@@ -25,7 +27,7 @@ class FormerMaster:
 
     def note_leaving(self) -> None:
         """Note the state of the present master, before this server follows another one."""
-        if self._server.replication.state.link_up:
+        if self._server.replication.state.master is not None:
             self._evidence, self._left_ms = self._of_linked_master(), clock.monotonic_ms()
             self._version = self._server.kept.origins.version
 
@@ -33,8 +35,10 @@ class FormerMaster:
         """Return the evidence of a link that is up. The link to a lost machine stays up until ``repl-timeout``."""
         server, stream = self._server, self._server.replication.state
         if server.cluster is None:
-            # Sentinels change the master because it has failed. Without them, an operator has given the order.
-            return Evidence.NONE if server.replication.is_monitored() else Evidence.LINKED_MASTER
+            assert stream.master is not None
+            is_silent = clock.monotonic_ms() - stream.master.last_interaction_ms > HELLO_MS
+            # Sentinels replace a silent master. Without them, an operator has given the order.
+            return Evidence.NONE if is_silent and server.replication.is_monitored() else Evidence.LINKED_MASTER
         living = {(node.ip, node.port): node for node in server.cluster.nodes.values() if not node.is_suspected}
         if (master := living.get((stream.master_host or "", stream.master_port))) is None:
             return Evidence.NONE

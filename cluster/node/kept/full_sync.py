@@ -108,7 +108,9 @@ class OldData:
             return Evidence.LOST_WRITES_FILE
         if relation is Relation.NEAR:
             return Evidence.CRASH
-        return Evidence.ELECTION if self._is_of_same_durable_shard(aux) else Evidence.NONE
+        if self._is_of_same_durable_shard(aux):
+            return Evidence.ELECTION
+        return Evidence.NONE if self._server.kept.former_master.evidence() is Evidence.NONE else Evidence.FAILOVER
 
     def _is_ahead_without_writes(self) -> bool:
         """Return whether the master lacks only pings and messages, as after the failover of an idle shard."""

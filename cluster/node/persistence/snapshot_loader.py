@@ -83,6 +83,8 @@ class SnapshotLoader:
 
     def end_loading(self) -> None:
         """End a load that is complete or was given up."""
+        if self.progress is not None:
+            self._server.kept.room.note_file(max(self.progress.total_bytes, self.progress.loaded_bytes))
         self.progress = None
         self.is_loading = False
         self._server.conditions.refresh()

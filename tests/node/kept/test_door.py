@@ -220,6 +220,19 @@ def test_a_child_gives_way_when_the_disk_is_short() -> None:
     assert not [path for path in replica.disk.files(DIR) if "lost-writes" in path]
 
 
+@both_files
+def test_a_kept_file_stays_on_a_disk_with_less_room_than_the_data_takes_in_memory(files: str) -> None:
+    scene = Scene.of_replication(files)
+    scene.master.command("SET", "{b}compressible", "x" * 200_000, wait_ms=1000)
+    scene.world.run(300)
+    scene.shard[1].disk.free_bytes = MARGIN_BYTES + 100_000
+
+    replica = return_from_older_volume(scene)
+    scene.settle()
+
+    assert only_file(scene, replica).missing == 5
+
+
 def test_a_write_to_the_append_only_file_takes_the_room_of_a_kept_file(monkeypatch: pytest.MonkeyPatch) -> None:
     """With ``appendfsync always``, a failed write would end the process."""
     scene = Scene.of_replication(appendfsync="always")

@@ -19,6 +19,7 @@ from cluster.node.kept.folder import (
     remove,
     surplus,
 )
+from cluster.node.kept.room import next_file_bytes
 
 NOW_S = 1_800_000_000
 PLENTY = 1 << 40
@@ -28,8 +29,8 @@ def file(age_s: int, state: State = State.MISSING, size_bytes: int = 1000) -> Ke
     return KeptFile(new_name((NOW_S - age_s) * 1000, 7000, ".rdb"), state=state, size_bytes=size_bytes)
 
 
-def next_to_go(files: list[KeptFile], free_bytes: int = PLENTY, data_bytes: int = 0) -> KeptFile | None:
-    found = surplus(files, NOW_S, free_bytes, data_bytes)
+def next_to_go(files: list[KeptFile], free_bytes: int = PLENTY, next_bytes: int = 0) -> KeptFile | None:
+    found = surplus(files, NOW_S, free_bytes, next_bytes)
     return found and found[0]
 
 
@@ -54,8 +55,15 @@ def test_the_oldest_quiet_file_goes_first() -> None:
 
 
 def test_files_leave_room_for_a_snapshot_of_the_data() -> None:
-    assert next_to_go([file(0)], MARGIN_BYTES + 500, data_bytes=500) is None
-    assert next_to_go([file(0)], MARGIN_BYTES + 500, data_bytes=501) == file(0)
+    assert next_to_go([file(0)], MARGIN_BYTES + 500, next_bytes=500) is None
+    assert next_to_go([file(0)], MARGIN_BYTES + 500, next_bytes=501) == file(0)
+
+
+def test_the_next_snapshot_is_as_large_as_the_last_one_and_the_growth_in_memory() -> None:
+    assert next_file_bytes(10_000, 0, 0) == 10_000
+    assert next_file_bytes(10_000, 1000, 10_000) == 1250
+    assert next_file_bytes(12_000, 1000, 10_000) == 3250
+    assert next_file_bytes(500, 1000, 10_000) == 500
 
 
 def test_only_the_most_valuable_file_may_be_larger_than_the_free_room() -> None:

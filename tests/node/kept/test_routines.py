@@ -159,6 +159,20 @@ def test_a_replica_that_is_ahead_only_by_messages_keeps_nothing() -> None:
     assert scene.kept() == []
 
 
+def test_a_forced_failover_under_writes_raises_no_alarm_on_the_other_replica() -> None:
+    scene = Scene.of_replication(servers=3)
+    master, promoted, ahead = scene.shard
+    promoted.command("REPLICAOF", "NO", "ONE")
+    scene.fill("lost", 5, master)
+
+    for server in (ahead, master):
+        server.command("REPLICAOF", promoted.ip, PORT)
+    scene.settle()
+
+    assert logged(master, "The lost writes are in") == 1
+    assert scene.states() == [State.QUIET]
+
+
 def test_the_deposed_master_of_a_durable_shard_raises_no_alarm() -> None:
     scene = Scene.of_cluster(masters=1, replicas=2, durable_writes="yes")
     former = scene.master
