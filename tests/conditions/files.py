@@ -18,6 +18,6 @@ TESTS: Final = {
     "cluster/durability/takeover_cases.py": ["tests/durability/test_takeover_cases.py"],
     "cluster/failover/lent_role.py": ["tests/failover/test_lent_role.py"],
     "cluster/failover/lost_data_wait.py": ["tests/failover/test_lost_data_wait.py"],
-    "cluster/slots/exports.py": ["tests/slots/test_exports.py", "tests/slots/test_old_files.py"],
-    "cluster/slots/imports.py": ["tests/slots/test_imports.py", "tests/slots/test_old_files.py"],
+    "cluster/slots/exports.py": [f"tests/slots/test_{name}.py" for name in ("exports", "export_steps", "old_files")],
+    "cluster/slots/imports.py": [f"tests/slots/test_{name}.py" for name in ("imports", "import_steps", "old_files")],
 }

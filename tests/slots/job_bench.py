@@ -1,0 +1,54 @@
+"""One export or import without the engine. A test puts it into a state, and looks at its next steps."""
+
+from __future__ import annotations
+
+import random
+from typing import Any
+
+from cluster.settings import Settings
+from cluster.shard_rules import ORDINARY
+from cluster.slots.ledger import Entry, Phase
+from cluster.slots.move_context import Master, MoveContext
+from cluster.slots.move_effects import Link, Log, Send
+from tests.slots.move_bench import NAME, PEER, SLOTS, TIMEOUT_MS, Bench
+
+
+class JobBench(Bench):
+    """The stand-ins of Bench, and a ledger with one entry."""
+
+    job: Any
+
+    def __init__(self, own: int, phase: Phase, *, is_export: bool, **fields: Any) -> None:
+        super().__init__(own)
+        settings = Settings()
+        settings.cluster_node_timeout = TIMEOUT_MS
+        self.ctx = MoveContext(settings, self.owners, self, self, random.Random(1), now_ms=self.now_ms)
+        self.entry = Entry(NAME, is_export, phase, SLOTS, PEER, 0, NAME)._replace(**fields)
+        self.ctx.ledger.put(self.entry)
+        self.logs: list[Log] = []
+        self.messages: list[tuple[bytes, ...]] = []
+
+    def new_link(self, **fields: Any) -> Link:
+        usual = {"is_extended": True, "heard_ms": self.ctx.now_ms, "sent_ms": self.ctx.now_ms}
+        return Link(NAME, SLOTS, PEER.node_id, **usual | fields)
+
+    def peer_is(self, *, is_working: bool = True, is_hashslot: bool = True) -> None:
+        self.owners.master = Master(PEER.node_id, is_working, is_hashslot, ORDINARY)
+
+    def lag(self) -> None:
+        """Let the replicas acknowledge nothing."""
+        self.acknowledged = -1
+
+    def step(self, after_ms: int = 0) -> Any:
+        """Let the job advance once, and return its state."""
+        self.ctx.now_ms += after_ms
+        self._take_effects()
+        self.job.advance()
+        self._take_effects()
+        return self.job.state
+
+    def _take_effects(self) -> None:
+        self.logs += [effect for effect in self.ctx.effects if isinstance(effect, Log)]
+        self.messages += [effect.words for effect in self.ctx.effects if isinstance(effect, Send)]
+        self.sent = [words[0] for words in self.messages]
+        self.ctx.effects.clear()

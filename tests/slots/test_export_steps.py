@@ -1,0 +1,276 @@
+"""Single steps of the source in a whole move. test_exports.py has whole moves."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from cluster.shard_rules import DURABLE
+from cluster.slots import move_effects as wire
+from cluster.slots.exports import CANCELLED, CONNECT_MS, GRANT_MS, NOT_OWNED, RETRY_MS, Export, State
+from cluster.slots.ledger import Ledger, Phase
+from cluster.slots.move_context import ACK_MS
+from tests.slots.job_bench import JobBench
+from tests.slots.move_bench import DOUBT_MS, NAME, SLOTS, TIMEOUT_MS
+
+HALF = 0b0100
+
+
+def before_grant(state: State, **link: Any) -> JobBench:
+    """Return a source in this state. It has a link if ``link`` has fields."""
+    bench = JobBench(SLOTS, Phase.EXPORTING, is_export=True)
+    bench.ctx.ledger = Ledger()
+    bench.job = Export(bench.ctx, bench.entry)
+    bench.job.state, bench.job.link = state, bench.new_link(**link) if link else None
+    return bench
+
+
+def after_grant(state: State, **link: Any) -> JobBench:
+    bench = JobBench(0, Phase.GRANTED, is_export=True)
+    bench.job = Export(bench.ctx, bench.entry)
+    bench.job.state, bench.job.link = state, bench.new_link(**link) if link else None
+    return bench
+
+
+def outcome(bench: JobBench) -> tuple[Phase, str]:
+    return bench.job.entry.phase, bench.job.entry.message
+
+
+# -- before the grant -----------------------------------------------------------------------------
+
+
+def test_a_new_move_keeps_the_name_of_its_first_attempt() -> None:
+    assert before_grant(State.CONNECTING).job.entry.attempt == NAME
+
+
+def test_an_old_grant_fails_if_all_slots_have_returned() -> None:
+    bench = JobBench(SLOTS, Phase.GRANTED, is_export=True)
+    bench.owners.epoch = 1
+    bench.job = Export(bench.ctx, bench.entry)
+
+    assert outcome(bench) == (Phase.FAILED, "The slots have returned to this node")
+
+
+@pytest.mark.parametrize(
+    ("of_peer", "of_third", "keys", "result"),
+    [
+        (SLOTS, 0, 1, (Phase.RELEASED, "")),
+        (HALF, SLOTS - HALF, 1, (Phase.RELEASED, NOT_OWNED)),
+        (SLOTS, 0, 0, (Phase.FAILED, NOT_OWNED)),
+        (0, 0, 1, (Phase.FAILED, NOT_OWNED)),
+    ],
+)
+def test_a_source_that_has_lost_its_slots_releases_only_keys_that_another_master_claims(
+    of_peer: int, of_third: int, keys: int, result: tuple[Phase, str]
+) -> None:
+    bench = before_grant(State.CONNECTING)
+    bench.owners.own, bench.owners.of_peer, bench.owners.of_third, bench.keys = 0, of_peer, of_third, keys
+
+    bench.step()
+
+    assert outcome(bench) == result
+    assert bench.job.link is None
+
+
+@pytest.mark.parametrize(
+    ("cause", "result", "level"),
+    [(CANCELLED, (Phase.CANCELLED, ""), "notice"), ("OOM", (Phase.FAILED, "OOM"), "warning")],
+)
+def test_a_failure_of_the_link_ends_the_move(cause: str, result: tuple[Phase, str], level: str) -> None:
+    bench = before_grant(State.REPLICATING, failure=cause)
+
+    bench.step()
+
+    assert (outcome(bench), bench.logs[-1].level) == (result, level)
+
+
+@pytest.mark.parametrize(
+    ("link", "after_ms", "problem", "is_renamed"),
+    [
+        ({"lost": "gone"}, 0, "gone", True),
+        ({"lost": "gone", "sent_ms": 0}, 0, "gone", False),
+        ({"sent_ms": 0}, CONNECT_MS + 1, "The target does not answer", False),
+        ({"reply": b"-LOADING"}, 0, "The target refuses: LOADING", False),
+    ],
+)
+def test_an_attempt_gets_a_new_name_only_if_the_target_may_have_accepted_the_old_one(
+    link: dict[str, Any], after_ms: int, problem: str, is_renamed: bool
+) -> None:
+    bench = before_grant(State.CONNECTING, **link)
+
+    bench.step(after_ms)
+
+    assert (bench.job.problem, bench.job.entry.attempt != NAME) == (problem, is_renamed)
+    assert not bench.job.is_over
+
+
+def test_the_source_connects_only_to_a_working_master_and_not_at_once_after_a_failure() -> None:
+    bench = before_grant(State.CONNECTING, lost="gone")
+    bench.step()
+    bench.step(RETRY_MS - 1)
+    assert bench.job.link is None
+
+    bench.peer_is(is_working=False)
+    bench.step(1)
+    assert bench.job.link is None
+    bench.peer_is()
+    bench.step()
+    assert bench.job.link is not None
+
+
+@pytest.mark.parametrize("is_extended", [False, True])
+def test_the_greeting_waits_for_the_connection_and_names_sizes_only_to_hashslot(is_extended: bool) -> None:
+    bench = before_grant(State.CONNECTING, sent_ms=0, is_extended=is_extended)
+    bench.step()
+    assert bench.sent == []
+
+    bench.job.link.is_connected = True
+    bench.step()
+    assert (b"KEYS" in bench.messages[0]) == is_extended
+
+
+def test_a_move_fails_if_its_target_has_left() -> None:
+    bench = before_grant(State.CONNECTING)
+    bench.owners.master = None
+
+    bench.step()
+
+    assert outcome(bench) == (Phase.FAILED, "The target has left the cluster")
+
+
+@pytest.mark.parametrize(("problem", "message"), [("", "The target's shard has no working master"), ("gone", "gone")])
+def test_a_move_fails_if_it_gets_no_link_in_time(problem: str, message: str) -> None:
+    bench = before_grant(State.CONNECTING)
+    bench.peer_is(is_working=False)
+    bench.job.problem = problem
+
+    bench.step(DOUBT_MS + 1)
+
+    assert outcome(bench) == (Phase.FAILED, message)
+
+
+def test_the_source_keeps_the_link_alive_until_its_snapshot_is_sent() -> None:
+    bench = before_grant(State.SNAPSHOTTING, reply=b"+OK")
+
+    assert bench.step(ACK_MS) is State.SNAPSHOTTING
+    assert bench.sent == [wire.ACK]
+
+
+def test_a_debug_switch_prevents_the_pause() -> None:
+    bench = before_grant(State.WAITING_TO_PAUSE, reply=b"+OK")
+    bench.ctx.debug.prevents_pause = True
+
+    assert bench.step() is State.WAITING_TO_PAUSE
+
+
+def test_before_the_grant_the_source_does_not_go_on_without_a_slow_replica() -> None:
+    bench = before_grant(State.RECORDING_GRANT, reply=b"+OK")
+    bench.lag()
+    bench.step()
+
+    assert bench.step(2 * TIMEOUT_MS) is State.RECORDING_GRANT
+
+
+# -- after the grant ------------------------------------------------------------------------------
+
+
+def test_released_slots_are_closed_only_while_this_node_has_them() -> None:
+    bench = after_grant(State.DELETING)
+    bench.owners.own, bench.owners.of_peer = HALF, 0
+
+    assert bench.job.closed == HALF
+
+
+@pytest.mark.parametrize("link", [{}, {"failure": "OOM"}])
+def test_without_a_working_link_the_source_asks_for_the_outcome(link: dict[str, Any]) -> None:
+    assert after_grant(State.GRANTED, **link).step() is State.RESUMING
+
+
+def test_the_source_asks_only_when_its_replicas_have_the_grant() -> None:
+    bench = after_grant(State.RESUMING)
+    bench.lag()
+
+    bench.step()
+
+    assert bench.job.link is None
+
+
+def test_a_link_that_fails_before_the_answer_is_closed() -> None:
+    bench = after_grant(State.RESUMING, failure="OOM")
+
+    bench.step()
+
+    assert (bench.job.link, bench.job.problem) == (None, "OOM")
+
+
+def test_the_source_waits_a_node_timeout_for_a_target_that_has_left() -> None:
+    bench = after_grant(State.RESUMING)
+    bench.owners.master = None
+
+    bench.step(TIMEOUT_MS)
+    assert not bench.job.failure
+    bench.step(1)
+    assert bench.job.failure == "The target has left the cluster"
+
+
+@pytest.mark.parametrize(
+    ("is_hashslot", "reply", "goes_by_claims"),
+    [(True, b"+OK", False), (True, b"-ERR unknown subcommand", True), (False, b"", True), (False, b"+OK", True)],
+)
+def test_a_claim_releases_the_keys_only_if_the_target_cannot_answer(
+    is_hashslot: bool, reply: bytes, goes_by_claims: bool
+) -> None:
+    bench = after_grant(State.RESUMING, reply=reply)
+    bench.peer_is(is_hashslot=is_hashslot)
+
+    assert bench.step() is State.GRANTED
+    assert bench.step() is (State.DELETING if goes_by_claims else State.GRANTED)
+
+
+def test_the_silence_of_a_failed_master_of_valkey_does_not_give_the_slots_back() -> None:
+    bench = after_grant(State.RESUMING)
+    bench.peer_is(is_working=False, is_hashslot=False)
+    bench.step()
+
+    assert bench.step(2 * GRANT_MS) is State.RESUMING
+
+
+@pytest.mark.parametrize(("of_third", "message"), [(HALF, "Some slots have gone to a third node"), (SLOTS, "")])
+def test_the_source_takes_back_no_slot_of_a_third_master(of_third: int, message: str) -> None:
+    bench = after_grant(State.GRANTED, messages={wire.UNKNOWN})
+    bench.owners.of_peer, bench.owners.of_third = 0, of_third
+    taken = []
+    bench.owners.take = lambda slots, _former: taken.append(slots)
+    bench.step()
+    assert bench.step() is State.TAKING_BACK
+    assert taken == [SLOTS - of_third] * (of_third != SLOTS)
+
+    bench.lag()
+    assert bench.step() is State.TAKING_BACK
+    bench.acknowledged = None
+    bench.step()
+    assert (*outcome(bench), bench.job.entry.slots) == (Phase.RELEASED, message, of_third)
+
+
+@pytest.mark.parametrize(
+    ("message", "phase", "words"), [("", Phase.SUCCESS, "The target has the slots"), ("Split", Phase.FAILED, "Split")]
+)
+def test_a_move_that_has_released_its_slots_with_a_message_has_failed(message: str, phase: Phase, words: str) -> None:
+    bench = after_grant(State.DELETING)
+    bench.job.entry, bench.ctx.deleted = bench.entry._replace(message=message), SLOTS
+
+    bench.step()
+
+    assert outcome(bench) == (phase, message)
+    assert f"has ended. {words}." in bench.logs[-1].text
+
+
+def test_a_durable_shard_closes_the_entry_only_when_it_has_committed_the_release() -> None:
+    bench = after_grant(State.DELETING)
+    bench.rules, bench.ctx.deleted = lambda: DURABLE, SLOTS
+    bench.lag()
+
+    bench.step()
+
+    assert not bench.job.is_over

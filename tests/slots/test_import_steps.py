@@ -1,0 +1,232 @@
+"""Single steps of the target in a whole move. test_imports.py has whole moves."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from cluster.slots import move_effects as wire
+from cluster.slots.grant_guesses import UNCLAIMED_MS
+from cluster.slots.imports import Import, State
+from cluster.slots.ledger import Peer, Phase
+from tests.slots.job_bench import JobBench
+from tests.slots.move_bench import DOUBT_MS, PEER, SILENCE_MS, SLOTS, TIMEOUT_MS
+
+HALF = 0b0100
+
+
+def found(phase: Phase, own: int = 0, **fields: Any) -> JobBench:
+    """Return a master that has found this entry in its ledger."""
+    bench = JobBench(own, phase, is_export=False, **fields)
+    bench.job = Import(bench.ctx, bench.entry)
+    return bench
+
+
+def linked(state: State, own: int = 0, **link: Any) -> JobBench:
+    """Return a target in this state, with the link on which the move began."""
+    bench = JobBench(own, Phase.IMPORTING, is_export=False)
+    bench.job = Import(bench.ctx, bench.entry, bench.new_link(**link))
+    bench.job.state = state
+    return bench
+
+
+@pytest.mark.parametrize(
+    ("phase", "peer", "own", "result"),
+    [
+        (Phase.IMPORTING, Peer(), SLOTS, State.CONFIRMING),
+        (Phase.IMPORTING, Peer(), HALF, State.DELETING),
+        (Phase.IMPORTING, PEER, SLOTS, State.DENYING),
+        (Phase.COMPLETE, Peer(), SLOTS, State.IN_DOUBT),
+    ],
+)
+def test_an_open_import_has_succeeded_only_if_valkey_has_claimed_all_its_slots(
+    phase: Phase, peer: Peer, own: int, result: State
+) -> None:
+    assert found(phase, own, peer=peer).job.state is result
+
+
+def test_a_discarded_import_keeps_its_cause() -> None:
+    assert found(Phase.DISCARDED, message="OOM").job.entry.message == "OOM"
+
+
+def test_a_target_has_claimed_from_the_claim_to_the_end() -> None:
+    assert [state for state in State if linked(state).job.has_claimed] == [State.CLAIMED, State.CONFIRMING]
+
+
+@pytest.mark.parametrize(
+    ("state", "result", "failure", "asks_anew"),
+    [
+        (State.REQUESTED, State.IN_DOUBT, "", True),
+        (State.RECEIVING, State.RECEIVING, "The source has lost its link", False),
+        (State.CLAIMED, State.CLAIMED, "", False),
+        (State.CONFIRMING, State.CONFIRMING, "", True),
+        (State.DENYING, State.DENYING, "", True),
+    ],
+)
+def test_the_effect_of_resume(state: State, result: State, failure: str, asks_anew: bool) -> None:
+    bench = linked(state)
+    bench.ctx.now_ms += 1
+
+    bench.job.resume(bench.new_link())
+
+    assert (bench.job.state, bench.job.failure, bench.job.updated_ms == bench.ctx.now_ms) == (
+        result,
+        failure,
+        asks_anew,
+    )
+
+
+@pytest.mark.parametrize(("phase", "result"), [(Phase.COMPLETE, Phase.DISCARDED), (Phase.SUCCESS, Phase.FAILED)])
+def test_a_target_that_loses_the_keys_discards_only_hidden_ones(phase: Phase, result: Phase) -> None:
+    bench = found(phase)
+
+    bench.job.lose_keys()
+
+    assert bench.job.entry.phase is result
+
+
+# -- before the claim -----------------------------------------------------------------------------
+
+
+def test_the_target_waits_for_the_end_of_the_snapshot() -> None:
+    assert linked(State.RECEIVING).step() is State.RECEIVING
+
+
+def test_slots_that_arrive_by_another_way_end_the_import() -> None:
+    assert linked(State.RECEIVING, own=HALF).step() is State.DELETING
+
+
+@pytest.mark.parametrize(
+    ("state", "link", "result"),
+    [
+        (State.REQUESTED, {"messages": {wire.FAILOVER_GRANTED}}, State.CLAIMED),
+        (State.REQUESTED, {}, State.IN_DOUBT),
+        (State.REQUESTED, {"is_extended": False}, State.DELETING),
+        (State.RECEIVING, {"messages": {wire.FAILOVER_GRANTED}}, State.DELETING),
+    ],
+)
+def test_after_a_lost_link_the_keys_stay_only_if_a_grant_has_come_or_can_come(
+    state: State, link: dict[str, Any], result: State
+) -> None:
+    assert linked(state, lost="gone", **link).step() is result
+
+
+def test_a_discarded_import_keeps_the_link_only_if_the_source_waits_for_an_answer() -> None:
+    failed, resumed = linked(State.RECEIVING, failure="OOM"), linked(State.RECEIVING)
+    resumed.job.resume(resumed.new_link())
+
+    assert failed.step() is resumed.step() is State.DELETING
+    assert (failed.job.link, resumed.job.link is None) == (None, False)
+
+
+def test_a_slow_replica_ends_the_attempt_before_the_pause() -> None:
+    bench = linked(State.CATCHING_UP)
+    bench.lag()
+    bench.step()
+
+    assert bench.step(SILENCE_MS) is State.CATCHING_UP
+    bench.job.link.heard_ms = bench.ctx.now_ms
+    assert bench.step(1) is State.DELETING
+
+
+def test_a_debug_switch_prevents_the_claim() -> None:
+    bench = linked(State.REQUESTED, messages={wire.FAILOVER_GRANTED})
+    bench.ctx.debug.prevents_claim = True
+
+    assert bench.step() is State.REQUESTED
+
+
+# -- in doubt -------------------------------------------------------------------------------------
+
+
+def test_a_target_in_doubt_that_has_the_slots_has_claimed_them() -> None:
+    assert found(Phase.COMPLETE, own=SLOTS).step() is State.CLAIMED
+
+
+def test_a_failure_ends_the_doubt() -> None:
+    bench = found(Phase.COMPLETE)
+    bench.job.failure = "Data was flushed"
+
+    assert bench.step() is State.DELETING
+
+
+def test_the_wait_for_a_claim_begins_when_the_last_claim_ends() -> None:
+    bench = found(Phase.COMPLETE)
+    bench.peer_is(is_hashslot=False)
+    bench.owners.of_peer = 0
+
+    assert bench.step(UNCLAIMED_MS + 1) is State.IN_DOUBT
+    assert bench.step(UNCLAIMED_MS + 1) is State.CLAIMED
+
+
+def test_the_claim_of_a_source_that_is_down_proves_nothing() -> None:
+    bench = found(Phase.COMPLETE)
+    bench.peer_is(is_working=False)
+
+    assert bench.step(2 * DOUBT_MS) is State.IN_DOUBT
+
+
+def test_a_successor_claims_the_slots_that_its_former_master_has_taken() -> None:
+    bench = found(Phase.COMPLETE)
+    bench.owners.is_claimed_by_former_master = lambda _slots: True
+    bench.step()
+
+    assert bench.step() is State.CLAIMED
+
+
+# -- the outcome ----------------------------------------------------------------------------------
+
+
+def test_a_target_that_loses_a_claimed_slot_doubts_again() -> None:
+    assert linked(State.CLAIMED, own=HALF).step() is State.IN_DOUBT
+
+
+def test_the_target_asks_for_one_save_only() -> None:
+    bench, saves = linked(State.CONFIRMING, own=SLOTS), []
+    bench.ask_for_save = lambda: saves.append(1) or (lambda: False)
+
+    bench.step(), bench.step()
+
+    assert saves == [1]
+
+
+@pytest.mark.parametrize(("peer", "waits"), [(PEER, True), (Peer(), False)])
+def test_without_a_link_only_a_source_of_hashslot_makes_the_target_wait_for_its_save(peer: Peer, waits: bool) -> None:
+    bench = found(Phase.SUCCESS, own=SLOTS, peer=peer)
+    bench.is_saved = False
+    bench.step()
+    assert bench.job.is_over != waits
+
+    bench.is_saved = True
+    bench.lag()
+    bench.step()
+    assert bench.job.is_over
+
+
+def test_a_link_of_valkey_gets_no_done_and_stays_for_a_node_timeout() -> None:
+    bench = linked(State.CONFIRMING, own=SLOTS, is_extended=False)
+
+    bench.step(TIMEOUT_MS - 1)
+    assert not bench.job.is_over
+    bench.step(1)
+    assert bench.job.is_over
+    assert wire.DONE not in bench.sent
+
+
+def test_the_target_does_not_wait_for_its_save_when_valkey_has_closed_the_link() -> None:
+    bench = linked(State.CONFIRMING, own=SLOTS, is_extended=False, lost="closed")
+    bench.is_saved = False
+
+    bench.step()
+
+    assert bench.job.is_over
+
+
+def test_a_source_that_sends_resume_gets_done_also_for_an_entry_of_valkey() -> None:
+    bench = found(Phase.SUCCESS, own=SLOTS, peer=Peer())
+    bench.job.resume(bench.new_link())
+
+    bench.step()
+
+    assert bench.sent == [wire.DONE]
