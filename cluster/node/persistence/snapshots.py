@@ -25,7 +25,7 @@ class Snapshots:
 
     def __init__(self, server: Server) -> None:
         self._server = server
-        self.saver = SnapshotScheduler(
+        self.saver: SnapshotScheduler = SnapshotScheduler(
             keyspace=server.keyspace,
             settings=server.settings,
             log=server.log.at_level,
