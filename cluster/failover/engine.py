@@ -260,25 +260,22 @@ class ClusterEngine:
             self._lost_data_wait.begin(self.loaded_files, rivals)
         if state.myself.is_replica:
             self._recognise_foreign_data()
+            outdated_keys.note_backup(ctx)
             self._gossip.start_replication()
             return ctx.take_local()
         populated = ctx.facts.populated_slots()
-        outdated_keys.note_start(ctx, populated)
+        files = self.loaded_files
+        outdated_keys.note_start(ctx, populated, is_backup=files.is_copy and not files.is_leftover)
         accounted_for = state.moves.moving | state.moves.undeleted
         for slot in populated:
             owner = state.owners[slot]
             if owner is state.myself or slot in state.importing or accounted_for >> slot & 1:
                 continue
             if owner is None:
-                text = f"I have keys for unassigned slot {slot}. Taking responsibility for it."
+                ctx.log(LogLevel.WARNING, f"I have keys for unassigned slot {slot}. Taking responsibility for it.")
                 ctx.assign_slot(slot, state.myself)
             else:
-                text = (
-                    f"I have keys for slot {slot}, but the slot is assigned to another node. "
-                    "Setting it to importing state."
-                )
-                state.set_importing(slot, owner)
-            ctx.log(LogLevel.WARNING, text)
+                outdated_keys.mark_as_importing(ctx, slot, owner)
             ctx.todo(SAVE_FSYNC)
         return ctx.take_local()
 

@@ -48,13 +48,13 @@ class Files:
     has_writes: bool = False
     """At a start: an append-only file of a data set that has been written to."""
     was_emptied: bool = False
-    """At a start: a snapshot whose keys clients have deleted, or that have expired."""
+    """At a start: files whose keys were deleted or have expired. They show that only up to their offset."""
     is_leftover: bool = False
     """At a start: a snapshot that is older than nodes.conf, so no operator has just put it in place."""
     is_never_renewed: bool = False
     """At a start: a snapshot in place of a missing append-only file, on a node without save points."""
     is_copy: bool = False
-    """At a start: the times of the files suggest that they were copied here. This never decides which data stays."""
+    """At a start: the times of the files suggest that they were copied here. This never makes a node erase keys."""
 
 
 NO_FILES: Final = Files()

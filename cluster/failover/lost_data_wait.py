@@ -3,8 +3,8 @@
 Role        Redis lets such a master serve, and its replicas copy the empty data set. Here the master first hears its
             replicas. Meanwhile it answers CLUSTERDOWN and refuses PSYNC. It orders a replica with keys to take over,
             whatever the age of these keys, and votes for it. So this works in a cluster of one shard too.
-Lacking     A master lacks data if it has loaded no key, unless its append-only file shows that clients deleted them.
-            Three kinds of snapshot count as lost data only if a replica has a greater offset. One shows that clients
+Lacking     A master lacks data if it has loaded no key.
+            Three kinds of files count as lost data only if a replica has a greater offset. One shows that clients
             had deleted all keys (persistence/write_mark.py). A master without persistence can load the snapshot of its
             time as a replica. A master with a lent role (lent_role.py) can load one that is older than the lender's.
 Limits      The master waits a node timeout for a replica that does not answer. Then it serves. A replica that was
@@ -40,7 +40,7 @@ class LostDataWait:
         self._began_ms = 0
         """The time of the start; 0: this node does not lack data."""
         self._loaded_offset = 0
-        self._was_emptied = False
+        self._has_log = False
         self._rivals: list[Node] = []
         """The replicas whose data may be newer than the snapshot. Empty if this master has no keys."""
         self._former_masters: list[Node] = []
@@ -60,8 +60,9 @@ class LostDataWait:
         """Start to wait if this master lacks data. ``rivals`` may have newer data than its snapshot."""
         ctx, myself = self._ctx, self._ctx.state.myself
         is_empty = ctx.facts.is_database_empty()
-        self._loaded_offset, self._was_emptied = ctx.facts.replication_offset(), loaded.was_emptied
-        if loaded.has_writes or not self._is_needed() or not (is_empty or (rivals and self._loaded_offset)):
+        self._loaded_offset, self._has_log = ctx.facts.replication_offset(), loaded.has_writes
+        is_final = loaded.has_writes and not loaded.was_emptied
+        if is_final or not self._is_needed() or not (is_empty or (rivals and self._loaded_offset)):
             return
         self._began_ms = ctx.now_ms
         idle = [node for node in ctx.state.nodes.values() if node.is_master and not node.slot_count]
@@ -120,9 +121,9 @@ class LostDataWait:
             return False
         if not replica.repl_offset_ms:
             return True
-        # A replica that has loaded an append-only file reports 0. Its keys count only if this master has no valid file.
-        has_valid_snapshot = self._was_emptied or bool(self._rivals)
-        if replica.repl_offset <= self._loaded_offset and (replica.repl_offset or has_valid_snapshot):
+        # A replica that has loaded an append-only file reports 0. Its keys can be newer than an emptied snapshot.
+        is_comparable = bool(replica.repl_offset or self._has_log or self._rivals)
+        if is_comparable and replica.repl_offset <= self._loaded_offset:
             return False
         if replica.risk == risks.UNKNOWN:
             return replica not in self._keyless and not replica.has_no_data

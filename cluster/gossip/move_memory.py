@@ -34,12 +34,14 @@ class MoveMemory:
     given: int = 0
     """The slots that this shard has given away in a whole move, until another master claims them."""
     undeleted: int = 0
-    """The slots whose outdated keys this master still has. outdated_keys.py writes this and the next three fields."""
+    """The slots whose outdated keys this master still has. outdated_keys.py writes this and the next four fields."""
     undeleted_since_ms: int = 0
     unconfirmed: int = ALL_SLOTS
     """The slots that can have left the shard at a point of the stream that this replica has not reached."""
     master_report: tuple[int, int] | None = None
     """An offset of this replica's master, and the slots that the master has claimed at that offset or later."""
+    restored: int = 0
+    """The slots that had left the shard before this lender started with a backup that has keys in them."""
     _given_epoch: int = 0
     _given_until_ms: int = 0
 

@@ -132,6 +132,8 @@ def format_nodes_conf(state: ClusterState, settings: Settings | None = None) -> 
         epochs = f"vars movedSlots {','.join(map(str, bits_to_ranges(state.departed)))}\n{epochs}"
     if state.outdated_slots:
         epochs = f"vars outdatedSlots {','.join(map(str, bits_to_ranges(state.outdated_slots)))}\n{epochs}"
+    if state.has_foreign_master and state.myself.is_replica:
+        epochs = f"vars foreignMaster 1\n{epochs}"
     if state.grants:
         epochs = f"vars grantedMoves {state.grants}\n{epochs}"
     return "".join(lines) + _shard_variable(state, settings) + epochs
@@ -181,9 +183,10 @@ def persistent_fields(state: ClusterState, settings: Settings | None = None) -> 
     moving_slots = tuple(
         tuple((slot, peer.node_id) for slot, peer in table.items()) for table in (state.migrating, state.importing)
     )
-    records = (state.durable_record, state.lender_id, state.stop_record, state.has_foreign_data, state.departed)
+    records = (state.durable_record, state.lender_id, state.stop_record, state.has_foreign_data)
+    moves = (state.departed, state.grants, state.outdated_slots, state.has_foreign_master)
     epochs = (state.current_epoch, state.last_vote_epoch)
-    return nodes, moving_slots, state.myself.shard_id, epochs, state.grants, state.members_record, records
+    return nodes, moving_slots, state.myself.shard_id, epochs, moves, state.members_record, records
 
 
 @functools.lru_cache(maxsize=4096)  # Each save needs the addresses of all nodes.

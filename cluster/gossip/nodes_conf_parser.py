@@ -113,6 +113,8 @@ class _Reader:
                 self.variables["stop_record"] = value
             elif name.lower() == "foreigndata":
                 self.variables["has_foreign_data"] = value == "1"
+            elif name.lower() == "foreignmaster":
+                self.variables["has_foreign_master"] = value == "1"
             elif name.lower() == "grantedmoves":
                 self.variables["grants"] = value
             elif name.lower() == "outdatedslots":

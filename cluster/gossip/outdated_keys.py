@@ -5,8 +5,10 @@ Role        A node that was down, cut off or restored misses the deletions of a 
 Masters     A master that loses slots to another shard deletes their keys at once. Slots that it loses to its successor
             have not moved. It keeps those keys, because it is about to follow that node, or to take its role back.
 Replicas    A replica deletes nothing, because its master's stream does. If it is promoted before it has that part of
-            the stream, it deletes the keys itself.
+            the stream, it deletes the keys itself. A replica of Redis does not, because it knows of no imports.
 Record      nodes.conf names these slots until they return, so a start from an older snapshot deletes the keys again.
+Backups     A backup keeps its keys of slots that had left before the start, because the operator may restore their new
+            owner too. These slots are marked as importing, as in Redis. slots/old_files.py decides for whole moves.
 Invariants  Keys wait while no working master claims their slot, because they may be the only copy. Keys of a slot that
             this node imports, or that is in an open whole move, are not deleted here.
 Units       Monotonic milliseconds. Sets of slots are numbers with one bit for each slot.
@@ -16,7 +18,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from cluster.gossip.effects import DeleteKeysInSlots
+from cluster.gossip import risks
+from cluster.gossip.effects import DeleteKeysInSlots, LogLevel
 from cluster.gossip.engine_context import SAVE, Context
 from cluster.gossip.messages import Header
 from cluster.gossip.move_memory import ALL_SLOTS
@@ -56,12 +59,22 @@ def _may_be_successor(ctx: Context, claimant: Node, *, had_slots: bool) -> bool:
     return claimant.shard_id == state.myself.shard_id or (state.backup is not Backup.NONE and not had_slots)
 
 
-def note_start(ctx: Context, populated: Iterable[int]) -> None:
-    """Find the loaded keys that this master had deleted, or was about to delete, before its start."""
+def note_start(ctx: Context, populated: Iterable[int], *, is_backup: bool) -> None:
+    """Find the loaded keys that this master had deleted, or was about to delete, before its start.
+
+    ``is_backup``: an operator has put the files in place, perhaps to get these very keys back.
+    """
     state = ctx.state
-    if state.outdated_slots and state.rules.follows_gossip:
+    if state.outdated_slots and state.rules.follows_gossip and not is_backup:
         _forget_returned_slots(ctx)
         state.moves.undeleted, state.moves.undeleted_since_ms = state.outdated_slots & _bits(populated), ctx.now_ms
+
+
+def mark_as_importing(ctx: Context, slot: int, owner: Node) -> None:
+    """Open a slot of ``owner`` in which this master has loaded keys, so that ``check`` and ``fix`` find them."""
+    text = f"I have keys for slot {slot}, but the slot is assigned to another node. Setting it to importing state."
+    ctx.log(LogLevel.WARNING, text)
+    ctx.state.set_importing(slot, owner)
 
 
 def delete_before_order(ctx: Context, slots: Iterable[int]) -> None:
@@ -78,7 +91,7 @@ def has_deleted_keys_of(ctx: Context, master: Node) -> bool:
 def forget(ctx: Context) -> None:
     """Drop the record, because this node is about to follow a new master, or leaves its cluster."""
     if ctx.state.myself.is_master:
-        ctx.state.moves.unconfirmed = ALL_SLOTS
+        ctx.state.moves.unconfirmed, ctx.state.has_foreign_master = ALL_SLOTS, False
     ctx.state.outdated_slots = ctx.state.moves.undeleted = 0
     ctx.state.moves.master_report = None
 
@@ -129,16 +142,29 @@ def _forget_returned_slots(ctx: Context) -> None:
 # -- replicas ---------------------------------------------------------------------------------------
 
 
+def note_backup(ctx: Context) -> None:
+    """Note the slots outside this shard in which a lender has keys, if it has just started with a backup."""
+    state, master = ctx.state, ctx.state.myself.master
+    if state.backup is Backup.SURE and master is not None:
+        state.moves.restored = _bits(ctx.facts.populated_slots()) & ~master.slot_bits
+
+
 def note_promotion(ctx: Context) -> None:
     """Delete this new master's keys of the slots that left the shard after the last write that it has received.
 
     Its other keys in foreign slots stay, because its master had them too. A master of Redis does not tell its replicas
-    which slots it imports, so they can be the only copy.
+    which slots it imports, so after such a master all of them stay: they can be the only copy.
     """
     state, moves = ctx.state, ctx.state.moves
     _confirm_report(ctx)
-    departed = moves.unconfirmed & ~(state.myself.slot_bits | moves.moving | _bits(state.importing))
-    if not departed or ctx.facts.is_database_empty():
+    foreign = ~(state.myself.slot_bits | moves.moving | _bits(state.importing))
+    restored = moves.restored if state.backup is Backup.SURE else 0
+    for slot in bits_to_slots(restored & foreign & ~state.departed):
+        if (owner := state.owners[slot]) is not None and ctx.facts.keys_in_slot(slot):
+            mark_as_importing(ctx, slot, owner)
+    departed = moves.unconfirmed & foreign & ~restored
+    had_foreign_master, state.has_foreign_master = state.has_foreign_master, False
+    if not departed or had_foreign_master or ctx.facts.is_database_empty():
         return
     if slots := _bits(filter(ctx.facts.keys_in_slot, bits_to_slots(departed))):
         _record(ctx, slots)
@@ -147,8 +173,16 @@ def note_promotion(ctx: Context) -> None:
 
 def _on_config(ctx: Context, sender: Node, header: Header) -> None:
     if sender is ctx.state.myself.master and header.master_id is None:
+        _note_kind_of_master(ctx, is_foreign=header.risk == risks.UNKNOWN)
         _note_report(ctx, header)
     _delete_due_keys(ctx)
+
+
+def _note_kind_of_master(ctx: Context, *, is_foreign: bool) -> None:
+    """Save whether the master is no Hashslot, because this replica can restart and be promoted without hearing it."""
+    if ctx.state.has_foreign_master != is_foreign:
+        ctx.state.has_foreign_master = is_foreign
+        ctx.todo(SAVE)
 
 
 def _note_report(ctx: Context, header: Header) -> None:

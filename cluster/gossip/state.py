@@ -172,6 +172,8 @@ class ClusterState:
     """Bit set of the slots that whole moves have taken from this node's shard (slots/old_files.py). It is saved."""
     outdated_slots: int = attrs.field(default=0, repr=False)
     """Bit set of the slots that this master has lost while it had keys in them (outdated_keys.py). It is saved."""
+    has_foreign_master: bool = False
+    """True on a replica whose master does not announce its imports, as Redis (outdated_keys.py). It is saved."""
     grants: str = ""
     """The moves that this node's shard has granted and not yet released, as one word of that module. It is saved."""
     possible_successor: Node | None = attrs.field(default=None, repr=False)

@@ -29,7 +29,7 @@ class WriteMark:
 
     is_set: bool = False
     loaded_offset: int = 0
-    """The offset of the replication stream at which the last loaded snapshot was written; 0 if it names none."""
+    """The offset of the replication stream at which the last loaded files were written; 0 if they name none."""
 
     def note_snapshot(self, counts: LoadCounts, aux: Mapping[bytes, bytes]) -> None:
         """Take the mark of a loaded snapshot. Its keys count as a mark, also if they have expired."""

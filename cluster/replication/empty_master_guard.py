@@ -5,8 +5,9 @@ Replica     A replica with keys says so in its handshake. It also offers to take
 Master      A master that started empty refuses a replica with keys that did not come from this process. If the replica
             offers to take over, the master yields: it refuses writes, PING and all replicas, so Sentinels replace it.
             Otherwise the replica saves its data in a file, and asks again without the protection.
-Emptied     A master whose files show that its keys were deleted has lost nothing (persistence/write_mark.py). After a
-            snapshot, it still refuses a replica with a greater offset, because that one has later writes.
+Emptied     A master whose files show that its keys were deleted has lost nothing (persistence/write_mark.py). It
+            still refuses a replica with a greater offset, because that one has later writes. After a snapshot, it also
+            refuses a replica that names no offset.
 Limits      Each wait ends: a master that no Sentinel replaces must serve again. A master that has served clients for
             a while does not yield, because its data may be worth more than the replica's.
 """
@@ -46,21 +47,22 @@ class EmptyMasterGuard:
         self._first_offer_ms: int | None = None
         self._last_offer_ms = 0
         self._emptied_offset: int | None = None
-        """The offset of the loaded snapshot, if that proves that the data set was rightly empty then."""
+        """The offset of the loaded files, if they prove that the data set was rightly empty then."""
+        self._has_log = False
         self._served: set[str] = set()
         """The names of the replicas that this master has served. After a restart, they may not know their history."""
 
     def data_loaded(self, now_ms: int, *, has_log: bool, was_emptied: bool) -> None:
         """Note the end of the start.
 
-        ``has_log``: an append-only file with writes was loaded, so no data is lost.
-        ``was_emptied``: a snapshot was loaded whose keys clients have deleted, or that have expired.
+        ``has_log``: an append-only file with writes was loaded.
+        ``was_emptied``: the keys of the loaded files were deleted or have expired. A replica can have later ones.
         """
         state = self._state
         self._emptied_offset = state.master_repl_offset if was_emptied else None
-        self._started_ms = now_ms
+        self._started_ms, self._has_log = now_ms, has_log
         is_master = not state.is_replica and not self._settings.cluster_enabled
-        state.started_empty = is_master and not has_log and not self._facts.has_keys()
+        state.started_empty = is_master and (was_emptied or not has_log) and not self._facts.has_keys()
 
     # --- the master --------------------------------------------------------------------------------------------------
 
@@ -71,8 +73,9 @@ class EmptyMasterGuard:
         if not state.started_empty:
             return
         is_known = replid == state.replid or (replid == state.replid2 and offset <= state.second_repl_offset)
-        # PSYNC names the offset of the next byte, or -1.
-        is_stale = self._emptied_offset is not None and offset - 1 <= self._emptied_offset
+        # PSYNC names the offset of the next byte, or -1 after a restart from an append-only file.
+        is_comparable = offset > 0 or self._has_log
+        is_stale = self._emptied_offset is not None and is_comparable and offset - 1 <= self._emptied_offset
         if announced.has_data and not is_known and not is_stale and name not in self._served:
             announced.would_lose_data = True
             if announced.takes_over and self._may_yield(now_ms):

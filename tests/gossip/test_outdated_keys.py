@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.failover.lent_role import Files
 from cluster.failover.operations import FailoverMode
+from cluster.gossip import risks
 from cluster.gossip.effects import DeleteKeysInSlots
 from cluster.gossip.messages import MessageType
 from cluster.gossip.nodes import Node
+from cluster.gossip.nodes_conf import persistent_fields
 from cluster.slots.hashing import SLOT_COUNT
 from tests.support.engines import TIMEOUT_MS, EngineHarness, of_kind
 
@@ -117,11 +120,54 @@ def test_a_start_from_an_older_snapshot_deletes_the_keys_again_unless_the_slot_i
     assert (MOVED in bench.state.importing) is has_returned
 
 
+def test_a_backup_that_an_operator_has_put_in_place_keeps_the_deleted_keys_for_fix() -> None:
+    bench = Master()
+    bench.hear_new_owner()
+    bench.effects.clear()
+
+    bench.restart()
+    bench.engine.loaded_files = Files(is_copy=True)
+    bench.do(bench.engine.verify_config_with_data(bench.now_ms))
+    bench.link_to(bench.find("b"))
+    bench.ticks(3 * TIMEOUT_MS, answering=[bench.find("b")])
+
+    assert deleted(bench) == []
+    assert MOVED in bench.state.importing
+
+
+def test_a_change_of_the_record_alone_is_saved() -> None:
+    bench = Master()
+    saved = persistent_fields(bench.state)
+
+    bench.state.outdated_slots = 1 << MOVED
+
+    assert persistent_fields(bench.state) != saved
+
+
+@pytest.mark.parametrize("has_restarted", [False, True])
+@pytest.mark.parametrize("is_redis", [False, True])
+def test_a_replica_of_redis_keeps_foreign_keys_because_they_can_be_of_an_import(
+    is_redis: bool, has_restarted: bool
+) -> None:
+    bench = EngineHarness()
+    master, _ = bench.peer("a", slots=[0, KEPT], epoch=1), bench.peer("b", slots=[MOVED, *OTHERS], epoch=2)
+    bench.replicate(master)
+    bench.data.slots_with_keys = {KEPT, MOVED}
+    bench.hear(master, MessageType.PING, repl_offset=100, risk=risks.UNKNOWN if is_redis else master.risk)
+    if has_restarted:
+        bench.restart()
+    bench.hear(bench.find("b"), MessageType.PING)
+
+    bench.do(bench.engine.operations.failover(FailoverMode.TAKEOVER, bench.now_ms))
+
+    assert deleted(bench) == ([] if is_redis else [MOVED])
+
+
 @pytest.mark.parametrize(("offset", "expected"), [(99, [MOVED]), (100, [])])
 def test_a_promoted_replica_deletes_foreign_keys_only_if_it_has_missed_the_move(
     offset: int, expected: list[int]
 ) -> None:
-    """With all writes of its master, the keys are of an import that a master of Redis has not announced."""
+    """With all writes of its master, the keys are some that its master has kept too, as after an aborted move."""
     bench = EngineHarness()
     master, b = bench.peer("a", slots=[0, KEPT], epoch=1), bench.peer("b", slots=[MOVED, *OTHERS], epoch=2)
     bench.do(bench.engine.operations.replicate(master.node_id, bench.now_ms))

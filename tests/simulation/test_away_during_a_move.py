@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import pytest
 
 from cluster.simulation.machines.node import SimulatedNode
@@ -91,9 +93,8 @@ def test_a_master_with_a_folder_from_before_the_move_keeps_its_other_keys(files:
     story.check_return_of_slot(master)
 
 
-@both_moves
-def test_a_master_that_takes_its_role_back_with_an_old_snapshot_drops_the_moved_keys(how: str) -> None:
-    story = Story("snapshot", how)
+def test_a_master_that_takes_its_role_back_with_an_old_snapshot_drops_the_keys_of_a_whole_move() -> None:
+    story = Story("snapshot", "whole")
     master, backup = story.master, story.master.disk.read(f"{DIR}/dump.rdb")
     story.move_away_and_delete(master)
     story.stop(master)
@@ -103,6 +104,28 @@ def test_a_master_that_takes_its_role_back_with_an_old_snapshot_drops_the_moved_
     story.start(master)
 
     story.check_return_of_slot(master)
+
+
+def test_masters_that_are_all_restored_from_before_a_move_key_by_key_keep_its_keys_for_fix() -> None:
+    story = Story("snapshot", "key-by-key")
+    source, target = story.master, story.target
+    target.command("SET", "{c}own", "old")
+    target.command("SAVE")
+    backups = {node: node.disk.read(f"{DIR}/dump.rdb") for node in (source, target)}
+    story.move(source, target)
+
+    for node, slot in ((source, KEPT_SLOT), (target, MOVED_SLOT)):
+        story.stop(node)
+        node.disk.write(f"{DIR}/dump.rdb", backups[node])
+        story.world.history.restored(node)
+        story.start(node)
+        story.world.run_until(partial(node.serves, slot), LIMIT_MS)
+    story.world.run(5000)
+
+    assert target.command("GET", MOVED_KEY) is None
+    assert source.command("CLUSTER", "GETKEYSINSLOT", MOVED_SLOT, 10) == [MOVED_KEY.encode()]
+    for node in (source, story.replica):
+        assert node.state.importing[MOVED_SLOT].node_id == target.node_id
 
 
 @both_moves

@@ -167,6 +167,60 @@ def test_a_replica_with_later_writes_than_the_emptied_snapshot_takes_over(set_up
 
 
 @pytest.mark.parametrize("set_up", ["cluster", "sentinel"])
+def test_the_same_if_that_replica_has_restarted_from_an_append_only_file_which_has_no_offset(set_up: str) -> None:
+    story = Story(set_up, "snapshot")
+    story.replica.command("CONFIG", "SET", "appendonly", "yes")
+    story.world.own_settings[story.replica.index] = {"appendonly": True}
+    story.add_jobs()
+    story.master.command("FLUSHALL")
+    story.add_jobs()
+    story.stop(story.replica)
+    story.stop(story.master, "kill")
+
+    story.replica.start()
+    story.world.run(3000)
+    story.master.start()
+
+    assert story.jobs_in_the_end() == [1, 1]
+
+
+@pytest.mark.parametrize("set_up", ["cluster", "sentinel"])
+@pytest.mark.parametrize(("files", "is_saved"), [("snapshot", True), ("aof", True), ("aof", False)])
+def test_a_master_yields_with_an_older_volume_on_which_it_was_emptied(set_up: str, files: str, is_saved: bool) -> None:
+    story = Story(set_up, files)
+    story.add_jobs()
+    story.master.command("LPOP", JOBS, 3)
+    if is_saved:
+        story.save()
+    story.world.run(500)
+    story.master.back_up()
+    story.add_jobs()
+    story.stop(story.master, "kill")
+
+    story.master.restore()
+    story.master.start()
+
+    assert story.jobs_in_the_end() == [1, 1]
+
+
+@pytest.mark.parametrize("set_up", ["cluster", "sentinel"])
+def test_a_stale_replica_is_not_ahead_because_its_master_has_counted_from_0_after_a_restart(set_up: str) -> None:
+    story = Story(set_up, "aof")
+    story.add_jobs()
+    cuts = {(story.master.ip, story.replica.ip), (story.replica.ip, story.master.ip)}
+    story.world.network.cut |= cuts
+    story.restart_master("kill")
+    story.world.run(3500)
+    assert story.master.command("LPOP", JOBS, 3) == [b"1", b"2", b"3"]
+    story.save()
+
+    story.restart_master("kill")
+    story.world.network.cut -= cuts
+
+    assert story.jobs_in_the_end() == [0, 0]
+
+
+@pytest.mark.parametrize("set_up", ["cluster", "sentinel"])
 @pytest.mark.parametrize("files", FILES)
 def test_a_master_that_has_lost_its_files_yields_also_after_it_has_written_empty_ones(set_up: str, files: str) -> None:
     story = Story(set_up, files)

@@ -1,7 +1,8 @@
 """The start's answer to one question: do the loaded files prove that a data set without keys is right?
 
-An append-only file has every write, so its proof is final. A snapshot proves it only up to its offset, because a crash
-can have lost later writes. See cluster/persistence/write_mark.py for the mark in the files.
+They prove it only up to their offset. A crash can have lost later writes, and the files can be of an older volume.
+An append-only file has its offset in the record of node/kept/origins.py. Without that record, its commands are final.
+See cluster/persistence/write_mark.py for the mark in the files.
 """
 
 from __future__ import annotations
@@ -19,14 +20,14 @@ _HEAD_BYTES: Final = 64
 
 
 def note_load(server: Server) -> None:
-    """Take the mark of an append-only file, or the offset of an emptied snapshot, at the end of the start's load."""
+    """Take the mark of an append-only file, and the offset of emptied files, at the end of the start's load."""
     mark, state, cluster = server.saving.saver.write_mark, server.replication.state, server.cluster
     if server.aof_adapter.has_loaded_aof:
-        folder = server.aof.folder
-        has_commands = any(folder.size(file.name) for file in folder.manifest.incrs)
-        mark.is_set |= has_commands or _has_annotation(server) or any(map(len, server.keyspace.databases))
+        mark.is_set |= _has_commands(server) or _has_annotation(server) or any(map(len, server.keyspace.databases))
+        # Offsets begin at 0 after each start with keys, so a stale replica can be furthest in an earlier history.
+        mark.loaded_offset = max((span.reach for span in state.ancestors), default=0)
     is_master = not state.is_replica if cluster is None else cluster.myself.is_master and cluster.rules.can_lose_data
-    if is_master and is_emptied_snapshot(server) and server.replication.feed.backlog is None:
+    if is_master and was_emptied(server) and server.replication.feed.backlog is None:
         # The stream goes on from there, under a new id. From 0, a stale replica would seem to be ahead.
         state.master_repl_offset = mark.loaded_offset
 
@@ -36,14 +37,22 @@ def has_logged_writes(server: Server) -> bool:
     return server.aof_adapter.has_loaded_aof and server.saving.saver.write_mark.is_set
 
 
-def is_emptied_snapshot(server: Server) -> bool:
-    """Return whether the start has loaded a snapshot whose keys were all deleted, or have expired.
+def was_emptied(server: Server) -> bool:
+    """Return whether the start has loaded files whose keys were all deleted, and that a replica can be ahead of.
 
     A server without save points does not keep its snapshot current, so that file proves nothing.
     """
-    settings, is_empty = server.settings, not any(map(len, server.keyspace.databases))
-    is_snapshot = not server.aof_adapter.has_loaded_aof
-    return bool(settings.save) and is_snapshot and is_empty and server.saving.saver.write_mark.is_set
+    mark = server.saving.saver.write_mark
+    if not mark.is_set or any(map(len, server.keyspace.databases)):
+        return False
+    if server.aof_adapter.has_loaded_aof:
+        return bool(mark.loaded_offset) or not _has_commands(server)
+    return bool(server.settings.save)
+
+
+def _has_commands(server: Server) -> bool:
+    folder = server.aof.folder
+    return any(folder.size(file.name) for file in folder.manifest.incrs)
 
 
 def _has_annotation(server: Server) -> bool:

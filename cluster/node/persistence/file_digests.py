@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.failover.lent_role import Files
 from cluster.machine import MACHINE
-from cluster.node.persistence.emptied_files import has_logged_writes, is_emptied_snapshot
+from cluster.node.persistence.emptied_files import has_logged_writes, was_emptied
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -48,14 +48,18 @@ def loaded_files(server: Server) -> Files:
         paths, is_leftover = [server.saving.path()], _is_snapshot_older_than_nodes_conf(server)
         return Files(
             *_digests(paths),
-            was_emptied=is_emptied_snapshot(server),
+            was_emptied=was_emptied(server),
             is_leftover=is_leftover,
             is_never_renewed=server.settings.appendonly and not server.settings.save,
             is_copy=_is_copy(paths[0]),
         )
-    has_writes = has_logged_writes(server)
     paths = _aof_paths(server)
-    return Files(*_digests(paths), has_writes=has_writes, is_copy=any(map(_is_copy, paths[:1])))
+    return Files(
+        *_digests(paths),
+        has_writes=has_logged_writes(server),
+        was_emptied=was_emptied(server),
+        is_copy=any(map(_is_copy, paths[:1])),
+    )
 
 
 def content_digest(paths: Iterable[str]) -> str:

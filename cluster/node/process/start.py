@@ -239,7 +239,7 @@ async def _load_data(server: Server) -> bool:
     if loaded:
         server.aof.rewrites.remove_history()
         emptied_files.note_load(server)
-        has_log, was_emptied = emptied_files.has_logged_writes(server), emptied_files.is_emptied_snapshot(server)
+        has_log, was_emptied = emptied_files.has_logged_writes(server), emptied_files.was_emptied(server)
         server.replication.engine.data_loaded(clock.monotonic_ms(), has_log=has_log, was_emptied=was_emptied)
     return loaded
 
