@@ -211,6 +211,7 @@ def test_a_stale_replica_is_not_ahead_because_its_master_has_counted_from_0_afte
     story.world.network.cut |= cuts
     story.restart_master("kill")
     story.world.run(3500)
+    story.master.inside(story.master.replication.feed.create_backlog)  # As for a second replica.
     assert story.master.command("LPOP", JOBS, 3) == [b"1", b"2", b"3"]
     story.save()
 
