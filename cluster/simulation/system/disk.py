@@ -4,6 +4,9 @@ Power cut   A file keeps its synced content. Of bytes that were appended later i
             the changes of names since the last sync of their folder, a first part lasts, as in a journal. A file that
             is renamed over another one has its content on disk first, as with ext4 and btrfs, unless
             ``flushes_at_rename`` is off.
+Failed sync As in Linux, the changed pages count as clean afterwards. Readers still see them, and the next sync succeeds
+            without writing them. After a power cut they have their former content, or zeros. A further change of such
+            a page saves the whole page. A failed sync of a folder loses nothing.
 """
 
 from __future__ import annotations
@@ -28,6 +31,8 @@ class Inode:
         self.changed_ns = now_ns
         self.data = bytearray()
         self.synced_data = b""
+        self.lost_pages: set[int] = set()
+        """The numbers of the pages that a failed sync has marked as clean, although the disk lacks them."""
         self.names: dict[str, Inode] = {}
         self.synced_names: dict[str, Inode] = {}
 
@@ -64,6 +69,8 @@ class Disk:
         """True while every change and every sync fails with EIO."""
         self.flushes_at_rename = True
         """False for a file system such as XFS, where a rename can reach the disk before the content does."""
+        self.page_bytes = 4096
+        """The size of a page, fixed from the first failed sync on. Small pages give holes in small files too."""
         self.free_bytes: int | None = None
         """The room for files to grow; None for no limit."""
         self.sync_ms = 0
@@ -120,6 +127,7 @@ class Disk:
         self._journal.clear()
         for _path, inode in self._walk(self._root, ""):
             inode.names = dict(inode.synced_names)
+            inode.data, inode.lost_pages = bytearray(self.written_back(inode)), set()
             least, most = len(inode.synced_data), len(inode.data)
             if rng is not None and inode.data != inode.synced_data and rng.random() < 0.5:
                 is_appended = inode.data.startswith(inode.synced_data)
@@ -152,9 +160,35 @@ class Disk:
             _put(folder.names, name, inode)
 
     def sync(self, inode: Inode) -> None:
-        inode.synced_data = bytes(inode.data)
+        inode.synced_data = self.written_back(inode)
         places = [place for place, changes in enumerate(self._journal) if any(one[0] is inode for one in changes)]
         self._commit(places[-1] + 1 if places else 0)
+
+    def fail_sync(self, inode: Inode) -> None:
+        """Mark the changed pages of a file as clean, without writing them."""
+        for page in self._pages(0, len(inode.data)):
+            if inode.data[self._span(page)] != inode.synced_data[self._span(page)]:
+                inode.lost_pages.add(page)
+
+    def make_dirty(self, inode: Inode, start: int, end: int) -> None:
+        """Note a change of these bytes, so that the next sync writes their pages."""
+        if inode.lost_pages and start < end:
+            inode.lost_pages.difference_update(self._pages(start, end))
+
+    def written_back(self, inode: Inode) -> bytes:
+        """Return the content that a file has on disk once the kernel has written all its dirty pages."""
+        if not inode.lost_pages:
+            return bytes(inode.data)
+        content, former = bytearray(inode.data), inode.synced_data[: len(inode.data)].ljust(len(inode.data), b"\0")
+        for page in inode.lost_pages:
+            content[self._span(page)] = former[self._span(page)]
+        return bytes(content)
+
+    def _pages(self, start: int, end: int) -> range:
+        return range(start // self.page_bytes, (end - 1) // self.page_bytes + 1)
+
+    def _span(self, page: int) -> slice:
+        return slice(page * self.page_bytes, (page + 1) * self.page_bytes)
 
     def _commit(self, count: int) -> None:
         for folder, name, inode in itertools.chain(*self._journal[:count]):

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
 from cluster.machine.files import Files, Mode, Path
 from cluster.simulation.system.descriptors import Descriptor, PipeEnd, os_error
 from cluster.simulation.system.disk import Inode
+from cluster.simulation.system.failing_calls import ERRORS, Call
 
 if TYPE_CHECKING:
     from cluster.simulation.system.process import SimulatedProcess
@@ -80,6 +81,20 @@ class SimulatedFiles(Files):
         else:
             checked()
 
+    def _meet_failure(self, call: Call, data: bytes = b"", on_error: Callable[[], None] = lambda: None) -> bytes:
+        """Count a call, and give it its planned outcome. Return the bytes that it takes."""
+        self.process.check_alive()
+        calls = self.process.host.failing_calls
+        if (failure := calls.count(call, len(data))) is None:
+            return data
+        if failure.outcome == "error":
+            on_error()
+            raise os_error(ERRORS[call])
+        if failure.outcome == "short":
+            return calls.first_part(data)
+        self.process.sleep(failure.late_ms / 1000)
+        return data
+
     def open(self, path: Path, flags: int, mode: int = 0o777) -> int:
         folder, name = self._place(path)
         if flags & os.O_CREAT and name not in folder.names:
@@ -120,15 +135,19 @@ class SimulatedFiles(Files):
         file = self.process.get(descriptor)
         if not isinstance(file, OpenFile):
             return self.process.write(file, bytes(data))
+        taken = self._meet_failure("write", bytes(data))
         if file.flags & os.O_APPEND:
             file.position = len(file.inode.data)
-        count = self.pwrite(descriptor, bytes(data), file.position)
+        count = self._write_at(file, taken, file.position)
         file.position += count
         return count
 
     def pwrite(self, descriptor: int, data: bytes, offset: int) -> int:
-        inode, disk = self.file(descriptor).inode, self._disk
-        if self.file(descriptor).flags & os.O_ACCMODE == os.O_RDONLY:
+        return self._write_at(self.file(descriptor), self._meet_failure("write", data), offset)
+
+    def _write_at(self, file: OpenFile, data: bytes, offset: int) -> int:
+        inode, disk = file.inode, self._disk
+        if file.flags & os.O_ACCMODE == os.O_RDONLY:
             raise os_error(errno.EBADF)
         self._change()
         if disk.free_bytes is not None and data:
@@ -138,6 +157,7 @@ class SimulatedFiles(Files):
             disk.free_bytes -= max(offset + len(data) - len(inode.data), 0)
         inode.data += bytes(max(offset - len(inode.data), 0))
         inode.data[offset : offset + len(data)] = data
+        disk.make_dirty(inode, offset, offset + len(data))
         inode.changed_ns = disk.unix_ns()
         return len(data)
 
@@ -149,6 +169,7 @@ class SimulatedFiles(Files):
 
     def _resize(self, inode: Inode, size: int) -> None:
         self._change()
+        self._disk.make_dirty(inode, size, len(inode.data))
         inode.data = inode.data[:size].ljust(size, b"\0")
         inode.changed_ns = self._disk.unix_ns()
 
@@ -156,6 +177,7 @@ class SimulatedFiles(Files):
         inode = self.file(descriptor).inode
         megabytes = max(len(inode.data) - len(inode.synced_data), 0) >> 20
         self.process.sleep((self._disk.sync_ms + megabytes * self._disk.sync_ms_per_mb) / 1000)
+        self._meet_failure("sync", on_error=lambda: self._disk.fail_sync(inode))
         self._change(lambda: self._disk.sync(inode), is_seen=inode.is_folder)
 
     def sync_data(self, descriptor: int) -> None:
@@ -180,9 +202,10 @@ class SimulatedFiles(Files):
         def move() -> None:
             inode, (folder, name) = self._find(source), self._place(target)
             if name in folder.names and self._disk.flushes_at_rename:
-                inode.synced_data = bytes(inode.data)
+                inode.synced_data = self._disk.written_back(inode)
             self._disk.change_names([(*self._place(source), None), (folder, name, inode)])
 
+        self._meet_failure("rename")
         self._change(move, is_seen=True)
 
     def link(self, source: Path, target: Path) -> None:

@@ -12,6 +12,7 @@ from random import Random
 from typing import Final
 
 from cluster.simulation.system.disk import Disk
+from cluster.simulation.system.failing_calls import LATE_MS, Call, FailingCalls, Failure, Outcome
 from cluster.simulation.system.network import Endpoint, Network
 from cluster.simulation.system.process import SimulatedProcess
 from cluster.simulation.system.threads import NEVER_MS
@@ -34,6 +35,7 @@ class Host:
         self.unix_offset_ms = UNIX_OFFSET_MS - self.clock_offset_ms
         self._clock_gain = self._gains_since_ms = 0
         self.disk = Disk(self.unix_ns)
+        self.failing_calls = FailingCalls(self.scheduler, self.rng)
         self.child_ms = 20
         """The time for which a forked child runs."""
         self.thread_ms = 2
@@ -124,6 +126,15 @@ class Host:
     def crash_later(self, calls: int, *, cuts_power: bool = False) -> None:
         """End the process after so many further writes, sends, syncs and renames."""
         self.process.calls_until_crash, self.process.on_crash = calls, self.cut_power if cuts_power else self.kill
+
+    def fail_call(self, call: Call, outcome: Outcome, after: int = 0, *, late_ms: int = LATE_MS) -> Failure:
+        """Give one call this outcome, after so many others of its kind.
+
+        The result tells later whether the call has come. Raises ValueError for a pair such as a short sync.
+        """
+        failure = Failure(call, outcome, after, late_ms)
+        self.failing_calls.plan(failure)
+        return failure
 
     def cut_power(self) -> None:
         """Switch the machine off. Its connections are not closed, and what was not synced may be lost."""
