@@ -50,9 +50,9 @@ class Files:
     was_emptied: bool = False
     """At a start: files whose keys were deleted or have expired. They show that only up to their offset."""
     is_leftover: bool = False
-    """At a start: a snapshot that is older than nodes.conf, so no operator has just put it in place."""
-    is_never_renewed: bool = False
-    """At a start: a snapshot in place of a missing append-only file, on a node without save points."""
+    """At a start: a snapshot that no operator has just put in place, as one that is older than nodes.conf."""
+    lacks_later_writes: bool = False
+    """At a start: a snapshot for a missing append-only file that had the later writes, or without save points."""
     is_copy: bool = False
     """At a start: the times of the files suggest that they were copied here. This never makes a node erase keys."""
 
@@ -108,7 +108,7 @@ class LentRole:
         self._forget_stop()
         if is_replaced or loaded.content in digests:
             return []
-        is_unwanted = loaded.is_leftover and (myself.risk == risks.SAVES_NOTHING or loaded.is_never_renewed)
+        is_unwanted = loaded.is_leftover and (myself.risk == risks.SAVES_NOTHING or loaded.lacks_later_writes)
         return [node for node in myself.replicas if is_unwanted or node.node_id == state.lender_id]
 
     def _forget_stop(self) -> None:

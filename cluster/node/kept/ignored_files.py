@@ -195,6 +195,14 @@ class IgnoredFiles:
         except OSError:
             return False
 
+    def has_snapshot_lost_its_aof(self) -> bool:
+        """Return whether the start has loaded a snapshot whose later writes were in an AOF that is gone."""
+        try:
+            is_loaded = self._server.aof_adapter.has_loaded_snapshot
+            return is_loaded and _stamp_of(read_head(self._server.saving.path())).state == AofState.ON.value
+        except OSError:
+            return False
+
     def review(self) -> None:
         """Keep the file that the start has ignored, unless a rule finds its keys. Call this before any write."""
         server = self._server
@@ -307,12 +315,15 @@ class IgnoredFiles:
             snapshot = _facts_of([path], head, is_empty=head.is_empty)
         aof_heads = [read_head(each) for each in aof_paths]
         aof = _facts_of(aof_paths, aof_heads[0], is_empty=all(each.is_empty for each in aof_heads))
-        words = head.aux.get(AOF_FIELD, b"").decode("latin-1").split()
-        stamp = Stamp(*words) if len(words) == len(Stamp._fields) else Stamp()
-        return Folder(snapshot, aof, self._aof_end(), stamp, self._read_note())
+        return Folder(snapshot, aof, self._aof_end(), _stamp_of(head), self._read_note())
 
     def _compare(self) -> Match:
         return compare(self._server.saving.path(), self._server.keyspace)
+
+
+def _stamp_of(head: SnapshotHead) -> Stamp:
+    words = head.aux.get(AOF_FIELD, b"").decode("latin-1").split()
+    return Stamp(*words) if len(words) == len(Stamp._fields) else Stamp()
 
 
 def _facts_of(paths: list[str], first: SnapshotHead, *, is_empty: bool) -> FileFacts:

@@ -46,12 +46,14 @@ def loaded_files(server: Server) -> Files:
     """Return the files that the start has loaded."""
     if not server.aof_adapter.has_loaded_aof:
         paths, is_leftover = [server.saving.path()], _is_snapshot_older_than_nodes_conf(server)
+        is_copy, has_lost_aof = _is_copy(paths[0]), server.ignored_files.has_snapshot_lost_its_aof()
+        is_never_renewed = server.settings.appendonly and not server.settings.save
         return Files(
             *_digests(paths),
             was_emptied=was_emptied(server),
-            is_leftover=is_leftover,
-            is_never_renewed=server.settings.appendonly and not server.settings.save,
-            is_copy=_is_copy(paths[0]),
+            is_leftover=is_leftover or (has_lost_aof and not is_copy),
+            lacks_later_writes=is_never_renewed or has_lost_aof,
+            is_copy=is_copy,
         )
     paths = _aof_paths(server)
     return Files(

@@ -192,6 +192,39 @@ def test_a_master_without_save_points_yields_if_it_has_only_an_old_snapshot() ->
 
 
 @pytest.mark.slow
+def test_a_master_that_has_lost_its_aof_does_not_give_its_replica_an_old_snapshot() -> None:
+    world = World(1, 0, appendonly=True, save="3600 1", cluster_node_timeout=5000)
+    world.start_cluster(3, 1)
+    master, replica = world.nodes[0], world.nodes[3]
+    for request in ("SET b old", "SAVE", "SET b new"):
+        master.command(*request.split())
+        world.run(1500)
+    master.kill()
+    for path in master.disk.files(AOF_FOLDER):
+        master.disk.write(path, None)
+    master.start()
+    world.run(8000)
+    assert replica.state.myself.is_master and replica.command("GET", "b") == b"new"
+
+
+@pytest.mark.slow
+def test_a_member_that_has_lost_its_aof_elects_no_master_with_its_old_snapshot() -> None:
+    shard = ShardHarness(appendfsync="always", save="3600 1")
+    master, witness, absent = shard.nodes
+    witness.command("SAVE")
+    absent.kill()
+    master.command("SET", "order", "paid", wait_ms=100)
+    master.kill()
+    witness.kill()
+    for path in witness.disk.files(AOF_FOLDER):
+        witness.disk.write(path, None)
+    witness.start()
+    absent.start()
+    shard.run(4000)
+    assert not witness.leads and not absent.leads
+
+
+@pytest.mark.slow
 def test_the_new_aof_has_the_ledger_of_the_snapshot() -> None:
     world = World(1, 0, appendonly=False, save="3600 1", cluster_node_timeout=5000, cluster_crash_timeout=0)
     world.start_cluster(3, 0)
