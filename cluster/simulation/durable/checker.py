@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final
 
+from cluster.durability.lineage import is_unused
 from cluster.durability.records import Kind, decode_note
 from cluster.durability.shard import MODULE_ID
 from cluster.gossip.messages import Message, MessageType, Module
@@ -86,7 +87,7 @@ class DurableChecker(Checker):
             return
         if self._masters.setdefault((shard.charter.shard_id, shard.term), node) is not node:
             self.fail(f"{node} is the second master of term {shard.term}")
-        if node.server.kept.is_writing:
+        if node.server.kept.is_writing and is_unused(shard.charter):
             return  # A taker waits for that child before it deletes the keys of slots that have left.
         owners, myself = node.state.owners, node.state.myself
         for slot in BUSY_SLOTS:
