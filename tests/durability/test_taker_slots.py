@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import pytest
 
 from cluster.failover.operations import FailoverMode
+from cluster.gossip.messages import MessageType
 from cluster.simulation.clients.keys import log_key
 from cluster.simulation.durable.node import DurableNode
 from cluster.simulation.operators.tool import Tool, contact
@@ -312,6 +313,37 @@ def test_no_former_member_takes_over_from_a_later_master_that_is_not_durable(rol
     assert f"gone on without this node, and node {successor.node_id}" in story.take_over(former)
 
     assert successor.state.myself.is_master and story.values(former) == [1]
+
+
+@pytest.mark.parametrize("has_begun_anew", [False, True], ids=["ordinary master is away", "durable anew"])
+def test_no_former_member_takes_over_while_a_replica_of_a_later_master_answers(has_begun_anew: bool) -> None:
+    story, successor = gone_on_without_durable_writes()
+    story.start(story.taker)
+    story.until(lambda: story.taker.replication.state.link_up)
+    if has_begun_anew:
+        story.run(TIMEOUT_MS)
+        order(successor, "CONFIG", "SET", "durable-writes", "yes")
+    story.start(story.heir)
+    story.world.meet(story.heir, successor)
+    story.run(TIMEOUT_MS)
+    if not has_begun_anew:
+        successor.kill()
+
+    assert f"gone on without this node, and node {story.taker.node_id}" in story.take_over(story.heir)
+
+    assert story.values(story.taker) == [1]
+
+
+def test_no_node_takes_over_while_another_master_claims_its_slot_under_a_smaller_epoch() -> None:
+    story = Story(is_other_durable=False)
+    story.master.inside(story.master.engine.context.take_next_epoch)
+    story.run(TIMEOUT_MS)
+    for node in (story.master, story.heir, *story.others[1:]):
+        node.kill()
+    order(story.other, "DEBUG", "DROP-CLUSTER-PACKET-FILTER", MessageType.UPDATE.value)
+    story.other.inside(lambda: story.other.engine.context.assign_slot(SLOT, story.other.state.myself))
+
+    assert f"does not agree yet whether node {story.other.node_id} has slot {SLOT}" in story.take_over(story.taker)
 
 
 @pytest.mark.parametrize("command", ["check", "doctor"])

@@ -10,10 +10,12 @@ import pytest
 import redis
 from redis.cluster import parse_cluster_shards, parse_cluster_slots
 
+from tests.support.clusters import ClusterFixture, key_slot
 from tests.support.durable import DurableCluster
 from tests.support.ports import lease_port
 from tests.support.sentinels import NAME, SentinelGroup
 from tests.support.servers import Server
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.slow
 
@@ -137,6 +139,28 @@ def test_the_reports_of_a_cluster_and_of_its_plain_ports(dialect: str) -> None:
             assert unreadable(node.port, OF_A_NODE | OF_A_CLUSTER) == []
         plain_port = int(master.call("CONFIG", "GET", "cluster-plain-port")[1])
         assert unreadable(plain_port, OF_A_NODE | OF_SENTINELS) == []
+
+
+def test_the_reports_during_a_move_and_with_a_kept_file() -> None:
+    reports = OF_EVERY_PROCESS | {name: read for name, read in OF_A_CLUSTER.items() if name != "CLUSTER SLOTS"}
+    with ClusterFixture(masters=2, save="3600 1") as cluster:
+        source, target = cluster.calm().nodes
+        target_id = target.call("CLUSTER", "MYID")
+        source.call("SET", "b", "only copy")
+        target.call("CLUSTER", "SETSLOT", key_slot(b"b"), "NODE", target_id)
+        target.call("CLUSTER", "BUMPEPOCH")
+        eventually(lambda: "missing" in str(source.info("persistence").get("kept_file0")))
+        source.call("DEBUG", "SLOTMIGRATION", "PREVENT-PAUSE", 1)
+        source.call("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 9, "NODE", target_id)
+        eventually(lambda: target.call("CLUSTER", "GETSLOTMIGRATIONS"))
+        target.call("CLUSTER", "SETSLOT", 10, "IMPORTING", source.call("CLUSTER", "MYID"))
+        source.call("CLUSTER", "SETSLOT", 10, "MIGRATING", target_id)
+
+        reports["CLUSTER GETSLOTMIGRATIONS"] = lambda client: client.execute_command("CLUSTER GETSLOTMIGRATIONS")
+        reports["open slots"] = lambda client: any(node["migrations"] for node in client.cluster("NODES").values())
+        assert unreadable(target.port, reports) == []
+        reports["kept files"] = lambda client: client.info("persistence")["kept_file0"]["name"]
+        assert unreadable(source.port, reports) == []
 
 
 def test_the_reports_of_sentinels_and_of_their_servers() -> None:
