@@ -6,6 +6,7 @@ Invariants  A member votes once in a term, for a candidate whose position and ch
 Exception   If all members vote, positions from files that were not synced count too. The winner then has all that is
             left in the shard.
             No node without complete data is a candidate, also not the only member. takeover.py has the operator's way.
+            No node is a candidate against a master that has got the shard's slots in its absence (later_owners.py).
 Roles       After a stop of the whole cluster, the replicas leave the first election to their master for a while.
 Spec        Raft (Ongaro and Ousterhout) with PreVote. Charters spread and are compared as in "Design and Analysis of a
             Logless Dynamic Reconfiguration Protocol" (Schultz and others).
@@ -18,6 +19,7 @@ from typing import Final
 from cluster.causes import Cause, Loss
 from cluster.durability import lineage, slots
 from cluster.durability.commits import Commits
+from cluster.durability.later_owners import LaterOwners
 from cluster.durability.records import Kind, Memory, Note
 from cluster.durability.shard import Shard
 from cluster.durability.takeover import Takeover
@@ -42,6 +44,10 @@ TOO_FEW_MEMBERS: Final = (
     "too many members are away or have lost their data. Start them, unless another master serves the slots. If they "
     "cannot return, send CLUSTER FAILOVER TAKEOVER to the member with the greatest durable_position."
 )
+GO_ON_WITH_THE_REST: Final = (
+    "Otherwise start its other members. If they elect no master, send CLUSTER FAILOVER TAKEOVER to the member with the "
+    "greatest durable_position, which goes on with the other slots."
+)
 OTHER_SHARD: Final = (
     "my master {} leads another durable shard now. If that master serves, copy my files, send me CLUSTER RESET and "
     "add me again. Otherwise start the other members of my shard."
@@ -55,7 +61,8 @@ class Election:
         self._shard = shard
         self._ctx = shard.ctx
         self._commits = commits
-        self.takeover = Takeover(shard)
+        self.later_owners = LaterOwners(shard)
+        self.takeover = Takeover(shard, self.later_owners)
         self._answers: dict[str, Memory] = {}
         self._asked: tuple[Kind, int] | None = None
         """The kind and the term of the answers that this node collects."""
@@ -175,6 +182,8 @@ class Election:
             return False
         if shard.has_resigned and self._ctx.age_ms(shard.resigned_ms) < RETIREMENT_MS and not state.manual.can_start:
             return False
+        if self.later_owners.is_listening() or self.later_owners.objection():
+            return False
         is_willing = state.myself.is_master or state.manual.can_start or not state.myself.is_nofailover
         return is_willing and shard.my_id in shard.charter.members
 
@@ -264,6 +273,8 @@ class Election:
     def _advice(self) -> str:
         if self._declined is not None and self._ctx.age_ms(self._declined[1]) < COMPLAIN_MS:
             return OTHER_SHARD.format(self._declined[0].node_id)
+        if objection := self.later_owners.objection():
+            return f"{objection} {GO_ON_WITH_THE_REST}"
         return TOO_FEW_MEMBERS
 
     def _describe_loss(self) -> str:

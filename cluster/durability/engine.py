@@ -47,6 +47,8 @@ HEARTBEAT_MS_MAX: Final = 500
 HEARTBEATS_PER_TIMEOUT: Final = 4
 OUTBID_MS: Final = 500
 """The least time between two config epochs with which a master defends its slots."""
+WARN_MS: Final = 5000
+"""The time for which a replica leaves its master to begin durable writes, before it warns that its value is ignored."""
 
 NO_MASTER: Final = b"CLUSTERDOWN The durable shard has no elected master"
 NO_MAJORITY: Final = b"CLUSTERDOWN The master does not reach a majority of its durable shard"
@@ -87,11 +89,14 @@ class Durability:
         self._outbid_ms: int | None = None
         """The time since which another node claims slots of this master under a greater epoch."""
         self._defended_ms = 0
+        self._objection = ""
+        """The last reason in the log for which this master has not defended its slots."""
         self._reminded_ms = 0
         self._foreign_id = ""
         self.dropped_mode = ""
         """The value that this node had as a replica of an ordinary shard, from its promotion until the next order."""
         self._has_warned = False
+        self._ignored_since_ms = 0
         self.is_gathering = False
         """True if the writes of this pass wait for the next mark, and with them all replies that show data."""
         if ctx.state.durable_record:
@@ -99,6 +104,8 @@ class Durability:
                 self.shard.load(ctx.state.durable_record)
             except ValueError as damage:
                 raise ConfigError(f"{CORRUPTED} (durableShard: {damage})") from damage
+        if self.shard.is_active:
+            self._election.later_owners.note_start()
         self.storage = Storage(self.shard)
         self.failed_commands = FailedCommands(self.shard)
         ctx.handlers[MessageType.MODULE] = self._on_message
@@ -194,6 +201,8 @@ class Durability:
             if shard.charter.members is not members:
                 self._invariants.check_members(members)
             if shard.charter.mode == "no" and self.commits.do_all_agree():
+                if shard.charter.parents:  # A former majority that has missed the takeover elects under its epoch.
+                    self._ctx.take_next_epoch()
                 shard.end()
             elif self.commits.is_mark_due and (not shard.yields_to_heirs or self.commits.is_greeted()):
                 self.is_gathering = shard.charter.mode == "yes" and self.commits.expects_ack(now_ms)
@@ -257,9 +266,7 @@ class Durability:
         stream_reserve.review(self.shard)
         if self.shard.has_ended:
             self.shard.tell([node for node in self._ctx.state.myself.replicas if node.rules is DURABLE], Kind.NEWS)
-        if not self._has_warned and self._replication.state.link_up and self.ignored_mode:
-            self._has_warned = True
-            self.shard.log(IGNORED.format(self.ignored_mode))
+        self._warn_of_ignored_mode()
         if not self.is_wanted and not self.orders.are_waiting:
             return
         self._follow_orders()
@@ -270,6 +277,13 @@ class Durability:
         if self.shard.leads and self.shard.position[1]:
             self._tend_term()
         self._ctx.emit(FinishPass())
+
+    def _warn_of_ignored_mode(self) -> None:
+        is_ignored = self._replication.state.link_up and self.ignored_mode
+        self._ignored_since_ms = (self._ignored_since_ms or self._ctx.now_ms) if is_ignored else 0
+        if is_ignored and not self._has_warned and self._ctx.age_ms(self._ignored_since_ms) >= WARN_MS:
+            self._has_warned = True
+            self.shard.log(IGNORED.format(self.ignored_mode))
 
     def _tend_term(self) -> None:
         """Show the replicas that this master lives, call those that do not answer, and defend the slots."""
@@ -303,7 +317,11 @@ class Durability:
         Older acknowledgements can arrive after a partition, in which a successor has moved the slots away.
         """
         ctx = self._ctx
-        if self.commits.has_majority_since(max(outbid_ms, ctx.now_ms - max(OUTBID_MS, ctx.node_timeout_ms // 2))):
+        if objection := self._election.later_owners.objection():
+            if objection != self._objection:
+                self.shard.log(f"I do not defend my slots, because {objection}")
+            self._objection, self._defended_ms = objection, ctx.now_ms
+        elif self.commits.has_majority_since(max(outbid_ms, ctx.now_ms - max(OUTBID_MS, ctx.node_timeout_ms // 2))):
             self._outbid_ms, self._defended_ms = None, ctx.now_ms
             ctx.take_next_epoch()
             self.shard.log(f"another node claims my slots. New configEpoch set to {ctx.state.myself.config_epoch}")
@@ -327,6 +345,7 @@ class Durability:
             self.shard.charter = self.shard.charter._replace(mode="no", position=(self.shard.term + 1, 0))
             self.shard.end()
         if self.shard.is_active and is_gossip:
+            self._election.later_owners.on_gossip(sender, header)
             self._election.takeover.slots.on_gossip(sender, header)
             if self.shard.leads and is_unused(self.shard.charter):
                 self._election.takeover.slots.yield_to(sender, header)

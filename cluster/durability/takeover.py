@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
+from cluster.durability.later_owners import LaterOwners
 from cluster.durability.records import Kind, Memory, Note, Position
 from cluster.durability.shard import Shard
 from cluster.durability.takeover_cases import Hearing, Verdict, verdict_of
@@ -39,8 +40,9 @@ class _Answer(NamedTuple):
 class Takeover:
     """The answers that one node has collected since an operator's order."""
 
-    def __init__(self, shard: Shard) -> None:
+    def __init__(self, shard: Shard, later_owners: LaterOwners) -> None:
         self._shard = shard
+        self._later_owners = later_owners
         self.slots = TakerSlots(shard)
         self._order: ManualFailoverState | None = None
         self._until_ms = 0
@@ -91,7 +93,7 @@ class Takeover:
         voters = [answer.memory for answer in answers.values() if answer.position <= mine.position]
         hearing = Hearing(
             has_master=len(answers) >= shard.charter.quorum and any(answer.leads for answer in answers.values()),
-            can_be_elected=mine.has_data and shard.is_enough(voters),
+            can_be_elected=mine.has_data and shard.is_enough(voters) and not self._later_owners.objection(),
             is_stopped=shard.exile is not None,
             is_loading=shard.is_loading,
             awaits_member=bool(silent) and ctx.now_ms < self._until_ms,

@@ -75,6 +75,10 @@ def test_a_value_without_effect_is_shown_also_after_a_promotion_until_an_order_d
     assert (heir.shard.is_active, ignored_by(heir)) == (order == "yes", b"")
 
 
+def test_the_replicas_of_a_new_durable_shard_warn_of_no_ignored_value() -> None:
+    assert not [line for line in ShardHarness(shards=2).logs() if "has no effect" in line]
+
+
 def test_at_the_ok_of_yes_all_nodes_have_stored_one_charter_under_a_new_id() -> None:
     shard = ordinary_shard()
     master, *replicas = shard.nodes

@@ -30,6 +30,10 @@ _REPLACED_ADVICE = (
     "stop it, and keep its files; do not start its other members, because their majority would take the slots and the "
     "keys from {}"
 )
+_OUTBID_ADVICE = (
+    "start its members where they reach {}, which has some of its slots now; if it still elects no master, send "
+    "CLUSTER FAILOVER TAKEOVER to the member with the greatest durable_position, which goes on with the other slots"
+)
 _DISK_ADVICE = "make room on its disk, or repair the disk; the node then returns by itself"
 _AHEAD_ADVICE = "start the other members, or send CLUSTER FAILOVER TAKEOVER to this node"
 
@@ -204,6 +208,8 @@ def _majority_advice(
         return _REPLACED_ADVICE.format(", ".join(str(node.address) for node in heirs))
     if not with_bad_disk.isdisjoint(members):
         return "repair the disks of its members"
+    if heirs:
+        return _OUTBID_ADVICE.format(", ".join(str(node.address) for node in heirs))
     return _NO_MAJORITY_ADVICE if len(members) > 1 else "add a replica"
 
 

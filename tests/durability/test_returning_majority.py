@@ -1,0 +1,134 @@
+"""A majority that starts again after an operator has given it up, and has given its slots to other masters."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.simulation.clients.keys import log_key
+from cluster.simulation.durable.node import DurableNode
+from cluster.simulation.operators.tool import Tool, contact
+from tests.durability.harness import SLOT, TIMEOUT_MS
+from tests.durability.test_takeover import has_logged
+from tests.durability.test_taker_slots import KEPT, Story, order
+
+pytestmark = pytest.mark.slow
+
+LATER_KEY = log_key(SLOT) + b":later"
+
+
+def resharded_after_takeover() -> tuple[Story, DurableNode]:
+    """Return a story in which the taker has got a replica, and has moved SLOT to the other shard; and that replica."""
+    story = Story(is_other_durable=False)
+    story.master.kill()
+    story.heir.kill()
+    assert not story.take_over(story.taker)
+    spare, taker = story.nodes[story.world.add_node().index], contact(story.taker)
+    story.until(lambda: spare.has_started)
+    assert Tool(story.world).call("add-node", contact(spare), taker, "--master-id", taker) == 0
+    story.move(SLOT, story.taker, story.other)
+    order(story.other, "SET", LATER_KEY, "only copy")
+    return story, spare
+
+
+def assert_other_serves_its_slot(story: Story) -> None:
+    assert story.owners(SLOT, story.others) == {story.other.node_id}
+    assert order(story.other, "EXISTS", LATER_KEY, log_key(SLOT)) == 2
+
+
+def test_the_old_members_leave_a_slot_that_the_taker_has_moved() -> None:
+    story, _ = resharded_after_takeover()
+    for node in (story.master, story.heir):
+        story.cut_between(node, story.taker)
+
+    story.start(story.master, story.heir)
+    story.run(5 * TIMEOUT_MS)
+    story.mend()
+    story.run(5 * TIMEOUT_MS)
+
+    assert_other_serves_its_slot(story)
+    assert story.taker.admits_clients()
+
+
+def test_a_master_that_was_elected_before_it_heard_the_owner_does_not_outbid_it() -> None:
+    story, _ = resharded_after_takeover()
+    story.cut(story.master, story.heir)
+    story.start(story.master, story.heir)
+    leader = story.elected([story.master, story.heir])
+    for node in story.nodes:
+        if node not in (story.master, story.heir, *story.others):
+            node.kill()
+
+    story.mend()
+    story.run(5 * TIMEOUT_MS)
+
+    assert story.owners(SLOT, story.others) == {story.other.node_id} and story.values(story.other) == [1]
+    assert story.values(leader) == [1]
+    assert has_logged(leader, f"master {story.other.node_id} has got slot {SLOT}")
+
+
+def test_a_master_that_has_restarted_still_defends_its_slots_against_a_new_claim() -> None:
+    story = Story(is_other_durable=False)
+    for node in story.members:
+        node.kill()
+    story.start(*story.members)
+    leader = story.elected(story.members)
+    story.run(TIMEOUT_MS)
+    context = story.other.engine.context
+    story.other.inside(lambda: (context.assign_slot(SLOT, story.other.state.myself), context.take_next_epoch()))
+
+    story.run(3 * TIMEOUT_MS)
+
+    assert story.owners(SLOT, story.nodes) == {leader.node_id}
+
+
+def test_the_old_members_go_on_with_their_other_slots_by_the_advice_of_log_and_tool() -> None:
+    story, spare = resharded_after_takeover()
+    story.taker.kill()
+    spare.kill()
+    story.start(story.master, story.heir)
+    story.run(12 * TIMEOUT_MS)
+    assert has_logged(story.master, f"master {story.other.node_id} has got slot {SLOT}")
+    tool = Tool(story.world)
+    assert tool.call("check", contact(story.master)) == 1
+    assert "if it still elects no master" in " ".join(" ".join(tool.lines).split())
+
+    assert not story.take_over(story.master)
+
+    story.until(lambda: story.master.admits_clients() and story.other.accepts_queries())
+    assert_other_serves_its_slot(story)
+    assert story.owners(KEPT, story.others) == {story.master.node_id}
+
+
+def test_the_old_members_leave_the_slots_that_fix_has_given_away() -> None:
+    story = Story(is_other_durable=False)
+    for node in story.members:
+        node.kill()
+    story.run(3 * TIMEOUT_MS)
+    for words in (("DELSLOTSRANGE", 0, 8191), ("ADDSLOTSRANGE", 0, 8191), ("BUMPEPOCH",)):  # The steps of fix.
+        order(story.other, "CLUSTER", *words)
+    story.until(story.other.accepts_queries)
+    order(story.other, "SET", LATER_KEY, "only copy")
+
+    story.start(*story.members)
+    story.run(5 * TIMEOUT_MS)
+
+    assert order(story.other, "EXISTS", LATER_KEY) == 1
+    assert [story.values(node) for node in story.members] == [[1], [1], [1]]
+
+
+def test_the_old_members_leave_the_slots_of_a_taker_that_has_ended_durable_writes() -> None:
+    story = Story(1)
+    story.master.kill()
+    story.heir.kill()
+    assert not story.take_over(story.taker)
+    order(story.taker, "CONFIG", "SET", "durable-writes", "no")
+    story.until(story.taker.accepts_queries)
+    order(story.taker, "SET", LATER_KEY, "only copy")
+    story.cut(story.taker)
+    story.start(story.master, story.heir)
+    story.elected([story.master, story.heir])
+
+    story.mend()
+    story.run(5 * TIMEOUT_MS)
+
+    assert order(story.taker, "EXISTS", LATER_KEY) == 1
