@@ -141,6 +141,7 @@ PAST_THE_EDGE = re.compile(
     r"open|socket\.(socket|socketpair|create_connection|getaddrinfo)|select\.\w+|fcntl\.\w+|secrets\.\w+"
     r"|trio\.(run|to_thread\.\w+|lowlevel\.(wait_(readable|writable)|notify_closing))|signal\.signal"
     r"|time\.(time|monotonic|perf_counter|thread_time|sleep)\w*|random\.SystemRandom"
+    r"|time\.localtime|platform\.\w+|resource\.getrusage|(system\.)?(resident_bytes|local_port_count)"
     r"|os\.path\.(\w*exists|is(dir|file)|get\w+|abspath|realpath)"
     r"|os\.(?!path\.|strerror|fs(en|de)code|fspath|environ|sysconf|get(euid|groups)|isatty|register_at_fork)\w+"
 )
@@ -155,6 +156,7 @@ NOT_SIMULATED = {
     "node/process/oom_score.py": "oom-score-adj",
     "node/process/shutdown.py": "DEBUG RESTART",
     "node/process/supervision.py": "systemd and upstart",
+    "node/process/system_checks.py": "--check-system",
     "node/process/watchdog.py": "watchdog-period",
     "node/sentinel/scripts.py": "a Sentinel's scripts",
     "node/tls/reasons.py": "TLS",

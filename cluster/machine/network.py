@@ -47,6 +47,9 @@ class Network:
         """Look up the addresses for a stream socket. This blocks, unless ``host`` is a number."""
         return list(socket.getaddrinfo(host, port, family, socket.SOCK_STREAM, flags=flags))
 
+    def local_port_count(self) -> int:
+        return system.local_port_count()
+
     def new_epoll(self) -> system.Epoll | None:
         return system.new_epoll()
 

@@ -1,16 +1,20 @@
-"""The process: its id, randomness, signals, threads, children, memory and end."""
+"""The process: its id, randomness, signals, threads, children, memory, limits, platform and end."""
 
 from __future__ import annotations
 
 import gc
 import os
+import platform
 import random
 import resource
 import signal
+import sys
 import threading
+import time
 from collections.abc import Callable, Collection
+from functools import cached_property
 from types import FrameType
-from typing import Final, NoReturn, TypeAlias
+from typing import Final, NamedTuple, NoReturn, TypeAlias
 
 from cluster import system
 
@@ -22,11 +26,46 @@ _IGNORED_IN_CHILD: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 _DEFAULT_IN_CHILD: Final = (signal.SIGUSR1, signal.SIGUSR2, signal.SIGCHLD, signal.SIGALRM)
 
 
+class Platform(NamedTuple):
+    """The facts about machine and interpreter that INFO shows."""
+
+    operating_system: str
+    arch_bits: int
+    polling_call: str
+    python_version: str
+    memory_bytes: int
+    """The physical memory; 0 if it is unknown."""
+
+
 class Process:
     """This process."""
 
     owns_interpreter = True
     """False if other nodes share it. A node then leaves alone the garbage collector, the title and the limits."""
+
+    @cached_property
+    def platform(self) -> Platform:
+        try:
+            memory_bytes = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGESIZE")
+        except (ValueError, OSError):
+            memory_bytes = 0
+        name = f"{platform.system()} {platform.release()} {platform.machine()}"
+        arch_bits = 64 if sys.maxsize > 2**32 else 32
+        return Platform(name, arch_bits, system.POLLING_CALL, platform.python_version(), memory_bytes)
+
+    def program(self) -> str:
+        """Return the first word of the command line."""
+        return sys.argv[0]
+
+    def local_time(self, unix_s: int) -> time.struct_time:
+        return time.localtime(unix_s)
+
+    def descriptor_limit(self) -> int:
+        """Return the limit of open files, which may be ``RLIM_INFINITY``."""
+        return resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+
+    def address_of(self, thing: object) -> int:
+        return id(thing)
 
     def pid(self) -> int:
         return os.getpid()

@@ -25,6 +25,7 @@ import attrs
 from cluster import clock
 from cluster.dialects.table import IN_ALL
 from cluster.simulation.runs import ALL_SCENARIOS, SENTINELS, Run, as_test, failure_of, plan_run, run, shorten
+from cluster.simulation.system.hashes import fix_hashes
 
 LAST_LINES = 40
 
@@ -160,6 +161,7 @@ def _try(scenario: str, plan: Run, options: argparse.Namespace) -> bool:
 
 
 if __name__ == "__main__":
+    fix_hashes()
     gc.freeze()  # The collector would take a fifth of the time: each start of a node makes many objects.
     gc.set_threshold(200_000, 2, 2)
     sys.exit(main(sys.argv[1:]))

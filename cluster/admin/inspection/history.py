@@ -23,6 +23,7 @@ from cluster.admin.nodes.view import ClusterNode, load_view, read_nodes, report_
 from cluster.admin.printable import printable_name
 from cluster.history import wording
 from cluster.history.events import Event, Kind, Party
+from cluster.machine import MACHINE
 
 
 @attrs.frozen
@@ -110,7 +111,7 @@ def _show(console: Console, event: Event) -> None:
 
 
 def _local_time(unix_ms: int) -> str:
-    return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(unix_ms // 1000)) + f".{unix_ms % 1000:03}"
+    return time.strftime("%Y-%m-%d %H:%M:%S", MACHINE.process.local_time(unix_ms // 1000)) + f".{unix_ms % 1000:03}"
 
 
 def _party(party: Party) -> dict[str, str]:

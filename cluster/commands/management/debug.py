@@ -24,6 +24,7 @@ from cluster.keyspace.effects import ReplicasOnly
 from cluster.keyspace.hashes import HashValue
 from cluster.keyspace.sorted_sets import SortedSetValue
 from cluster.keyspace.strings import INT64_MAX
+from cluster.machine import MACHINE
 from cluster.native.members import in_order
 from cluster.persistence.dump_payload import dump
 from cluster.resp.encode import OK, array, bulk, error, integer, simple
@@ -307,7 +308,7 @@ def _object(client: Session, arguments: list[bytes]) -> bytes:
     return simple(
         b"Value at:%#x refcount:%d encoding:%b serializedlength:%d lru:%d lru_seconds_idle:%d"
         % (
-            id(client.db),
+            MACHINE.process.address_of(client.db),
             values.reference_count(value),
             reported_encoding(client, arguments[0], value),
             serialized,

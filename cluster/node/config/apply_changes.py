@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from cluster import clock
 from cluster.errors import ConfigError
+from cluster.machine import MACHINE
 from cluster.node.clients.listening import (
     PausedListener,
     TlsListener,
@@ -136,7 +137,7 @@ class SettingsListeners:
     def show_title(self) -> None:
         """Set the process title that ps shows."""
         server = self._server
-        if server.settings.set_proc_title:
+        if server.settings.set_proc_title and MACHINE.process.owns_interpreter:
             set_title(
                 server.settings,
                 title=_PROGRAM if os.path.basename(sys.argv[0]) == "__main__.py" else sys.argv[0],
@@ -210,7 +211,8 @@ class SettingsListeners:
     def _maxclients(self) -> None:
         settings = self._server.settings
         wanted = settings.maxclients
-        raise_descriptor_limit(settings, self._server.log)
+        if MACHINE.process.owns_interpreter:
+            raise_descriptor_limit(settings, self._server.log)
         if settings.maxclients != wanted:
             raise ConfigError(
                 "The operating system is not able to handle the specified number of clients, try with "

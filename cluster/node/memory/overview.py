@@ -2,25 +2,14 @@
 
 from __future__ import annotations
 
-import os
-from functools import cache
 from typing import TYPE_CHECKING
 
 from cluster.keyspace.database import ENTRY_BYTES, EXPIRY_BYTES
-from cluster.system import resident_bytes
+from cluster.machine import MACHINE
 
 if TYPE_CHECKING:
     from cluster.keyspace.database import Database
     from cluster.node.server import Server
-
-
-@cache
-def total_system_bytes() -> int:
-    """Return the physical memory of the machine, or 0 if it is unknown."""
-    try:
-        return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGESIZE")
-    except (ValueError, OSError):
-        return 0
 
 
 class AllocatorView:
@@ -80,7 +69,7 @@ class MemoryOverview:
         used = meter.used_bytes()
         self.used = used
         self.peak = meter.peak_bytes
-        process, anonymous = resident_bytes()
+        process, anonymous = MACHINE.process.resident_bytes()
         self.allocator = AllocatorView(used + meter.program_bytes, anonymous or used, process or used)
         self.startup = min(meter.startup_bytes, used)
         self.replica_count = len([client for client in sessions.values() if client.replica is not None])

@@ -8,14 +8,11 @@ for "none". Units are in the fields' names, as in Redis.
 
 from __future__ import annotations
 
-import platform
 import resource
-import sys
 from collections.abc import Callable, Iterable
-from functools import cache
 from typing import TYPE_CHECKING, Final
 
-from cluster import __version__, clock, system
+from cluster import __version__, clock
 from cluster.acl.checks import Reason
 from cluster.commands.management.cluster_reports import info_lines
 from cluster.dialects.table import IN_NEWER, IN_REDIS, IN_REDIS_8, IN_VALKEY, Dialects
@@ -24,7 +21,7 @@ from cluster.keyspace.field_expiry import expiring_hashes
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.machine import MACHINE
 from cluster.node.execution import dispatch
-from cluster.node.memory.overview import overview, total_system_bytes
+from cluster.node.memory.overview import overview
 from cluster.persistence.child import ChildKind
 from cluster.replication.info import info_replication
 from cluster.sessions.channels import Kind
@@ -45,8 +42,6 @@ _SHOWN: Final[dict[str, Dialects]] = {
 }
 """The sections, and the fields of a Sentinel, that only some dialects have."""
 _SCALES: Final = [10**places for places in range(7)]
-_ARCH_BITS: Final = 64 if sys.maxsize > 2**32 else 32
-_PYTHON_VERSION: Final = platform.python_version()
 
 
 def is_shown(name: str, server: Server) -> bool:
@@ -80,20 +75,15 @@ def human(size: int) -> str:
     return f"{size}B"
 
 
-@cache
-def _operating_system() -> str:
-    return f"{platform.system()} {platform.release()} {platform.machine()}"
-
-
 def _executable() -> str:
-    path = sys.argv[0]
+    path = MACHINE.process.program()
     return path if path.startswith("/") else MACHINE.files.abspath(path)
 
 
 def _server(server: Server, text: list[str]) -> None:
     dialect = server.settings.compatible_with
     uptime = (clock.monotonic_ms() - server.started_ms) // 1000
-    settings = server.settings
+    settings, platform = server.settings, MACHINE.process.platform
     text.append(f"redis_version:{settings.dialect.redis_version}\r\n")
     if dialect in IN_VALKEY:
         text.append(f"server_name:valkey\r\nvalkey_version:{settings.dialect.version}\r\nvalkey_release_stage:ga\r\n")
@@ -101,10 +91,10 @@ def _server(server: Server, text: list[str]) -> None:
     mode = "cluster" if server.cluster is not None else "sentinel" if server.config.sentinel_mode else "standalone"
     text.append(
         f"{'server_mode' if calls_itself_valkey(settings) else 'redis_mode'}:{mode}\r\n"
-        f"os:{_operating_system()}\r\n"
-        f"arch_bits:{_ARCH_BITS}\r\n"
+        f"os:{platform.operating_system}\r\n"
+        f"arch_bits:{platform.arch_bits}\r\n"
         "monotonic_clock:POSIX clock_gettime\r\n"
-        f"multiplexing_api:{system.POLLING_CALL}\r\n"
+        f"multiplexing_api:{platform.polling_call}\r\n"
     )
     if dialect in IN_REDIS:
         text.append("atomicvar_api:python-gil\r\n")
@@ -153,7 +143,7 @@ def _server(server: Server, text: list[str]) -> None:
         text.append(f"hashslot_metrics_port:{settings.metrics_port}\r\n")
     if server.tls is not None and server.tls.end_unix_s is not None:
         text.append(f"hashslot_certificate_end:{server.tls.end_unix_s}\r\n")
-    text.append(f"python_version:{_PYTHON_VERSION}\r\n")
+    text.append(f"python_version:{platform.python_version}\r\n")
 
 
 def _clients(server: Server, text: list[str]) -> None:
@@ -204,7 +194,7 @@ def _memory(server: Server, text: list[str]) -> None:
     dialect = server.settings.compatible_with
     memory = overview(server)
     used, peak, startup, allocator = memory.used, memory.peak, memory.startup, memory.allocator
-    total = total_system_bytes()
+    total = MACHINE.process.platform.memory_bytes
     maximum = server.settings.maxmemory
     text.append(
         f"used_memory:{used}\r\n"

@@ -164,11 +164,11 @@ class Log:
         if self._settings.log_timestamp_format == "milliseconds":
             return str(second * 1000 + micros // 1000)
         if self._settings.log_timestamp_format == "iso8601":
-            text = time.strftime(f"%Y-%m-%dT%H:%M:%S.{micros // 1000:03d}%z", time.localtime(second))
+            text = time.strftime(f"%Y-%m-%dT%H:%M:%S.{micros // 1000:03d}%z", MACHINE.process.local_time(second))
             return f"{text[:-2]}:{text[-2:]}"
         if second != self._second:
             self._second = second
-            self._second_text = time.strftime("%d %b %Y %H:%M:%S", time.localtime(second))
+            self._second_text = time.strftime("%d %b %Y %H:%M:%S", MACHINE.process.local_time(second))
         return f"{self._second_text}.{micros // 1000:03d}"
 
     def _write(self, data: bytes) -> None:

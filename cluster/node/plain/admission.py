@@ -112,7 +112,7 @@ class Admission:
 
         A connection that waits or is passed on is one client with two descriptors.
         """
-        files = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+        files = MACHINE.process.descriptor_limit()
         used = others + 2 * len(self) + self._port.closing.lingering_count
         has_files = files == resource.RLIM_INFINITY or used + RESERVED_DESCRIPTORS < files
         return has_files and others + len(self) < self._server.settings.maxclients

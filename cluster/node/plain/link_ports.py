@@ -14,7 +14,8 @@ import socket
 from collections import deque
 from typing import Final
 
-from cluster import clock, system
+from cluster import clock
+from cluster.machine import MACHINE
 
 REST_MS: Final = 100
 """The time in which the master closes its side of a connection. Until then, the kernel refuses the port."""
@@ -26,7 +27,7 @@ class LinkPorts:
     def __init__(self) -> None:
         self._closed: deque[tuple[int, int]] = deque()
         """The times and the ports, oldest first."""
-        self.most = system.local_port_count() * 3 // 4
+        self.most = MACHINE.network.local_port_count() * 3 // 4
         """The number of connections that may be open together."""
 
     def take(self) -> int:

@@ -13,7 +13,7 @@ from typing import Final
 
 from cluster.simulation.system.disk import Disk
 from cluster.simulation.system.failing_calls import LATE_MS, Call, FailingCalls, Failure, Outcome
-from cluster.simulation.system.network import Endpoint, Network
+from cluster.simulation.system.network import LOCAL_PORTS, Endpoint, Network
 from cluster.simulation.system.process import SimulatedProcess
 from cluster.simulation.system.threads import NEVER_MS
 
@@ -40,7 +40,7 @@ class Host:
         """The time for which a forked child runs."""
         self.thread_ms = 2
         """The longest time before a new thread runs."""
-        self.pids, self.ports = itertools.count(100), itertools.cycle(range(32768, 61000))
+        self.pids, self.ports = itertools.count(100), itertools.cycle(LOCAL_PORTS)
         self.listeners: dict[int, Endpoint] = {}
         self.endpoints: dict[Endpoint, None] = {}
         """The open ends of the connections with other machines, oldest first."""

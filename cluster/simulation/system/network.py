@@ -22,6 +22,8 @@ if TYPE_CHECKING:
     from cluster.simulation.system.host import Host
 
 LOOPBACK: Final = "127.0.0.1"
+LOCAL_PORTS: Final = range(32768, 61000)
+"""The ports that the kernel gives to outgoing connections."""
 RETRANSMIT_MS: Final = 50
 """A packet that cannot pass is sent again after this time."""
 LOSS_DELAY_MS: Final = 200

@@ -12,10 +12,11 @@ import itertools
 import math
 import resource
 import signal
+import time
 from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING, Final, NoReturn, TypeVar
 
-from cluster.machine.process import Handler, Process
+from cluster.machine.process import Handler, Platform, Process
 from cluster.simulation.system.descriptors import BROKEN, READ, WRITE, Console, Descriptor, os_error
 from cluster.simulation.system.files import SimulatedFiles
 from cluster.simulation.system.loop import SimulatedLoop
@@ -34,6 +35,7 @@ class SimulatedProcess(Process):
     """One process of a simulated machine."""
 
     owns_interpreter = False
+    platform = Platform("Linux simulated x86_64", 64, "simulated", "3.0.0", 16 << 30)
 
     def __init__(self, host: Host) -> None:
         self.host = host
@@ -60,6 +62,8 @@ class SimulatedProcess(Process):
         self.on_end: Callable[[], None] = lambda: None
         self.steps: list[tuple[int, Callable[[], object]]] | None = None
         """In a forked child: the effects that follow later, each with a delay of its own."""
+        self.freed_objects = 0
+        """The count of ``RECLAIMER`` for this process alone."""
         self._handlers: dict[int, Handler] = {}
         self.children: dict[int, SimulatedProcess] = {}
         self._spins, self._power_cuts = 0, host.power_cuts
@@ -216,6 +220,18 @@ class SimulatedProcess(Process):
         self.host.scheduler.after(pace_ms + delay_ms, lambda: self._take_steps(code, pace_ms))
 
     # -- the node's side --------------------------------------------------------------------------------
+
+    def program(self) -> str:
+        return "/usr/bin/redis-cluster-node"
+
+    def local_time(self, unix_s: int) -> time.struct_time:
+        return time.gmtime(unix_s)
+
+    def descriptor_limit(self) -> int:
+        return resource.RLIM_INFINITY
+
+    def address_of(self, thing: object) -> int:
+        return 0x7F00_0000_0000
 
     def pid(self) -> int:
         return self._pid

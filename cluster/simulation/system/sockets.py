@@ -11,7 +11,7 @@ from cluster import system
 from cluster.machine import MACHINE
 from cluster.machine.network import Network
 from cluster.simulation.system.descriptors import READ, WRITE, Epoll, os_error
-from cluster.simulation.system.network import LOOPBACK, Control, Endpoint
+from cluster.simulation.system.network import LOCAL_PORTS, LOOPBACK, Control, Endpoint
 from cluster.simulation.system.threads import NEVER_MS
 
 if TYPE_CHECKING:
@@ -183,6 +183,9 @@ class SimulatedNetwork(Network):
         if ip != LOOPBACK and ip not in network.hosts:
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
         return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", (ip, port or 0))]
+
+    def local_port_count(self) -> int:
+        return len(LOCAL_PORTS)
 
     def new_epoll(self) -> Epoll:
         return Epoll(self._process)

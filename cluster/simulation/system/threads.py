@@ -71,8 +71,11 @@ class Thread:
         try:
             if RECLAIMER:
                 RECLAIMER.drain(NEVER_MS)  # All nodes share it, and none may count the garbage of another.
+            freed_by_others, RECLAIMER.freed_objects = RECLAIMER.freed_objects, process.freed_objects
             self._turn.release()
             self._end_of_turn.acquire()
+            process.freed_objects = RECLAIMER.freed_objects + RECLAIMER.pending_objects  # The next turn frees the rest.
+            RECLAIMER.freed_objects = freed_by_others
             self.is_active, process.running = False, interrupted
             if process.is_alive:
                 self._scheduler.guarded(process.on_wait)
