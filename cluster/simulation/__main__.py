@@ -146,7 +146,7 @@ def _try(scenario: str, plan: Run, options: argparse.Namespace) -> bool:
     except Exception as failure:
         print(f"seed {seed}, scenario {scenario}: {type(failure).__name__}: {failure}\n\nThe end of its trace:\n")
         print(*lines[-LAST_LINES:], sep="\n")
-        if not options.runs_to_shorten:
+        if not options.runs_to_shorten or plan.rows:
             return False
         print("\nLooking for the faults that are needed …", flush=True)
         short = shorten(plan, options.runs_to_shorten)

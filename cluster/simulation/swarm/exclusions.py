@@ -1,0 +1,32 @@
+"""The combinations of rows that no seed draws. A story that names them still runs."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+
+class Exclusion(NamedTuple):
+    """A combination. It applies if each of its groups has a row in an episode, or in the story's set-up."""
+
+    reason: str
+    groups: tuple[str, ...]
+    """The names in a group have spaces between them."""
+
+    def applies(self, rows: set[str]) -> bool:
+        return all(rows.intersection(group.split()) for group in self.groups)
+
+
+UNDECIDED: Final = {
+    "waitaof-without-a-file": Exclusion("WAITAOF needs an append-only file.", ("waitaof", "snapshots no-files")),
+    "expiry-key-by-key": Exclusion(
+        "MIGRATE sends the remaining time, so the expiry time shifts.", ("counters", "reshard-key-by-key fix")
+    ),
+    "shard-without-files": Exclusion("Nothing remains of the shard.", ("shard-power-cut", "no-files")),
+    "durable-shard-with-weak-files": Exclusion(
+        "No window says what remains.", ("shard-power-cut", "durable on-request", "aof-everysec snapshots")
+    ),
+}
+"""The combinations for which the judge cannot say what must remain."""
+
+KNOWN_FAULTS: Final[dict[str, Exclusion]] = {}
+"""The combinations that show a fault of the node or the tool. The mend of a fault deletes its entry."""
