@@ -1,4 +1,8 @@
-"""The rules in which a durable shard differs from an ordinary one. Code reads a rule, and never the kind of shard."""
+"""The rules in which a durable shard differs from an ordinary one.
+
+One fact decides all rules: whether the shard is durable. A caller reads the rule that is the reason for its branch. If
+the kind of shard is itself the reason, or no rule names it, the caller reads ``is_durable``.
+"""
 
 from typing import Final, NamedTuple
 
@@ -6,6 +10,8 @@ from typing import Final, NamedTuple
 class ShardRules(NamedTuple):
     """The rules of one kind of shard. The defaults are those of Redis."""
 
+    is_durable: bool = False
+    """The shard has durable writes. Its members are nodes of Hashslot, and a majority of them commits each write."""
     is_elected_by_masters: bool = True
     """The masters of the cluster elect the successor of the shard's master."""
     follows_gossip: bool = True

@@ -126,7 +126,7 @@ class Durability:
         if self.shard.is_active or self.shard.wanted_mode == "no":
             return self.shard.is_active
         master = self._ctx.state.myself.master
-        return master is None or master.rules is DURABLE
+        return master is None or master.rules.is_durable
 
     @property
     def ignored_mode(self) -> str:
@@ -265,7 +265,7 @@ class Durability:
     def _tick(self) -> None:
         stream_reserve.review(self.shard)
         if self.shard.has_ended:
-            self.shard.tell([node for node in self._ctx.state.myself.replicas if node.rules is DURABLE], Kind.NEWS)
+            self.shard.tell([node for node in self._ctx.state.myself.replicas if node.rules.is_durable], Kind.NEWS)
         self._warn_of_ignored_mode()
         if not self.is_wanted and not self.orders.are_waiting:
             return

@@ -38,7 +38,7 @@ def describe(ctx: Context, record: Record) -> tuple[Row, ...]:
             node.config_epoch,
             node.slot_bits,
             is_heard(ctx, node),
-            not (ctx.state if node.is_myself else node).rules.is_elected_by_masters,
+            (ctx.state if node.is_myself else node).rules.is_durable,
             node.ip,
             node.port,
             node.plain_port,

@@ -226,12 +226,12 @@ class Upkeep:
         if not master.has_lost_disk or not master.slot_count:  # Without slots, the heir becomes the master.
             self._orphaned_ms = 0
             return ""
-        if not ctx.state.rules.is_elected_by_masters:  # A durable shard holds its own election.
+        if ctx.state.rules.is_durable:  # A durable shard holds its own election.
             if self.is_void and survey.are_void([node.node_id for node in master.replicas]):
                 self._own.give_up()  # The shard has never served. The heir begins it anew.
             return ""
-        if not master.rules.is_elected_by_masters:
-            return ""  # The shard is durable, and this replica is no member yet. It may lack acknowledged writes.
+        if master.rules.is_durable:
+            return ""  # This replica is no member yet, so it may lack acknowledged writes.
         if not election.has_data_of_shard(ctx):
             return ""  # Another replica may have a complete copy.
         if not health.has_heard_majority(ctx):

@@ -41,7 +41,7 @@ def timeout_ms(ctx: Context) -> int:
     """Return the silence timeout of this node's shard; 0: off."""
     setting = ctx.settings.cluster_silence_timeout
     if setting < 0:
-        return 0 if ctx.state.rules.is_elected_by_masters else DURABLE_TIMEOUT_MS
+        return DURABLE_TIMEOUT_MS if ctx.state.rules.is_durable else 0
     return setting and max(setting, TIMEOUT_MS_MIN)
 
 

@@ -42,6 +42,6 @@ class GrantGuesses:
     def has_source_given(self, age_ms: int) -> bool:
         """Return whether the slots have been without a claim for long enough. A durable source always sends RESUME."""
         source = self._ctx.owners.master_of(self._peer)
-        if self._is_claimed or (source is not None and source.rules.commits_slots):
+        if self._is_claimed or (source is not None and source.rules.is_durable):
             return False
         return age_ms > (self._ctx.doubt_ms if source is not None and source.is_hashslot else UNCLAIMED_MS)

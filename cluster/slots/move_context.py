@@ -165,7 +165,7 @@ class Job:
 
     def _awaits_majority(self) -> bool:
         """Return whether a durable shard has yet to commit the stream as it was when the present state began."""
-        return self._ctx.copies.rules().commits_slots and not self._is_safe()
+        return self._ctx.copies.rules().is_durable and not self._is_safe()
 
     def _patience_ms(self) -> int | None:
         """Return how long the present state waits for a slow replica. None: a time limit ends the attempt instead."""

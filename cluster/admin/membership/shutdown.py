@@ -151,7 +151,7 @@ def _introduce(stops: Sequence[_Stop]) -> None:
     only until its data changes.
     """
     for stop in stops:
-        if not rules_in(stop.report.fields.get).is_elected_by_masters or "snapshot_for_one_start" in stop.report.fields:
+        if rules_in(stop.report.fields.get).is_durable or "snapshot_for_one_start" in stop.report.fields:
             with contextlib.suppress(ReplyError):
                 call(stop.node.link, "CLIENT", "SETNAME", CLUSTER_STOPPER)
 

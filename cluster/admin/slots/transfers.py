@@ -71,7 +71,7 @@ class Transfers:
             if node.is_replica and read_jobs(node.link) is None:
                 self._warn(f"*** {node.address} has no whole moves. It cannot finish one as master.")
         require_readable(source, target, set(slots), is_whole=route.is_whole)
-        if target.node_id not in self._named and not rules_of(source).can_lose_data and rules_of(target).can_lose_data:
+        if target.node_id not in self._named and rules_of(source).is_durable and not rules_of(target).is_durable:
             self._named.add(target.node_id)
             self.context.console.complain(
                 f"*** The shard of {target.address} is not durable, unlike that of {source.address}. "

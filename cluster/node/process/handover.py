@@ -52,7 +52,7 @@ class Handover:
         if chosen is None:
             return self._search.has_candidate
         server.log.notice(f"Perform auto failover to replica {chosen.node_id} on shutdown.")
-        if chosen.risk != risks.UNKNOWN or not server.cluster.rules.is_elected_by_masters:
+        if chosen.risk != risks.UNKNOWN or server.cluster.rules.is_durable:
             assert server.bus is not None
             server.engine.planned_stop.order(chosen, now_ms)
             server.bus.before_sleep()
