@@ -20,7 +20,18 @@ from cluster.durability.commits import Commits
 from cluster.durability.records import NOWHERE, PAST_MAX, Charter, Exile, Kind, Note, Position, Slots
 from cluster.durability.shard import Shard
 from cluster.durability.takeover import Takeover
-from cluster.durability.takeover_cases import Fate, Poll, Rank, Reply, fate_in_parent, fate_in_sibling, reply_to
+from cluster.durability.takeover_cases import (
+    Fate,
+    Meaning,
+    Poll,
+    Rank,
+    Reply,
+    fate_in_parent,
+    fate_in_sibling,
+    fate_of_joiner,
+    meaning_of,
+    reply_to,
+)
 from cluster.gossip import slot_config
 from cluster.gossip.failure_detector import is_answering
 from cluster.gossip.messages import Header
@@ -194,30 +205,36 @@ class Lineage:
 
     def _on_relative(self, sender: Node, note: Note, common_id: str, claimed: int) -> bool:
         """Join the sender's shard, stop, or stay. Return False if this node has joined, and must follow the note."""
-        shard, theirs = self._shard, note.charter
-        if common_id == theirs.shard_id:
-            if note.kind is Kind.LEAD:
-                shard.tell([sender], Kind.POLL)
-            elif note.kind is Kind.LIVES:
+        theirs = note.charter
+        match meaning_of(note.kind, is_from_parent=common_id == theirs.shard_id, has_ended=theirs.mode == "no"):
+            case Meaning.PARENT_CLAIMS:
+                self._shard.tell([sender], Kind.POLL)
+            case Meaning.PARENT_LIVES:
                 self._give_way_to_parent(sender, note, claimed)
-            return True
-        if not (note.kind in (Kind.LEAD, Kind.REMOVED) or (note.kind is Kind.NEWS and theirs.mode == "no")):
-            return True
-        fate = self._fate(sender, _rank(theirs, common_id), common_id)
-        if fate is Fate.AHEAD:
-            if not self.status(shard.ctx.now_ms):
-                shard.log(AHEAD.format(sender.node_id))
-            self._ahead_ms = shard.ctx.now_ms
-            self._takeover.on_outsider(sender)
-        if fate in (Fate.STAY, Fate.AHEAD):
-            return True
-        self._takeover.refuse(f"node {sender.node_id} has taken over already")
-        if fate is Fate.SUPERSEDED:
-            self._stop(Exile.SUPERSEDED, sender, claimed)
-        elif note.kind is Kind.REMOVED:  # The sender has forgotten this node, and would not take it.
-            self._stop(Exile.REMOVED, sender, claimed)
-        elif not shard.is_loading:  # The end of a load changes the position. The sender calls again.
-            return not self._join(sender, note, claimed)
+            case Meaning.CALL:
+                return self._on_call(sender, note, common_id, claimed)
+        return True
+
+    def _on_call(self, sender: Node, note: Note, common_id: str, claimed: int) -> bool:
+        """Act on the call of a child's or a sibling's master. Return False if this node has joined a durable shard."""
+        shard = self._shard
+        fate = self._fate(sender, _rank(note.charter, common_id), common_id)
+        if fate is Fate.JOIN:
+            fate = fate_of_joiner(is_forgotten=note.kind is Kind.REMOVED, is_loading=shard.is_loading)
+        if fate not in (Fate.STAY, Fate.AHEAD):
+            self._takeover.refuse(f"node {sender.node_id} has taken over already")
+        match fate:
+            case Fate.AHEAD:
+                if not self.status(shard.ctx.now_ms):
+                    shard.log(AHEAD.format(sender.node_id))
+                self._ahead_ms = shard.ctx.now_ms
+                self._takeover.on_outsider(sender)
+            case Fate.SUPERSEDED:
+                self._stop(Exile.SUPERSEDED, sender, claimed)
+            case Fate.FORGOTTEN:
+                self._stop(Exile.REMOVED, sender, claimed)
+            case Fate.JOIN:
+                return not self._join(sender, note, claimed)
         return True
 
     def _fate(self, sender: Node, theirs: Rank, common_id: str) -> Fate:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import enum
 from typing import NamedTuple
 
-from cluster.durability.records import Position
+from cluster.durability.records import Kind, Position
 
 # -- the node that has got CLUSTER FAILOVER TAKEOVER ----------------------------------------------------
 
@@ -107,6 +107,31 @@ def reply_to(poll: Poll) -> Reply:
     return Reply.OWN_STATE if poll.is_ordered and not poll.is_removed else Reply.NONE
 
 
+# -- the node that gets a note from a related shard -----------------------------------------------------
+
+
+class Meaning(enum.Enum):
+    """The meanings of a note from an ancestor, a child or a sibling."""
+
+    PARENT_CLAIMS = enum.auto()
+    """A master of the parent calls. It may have lost its majority, so this node polls it for a proof."""
+    PARENT_LIVES = enum.auto()
+    """A majority of the parent has lived since the takeover. It can acknowledge writes, so the child gives way."""
+    CALL = enum.auto()
+    """A child or a sibling goes on, with or without durable writes. Two shards claim the slots: see :class:`Fate`."""
+    NONE = enum.auto()
+    """The note shows no master. A candidate or a replica of another shard has no say here."""
+
+
+def meaning_of(kind: Kind, *, is_from_parent: bool, has_ended: bool) -> Meaning:
+    """Return the meaning of a note. ``has_ended``: the sender's shard has turned durable writes off."""
+    if is_from_parent:
+        return {Kind.LEAD: Meaning.PARENT_CLAIMS, Kind.LIVES: Meaning.PARENT_LIVES}.get(kind, Meaning.NONE)
+    # The master of an ended shard sends no LEAD. It answers a poll with NEWS.
+    is_call = kind in (Kind.LEAD, Kind.REMOVED) or (kind is Kind.NEWS and has_ended)
+    return Meaning.CALL if is_call else Meaning.NONE
+
+
 # -- the node that the master of a child or a sibling calls ---------------------------------------------
 
 
@@ -121,6 +146,10 @@ class Fate(enum.Enum):
     """Each side may have writes that the other lacks. This node stops, and an operator decides about its data."""
     JOIN = enum.auto()
     """The caller has all data of this node, so a copy loses nothing."""
+    FORGOTTEN = enum.auto()
+    """This node could join, but the caller has forgotten it and would not take it. So this node stops."""
+    LOADING = enum.auto()
+    """This node could join, but the end of its load changes its position. The caller calls again."""
 
 
 class Rank(NamedTuple):
@@ -149,3 +178,10 @@ def fate_in_sibling(mine: Rank, theirs: Rank, *, is_founder: bool, has_keys: boo
     # A node that has joined has no position until it has synchronised, but may have all of its founder's data.
     has_later_origin = (is_founder or has_keys) and mine.origin > theirs.origin
     return Fate.SUPERSEDED if mine.has_served or has_later_origin else Fate.JOIN
+
+
+def fate_of_joiner(*, is_forgotten: bool, is_loading: bool) -> Fate:
+    """Return the fate of a node whose data allows it to join the caller."""
+    if is_forgotten:
+        return Fate.FORGOTTEN
+    return Fate.LOADING if is_loading else Fate.JOIN

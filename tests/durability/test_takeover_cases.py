@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.durability.records import Position
+from cluster.durability.records import Kind, Position
 from cluster.durability.takeover_cases import (
     Fate,
     Hearing,
+    Meaning,
     Poll,
     Rank,
     Reply,
     Verdict,
     fate_in_parent,
     fate_in_sibling,
+    fate_of_joiner,
+    meaning_of,
     reply_to,
     verdict_of,
 )
@@ -98,3 +101,33 @@ def test_the_fate_of_a_node_of_a_sibling(mine: Rank, theirs: Rank, facts: str, f
     named = {name: name in facts.split() for name in ("is_founder", "has_keys", "is_adrift")}
 
     assert fate_in_sibling(mine, theirs, **named) is fate
+
+
+@pytest.mark.parametrize(
+    ("is_forgotten", "is_loading", "fate"),
+    [
+        (False, False, Fate.JOIN),
+        (False, True, Fate.LOADING),
+        (True, False, Fate.FORGOTTEN),
+        (True, True, Fate.FORGOTTEN),
+    ],
+)
+def test_the_fate_of_a_node_that_could_join(is_forgotten: bool, is_loading: bool, fate: Fate) -> None:
+    assert fate_of_joiner(is_forgotten=is_forgotten, is_loading=is_loading) is fate
+
+
+@pytest.mark.parametrize(
+    ("is_from_parent", "has_ended", "meanings"),
+    [
+        (True, False, {Kind.LEAD: Meaning.PARENT_CLAIMS, Kind.LIVES: Meaning.PARENT_LIVES}),
+        (True, True, {Kind.LEAD: Meaning.PARENT_CLAIMS, Kind.LIVES: Meaning.PARENT_LIVES}),
+        (False, False, {Kind.LEAD: Meaning.CALL, Kind.REMOVED: Meaning.CALL}),
+        (False, True, {Kind.LEAD: Meaning.CALL, Kind.REMOVED: Meaning.CALL, Kind.NEWS: Meaning.CALL}),
+    ],
+)
+def test_the_meaning_of_each_note_from_a_related_shard(
+    is_from_parent: bool, has_ended: bool, meanings: dict[Kind, Meaning]
+) -> None:
+    found = {kind: meaning_of(kind, is_from_parent=is_from_parent, has_ended=has_ended) for kind in Kind}
+
+    assert found == dict.fromkeys(Kind, Meaning.NONE) | meanings
