@@ -188,18 +188,20 @@ def _take_over(world: World, survivors: list[Node], lost: list[Node]) -> None:
     replace_machines(world, lost)
 
 
+def lose_majority(world: World, survivor: Node) -> None:
+    """Lose all members of a durable shard but one, and recover from that one."""
+    _take_over(world, [survivor], [node for node in survivor.shard.nodes if node is not survivor])
+
+
 def _durable_takeover(world: World) -> None:
-    nodes = [node for node in world.away or world.nodes if not node.shard.is_ordinary and not node.is_master]
-    if nodes:
-        survivor = world.rng.choice(nodes)
-        _take_over(world, [survivor], [node for node in survivor.shard.nodes if node is not survivor])
+    members = [node for node in world.nodes if not node.shard.is_ordinary]
+    lose_majority(world, world.rng.choice([node for node in members if not node.is_master]))
 
 
 def _ordinary_takeover(world: World) -> None:
     shards = [shard for shard in world.shards if shard.is_ordinary][:2]
-    if len(shards) == 2:
-        survivors = [node for shard in shards for node in shard.nodes if not node.is_master]
-        _take_over(world, survivors, [shard.master for shard in shards])
+    survivors = [node for shard in shards for node in shard.nodes if not node.is_master]
+    _take_over(world, survivors, [shard.master for shard in shards])
 
 
 CHORES: Final = {
@@ -210,6 +212,6 @@ CHORES: Final = {
     "rolling-restart": Chore("The nodes of a shard restart one after another.", _rolling_restart),
     "remove-and-add": Chore("del-node removes a replica, and add-node adds it again, empty.", _remove_and_add),
     "restore": Chore("A backup is taken while clients write, and later replaces all data.", _restore),
-    "durable-takeover": Chore("Two members are lost, and the third gets TAKEOVER.", _durable_takeover, weight=2),
+    "durable-takeover": Chore("Two members are lost, and the third gets TAKEOVER.", _durable_takeover),
     "ordinary-takeover": Chore("Two masters are lost, and their replicas get TAKEOVER.", _ordinary_takeover),
 }

@@ -16,6 +16,15 @@ class Exclusion(NamedTuple):
         return all(rows.intersection(group.split()) for group in self.groups)
 
 
+ORDINARY_SHARDS: Final = {
+    "reshard-key-by-key": (2, 3),
+    "fix": (2, 3),
+    "ordinary-takeover": (2, 3),
+    "durable-takeover": (1, 2),
+    "away-then-takeover": (1, 2),
+}
+"""The rows that need certain shards, each with the numbers of ordinary shards that suit it."""
+
 UNDECIDED: Final = {
     "waitaof-without-a-file": Exclusion("WAITAOF needs an append-only file.", ("waitaof", "snapshots no-files")),
     "expiry-key-by-key": Exclusion(
@@ -30,3 +39,10 @@ UNDECIDED: Final = {
 
 KNOWN_FAULTS: Final[dict[str, Exclusion]] = {}
 """The combinations that show a fault of the node or the tool. The mend of a fault deletes its entry."""
+
+
+def may_draw(rows: list[str]) -> bool:
+    """Return whether a seed may draw these rows together: a set-up, and at most one episode."""
+    if any(rows.count("ordinary") not in ORDINARY_SHARDS[name] for name in rows if name in ORDINARY_SHARDS):
+        return False
+    return not any(exclusion.applies(set(rows)) for exclusion in (UNDECIDED | KNOWN_FAULTS).values())

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from cluster.simulation.clients.connection import Connection
 from cluster.simulation.machines.server import DIR, PORT
-from cluster.simulation.swarm.chores import replace_machines, save_everywhere, stop
+from cluster.simulation.swarm.chores import lose_majority, replace_machines, save_everywhere, stop
 from cluster.simulation.swarm.node import Node
 from cluster.simulation.swarm.world import World
 from cluster.simulation.system.failing_calls import OUTCOMES
@@ -24,6 +24,7 @@ class Fault(NamedTuple):
     around: Callable[[World], Iterator[None]]
     chores: tuple[str, ...] | None = None
     """The chores during which the judge can decide this fault. None: all."""
+    weight: int = 1
 
 
 def _victim(world: World, nodes: list[Node]) -> Node:
@@ -169,8 +170,13 @@ def _copy_folder(world: World, node: Node) -> dict[str, bytes]:
 def _away(world: World) -> Iterator[None]:
     _leave(world, node := world.rng.choice(world.nodes))
     yield
-    if node in world.away:  # Otherwise it has taken over.
-        _come_back(world, node)
+    _come_back(world, node)
+
+
+def _away_until_majority_is_lost(world: World) -> Iterator[None]:
+    _leave(world, node := world.rng.choice([node for node in world.nodes if not node.shard.is_ordinary]))
+    yield
+    lose_majority(world, node)
 
 
 def _away_with_older_folder(world: World) -> Iterator[None]:
@@ -208,7 +214,7 @@ _WITH_BLOWS: Final = ("reshard", "failover")
 _WITH_ABSENCES: Final = ("reshard", "reshard-key-by-key", "fix", "restore")
 
 FAULTS: Final = {
-    "no-fault": Fault("Nothing fails.", _nothing),
+    "no-fault": Fault("Nothing fails.", _nothing, weight=3),
     "kill": Fault("A node gets SIGKILL, and starts again.", partial(_blow, _kill), _WITH_BLOWS),
     "sigterm": Fault("A node gets SIGTERM, and starts again.", partial(_blow, _sigterm), _WITH_BLOWS),
     "power-cut": Fault("A machine loses its power.", partial(_blow, _power_cut), _WITH_BLOWS),
@@ -216,7 +222,12 @@ FAULTS: Final = {
     "partition": Fault("A node is cut off from the others.", partial(_blow, _partition), _WITH_BLOWS),
     "failed-call": Fault("One system call fails, is short or is late.", partial(_blow, _failed_call), _WITH_BLOWS),
     "failed-sync": Fault("One sync fails, and then the power.", partial(_blow, _failed_sync), _WITH_BLOWS),
-    "away": Fault("A node is away, and returns with its own folder.", _away, (*_WITH_ABSENCES, "durable-takeover")),
+    "away": Fault("A node is away, and returns with its own folder.", _away, _WITH_ABSENCES),
+    "away-then-takeover": Fault(
+        "A member is away, returns when the others are lost, and gets TAKEOVER.",
+        _away_until_majority_is_lost,
+        ("reshard",),
+    ),
     "away-older-folder": Fault(
         "A node of an ordinary shard is away, and returns with an older folder.",
         _away_with_older_folder,

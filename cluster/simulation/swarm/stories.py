@@ -13,7 +13,7 @@ from typing import Final
 
 from cluster.simulation.machines.server import Configuration
 from cluster.simulation.swarm.chores import CHORES
-from cluster.simulation.swarm.exclusions import KNOWN_FAULTS, UNDECIDED
+from cluster.simulation.swarm.exclusions import may_draw
 from cluster.simulation.swarm.faults import FAULTS
 from cluster.simulation.swarm.judge import Judge
 from cluster.simulation.swarm.setups import FILES, OPTIONS, SHARDS
@@ -31,7 +31,7 @@ def draw(seed: int) -> tuple[str, ...]:
     def allowed(rows: list[str], more: Callable[[], list[str]]) -> list[str]:
         while True:
             drawn = more()
-            if not any(exclusion.applies({*rows, *drawn}) for exclusion in (UNDECIDED | KNOWN_FAULTS).values()):
+            if may_draw([*rows, *drawn]):
                 return drawn
 
     def setup() -> list[str]:
@@ -40,7 +40,7 @@ def draw(seed: int) -> tuple[str, ...]:
         return [*shards, rng.choice(list(FILES)), *options, *rng.sample(list(WORKLOADS), rng.randint(2, 3))]
 
     def episode() -> list[str]:
-        fault = rng.choice(list(FAULTS))
+        (fault,) = rng.choices(list(FAULTS), [row.weight for row in FAULTS.values()])
         chores = FAULTS[fault].chores or list(CHORES)
         return [fault, *rng.choices(chores, [CHORES[name].weight for name in chores], k=rng.randint(1, 2))]
 
