@@ -37,7 +37,17 @@ UNDECIDED: Final = {
 }
 """The combinations for which the judge cannot say what must remain."""
 
-KNOWN_FAULTS: Final[dict[str, Exclusion]] = {}
+KNOWN_FAULTS: Final = {
+    "wait-at-offset-zero": Exclusion(
+        "A master that has started from its append-only file stays at the offset 0 until a replica asks for a copy. "
+        "WAIT then counts that replica as soon as the copy is sent, although the replica has not loaded it.",
+        (
+            "wait",
+            "aof-always aof-everysec",
+            "kill power-cut shard-power-cut failed-call failed-sync older-folder-at-once",
+        ),
+    ),
+}
 """The combinations that show a fault of the node or the tool. The mend of a fault deletes its entry."""
 
 

@@ -12,12 +12,16 @@ from __future__ import annotations
 import reprlib
 from collections import Counter
 from collections.abc import Callable
+from typing import Final
 
 from cluster.simulation.swarm.model import Item, Loss, Value, Version, as_seen
 from cluster.simulation.swarm.node import Content, Node
 from cluster.simulation.swarm.windows import WINDOWS, window_of_crash
 from cluster.simulation.system.host import UNIX_OFFSET_MS
 from cluster.simulation.system.scheduler import Scheduler
+
+_SHORT: Final = reprlib.Repr()
+_SHORT.maxother = 80
 
 
 class Judge:
@@ -43,10 +47,10 @@ class Judge:
         if value not in self._as_seen(item.possible, sent_ms):
             loss = next((loss for loss in item.losses if value in self._as_seen(loss.values, sent_ms)), None)
             if loss is None:
-                windows = "".join(f", or after {each.window!r} {reprlib.repr(each.values)}" for each in item.losses)
+                windows = "".join(f", or after {each.window!r} {_SHORT.repr(each.values)}" for each in item.losses)
                 raise AssertionError(
-                    f"{node} shows {item.keys[0].decode()} as {reprlib.repr(value)}, "
-                    f"but it must be one of {reprlib.repr(item.possible)}{windows}"
+                    f"{node} shows {item.keys[0].decode()} as {_SHORT.repr(value)}, "
+                    f"but it must be one of {_SHORT.repr(item.possible)}{windows}"
                 )
             self.lost[loss.window] += 1
         item.losses = [loss for loss in item.losses if loss.heir is not node]
