@@ -72,10 +72,12 @@ def _switch_off(world: World, nodes: list[Node]) -> None:
 
 
 def _cut_off_zeros(node: Node) -> None:
-    """Do the work of ``redis-check-aof --fix``. A failed sync leaves zeros, and no node starts from such a file."""
-    for path, content in node.disk.files(DIR).items():
-        if path.endswith(".incr.aof") and content.endswith(b"\0"):
-            node.disk.write(path, content.rstrip(b"\0"))
+    """End the append-only files where a failed sync has left zeros, as an operator must. No node starts from them."""
+    files, is_damaged = node.disk.files(DIR), False
+    for path in sorted((path for path in files if path.endswith(".incr.aof")), key=lambda path: (len(path), path)):
+        if is_damaged or files[path].endswith(b"\0"):
+            node.disk.write(path, b"" if is_damaged else files[path].rstrip(b"\0"))
+            is_damaged = True
 
 
 def _kill(world: World, node: Node) -> None:
