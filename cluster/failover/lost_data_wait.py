@@ -41,6 +41,8 @@ class LostDataWait:
         """The time of the start; 0: this node does not lack data."""
         self._loaded_offset = 0
         self._has_log = False
+        self._lacks_later_writes = False
+        """True if the snapshot stands for a missing append-only file, and no operator has put it in place."""
         self._rivals: list[Node] = []
         """The replicas whose data may be newer than the snapshot. Empty if this master has no keys."""
         self._former_masters: list[Node] = []
@@ -61,6 +63,7 @@ class LostDataWait:
         ctx, myself = self._ctx, self._ctx.state.myself
         is_empty = ctx.facts.is_database_empty()
         self._loaded_offset, self._has_log = ctx.facts.replication_offset(), loaded.has_writes
+        self._lacks_later_writes = loaded.lacks_later_writes and not loaded.is_copy
         is_final = loaded.has_writes and not loaded.was_emptied
         if is_final or not self._is_needed() or not (is_empty or (rivals and self._loaded_offset)):
             return
@@ -121,8 +124,9 @@ class LostDataWait:
             return False
         if not replica.repl_offset_ms:
             return True
-        # A replica that has loaded an append-only file reports 0. Its keys can be newer than an emptied snapshot.
-        is_comparable = bool(replica.repl_offset or self._has_log or self._rivals)
+        # A replica that has loaded an append-only file reports 0. Its keys can be newer than an emptied snapshot, and
+        # than one that stands for a missing append-only file.
+        is_comparable = bool(replica.repl_offset or self._has_log or (self._rivals and not self._lacks_later_writes))
         if is_comparable and replica.repl_offset <= self._loaded_offset:
             return False
         if replica.risk == risks.UNKNOWN:

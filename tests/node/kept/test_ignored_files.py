@@ -192,7 +192,8 @@ def test_a_master_without_save_points_yields_if_it_has_only_an_old_snapshot() ->
 
 
 @pytest.mark.slow
-def test_a_master_that_has_lost_its_aof_does_not_give_its_replica_an_old_snapshot() -> None:
+@pytest.mark.parametrize("has_replica_restarted", [False, True])
+def test_a_master_that_has_lost_its_aof_does_not_give_its_replica_an_old_snapshot(has_replica_restarted: bool) -> None:
     world = World(1, 0, appendonly=True, save="3600 1", cluster_node_timeout=5000)
     world.start_cluster(3, 1)
     master, replica = world.nodes[0], world.nodes[3]
@@ -202,6 +203,9 @@ def test_a_master_that_has_lost_its_aof_does_not_give_its_replica_an_old_snapsho
     master.kill()
     for path in master.disk.files(AOF_FOLDER):
         master.disk.write(path, None)
+    if has_replica_restarted:  # It then reports the offset 0.
+        replica.kill()
+        replica.start()
     master.start()
     world.run(8000)
     assert replica.state.myself.is_master and replica.command("GET", "b") == b"new"
