@@ -36,9 +36,10 @@ class FormerMaster:
         server, stream = self._server, self._server.replication.state
         if server.cluster is None:
             assert stream.master is not None
-            is_silent = clock.monotonic_ms() - stream.master.last_interaction_ms > HELLO_MS
-            # Sentinels replace a silent master. Without them, an operator has given the order.
-            return Evidence.NONE if is_silent and server.replication.is_monitored() else Evidence.LINKED_MASTER
+            # Without Sentinels, an idle master sends only its pings.
+            ping_ms = 0 if server.replication.is_monitored() else server.settings.repl_ping_replica_period * 1000
+            is_silent = clock.monotonic_ms() - stream.master.last_interaction_ms > ping_ms + HELLO_MS
+            return Evidence.NONE if is_silent else Evidence.LINKED_MASTER
         living = {(node.ip, node.port): node for node in server.cluster.nodes.values() if not node.is_suspected}
         if (master := living.get((stream.master_host or "", stream.master_port))) is None:
             return Evidence.NONE
