@@ -246,7 +246,7 @@ class Settings:
     repl_backlog_ttl: int = 3600  # seconds a master without replicas keeps it; 0: for ever
     replica_types: str = ""  # the types of replicas that their master cannot ask: ReJSON-RL
     replica_priority: int = 100  # preference as a new master (lower is preferred); 0: never
-    save_lost_writes: bool = True  # a replaced master saves the writes that its successor lacks; see replication.md
+    save_lost_writes: bool = True  # a node saves lost writes, and keys that it erases; see replication.md
     replica_announced: bool = True  # listed by Sentinel
     replica_announce_ip: str = ""  # address announced to the master
     replica_announce_port: int = 0  # port announced to the master; 0: the real port
