@@ -8,6 +8,7 @@ Master      A master that started empty refuses a replica with keys that did not
 Emptied     A master whose files show that its keys were deleted has lost nothing (persistence/write_mark.py). It
             still refuses a replica with a greater offset, because that one has later writes. After a snapshot, it also
             refuses a replica that names no offset.
+Lost AOF    A master that has lost its append-only file loads an earlier snapshot. It counts as one that started empty.
 Limits      Each wait ends: a master that no Sentinel replaces must serve again. A master that has served clients for
             a while does not yield, because its data may be worth more than the replica's.
 """
@@ -52,17 +53,19 @@ class EmptyMasterGuard:
         self._served: set[str] = set()
         """The names of the replicas that this master has served. After a restart, they may not know their history."""
 
-    def data_loaded(self, now_ms: int, *, has_log: bool, was_emptied: bool) -> None:
+    def data_loaded(self, now_ms: int, *, has_log: bool, was_emptied: bool, has_lost_log: bool = False) -> None:
         """Note the end of the start.
 
         ``has_log``: an append-only file with writes was loaded.
         ``was_emptied``: the keys of the loaded files were deleted or have expired. A replica can have later ones.
+        ``has_lost_log``: the loaded snapshot is the node's own, and its later writes were in a file that is gone.
         """
         state = self._state
         self._emptied_offset = state.master_repl_offset if was_emptied else None
         self._started_ms, self._has_log = now_ms, has_log
         is_master = not state.is_replica and not self._settings.cluster_enabled
-        state.started_empty = is_master and (was_emptied or not has_log) and not self._facts.has_keys()
+        is_empty = (was_emptied or not has_log) and not self._facts.has_keys()
+        state.started_empty = is_master and (is_empty or has_lost_log)
 
     # --- the master --------------------------------------------------------------------------------------------------
 

@@ -131,6 +131,26 @@ def test_a_master_that_has_yielded_saves_the_keys_that_it_has_accepted() -> None
     world.run_until(lambda: b"accepted" in (master.disk.read(f"{DIR}/replaced-dump.rdb") or b""), 1000)
 
 
+@pytest.mark.parametrize("is_restore", [False, True])
+def test_a_master_that_has_lost_its_aof_yields_unless_its_snapshot_was_put_there(is_restore: bool) -> None:
+    world = started(1, nodes=2, sentinels=1, quorum=2, down_after_milliseconds=30_000, save="3600 1")
+    master, replica = world.nodes
+    master.command("SET", "a", "old"), master.command("SAVE"), master.command("SET", "a", "new")
+    world.run(4000)
+    master.kill()
+    for path in master.disk.files(f"{DIR}/appendonlydir"):
+        master.disk.write(path, None)
+    if is_restore:
+        master.disk.write(f"{DIR}/dump.rdb", master.disk.read(f"{DIR}/dump.rdb"))
+    world.history.restored(master)
+
+    master.start()
+    world.run(3000)
+
+    assert master.replication.state.is_yielding is not is_restore
+    assert replica.command("GET", "a") == (b"old" if is_restore else b"new")
+
+
 def test_a_replica_that_may_not_be_promoted_does_not_stop_the_master() -> None:
     world = cache(priorities=[0])
     restart(world, 0)

@@ -30,6 +30,7 @@ from cluster.node.execution.threads import Resolver
 from cluster.node.monitoring.log import Log, log_mode, log_start
 from cluster.node.persistence import emptied_files
 from cluster.node.persistence.aof import load_at_start
+from cluster.node.persistence.file_digests import loaded_files
 from cluster.node.process.background import daemonize, hold_standard_streams, write_pid_file
 from cluster.node.process.cpu_affinity import confine
 from cluster.node.process.crash_report import report_and_die
@@ -240,7 +241,10 @@ async def _load_data(server: Server) -> bool:
         server.aof.rewrites.remove_history()
         emptied_files.note_load(server)
         has_log, was_emptied = emptied_files.has_logged_writes(server), emptied_files.was_emptied(server)
-        server.replication.engine.data_loaded(clock.monotonic_ms(), has_log=has_log, was_emptied=was_emptied)
+        has_lost_log = server.ignored_files.has_snapshot_lost_its_aof() and not loaded_files(server).is_copy
+        server.replication.engine.data_loaded(
+            clock.monotonic_ms(), has_log=has_log, was_emptied=was_emptied, has_lost_log=has_lost_log
+        )
     return loaded
 
 
