@@ -10,6 +10,7 @@ from cluster.simulation.machines.server import DIR, PORT
 from cluster.simulation.operators.tool import Tool, contact
 from tests.node.kept.scenes import FILES, FULL_SYNC, SLOT, Scene, logged
 
+pytestmark = pytest.mark.slow
 both_files = pytest.mark.parametrize("files", FILES)
 SHORT_BACKLOG = {"repl_backlog_size": 16384}
 
