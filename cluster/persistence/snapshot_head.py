@@ -19,7 +19,7 @@ _SIGNATURE_BYTES: Final = 9
 
 @attrs.frozen
 class SnapshotHead:
-    """The facts in the first HEAD_BYTES of a file."""
+    """The facts in the first bytes of a snapshot."""
 
     is_snapshot: bool = False
     aux: Mapping[bytes, bytes] = attrs.field(factory=dict)
@@ -36,7 +36,11 @@ class SnapshotHead:
 def read_head(path: str) -> SnapshotHead:
     """Read the beginning of a file, which may be damaged or no snapshot. Raises OSError."""
     with MACHINE.files.open_file(path, "rb") as file:
-        data = file.read(HEAD_BYTES)
+        return parse_head(file.read(HEAD_BYTES))
+
+
+def parse_head(data: bytes) -> SnapshotHead:
+    """Return the facts in the first bytes of a snapshot. An incomplete or damaged field ends the reading."""
     if not data.startswith((MAGIC, VALKEY_MAGIC)):
         return SnapshotHead(is_empty=not data)
     cursor, aux, is_empty = Cursor(data, _SIGNATURE_BYTES), {}, False

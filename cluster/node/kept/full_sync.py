@@ -12,14 +12,12 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from cluster.errors import RdbError
 from cluster.kept_files import Reason
 from cluster.node.kept.evidence import Evidence
 from cluster.node.kept.origins import origin_of_snapshot
 from cluster.node.replication.peer_commands import PeerConnection
-from cluster.persistence.rdb_cursor import Cursor, ShortRead
-from cluster.persistence.rdb_format import Opcode
 from cluster.persistence.snapshot import BOOKMARK_FIELD, ORIGIN_FIELD
+from cluster.persistence.snapshot_head import parse_head
 from cluster.replication.lost_writes import has_writes
 from cluster.replication.origin import Origin, Relation, Span, parse_origin, relate, with_ancestor
 
@@ -34,7 +32,6 @@ ENQUIRY_S: Final = 0.9
 """The longest wait for the INFO of a master whose snapshots have no origin."""
 IDLE_BYTES_MAX: Final = 1 << 20
 """The longest end of a stream that is searched for writes."""
-_MAGIC_BYTES: Final = 9
 
 
 class OldData:
@@ -70,7 +67,7 @@ class OldData:
 
     async def _decide(self, head: bytes) -> None:
         self._head = None
-        door, aux = self._server.kept, _aux_fields(head)
+        door, aux = self._server.kept, parse_head(head).aux
         ancestors = origin_of_snapshot(aux).ancestors
         # A master that knows only SYNC names no history.
         self.master_origin = Origin(None, with_ancestor(self._place, ancestors) if self._place.offset >= 0 else ())
@@ -130,13 +127,3 @@ class OldData:
     def _evidence_without_history(self) -> Evidence:
         door = self._server.kept
         return Evidence.NO_RECORD if door.origins.is_replica_without_record else door.former_master.evidence()
-
-
-def _aux_fields(head: bytes) -> dict[bytes, bytes]:
-    """Return the complete auxiliary fields at the beginning of a snapshot."""
-    cursor, fields = Cursor(head, _MAGIC_BYTES), {}
-    with contextlib.suppress(ShortRead, RdbError):  # The load reports damage.
-        while cursor.byte() == Opcode.AUX:
-            name = cursor.string()
-            fields[name] = cursor.string()
-    return fields
