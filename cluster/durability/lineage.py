@@ -54,7 +54,7 @@ REMEDIES: Final = {
     ),
 }
 AHEAD: Final = (
-    "node {} has taken over with less data than I have, and serves nobody yet. While my CLUSTER INFO shows "
+    "node {} has taken over with less data than I have, and serves no client yet. While my CLUSTER INFO shows "
     "durable_stopped:ahead, you can keep my writes: start the other members, or send CLUSTER FAILOVER TAKEOVER to me."
 )
 

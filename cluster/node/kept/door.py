@@ -1,7 +1,7 @@
 """``server.kept``: the door through which a node erases keys on its own.
 
 Rule        A node that saves its data erases keys on its own only if another node is known to have them or their
-            successors. Otherwise it first keeps them in a file. So a wrong rule about who keeps data costs no key.
+            successors. Otherwise it first keeps them in a file. So an operator can undo a wrong decision.
 Callers     Each states its evidence (evidence.py): lost slots and a reset (node/cluster_mode.py), the end of a move
             (node/moves/trimming.py), a full synchronisation (full_sync.py), and an ignored file (ignored_files.py).
             What clients delete, expiry and eviction do not pass here.
