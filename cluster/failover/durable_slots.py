@@ -27,7 +27,7 @@ CLAIMED: Final = f"ERR Slot {{}} belongs to the durable shard of {{}}, which is 
 def check_opening(ctx: Context, slot: int, other: Node, *, is_import: bool) -> None:
     """Raise CommandError if an end of this new move is durable. Keys that are here already may still leave."""
     state = ctx.state
-    if ctx.hooks.wanted_rules().commits_slots or other.rules.commits_slots:
+    if ctx.hooks.wanted_rules().commits_slots or other.rules.is_durable:
         is_open = (slot in state.importing or ctx.facts.keys_in_slot(slot)) if is_import else slot in state.migrating
         if not is_open:
             raise CommandError(KEY_BY_KEY)

@@ -214,7 +214,7 @@ def _has_reason(ctx: Context, master: Node, is_manual: bool) -> bool:
     """
     if ctx.state.myself.is_master or not ctx.state.needs_master:
         return False
-    if not (ctx.state.rules.is_elected_by_masters and master.rules.is_elected_by_masters):
+    if ctx.state.rules.is_durable or master.rules.is_durable:
         return False
     return is_manual or (is_down(ctx, master) and not ctx.settings.cluster_replica_no_failover)
 

@@ -60,7 +60,7 @@ def advance(ctx: Context) -> None:
         return
     # Offsets of different replication histories can be equal by chance, and are if both are 0.
     ahead = ctx.facts.replication_offset() - manual.master_offset  # A durable master sends marks during its pause.
-    if (ahead == 0 or (ahead > 0 and ctx.state.rules.counts_positions)) and ctx.facts.is_in_sync():
+    if (ahead == 0 or (ahead > 0 and ctx.state.rules.is_durable)) and ctx.facts.is_in_sync():
         manual.can_start = True
         ctx.log(LogLevel.WARNING, "All master replication stream processed, manual failover can start.")
         ctx.todo(Todo.HANDLE_FAILOVER)

@@ -52,7 +52,7 @@ class PlannedStop:
             return []
         voters = [node for node in state.nodes.values() if node.is_master and node.slot_count]
         lacks_quorum = sum(node is myself or _is_reachable(node) for node in voters) < state.quorum
-        if lacks_quorum and state.rules.is_elected_by_masters:
+        if lacks_quorum and not state.rules.is_durable:  # A durable shard needs no votes of other masters.
             return []
         safe = myself.replicas
         if state.rules.can_lose_data:

@@ -27,7 +27,7 @@ def migrate_if_needed(ctx: Context) -> None:
     Nothing happens while the replica loads a snapshot; Redis does not run clusterCron() then.
     """
     state, my_master = ctx.state, ctx.state.myself.master
-    if not (state.myself.is_replica and ctx.settings.cluster_allow_replica_migration and state.rules.migrates_replicas):
+    if not (state.myself.is_replica and ctx.settings.cluster_allow_replica_migration) or state.rules.is_durable:
         return
     if my_master is None or _count_not_failed(my_master) < 2 or not ctx.facts.has_complete_data(ctx.now_ms):
         return  # A master does not give up its only replica.
@@ -56,7 +56,7 @@ def _migrate_if_my_turn(ctx: Context, my_master: Node, most: int) -> None:
         working = _count_not_failed(node) if node.is_master else 0
         if node.is_master and not node.is_fail and not working and _had_replicas(node):
             node.orphaned_since_ms = node.orphaned_since_ms or ctx.now_ms
-            if target is None and node.slot_count and node.rules.migrates_replicas:
+            if target is None and node.slot_count and not node.rules.is_durable:
                 target = node
         else:
             node.orphaned_since_ms = 0

@@ -55,7 +55,7 @@ def _refusal(ctx: Context, candidate: Node, header: Header) -> str | None:
         return "it is a master node"
     if master is None:
         return "I don't know its master"
-    if not master.rules.is_elected_by_masters:
+    if master.rules.is_durable:
         return "its shard is durable, and elects its master by itself"
     if not is_down(ctx, master) and MessageFlags.FORCEACK not in header.mflags:
         return "its master is up"

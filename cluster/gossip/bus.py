@@ -517,7 +517,7 @@ class ClusterBus:
             try:
                 if port in self.refused_ports:
                     raise OSError(errno.EHOSTUNREACH, os.strerror(errno.EHOSTUNREACH))
-                is_urgent = self._engine.state.rules.needs_quick_links
+                is_urgent = self._engine.state.rules.is_durable  # Replies wait for the links of such a shard.
                 sock, handshake = await self._dialer.dial(connection, host, port, is_urgent=is_urgent)
                 connection.sock, early = sock, connection.adopt(handshake)
                 peer_ip, local_ip = str(sock.getpeername()[0]), str(sock.getsockname()[0])
@@ -571,7 +571,7 @@ class ClusterBus:
                 self._end(link)
 
     def _tick(self) -> None:
-        if self._engine.state.rules.needs_quick_links:
+        if self._engine.state.rules.is_durable:
             self._close_stalled_links()
         for connection in self._connections.values():
             if connection.chunks or connection.unsent or connection.link.send_buffer_bytes:

@@ -367,7 +367,7 @@ class GossipEngine:
             or state.todo
             or (state.has_unsaved_news and not outgoing.has_pong_table(state))
             or state.manual.end_ms
-            or state.rules.needs_quick_links
+            or state.rules.is_durable
             or state.probed
             or any(node.risk == risks.UNKNOWN for node in state.myself.replicas)
             or ctx.settings.cluster_link_sendbuf_limit

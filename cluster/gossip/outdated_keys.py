@@ -65,7 +65,7 @@ def note_start(ctx: Context, populated: Iterable[int], *, is_backup: bool) -> No
     ``is_backup``: an operator has put the files in place, perhaps to get these very keys back.
     """
     state = ctx.state
-    if state.outdated_slots and state.rules.follows_gossip and not is_backup:
+    if state.outdated_slots and not state.rules.is_durable and not is_backup:
         _forget_returned_slots(ctx)
         state.moves.undeleted, state.moves.undeleted_since_ms = state.outdated_slots & _bits(populated), ctx.now_ms
 
@@ -98,7 +98,7 @@ def forget(ctx: Context) -> None:
 
 def _delete_due_keys(ctx: Context) -> None:
     state = ctx.state
-    if not state.moves.undeleted or state.backup is not Backup.NONE or not state.rules.follows_gossip:
+    if not state.moves.undeleted or state.backup is not Backup.NONE or state.rules.is_durable:
         return
     # Within a node timeout, a master hears of every slot that it has lost. If it still serves, it stays a master.
     stays_master = state.health is ClusterHealth.OK and ctx.age_ms(state.moves.undeleted_since_ms) > ctx.node_timeout_ms

@@ -79,9 +79,9 @@ def review(ctx: Context, elapsed_ms: int) -> bool:
     state.probed = tuple(wanted)
     _run_clocks(members, step_ms)
     _run_clocks([node for node in voters if node.is_myself or node not in members], step_ms)
-    if state.rules.is_elected_by_masters:
+    if not state.rules.is_durable:
         _review_own_shard(ctx, voters, elapsed_ms)
-    lost = [node for node in voters if is_lost(ctx, node) and node.rules.is_elected_by_masters]
+    lost = [node for node in voters if is_lost(ctx, node) and not node.rules.is_durable]
     suspects = [node for node in lost if not node.is_suspected and crashes.can_be_replaced(node)]
     for node in suspects:
         crashes.suspect_early(ctx, node, "its machine is silent")
@@ -135,5 +135,5 @@ def _voters(ctx: Context) -> list[Node]:
     if ctx.settings.cluster_silence_timeout <= 0 or not ctx.state.myself.slot_count:
         return []
     voters = [node for node in ctx.state.nodes.values() if node.is_master and node.slot_count]
-    has_ordinary = any((ctx.state if node.is_myself else node).rules.is_elected_by_masters for node in voters)
+    has_ordinary = not all((ctx.state if node.is_myself else node).rules.is_durable for node in voters)
     return voters if has_ordinary else []

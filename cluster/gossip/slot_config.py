@@ -60,7 +60,7 @@ def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots:
         open_slots.follow_claims(ctx, claimant)
     if imported_slots:
         _keep_imported_slots(ctx, claimant, imported_slots)
-    if state.rules.follows_gossip:
+    if not state.rules.is_durable:  # Only its own elections give a durable shard another master.
         # A shard that gives its last slots away in a whole move stays together until the move has ended.
         is_leaving = bool(claimed & ~held & state.moves.leaving)
         _adapt_role(ctx, claimant, claimed, won & of_my_shard, is_leaving=is_leaving)
@@ -165,7 +165,7 @@ def _heir_of(ctx: Context, master: Node) -> Node | None:
 
 def follow_successor(ctx: Context, master: Node, *, is_successor: bool) -> None:
     """Become a replica of a master that seems to have replaced this shard's. A durable shard goes by its elections."""
-    if ctx.state.rules.follows_gossip:
+    if not ctx.state.rules.is_durable:
         reconfigure_as_replica_of(ctx, master, is_successor=is_successor)
 
 
@@ -179,8 +179,8 @@ def part_from_last_slot(ctx: Context, heir: Node) -> None:
 
 def _may_migrate_to(ctx: Context, master: Node) -> bool:
     """Return whether this node may join another shard without an order. In a durable one, it raises the majority."""
-    are_open = ctx.state.rules.migrates_replicas and master.rules.migrates_replicas
-    return are_open and ctx.settings.cluster_allow_replica_migration
+    are_ordinary = not (ctx.state.rules.is_durable or master.rules.is_durable)
+    return are_ordinary and ctx.settings.cluster_allow_replica_migration
 
 
 def _log_last_slot_gone(ctx: Context, heir: Node) -> None:
@@ -245,7 +245,7 @@ def recall_epoch(ctx: Context, config_epoch: int, known_slots: bytes) -> None:
     """
     myself = ctx.state.myself
     moved_away = myself.slot_bits & ~int.from_bytes(known_slots, "little")
-    if not myself.is_master or moved_away or not ctx.state.rules.follows_gossip:
+    if not myself.is_master or moved_away or ctx.state.rules.is_durable:
         ctx.log(LogLevel.WARNING, "Discarding UPDATE message about myself.")
         return
     myself.config_epoch = config_epoch
@@ -361,7 +361,7 @@ def learn_role(ctx: Context, node: Node, header: Header) -> None:
         state.set_replica_of(node, master)
         save_news_of(ctx, node, SAVE_UPDATE)
     # At the change, this node may have been in a durable shard. Replicas that follow each other in a circle stay so.
-    is_due = (is_new or master.is_master) and state.rules.follows_gossip
+    is_due = (is_new or master.is_master) and not state.rules.is_durable
     if is_due and node is state.myself.master and master is not state.myself:
         _leave_sub_replica_position(ctx, node)
 

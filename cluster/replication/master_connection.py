@@ -55,7 +55,7 @@ class MasterConnection:
                 failover=state.failover is FailoverState.IN_PROGRESS,
                 load_target="to parser" if loads_directly else "to disk",
                 capabilities=(*self._replication.guard.capabilities(), *names),
-                follows_failing_disk=state.rules.follows_failing_disk,
+                follows_failing_disk=state.rules.is_durable,  # The shard may need this copy to elect a successor.
             )
         )
         return self.handshake.connected()

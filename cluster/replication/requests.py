@@ -108,7 +108,7 @@ def _exceeds_backlog_size(replication: Replication, replid: str, offset: int) ->
     loads a snapshot would be missing from the majority.
     """
     state = replication.state
-    is_exception = replid.lower() == state.replid2.lower() or state.rules.counts_positions
+    is_exception = replid.lower() == state.replid2.lower() or state.rules.is_durable
     return not is_exception and replication.feed.is_only_kept(offset)
 
 

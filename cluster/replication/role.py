@@ -101,7 +101,7 @@ class Role:
         self._cache_live_link(now_ms)
         self.cancel_link()
         self.feed.settle()
-        if state.rules.counts_positions and self.feed.backlog is not None and not self.feed.backlog.histlen:
+        if state.rules.is_durable and self.feed.backlog is not None and not self.feed.backlog.histlen:
             # The other members of the durable shard expect a stream without a past to begin behind the last write.
             self._move_to(state.last_write, state.last_write, None, now_ms)
         state.places.restore(state.last_write, state.master_repl_offset, None)

@@ -223,7 +223,7 @@ class _Planner:
     def _absence(self, slot: int, away: Node, *, is_target: bool) -> Obstacle | None:
         replicas = self._replicas_of(away)
         # A durable shard keeps its slots while any member lives.
-        if self._gives_up and not any(is_target or node.rules.commits_slots for node in replicas):
+        if self._gives_up and not any(is_target or node.rules.is_durable for node in replicas):
             return None
         role = "the target of the migration" if is_target else "the owner"
         remedy = f"Start {away.address} again"
@@ -263,7 +263,7 @@ def _durable_end(repair: Repair) -> Obstacle | None:
     owner, target = repair.owner, repair.target
     if (
         target
-        and (owner.rules.commits_slots or target.rules.commits_slots)
+        and (owner.rules.is_durable or target.rules.is_durable)
         and owner.migrating[repair.slot] != target.node_id
     ):
         return Obstacle(repair.slot, f"{owner.address} has not heard that {target.address} is the target", _TRY_AGAIN)

@@ -104,7 +104,7 @@ class Origins:
         if aof.state is not AofState.ON or aof.buffer_bytes or self._is_in_a_command():
             return
         # The heartbeats of a durable shard move the offset all the time, but its members all know the last write.
-        offset = stream.last_write.offset if stream.rules.counts_positions else stream.master_repl_offset
+        offset = stream.last_write.offset if stream.rules.is_durable else stream.master_repl_offset
         facts = (aof.folder.manifest.base, aof.current_size, stream.replid, offset)
         if facts == self._recorded or not (origin := str(self.present())):
             return

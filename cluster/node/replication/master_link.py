@@ -254,7 +254,7 @@ class ReplicaLink:
         try:
             if port in faults.refused_ports:
                 raise ConnectionRefusedError(errno.ECONNREFUSED, os.strerror(errno.ECONNREFUSED))
-            is_urgent = self._replication.state.rules.needs_quick_links
+            is_urgent = self._replication.state.rules.is_durable  # Replies wait for this link.
             sock = await open_connection(host, port, self._server.settings.bind_source_addr, is_urgent=is_urgent)
             if self._server.settings.tls_replication:
                 sock = await encrypt_link(self._server, sock, is_server=False)

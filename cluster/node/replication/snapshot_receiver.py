@@ -86,7 +86,7 @@ def new_receiver(server: Server, keep_alive: Callable[[], None], *, directly: bo
         return FileReceiver(server, keep_alive)
     # The setting may have changed since the handshake. Old data, if any, stays until the new data is complete.
     swap = server.settings.repl_diskless_load == "swapdb" or any(map(len, server.keyspace.databases))
-    swap = swap or server.replication.state.rules.counts_positions  # Also an empty data set has a position.
+    swap = swap or server.replication.state.rules.is_durable  # There, an empty data set has a position too.
     # Old data of the same history is merely outdated: clients may read it until the new data is complete.
     return DirectReceiver(server, keep_alive, swap=swap, same_history=replid == server.replication.state.replid)
 

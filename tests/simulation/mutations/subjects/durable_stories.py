@@ -206,7 +206,7 @@ MUTATIONS = [
     Mutation(
         "durable-others-vote",
         "cluster/failover/voting.py",
-        "if not master.rules.is_elected_by_masters:",
+        "if master.rules.is_durable:",
         "if False:",
         "the other masters elect a replica of a durable shard",
         "durable-beginnings",

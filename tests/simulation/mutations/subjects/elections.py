@@ -197,7 +197,7 @@ MUTATIONS = [
     Mutation(
         "does-not-wait-for-the-offset",
         "cluster/failover/manual.py",
-        "    if (ahead == 0 or (ahead > 0 and ctx.state.rules.counts_positions)) and ctx.facts.is_in_sync():",
+        "    if (ahead == 0 or (ahead > 0 and ctx.state.rules.is_durable)) and ctx.facts.is_in_sync():",
         "    if True:",
         "a manual failover does not wait for the master's last writes",
         "rolling-restart",
