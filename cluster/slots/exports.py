@@ -121,13 +121,8 @@ class Export(Job):
         """End the move or the attempt if it cannot go on. Return whether that has happened."""
         ctx, link = self._ctx, self.link
         failure = self.failure or (link.failure if link is not None else "")
-        lost = self.entry.slots & ~ctx.owners.mine()
-        if lost and (taken := ctx.owners.claimed(lost)) and ctx.data.size_of(taken).keys:
-            # A replica that has missed the grant keeps the keys when it hears the claim.
-            is_moved = ctx.owners.claimed(lost, self.entry.peer) == self.entry.slots
-            self._release(taken, "" if is_moved else NOT_OWNED)
-        elif lost:
-            self._fail(NOT_OWNED)
+        if lost := self.entry.slots & ~ctx.owners.mine():
+            self._end_without(lost)
         elif failure:
             self._fail(failure)
         elif self.state is State.CONNECTING:
@@ -139,6 +134,16 @@ class Export(Job):
         else:
             return False
         return True
+
+    def _end_without(self, lost: int) -> None:
+        """End a move whose source has lost slots. Delete its keys of those that another master claims."""
+        ctx = self._ctx
+        if (taken := ctx.owners.claimed(lost)) and ctx.data.size_of(taken).keys:
+            # A replica that has missed the grant keeps the keys when it hears the claim.
+            is_moved = ctx.owners.claimed(lost, self.entry.peer) == self.entry.slots
+            self._release(taken, "" if is_moved else NOT_OWNED)
+        else:
+            self._fail(NOT_OWNED)
 
     def _fail(self, cause: str) -> None:
         self.close_link(cause)
@@ -217,7 +222,8 @@ class Export(Job):
         return words
 
     def _snapshotting(self) -> None:
-        if self.link is not None and self.link.is_snapshot_sent:
+        assert self.link is not None
+        if self.link.is_snapshot_sent:
             self._send(wire.SNAPSHOT_EOF)
             self._enter(State.REPLICATING)
 

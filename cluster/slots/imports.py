@@ -58,7 +58,7 @@ class Import(Job):
         self.state = State.RECEIVING
         self._is_granted = self._has_probed = False
         self._guesses = GrantGuesses(ctx, entry)
-        self._is_saved: Callable[[], bool] | None = None
+        self._check_save: Callable[[], bool] | None = None
         self._source_needs_done = bool(entry.peer.node_id) if link is None else link.is_extended
         if link is not None:
             self.link, link.takes_data = link, True
@@ -243,12 +243,11 @@ class Import(Job):
 
     def _confirming(self) -> None:
         if self._source_needs_done if self.link is None else self.link.is_extended:
-            self._is_saved = self._is_saved or self._ctx.data.ask_for_save()
+            self._check_save = self._check_save or self._ctx.data.ask_for_save()
             # Also without a link, the job stays until the save, because nodes.conf repeats its claim only that long.
-            if not ((self.link is None or self._is_stored()) and self._is_saved()):
+            if not ((self.link is None or self._is_stored()) and self._check_save()):
                 return
-            if self.link is not None:
-                self._send(wire.DONE)
+            self._send(wire.DONE)
         elif self.link is not None and self._age_ms() < self._ctx.settings.cluster_node_timeout:
             return  # Valkey takes a link that ends before the claim arrives for a failure. It closes the link itself.
         self._end()

@@ -120,6 +120,14 @@ def test_a_discarded_import_keeps_the_link_only_if_the_source_waits_for_an_answe
     assert (failed.job.link, resumed.job.link is None) == (None, False)
 
 
+def test_a_discarded_import_sends_nothing_on_a_link_that_is_lost() -> None:
+    bench = linked(State.RECEIVING)
+    bench.job.resume(bench.new_link(lost="gone", sent_ms=0))
+
+    assert bench.step() is State.DELETING
+    assert bench.sent == []
+
+
 def test_a_slow_replica_ends_the_attempt_before_the_pause() -> None:
     bench = linked(State.CATCHING_UP)
     bench.lag()
