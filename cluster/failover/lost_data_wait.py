@@ -61,18 +61,17 @@ class LostDataWait:
     def begin(self, loaded: Files, rivals: list[Node]) -> None:
         """Start to wait if this master lacks data. ``rivals`` may have newer data than its snapshot."""
         ctx, myself = self._ctx, self._ctx.state.myself
-        is_empty = ctx.facts.is_database_empty()
+        if loaded.has_writes and not loaded.was_emptied:
+            return  # The append-only file has the data, even if no key of it is left.
         self._loaded_offset, self._has_log = ctx.facts.replication_offset(), loaded.has_writes
         self._lacks_later_writes = loaded.lacks_later_writes and not loaded.is_copy
-        is_final = loaded.has_writes and not loaded.was_emptied
-        if is_final or not self._is_needed() or not (is_empty or (rivals and self._loaded_offset)):
-            return
         self._began_ms = ctx.now_ms
         idle = [node for node in ctx.state.nodes.values() if node.is_master and not node.slot_count]
         self._former_masters = [node for node in idle if node.shard_id == myself.shard_id and node is not myself]
         self._failed = {node for node in ctx.state.nodes.values() if node.is_fail}
-        self._rivals = [] if is_empty else rivals
-        self.advance()
+        # An empty master waits for all replicas. A snapshot without an offset cannot be compared with any.
+        self._rivals = rivals if self._loaded_offset and not ctx.facts.is_database_empty() else []
+        self.advance()  # That ends the wait at once if this node has no reason for it.
 
     def trust(self) -> None:
         """Stop waiting for replicas that have not answered."""
@@ -96,7 +95,7 @@ class LostDataWait:
         ctx, myself = self._ctx, self._ctx.state.myself
         awaited = [node for node in myself.replicas if self._may_have_more(node)]
         awaited += [node for node in self._former_masters if self._may_follow(node)]
-        if not self._is_needed() or self._is_written() or not ctx.state.rules.can_lose_data:
+        if not self._is_needed() or self._has_own_data() or not ctx.state.rules.can_lose_data:
             awaited = []
         present = [node for node in awaited if not self._is_gone(node)]
         if ctx.state.lacks_data and awaited and not present:
@@ -146,8 +145,8 @@ class LostDataWait:
         since_ms = replica.data_received_ms or (0 if self._is_trusted else self._began_ms)
         return self._ctx.age_ms(since_ms) > self._ctx.node_timeout_ms
 
-    def _is_written(self) -> bool:
-        """Return whether clients have changed the data since the start."""
+    def _has_own_data(self) -> bool:
+        """Return whether this master has keys without rivals, or clients have changed the data since the start."""
         facts = self._ctx.facts
         if not self._rivals:
             return facts.was_flushed() or not facts.is_database_empty()

@@ -1,0 +1,330 @@
+"""The single rules of a master's wait for its data. test_lost_data_wait.py has them in the engine."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.failover.lent_role import NO_FILES, Files
+from cluster.failover.lost_data_wait import FOLLOW_MS, HEARING_MS, RETRY_MS, LostDataWait
+from cluster.gossip import risks
+from cluster.gossip.effects import RefuseReplicas
+from cluster.gossip.health import WRITABLE_DELAY_MS
+from cluster.gossip.messages import MessageType
+from cluster.gossip.nodes import NO_CONDITION, Condition, Node, NodeFlags
+from cluster.gossip.state import Todo
+from tests.support.engines import MY_ID, logged, of_kind, receivers, sent
+from tests.support.rule_bench import RuleBench
+
+NODE_TIMEOUT_MS = 5000
+LOADED = 40
+"""The offset of the master's files."""
+
+
+class Bench(RuleBench):
+    """The only master of a cluster, before its start. Its replicas have not spoken yet."""
+
+    def __init__(self, replicas: str = "r") -> None:
+        super().__init__(slots=[1])
+        self.settings.cluster_node_timeout = NODE_TIMEOUT_MS
+        for letter in replicas:
+            self.peer(letter, of=self.myself).data_received_ms = 0
+        self.rule = LostDataWait(self.ctx)
+
+    def start(self, loaded: Files = NO_FILES, rivals: str = "") -> None:
+        self.rule.begin(loaded, list(map(self.find, rivals)))
+
+    def start_with_keys(self, loaded: Files = NO_FILES, rivals: str = "r", offset: int = LOADED) -> None:
+        self.data.slots_with_keys, self.data.offset = {1}, offset
+        self.start(loaded, rivals)
+
+    def reports(self, letter: str, offset: int = LOADED + 1, *, has_keys: bool = True) -> Node:
+        node = self.find(letter)
+        node.repl_offset, node.condition = offset, Condition.HAS_KEYS if has_keys else NO_CONDITION
+        node.repl_offset_ms = node.data_received_ms = self.now_ms
+        return node
+
+    def former_master(self) -> Node:
+        """Add a master without slots to this shard."""
+        former = self.peer("f")
+        former.own_shard_id = self.myself.shard_id
+        return former
+
+    def waits(self, after_ms: int = 0) -> bool:
+        self.step(after_ms)
+        return self.state.lacks_data
+
+    def ordered(self, after_ms: int = 0) -> str:
+        """Return the letters of the replicas that the next step orders to take over."""
+        return "".join(node.node_id[0] for node in receivers(self.step(after_ms), MessageType.MFSTART) if node)
+
+
+# -- the data that counts as lost -----------------------------------------------------------------
+
+
+@pytest.mark.parametrize("was_emptied", [False, True])
+def test_an_append_only_file_yields_to_later_writes_only_if_it_was_emptied(was_emptied: bool) -> None:
+    bench = Bench()
+    bench.start(Files(has_writes=True, was_emptied=was_emptied))
+    bench.reports("r")
+
+    assert bench.waits() is was_emptied
+
+
+@pytest.mark.parametrize(("rivals", "offset", "waits"), [("r", LOADED, True), ("r", 0, False), ("", LOADED, False)])
+def test_a_snapshot_with_keys_yields_only_with_a_rival_and_an_offset(rivals: str, offset: int, waits: bool) -> None:
+    bench = Bench()
+    bench.start_with_keys(rivals=rivals, offset=offset)
+
+    assert bench.state.lacks_data is waits
+
+
+def test_a_master_without_keys_yields_to_any_replica_and_not_only_to_its_rivals() -> None:
+    bench = Bench("rs")
+    bench.data.offset = LOADED
+    bench.start(rivals="r")
+    bench.reports("r", has_keys=False)
+    bench.reports("s")
+
+    assert bench.ordered() == "s"
+
+
+@pytest.mark.parametrize(
+    ("loaded", "waits"),
+    [(Files(lacks_later_writes=True), True), (Files(lacks_later_writes=True, is_copy=True), False), (NO_FILES, False)],
+)
+def test_a_rival_without_an_offset_wins_only_against_a_snapshot_that_stands_for_a_lost_log(
+    loaded: Files, waits: bool
+) -> None:
+    bench = Bench()
+    bench.start_with_keys(loaded)
+    bench.reports("r", 0)
+
+    assert bench.waits() is waits
+
+
+@pytest.mark.parametrize("change", ["a flush", "a write"])
+def test_a_change_by_a_client_ends_the_wait_for_a_rival(change: str) -> None:
+    bench = Bench()
+    bench.start_with_keys()
+    assert bench.waits()
+
+    bench.data.is_flushed = change == "a flush"
+    bench.data.offset += change == "a write"
+
+    assert not bench.waits()
+
+
+@pytest.mark.parametrize("change", ["is replaced", "has no slots", "is durable"])
+def test_only_the_master_of_an_ordinary_shard_with_slots_waits(change: str) -> None:
+    bench = Bench()
+    bench.start()
+    assert bench.waits()
+
+    match change:
+        case "is replaced":
+            bench.replicate(bench.peer("a", slots=[1]))
+        case "has no slots":
+            bench.state.unassign_slot(1)
+        case "is durable":
+            bench.state.durable_members = (MY_ID,)
+
+    assert not bench.waits()
+
+
+def test_a_wait_that_has_ended_does_not_begin_again() -> None:
+    bench = Bench()
+    bench.start()
+    bench.reports("r", has_keys=False)
+    assert not bench.waits()
+
+    bench.reports("r")
+
+    assert not bench.waits()
+
+
+# -- replicas of Redis ----------------------------------------------------------------------------
+
+
+def test_a_replica_of_an_old_build_that_says_that_it_has_no_data_is_not_awaited() -> None:
+    bench = Bench()
+    bench.start()
+    replica = bench.reports("r")
+    replica.risk, replica.has_no_data = risks.UNKNOWN, True
+
+    assert not bench.waits()
+
+
+@pytest.mark.parametrize(("has_keys", "offset", "waits"), [(None, 0, False), (None, 1, True), (True, 0, True)])
+def test_a_replica_that_refuses_the_commands_counts_as_empty_only_without_an_offset(
+    has_keys: bool | None, offset: int, waits: bool
+) -> None:
+    bench = Bench()
+    bench.start()
+    replica = bench.reports("r", offset)
+    replica.risk = risks.UNKNOWN
+
+    bench.rule.note_answer(replica, has_keys=has_keys)
+
+    assert bench.waits() is waits
+
+
+def test_a_master_that_serves_does_not_declare_itself_failed_after_a_late_refusal() -> None:
+    bench = Bench()
+    bench.start_with_keys(rivals="")
+
+    bench.rule.note_answer(bench.reports("r"), has_keys=None)
+
+    assert not sent(bench.take(), MessageType.FAIL)
+
+
+# -- former masters -------------------------------------------------------------------------------
+
+
+def test_a_former_master_is_awaited_before_its_answer_and_for_a_while_after_it() -> None:
+    bench = Bench("")
+    former = bench.former_master()
+    bench.start()
+    assert bench.waits(FOLLOW_MS)
+
+    former.answered_link_created_ms = former.data_received_ms = bench.now_ms
+
+    assert bench.waits(FOLLOW_MS - 1)
+    assert not bench.waits(1)
+
+
+@pytest.mark.parametrize("change", ["follows another master", "gets a slot", "is forgotten"])
+def test_a_former_master_that_cannot_follow_is_not_awaited(change: str) -> None:
+    bench = Bench("")
+    former = bench.former_master()
+    bench.start()
+
+    match change:
+        case "follows another master":
+            bench.state.turn_into_replica(former)
+        case "gets a slot":
+            bench.state.assign_slot(2, former)
+        case "is forgotten":
+            bench.state.remove_node(former)
+
+    assert not bench.waits()
+
+
+def test_a_master_with_keys_waits_for_no_former_master() -> None:
+    bench = Bench()
+    bench.former_master()
+    bench.start_with_keys()
+    bench.reports("r", LOADED)
+
+    assert not bench.waits()
+
+
+def test_only_a_master_of_this_shard_that_had_no_slots_at_the_start_is_a_former_master() -> None:
+    bench = Bench()
+    bench.peer("x")
+    bench.state.assign_slot(2, bench.former_master())
+    bench.start()
+
+    bench.state.unassign_slot(2)
+    bench.state.turn_into_master(bench.find("r"))
+
+    assert not bench.waits()
+
+
+def test_a_master_that_imports_its_first_slot_does_not_wait_for_itself() -> None:
+    bench = Bench("")
+    bench.state.set_importing(1, bench.peer("x", slots=[1]))
+
+    bench.start()
+
+    assert not bench.state.lacks_data
+
+
+# -- replicas that do not answer ------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("has_spoken", "waits_longer"), [(False, False), (True, True)])
+def test_a_failed_replica_gets_the_delay_of_a_start_and_a_node_timeout_once_it_has_spoken(
+    has_spoken: bool, waits_longer: bool
+) -> None:
+    bench = Bench()
+    bench.find("r").flags |= NodeFlags.FAIL
+    bench.start()
+    bench.find("r").data_received_ms = bench.now_ms if has_spoken else 0
+
+    assert bench.waits(WRITABLE_DELAY_MS)
+    assert bench.waits(1) is waits_longer
+
+
+@pytest.mark.parametrize("has_failed", [False, True])
+def test_a_trusted_master_does_not_wait_for_a_silent_replica(has_failed: bool) -> None:
+    bench = Bench()
+    bench.find("r").set_flag(NodeFlags.FAIL, has_failed)
+    bench.start()
+
+    bench.rule.trust()
+
+    assert not bench.state.lacks_data
+
+
+def test_the_master_warns_once_when_it_gives_a_replica_up() -> None:
+    bench = Bench()
+    bench.start()
+
+    steps = [bench.step(after_ms) for after_ms in (NODE_TIMEOUT_MS, 1, 1)]
+
+    assert [sum("will lose its data" in line for line in logged(effects)) for effects in steps] == [0, 1, 0]
+
+
+def test_a_step_without_a_change_neither_repeats_the_refusal_nor_evaluates_the_health() -> None:
+    bench = Bench()
+    bench.start()
+    assert of_kind(bench.take(), RefuseReplicas)
+    bench.state.todo = Todo.UPDATE_STATE
+
+    assert bench.step() == []
+    assert bench.state.todo == Todo.UPDATE_STATE
+
+
+# -- the order ------------------------------------------------------------------------------------
+
+
+def test_a_replica_without_a_link_delays_the_order_only_for_the_hearing() -> None:
+    bench = Bench("rs")
+    bench.start()
+    bench.reports("r", LOADED)
+    bench.reports("s", LOADED + 1).link = None
+
+    assert bench.ordered(HEARING_MS - 1) == ""
+    assert bench.ordered(1) == "r"
+
+
+def test_a_replica_that_may_be_elected_comes_before_one_with_more_data() -> None:
+    bench = Bench("rs")
+    bench.start()
+    bench.reports("r", LOADED + 1).flags |= NodeFlags.NOFAILOVER
+    bench.reports("s", LOADED)
+
+    assert bench.ordered() == "s"
+
+
+def test_the_order_waits_until_the_votes_of_a_majority_can_arrive() -> None:
+    bench = Bench()
+    voter = bench.peer("x", slots=[2])
+    bench.start()
+    bench.reports("r")
+    assert bench.ordered() == ""
+
+    voter.answered_link_created_ms, voter.inbound_link = bench.now_ms, voter.link
+
+    assert bench.ordered() == "r"
+
+
+def test_an_order_gets_its_time_and_only_the_first_one_to_a_replica_is_logged() -> None:
+    bench = Bench()
+    bench.start()
+    bench.reports("r")
+
+    steps = [bench.step(after_ms) for after_ms in (0, RETRY_MS - 1, RETRY_MS + 1)]
+
+    assert [len(sent(effects, MessageType.MFSTART)) for effects in steps] == [1, 0, 1]
+    assert [sum("takes over" in line for line in logged(effects)) for effects in steps] == [1, 0, 0]
