@@ -1,4 +1,4 @@
-"""Shards that a takeover relates, and removed members: who joins whom, and who stops.
+"""Shards that a takeover relates, and removed members: which node joins another shard, and which stops.
 
 Parent      A member of the parent that misses its master joins the child if it has nothing later. With more, it stays a
             candidate in the parent until the child has had a second member, and then stops.
@@ -41,6 +41,7 @@ from cluster.slots.ranges import ranges_to_bits
 POLL_MS: Final = 500
 """The time between the polls of a stopped node."""
 AHEAD_MS: Final = 2000
+"""The time for which a node reports ``ahead`` after the last call of a child that has less data."""
 REMEDIES: Final = {
     Exile.SUPERSEDED: (
         "a takeover has split my shard, and I may have writes that the other part lacks. I keep them, and take no "
@@ -63,7 +64,7 @@ def found(shard: Shard, held: Slots) -> Charter:
     """Return the first charter of the shard that this node founds. A child that has never served is no parent."""
     old = shard.charter
     parents = old.parents if is_unused(old) else ((old.shard_id, shard.position), *old.parents[: PAST_MAX - 1])
-    if not shard.has_data:
+    if not shard.has_data:  # The position names writes that this node has dropped.
         parents = tuple((shard_id, _least_position(shard)) for shard_id, _ in parents)
     # Acknowledgements name no shard. In a new term, those that are under way do not count.
     return Charter(new_node_id(shard.ctx.rng), (shard.term + 1, 0), old.mode, (shard.my_id,), held, parents)
@@ -74,6 +75,7 @@ def with_past(shard: Shard, first: Charter) -> Charter:
     old = shard.charter
     if not shard.has_ended or not ranges_to_bits(old.slots.owned) & ranges_to_bits(first.slots.owned):
         return first
+    # The ended shard went on as an ordinary one, so the new shard begins later than all its positions.
     parents = ((old.shard_id, (shard.term + 1, 0)), *old.parents[: PAST_MAX - 1]) if old.parents else ()
     return first._replace(parents=parents, removed=old.removed)
 
@@ -92,6 +94,12 @@ def _rank(charter: Charter, ancestor_id: str) -> Rank:
     """Return whether a shard can have writes of its own since this ancestor, and what it took from there."""
     has_served = not is_unused(charter) or charter.parents[0][0] != ancestor_id
     return Rank(has_served, dict(charter.parents)[ancestor_id], charter.shard_id)
+
+
+def _common_id(mine: Charter, theirs: Charter) -> str:
+    """Return the id of the latest shard that both charters name, as their own or as a parent, or nothing."""
+    their_ids = (theirs.shard_id, *dict(theirs.parents))
+    return next((one for one in (mine.shard_id, *dict(mine.parents)) if one in their_ids), "")
 
 
 class Lineage:
@@ -136,8 +144,7 @@ class Lineage:
     def takes(self, link: Link, sender: Node | None, header: Header, note: Note) -> bool:
         """Process a note, also of an unknown node. Return False if the rules inside of a shard go on with it."""
         shard, mine, theirs = self._shard, self._shard.charter, note.charter
-        their_ids = (theirs.shard_id, *dict(theirs.parents))
-        common_id = next((one for one in (mine.shard_id, *dict(mine.parents)) if one in their_ids), "")
+        common_id = _common_id(mine, theirs)
         if note.kind is Kind.POLL:
             self._answer(link, sender, header, note, common_id)
         if sender is None or not shard.is_active:
@@ -148,18 +155,34 @@ class Lineage:
             self._takeover.slots.on_outsider(sender)
         elif common_id and theirs.shard_id != mine.shard_id:
             return self._on_relative(sender, note, common_id, claimed)
+        # From here on, a note with a common id is of this node's own shard.
         if note.kind is Kind.REMOVED:
-            if shard.my_id in theirs.removed and (theirs.position >= mine.position if common_id else self._is_adrift()):
+            if self._is_removed_by(theirs, common_id):
                 self._stop(Exile.REMOVED, sender, claimed)
             return True
         if shard.exile and common_id:
             self._takeover.on_note(sender, note)
-            is_end = note.kind is Kind.NEWS and theirs.mode == "no" and shard.exile is Exile.REMOVED
-            if is_end or (note.kind is Kind.LEAD and note.term >= shard.term):
+            if self._is_called_back(note):
                 shard.log("my shard has a master, and I take part again.")
                 shard.exile = None
                 shard.save()
         return shard.exile is not None
+
+    def _is_removed_by(self, theirs: Charter, common_id: str) -> bool:
+        """Return whether the charter in a note REMOVED ends this node's membership."""
+        if self._shard.my_id not in theirs.removed:
+            return False
+        if common_id:
+            return theirs.position >= self._shard.charter.position  # A later charter may have added this node again.
+        # The shard has begun anew under another id, so positions prove nothing. A master with a majority counts more.
+        return self._is_adrift()
+
+    def _is_called_back(self, note: Note) -> bool:
+        """Return whether a note of its own shard lets this stopped node go on."""
+        if note.kind is Kind.LEAD:
+            return note.term >= self._shard.term
+        # After the end of durable writes no master calls. A superseded node still has writes to keep, and stays.
+        return note.kind is Kind.NEWS and note.charter.mode == "no" and self._shard.exile is Exile.REMOVED
 
     def _answer(self, link: Link, sender: Node | None, header: Header, note: Note, common_id: str) -> None:
         """Answer a poll that no election of this node's shard will see."""
@@ -168,7 +191,7 @@ class Lineage:
             is_known=sender is not None,
             is_removed=sender is None and header.sender in mine.removed and (shard.is_active or shard.has_ended),
             is_from_parent_or_sibling=common_id not in ("", mine.shard_id),
-            is_from_child=common_id == mine.shard_id != asking_id and bool(common_id),
+            is_from_child=common_id == mine.shard_id != asking_id,
             is_ordered=note.is_ordered,
             leads=shard.leads and shard.position[1] > 0,
             is_charter_committed=self._commits.committed >= mine.position[1],
@@ -179,9 +202,11 @@ class Lineage:
                 shard.reply(link, Note(Kind.REMOVED, shard.term, mine))
             case Reply.ENDED:
                 shard.reply(link, Note(Kind.NEWS, shard.term, mine))
-            case Reply.CALL if sender is not None:
+            case Reply.CALL:
+                assert sender is not None
                 shard.tell([sender], Kind.LEAD)
-            case Reply.PROVE_MAJORITY if sender is not None:
+            case Reply.PROVE_MAJORITY:
+                assert sender is not None
                 self._prove_majority(sender, asking_id)
             case Reply.OWN_STATE:
                 self._answer_taker(link, note, common_id)
@@ -260,12 +285,13 @@ class Lineage:
         return shard.is_active
 
     def _give_way_to_parent(self, master: Node, note: Note, claimed: int) -> None:
+        """Return to a parent that lives. Stop instead if this child may have acknowledged writes of its own."""
         shard = self._shard
         if _rank(shard.charter, note.charter.shard_id).has_served:
             self._stop(Exile.SUPERSEDED, master, claimed)
             return
         shard.log(f"the majority around node {master.node_id} lives, so I undo the takeover and return to it.")
-        term = shard.term - 1
+        term = shard.term - 1  # The last term of the founder in the parent.
         self._follow(master, claimed)
         shard.join(note.charter)
         shard.enter_term(term)
@@ -279,6 +305,7 @@ class Lineage:
         return shard.has_resigned if shard.leads else shard.exile is not None or self._misses_master()
 
     def _stop(self, exile: Exile, master: Node, claimed: int) -> None:
+        """Keep the data, and redirect clients to ``master``. A repeated note only renews the time."""
         shard = self._shard
         self._takeover.refuse(f"the shard goes on at node {master.node_id}")
         self._stopped_ms = shard.ctx.now_ms

@@ -49,6 +49,7 @@ class Takeover:
         self._decided_ms = 0
         self._asked_ms = 0
         self._answers: dict[str, _Answer] = {}
+        """The latest state of each node. A new order forgets them all."""
         self._accepted_ms: dict[str, int] = {}
         """The last time at which each silent member had accepted a new connection; 0: none so far."""
         self._outsiders: set[str] = set()
@@ -66,8 +67,8 @@ class Takeover:
 
     def on_note(self, sender: Node, note: Note) -> None:
         """Note the state of a member. An old 0.1 build sends no STATUS, so its position stands for its data."""
-        if self._order is not self._shard.ctx.state.manual or note.kind in (Kind.LEFT, Kind.MEMBERS):
-            return
+        if note.kind in (Kind.LEFT, Kind.MEMBERS):
+            return  # Their position is not that of the sender's data.
         if note.kind is Kind.STATUS:
             has_data = note.has_data
         elif known := self._answers.get(sender.node_id):
@@ -86,10 +87,12 @@ class Takeover:
         known = self._answers | {shard.my_id: mine}
         answers = {node_id: known[node_id] for node_id in shard.charter.members if node_id in known}
         silent = [node_id for node_id in shard.charter.members if node_id not in (*answers, *self._outsiders)]
+        # A member has half of the hearing to answer. Only then does a new connection test its port.
         is_second_half = self._until_ms - ctx.now_ms <= hearing_ms // 2
         busy = [node_id for node_id in silent if is_second_half and self._accepts(node_id)]
-        least = mine.position if mine.has_data else (-1, 0)
+        least = mine.position if mine.has_data else (-1, 0)  # Any data is more than none, whatever the positions.
         richer = [node_id for node_id, answer in answers.items() if answer.has_data and answer.position > least]
+        # A member with a later position gives no vote, even if it has dropped its data.
         voters = [answer.memory for answer in answers.values() if answer.position <= mine.position]
         hearing = Hearing(
             has_master=len(answers) >= shard.charter.quorum and any(answer.leads for answer in answers.values()),
@@ -130,8 +133,9 @@ class Takeover:
     def _asked_nodes(self) -> list[Node]:
         """Return the members, and the nodes that have joined their shard while this node was away."""
         shard, myself = self._shard, self._shard.ctx.state.myself
-        others = [node for node in shard.ctx.state.nodes.values() if node.shard_id == myself.shard_id]
-        return [node for node in dict.fromkeys([*shard.peers(), *others]) if node is not myself]
+        # This node is among them, but has no link to itself.
+        in_shard = [node for node in shard.ctx.state.nodes.values() if node.shard_id == myself.shard_id]
+        return list(dict.fromkeys([*shard.peers(), *in_shard]))
 
     def _knows_slots(self) -> bool:
         """Return whether the cluster's answers settle the slots. End the order if they leave a doubt."""

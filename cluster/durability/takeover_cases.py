@@ -88,8 +88,10 @@ class Poll(NamedTuple):
     is_from_child: bool = False
     is_ordered: bool = False
     leads: bool = False
+    """True if the receiver is an elected master, and has sent the first mark of its term."""
     is_charter_committed: bool = False
     serves_ended_shard: bool = False
+    """True if the receiver has slots, and its shard has turned durable writes off."""
 
 
 def reply_to(poll: Poll) -> Reply:

@@ -2,7 +2,6 @@
 
 from typing import Final
 
-_TAKEOVER: Final = ["tests/durability/test_takeover.py", "tests/durability/test_spared_members.py"]
 TESTS: Final = {
     "cluster/forming/calls.py": ["tests/forming/test_calls.py"],
     "cluster/forming/cards.py": ["tests/forming/test_cards.py"],
@@ -13,11 +12,11 @@ TESTS: Final = {
     "cluster/forming/survey.py": ["tests/forming/test_survey.py"],
     "cluster/forming/table.py": ["tests/forming/test_table.py"],
     "cluster/forming/upkeep.py": ["tests/forming/test_upkeep.py"],
-    "cluster/durability/lineage.py": _TAKEOVER,
-    "cluster/durability/takeover.py": _TAKEOVER,
+    "cluster/durability/lineage.py": ["tests/durability/test_lineage_steps.py"],
+    "cluster/durability/takeover.py": ["tests/durability/test_takeover_steps.py"],
     "cluster/durability/takeover_cases.py": ["tests/durability/test_takeover_cases.py"],
-    "cluster/failover/lent_role.py": ["tests/failover/test_lent_role.py"],
-    "cluster/failover/lost_data_wait.py": ["tests/failover/test_lost_data_wait.py"],
+    "cluster/failover/lent_role.py": [f"tests/failover/test_lent_role{end}.py" for end in ("", "_steps")],
+    "cluster/failover/lost_data_wait.py": [f"tests/failover/test_lost_data_wait{end}.py" for end in ("", "_steps")],
     "cluster/slots/exports.py": [f"tests/slots/test_{name}.py" for name in ("exports", "export_steps", "old_files")],
     "cluster/slots/imports.py": [f"tests/slots/test_{name}.py" for name in ("imports", "import_steps", "old_files")],
 }

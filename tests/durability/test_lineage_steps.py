@@ -1,0 +1,503 @@
+"""The acts of one node on notes that cross the border of its shard. test_takeover_cases.py has the cases."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from cluster.durability.lineage import AHEAD_MS, POLL_MS, REMEDIES, Lineage, found, is_unused, with_past
+from cluster.durability.records import NOWHERE, Charter, Exile, Kind, Note, Position, Slots
+from cluster.gossip.messages import MessageType
+from cluster.gossip.nodes import Node
+from cluster.slots.ranges import SlotRange
+from tests.durability.member_bench import (
+    CHARTER,
+    EARLIER,
+    LATER,
+    ME,
+    POSITION,
+    SLOTS,
+    TERM,
+    A,
+    B,
+    MemberBench,
+    note,
+    notes,
+)
+from tests.support.engines import TIMEOUT_MS, logged, node_id
+
+E = node_id("e")
+PARENT_ID = CHARTER.shard_id
+UNRELATED = Charter(node_id("9"), (1, 1), "yes", (E,), SLOTS)
+ENDED = CHARTER._replace(mode="no")
+
+
+def child(origin: Position = POSITION, members: tuple[str, ...] = (E,), letter: str = "2") -> Charter:
+    """Return a child of CHARTER. It has served if it has a second member."""
+    return Charter(node_id(letter), (TERM + 1, 1), "yes", members, SLOTS, ((PARENT_ID, origin),))
+
+
+def my_child(origin: Position = POSITION, members: tuple[str, ...] = (ME,)) -> Charter:
+    return child(origin, members, "3")
+
+
+class FakeCommits:
+    """The two facts about marks that the lineage reads."""
+
+    committed = CHARTER.position[1]
+    followed_ms = 0
+    """The time of the last mark that a majority has acknowledged."""
+
+    def has_majority_since(self, since_ms: int) -> bool:
+        return self.followed_ms >= since_ms
+
+
+class Bench(MemberBench):
+    """A member that misses its master, and knows the node ``e`` outside its shard."""
+
+    def __init__(self, charter: Charter = CHARTER, *facts: str) -> None:
+        super().__init__(charter)
+        self.e, self.commits, self.misses_master = self.peer("e"), FakeCommits(), True
+        self.lineage = Lineage(self.shard, self.commits, self.takeover, lambda: self.misses_master)
+        for fact in facts:
+            _FACTS[fact](self)
+        self.take()
+
+    def lead(self) -> None:
+        self.state.turn_into_master(self.myself)
+        self.state.assign_slot(1, self.myself)
+        self.shard.leads = True
+
+    def gets(self, message: Note, sender: Node | None = None, *, is_known: bool = True) -> bool:
+        """Bring a note of a node that claims the shard's slot. Return whether the lineage is done with the note."""
+        sender = sender or self.e
+        header = self.message(sender, MessageType.PING, slots=[1]).header
+        return self.lineage.takes(sender.link, sender if is_known else None, header, message)
+
+    def replies_to_poll(self, charter: Charter, *, is_known: bool = True, is_ordered: bool = False) -> list[Kind]:
+        self.gets(note(Kind.POLL, charter, flag=is_ordered), is_known=is_known)
+        return [reply.kind for _, reply in notes(self.take())]
+
+    @property
+    def fate(self) -> str:
+        """The reason for which the node waits, or else whether it is in the shard of ``e``."""
+        return self.lineage.status(self.now_ms) or ("joined" if self.myself.master is self.e else "stays")
+
+
+_FACTS: dict[str, Any] = {
+    "leads": Bench.lead,
+    "resigned": lambda bench: setattr(bench.shard, "has_resigned", True),
+    "unmarked": lambda bench: setattr(bench.shard, "position", (TERM, 0)),
+    "uncommitted": lambda bench: setattr(bench.commits, "committed", 0),
+    "led": lambda bench: setattr(bench, "misses_master", False),
+    "left": lambda bench: bench.shard.leave(),
+    "superseded": lambda bench: setattr(bench.shard, "exile", Exile.SUPERSEDED),
+    "removed": lambda bench: setattr(bench.shard, "exile", Exile.REMOVED),
+    "dropped": lambda bench: bench.shard.distrust_data(),
+    "nowhere": lambda bench: setattr(bench.shard, "position", NOWHERE),
+    "empty": lambda bench: bench.data.slots_with_keys.clear(),
+    "foreign": lambda bench: setattr(bench.state, "has_foreign_data", True),
+    "loading": Bench.begin_load,
+}
+"""The changes of a bench that the tables below name."""
+
+
+# -- charters -------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    "change", [{}, {"parents": ()}, {"members": (E, B)}, {"removed": (B,)}, {"mode": "no"}], ids=str
+)
+def test_only_a_durable_child_that_has_never_had_a_second_member_is_unused(change: dict[str, Any]) -> None:
+    assert is_unused(child()._replace(**change)) is (not change)
+
+
+@pytest.mark.parametrize(
+    ("facts", "origin"),
+    [("", POSITION), ("dropped", (0, 1)), ("dropped empty", NOWHERE), ("dropped foreign", NOWHERE)],
+)
+def test_a_child_names_only_the_position_whose_data_its_founder_has(facts: str, origin: Position) -> None:
+    assert found(Bench(CHARTER, *facts.split()).shard, SLOTS).parents == ((PARENT_ID, origin),)
+
+
+def test_a_child_that_has_never_served_is_no_parent() -> None:
+    assert found(Bench(my_child(EARLIER)).shard, SLOTS).parents == ((PARENT_ID, EARLIER),)
+
+
+@pytest.mark.parametrize(
+    ("old", "slot", "parent_ids", "removed"),
+    [
+        pytest.param(my_child()._replace(mode="no"), 1, [node_id("3"), PARENT_ID], (B,), id="an ended child"),
+        pytest.param(ENDED, 1, [], (B,), id="an ended shard without a takeover"),
+        pytest.param(ENDED, 2, [], (), id="other slots"),
+        pytest.param(CHARTER, 1, [], (), id="a shard that goes on elsewhere"),
+    ],
+)
+def test_a_shard_that_begins_anew_with_the_same_slots_keeps_its_past(
+    old: Charter, slot: int, parent_ids: list[str], removed: tuple[str, ...]
+) -> None:
+    shard = Bench(old._replace(removed=(B,)), "left").shard
+
+    first = with_past(shard, UNRELATED._replace(slots=Slots((SlotRange(slot, slot),))))
+
+    assert (list(dict(first.parents)), first.removed) == (parent_ids, removed)
+
+
+# -- notes that the lineage passes on -------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("facts", "message", "is_known", "is_done"),
+    [
+        pytest.param("", note(Kind.LEAD), True, False, id="of its own shard"),
+        pytest.param("", note(Kind.LEAD, UNRELATED), True, False, id="of an unrelated shard"),
+        pytest.param("left", note(Kind.LEAD, child()), True, False, id="outside a shard"),
+        pytest.param("", note(Kind.LEAD), False, True, id="of an unknown node"),
+        pytest.param("", note(Kind.REQUEST, child()), True, True, id="of a child's candidate"),
+        pytest.param("superseded", note(Kind.REQUEST), True, True, id="on a stopped node"),
+    ],
+)
+def test_no_election_sees_a_note_of_an_unknown_node_or_a_related_shard_or_on_a_stopped_node(
+    facts: str, message: Note, is_known: bool, is_done: bool
+) -> None:
+    bench = Bench(CHARTER, *facts.split())
+
+    assert bench.gets(message, is_known=is_known) is is_done
+    assert bench.take() == []
+
+
+@pytest.mark.parametrize(
+    ("message", "is_outsider"),
+    [(note(Kind.LEFT), True), (note(Kind.LEAD, child(EARLIER)), True), (note(Kind.LEAD, UNRELATED), False)],
+)
+def test_a_taker_does_not_wait_for_a_member_that_has_left_or_leads_a_poorer_child(
+    message: Note, is_outsider: bool
+) -> None:
+    bench = Bench(CHARTER._replace(members=(A, ME)))
+    bench.state.remove_node(bench.b)
+    bench.state.remove_node(bench.e)
+    bench.order_takeover()
+    bench.takeover.decide()
+
+    bench.gets(message, bench.a)
+
+    assert bench.takeover.decide() is is_outsider
+
+
+# -- polls ----------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("facts", "is_known", "replies"),
+    [
+        ("leads", True, [Kind.LEAD]),
+        ("leads", False, [Kind.REMOVED]),
+        ("leads unmarked", True, []),
+        ("", True, []),
+    ],
+)
+def test_only_a_master_with_a_mark_calls_a_node_of_its_parent(facts: str, is_known: bool, replies: list[Kind]) -> None:
+    assert Bench(my_child(), *facts.split()).replies_to_poll(CHARTER, is_known=is_known) == replies
+
+
+@pytest.mark.parametrize(("facts", "replies"), [("leads left", [Kind.NEWS]), ("left", [])])
+def test_only_the_master_of_an_ended_child_tells_a_node_of_the_parent(facts: str, replies: list[Kind]) -> None:
+    assert Bench(my_child()._replace(mode="no"), *facts.split()).replies_to_poll(CHARTER) == replies
+
+
+def test_a_master_that_has_only_left_a_child_does_not_say_that_it_has_ended() -> None:
+    assert Bench(my_child(), "leads", "left").replies_to_poll(CHARTER) == []
+
+
+@pytest.mark.parametrize(
+    ("charter", "facts", "is_known", "replies"),
+    [
+        pytest.param(CHARTER._replace(removed=(E,)), "leads", False, [Kind.REMOVED], id="removed"),
+        pytest.param(ENDED._replace(removed=(E,)), "leads left", False, [Kind.REMOVED], id="removed before the end"),
+        pytest.param(CHARTER._replace(removed=(E,)), "leads uncommitted", False, [], id="not committed"),
+        pytest.param(CHARTER._replace(removed=(E,)), "leads", True, [], id="still known"),
+        pytest.param(CHARTER._replace(removed=(E,)), "left", False, [Kind.LEFT], id="the receiver has left"),
+        pytest.param(CHARTER, "leads", False, [], id="never a member"),
+    ],
+)
+def test_a_forgotten_member_hears_of_its_committed_removal(
+    charter: Charter, facts: str, is_known: bool, replies: list[Kind]
+) -> None:
+    assert Bench(charter, *facts.split()).replies_to_poll(CHARTER, is_known=is_known, is_ordered=True) == replies
+
+
+def test_a_master_proves_its_majority_with_a_mark_that_is_later_than_the_childs_first_poll_and_recent() -> None:
+    bench = Bench(CHARTER, "leads")
+    bench.commits.followed_ms = bench.now_ms - 1
+    assert bench.replies_to_poll(child()) == []
+
+    bench.commits.followed_ms = bench.now_ms
+    bench.wait(TIMEOUT_MS)
+    assert bench.replies_to_poll(child()) == [Kind.LIVES]
+    bench.wait(1)
+    assert bench.replies_to_poll(child()) == []
+
+
+@pytest.mark.parametrize("charter", [CHARTER, UNRELATED])
+def test_only_a_child_gets_the_proof_of_a_majority(charter: Charter) -> None:
+    bench = Bench(CHARTER, "leads")
+    bench.commits.followed_ms = bench.now_ms
+
+    assert bench.replies_to_poll(charter) == []
+
+
+@pytest.mark.parametrize(
+    ("facts", "asker", "replies"),
+    [
+        pytest.param("superseded", CHARTER, [Kind.STATUS], id="stopped"),
+        pytest.param("dropped", CHARTER, [], id="the election answers"),
+        pytest.param("left", CHARTER, [Kind.LEFT], id="in no shard"),
+        pytest.param("", UNRELATED, [Kind.LEFT], id="in an unrelated shard"),
+        pytest.param("dropped", child(), [Kind.LEFT], id="in a related shard, without data"),
+        pytest.param("superseded", child(), [], id="in a related shard, with data"),
+    ],
+)
+def test_a_node_tells_a_taker_that_it_is_an_outsider_only_if_it_has_none_of_the_shards_data(
+    facts: str, asker: Charter, replies: list[Kind]
+) -> None:
+    bench = Bench(CHARTER, *facts.split())
+
+    assert bench.replies_to_poll(asker, is_ordered=True) == replies
+    assert bench.replies_to_poll(asker) == [], "only an ordered poll gets this answer"
+
+
+def test_only_a_poll_gets_an_answer() -> None:
+    bench = Bench(my_child(), "leads")
+
+    bench.gets(note(Kind.NEWS))
+
+    assert bench.take() == []
+
+
+# -- a call of a child or a sibling ---------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("facts", "message", "fate"),
+    [
+        ("", note(Kind.LEAD, child()), "joined"),
+        ("", note(Kind.LEAD, child(EARLIER)), "ahead"),
+        ("", note(Kind.LEAD, child(EARLIER, (E, B))), "superseded"),
+        ("", note(Kind.REMOVED, child()), "removed"),
+        ("", note(Kind.NEWS, child()), "stays"),
+        ("loading", note(Kind.LEAD, child()), "stays"),
+        ("led", note(Kind.LEAD, child()), "stays"),
+        ("led superseded", note(Kind.LEAD, child()), "joined"),
+        ("leads", note(Kind.LEAD, child()), "stays"),
+        ("leads resigned led", note(Kind.LEAD, child()), "joined"),
+        ("nowhere", note(Kind.LEAD, child(NOWHERE)), "ahead"),
+    ],
+)
+def test_a_node_of_the_parent_joins_a_child_only_without_a_master_and_without_more_data(
+    facts: str, message: Note, fate: str
+) -> None:
+    bench = Bench(CHARTER, *facts.split())
+
+    is_done = bench.gets(message)
+
+    assert bench.fate == fate
+    assert (bench.shard.charter == message.charter) is (fate == "joined")
+    assert is_done is (fate != "joined"), "a node that has joined follows the call"
+
+
+def test_a_node_follows_its_own_master_into_a_child() -> None:
+    bench = Bench(CHARTER, "led")
+
+    bench.gets(note(Kind.LEAD, child(members=(A,))), bench.a)
+
+    assert bench.shard.charter == child(members=(A,))
+
+
+def test_a_grandchild_has_served_even_with_one_member() -> None:
+    bench = Bench()
+
+    bench.gets(note(Kind.LEAD, child()._replace(parents=((node_id("4"), LATER), (PARENT_ID, EARLIER)))))
+
+    assert bench.fate == "superseded"
+
+
+def test_a_node_that_joins_an_ended_child_ends_its_durable_writes() -> None:
+    bench = Bench()
+
+    assert bench.gets(note(Kind.NEWS, child()._replace(mode="no")))
+
+    assert (bench.fate, bench.shard.is_active, bench.shard.wanted_mode) == ("joined", False, "no")
+
+
+@pytest.mark.parametrize(
+    ("facts", "origin", "keeps_order"), [("led", POSITION, True), ("", EARLIER, True), ("loading", POSITION, False)]
+)
+def test_a_call_ends_the_order_to_take_over_unless_the_node_has_the_better_right(
+    facts: str, origin: Position, keeps_order: bool
+) -> None:
+    bench = Bench(CHARTER, *facts.split())
+    bench.order_takeover()
+
+    bench.gets(note(Kind.LEAD, child(origin)))
+
+    assert bench.has_order is keeps_order
+
+
+def test_a_node_is_ahead_while_the_poorer_child_calls_and_logs_that_once() -> None:
+    bench = Bench()
+    assert bench.lineage.status(0) == ""
+
+    bench.gets(note(Kind.LEAD, child(EARLIER)))
+    assert len(logged(bench.take())) == 1
+    bench.wait(AHEAD_MS - 1)
+    bench.gets(note(Kind.LEAD, child(EARLIER)))
+    assert logged(bench.take()) == []
+
+    assert [bench.lineage.status(bench.now_ms + age_ms) for age_ms in (AHEAD_MS - 1, AHEAD_MS)] == ["ahead", ""]
+
+
+@pytest.mark.parametrize(
+    ("founder", "facts", "fate"),
+    [
+        (ME, "empty", "stays"),
+        (ME, "empty dropped", "joined"),
+        (A, "empty", "joined"),
+        (A, "empty led", "stays"),
+        (A, "", "superseded"),
+    ],
+)
+def test_a_node_of_the_richer_sibling_stays_as_its_founder_or_with_a_master_and_keeps_its_keys_otherwise(
+    founder: str, facts: str, fate: str
+) -> None:
+    bench = Bench(my_child(LATER, (founder,)), *facts.split())
+
+    bench.gets(note(Kind.LEAD, child()))
+
+    assert bench.fate == fate
+
+
+# -- a parent that lives --------------------------------------------------------------------------
+
+
+def test_a_child_asks_the_master_of_its_parent_for_a_proof() -> None:
+    bench = Bench(my_child(), "leads")
+
+    bench.gets(note(Kind.LEAD))
+
+    assert [(letter, poll.kind) for letter, poll in notes(bench.take())] == [("e", Kind.POLL)]
+    assert bench.shard.leads
+
+
+def test_a_child_that_has_served_stops_beside_a_parent_that_lives() -> None:
+    bench = Bench(my_child(members=(ME, B)), "leads")
+
+    bench.gets(note(Kind.LIVES))
+
+    assert (bench.fate, bench.shard.leads, bench.shard.has_data) == ("superseded", False, True)
+    assert bench.state.owners[1] is bench.e
+
+
+@pytest.mark.parametrize(("term", "voted_for"), [(TERM, ME), (TERM + 1, "")])
+def test_an_unused_child_returns_to_its_parent_and_gives_no_second_vote_in_its_last_term(
+    term: int, voted_for: str
+) -> None:
+    bench, parent = Bench(my_child(), "leads"), CHARTER._replace(position=(term, 1))
+
+    bench.gets(note(Kind.LIVES, parent, term=term))
+
+    assert (bench.fate, bench.shard.charter) == ("joined", parent)
+    assert (bench.shard.term, bench.shard.voted_for) == (term, voted_for)
+
+
+# -- removed and stopped nodes --------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("facts", "charter", "fate"),
+    [
+        pytest.param("led", CHARTER._replace(removed=(ME,)), "removed", id="its own shard"),
+        pytest.param("", CHARTER._replace(removed=(B,)), "stays", id="another member"),
+        pytest.param("", CHARTER._replace(removed=(ME,), position=(TERM, 0)), "stays", id="an outdated charter"),
+        pytest.param("", UNRELATED._replace(removed=(ME,)), "removed", id="a shard that has begun anew"),
+        pytest.param("led", UNRELATED._replace(removed=(ME,), position=LATER), "stays", id="beside a master"),
+    ],
+)
+def test_a_node_stops_when_it_hears_of_its_removal(facts: str, charter: Charter, fate: str) -> None:
+    bench = Bench(CHARTER, *facts.split())
+
+    assert bench.gets(note(Kind.REMOVED, charter))
+    assert bench.fate == fate
+
+
+@pytest.mark.parametrize(
+    ("exile", "message", "goes_on"),
+    [
+        ("superseded", note(Kind.LEAD), True),
+        ("superseded", note(Kind.LEAD, term=TERM - 1), False),
+        ("superseded", note(Kind.LEAD, UNRELATED), False),
+        ("superseded", note(Kind.NEWS, ENDED), False),
+        ("removed", note(Kind.NEWS, ENDED), True),
+        ("removed", note(Kind.NEWS), False),
+        ("removed", note(Kind.REQUEST, ENDED), False),
+    ],
+)
+def test_a_stopped_node_goes_on_at_the_call_of_its_shard_and_a_removed_one_at_the_end_too(
+    exile: str, message: Note, goes_on: bool
+) -> None:
+    bench = Bench(CHARTER, exile)
+
+    assert bench.gets(message) is not goes_on
+    assert bench.fate == ("stays" if goes_on else exile)
+
+
+def test_a_stopped_node_acts_again_only_for_another_reason_or_another_master() -> None:
+    bench, removal = Bench(), note(Kind.REMOVED, CHARTER._replace(removed=(ME,)))
+    bench.gets(note(Kind.LEAD, child(EARLIER, (E, B))))
+
+    bench.gets(removal)
+    assert bench.fate == "removed"
+    bench.take()
+    bench.gets(removal)
+    assert bench.take() == []
+    bench.gets(removal, bench.b)
+    assert bench.myself.master is bench.b
+
+
+@pytest.mark.parametrize(("facts", "counts"), [("superseded", [2, 0, 2]), ("", [0, 0, 0])])
+def test_only_a_stopped_node_polls_its_members_at_intervals(facts: str, counts: list[int]) -> None:
+    bench = Bench(CHARTER, *facts.split())
+    bench.ctx.hooks.on_tick.append(bench.lineage.tick)
+
+    assert [len(notes(bench.step(after_ms))) for after_ms in (0, POLL_MS - 1, 1)] == counts
+
+
+@pytest.mark.parametrize(
+    ("facts", "is_takeover", "error"),
+    [
+        ("", True, ""),
+        ("removed", True, f"ERR {REMEDIES[Exile.REMOVED]}"),
+        ("superseded", False, f"ERR {REMEDIES[Exile.SUPERSEDED]}"),
+    ],
+    ids=["a member", "removed", "superseded"],
+)
+def test_a_stopped_node_refuses_a_failover(facts: str, is_takeover: bool, error: str) -> None:
+    assert Bench(CHARTER, *facts.split()).lineage.objection(is_takeover) == error
+
+
+@pytest.mark.parametrize("other_part", ["calls", "has stopped calling", "has no link", "is forgotten"])
+def test_a_superseded_node_may_take_over_only_when_the_other_part_is_silent(other_part: str) -> None:
+    bench = Bench()
+    bench.gets(note(Kind.LEAD, child(EARLIER, (E, B))))
+    bench.wait(2 * POLL_MS)
+    match other_part:
+        case "has stopped calling":
+            bench.wait(1)
+        case "has no link":
+            bench.e.link = None
+        case "is forgotten":
+            bench.state.remove_node(bench.e)
+
+    error = bench.lineage.objection(True)
+
+    assert error.partition(":")[0] == (f"ERR No takeover while node {E} answers" if other_part == "calls" else "")
