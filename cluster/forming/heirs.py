@@ -3,8 +3,8 @@
 Role        An heir stays in the shard of its former self. It follows the shard's master, or it becomes the master.
 Danger      A master without data gives its replicas an empty copy. So the heir becomes the master only if no other node
             can have the shard's keys. In each doubt it waits: an operator can end a wait, but cannot undo a copy.
-Invariants  An heir takes slots only if no replica can have their data, and a majority of the masters works. It never
-            does so in a durable shard that has served.
+Invariants  An heir takes slots only if no replica can have their data. In an ordinary shard, a majority of the masters
+            must work too. In a durable shard, the survivors must show that the shard has never served.
 """
 
 from __future__ import annotations

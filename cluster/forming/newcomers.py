@@ -1,6 +1,7 @@
 """The place of a newcomer: an empty node of a longer list, which replaces no node.
 
-Role        Newcomers first fill the shards that lack replicas, and then form complete shards without slots.
+Role        A newcomer becomes a replica in a shard that lacks one. It founds a shard without slots only if the other
+            newcomers suffice to complete all shards, including the new one.
 Invariants  A node is a newcomer only if it cannot be an heir.
             Newcomers go one at a time, in the order of their entries. So each sees the shards of those before it.
 """

@@ -1,7 +1,7 @@
 """The place of an empty node: in a new cluster, as the heir of its former self, or as a newcomer.
 
 Role        Each rule returns a Place, or raises MustWait. None changes anything.
-            heirs.py and newcomers.py choose the node's own row. This module makes the whole table of it.
+            heirs.py and newcomers.py choose the node's own row. This module adds that row to a member's table.
 """
 
 from __future__ import annotations
@@ -102,7 +102,7 @@ def find_place(survey: Survey, me: Card, replicas: int) -> Place:
     lost_master_id = next((row.node_id for row in source.rows if row.slots & mine.slots), "")
     gone += former_ids
     if lost_master_id and lost_master_id not in former_ids:
-        gone += (lost_master_id,)  # Another node has replaced it earlier. A card has only the latest of these ids.
+        gone += (lost_master_id,)  # It leaves the table with its slots, although another node is its heir.
     mode = _mode_of_shard(survey, source, mine, is_heir=bool(formers))
     rows = _table_with(mine, source, gone)
     return Place(Stage.JOINING, rows, max(source.epoch, mine.epoch), mode, gone, former_ids, lost_master_id)

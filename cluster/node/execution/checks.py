@@ -114,6 +114,7 @@ class CommandChecks:
     def admit(self, client: Client, row: Command, argv: list[bytes]) -> bool:
         """Return True if a request may run now, False if it must wait. Raises CommandError for a refused request.
 
+        The result is False too if a check has sent the client away.
         Each request passes here. So the phases stand in one function, and a usual request calls only ``serves``.
         """
         server = self._server
@@ -178,7 +179,7 @@ class CommandChecks:
             self._check_replication(client, row)  # The only part of _check_state that is_ordinary does not rule out.
 
         # 6. Durable shards. Redis has no such checks, so they come after all of its own, whose errors stay the same.
-        # The reply of a command that uses data must wait for a majority, which shows_data tells the end of the pass.
+        # With shows_data, the end of the pass holds the reply back until a majority has confirmed the data.
         if row.uses_data and not conditions.refuses_data:
             client.shows_data = True
         elif row.uses_data and not self._may_use_data(client, row):
