@@ -483,7 +483,7 @@ class ReplicationFeed:
     def acknowledge(self, replica: Replica, offset: int, now_ms: int) -> None:
         """Record that the replica has processed the stream up to ``offset`` (REPLCONF ACK)."""
         replica.acknowledged_offset = max(replica.acknowledged_offset, offset)
-        replica.ack_ms = now_ms
+        replica.has_acknowledged, replica.ack_ms = True, now_ms
         self.confirmed_offset = max(self.confirmed_offset, min(offset, self.state.master_repl_offset))
         if self._kept_offset is not None and now_ms >= self._kept_until_ms:
             self._kept_offset = None

@@ -128,6 +128,8 @@ class Replica:
     ack_ms: int
     """The time of the last sign of life that counts for lag and timeout."""
     acknowledged_offset: int = 0
+    has_acknowledged: bool = False
+    """True from the first ACK on. Until then the replica may still load its copy, and the offset 0 proves nothing."""
     synced_offset: int = 0
     """The offset up to which the replica's append-only file is on its disk (FACK)."""
     initial_offset: int = 0

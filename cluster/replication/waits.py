@@ -31,10 +31,13 @@ class Waits:
         self.requests_acks = False
 
     def replicas_acked(self, offset: int) -> int:
-        """Return the number of online replicas that have acknowledged the stream up to ``offset``."""
-        return sum(
-            replica.state is ReplicaState.ONLINE and replica.acknowledged_offset >= offset for replica in self._replicas
-        )
+        """Return the number of online replicas that have acknowledged the stream up to ``offset``.
+
+        Writes from before the first replica have the offset 0. Redis 7.0 counts a replica for them as soon as the copy
+        is sent, which the replica may never load.
+        """
+        online = (each for each in self._replicas if each.state is ReplicaState.ONLINE and each.has_acknowledged)
+        return sum(replica.acknowledged_offset >= offset for replica in online)
 
     def request_acks(self) -> None:
         """Request an acknowledgement from all replicas before the next sleep; one request serves all callers."""
