@@ -233,3 +233,5 @@ def _no_simulation_stays() -> Iterator[None]:
     yield
     if (base := sys.modules.get("cluster.simulation.base")) is not None:
         base.close_simulation()
+    if (world := sys.modules.get("cluster.simulation.swarm.world")) is not None:
+        world.close_worlds()

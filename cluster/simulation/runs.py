@@ -34,14 +34,12 @@ from cluster.simulation.sentinel import plans as sentinel_plans
 from cluster.simulation.sentinel.world import DOWN_AFTER_MS, SentinelWorld
 from cluster.simulation.sharing.plans import SHARING_SCENARIOS
 from cluster.simulation.storage import plans as storage
-from cluster.simulation.swarm import stories as swarm
 from cluster.simulation.world import World
 
 ALL_SCENARIOS: Final = (
     (SCENARIOS | ROUTINES | RESTARTS | TOOL_SCENARIOS | DURABLE_SCENARIOS | MOVE_SCENARIOS | storage.SCENARIOS)
     | members.MEMBERS_SCENARIOS
     | SHARING_SCENARIOS
-    | {"swarm": Scenario("set-ups, workloads, chores and faults meet before one judge", lambda *_: [])}
 )
 
 DURATION_MS: Final = 20_000
@@ -165,8 +163,6 @@ def plan_run(
     """Return the run of a scenario for a seed. ``takeover``: operators may force failovers without a vote."""
     row, rng = ALL_SCENARIOS[scenario], Random(f"{scenario} {seed}")
     duration_ms = row.duration_ms if duration_ms is None else duration_ms
-    if scenario == "swarm":
-        return Run(seed, Cluster(3, 1), (), 0, rows=swarm.draw(seed))
     if scenario == "durable-dense":
         return _plan_dense(row, rng, seed, duration_ms)
     if scenario in storage.SCENARIOS:
@@ -241,9 +237,6 @@ def cluster_of(nodes: int) -> Cluster:
 
 def run(plan: Run, on_trace: Callable[[str], None] | None = None) -> Outcome:
     """Simulate ``plan``. Raises AssertionError if a check fails."""
-    if plan.rows:
-        judge = swarm.tell(plan.seed, plan.rows, plan.settings, on_trace)
-        return Outcome(0, judge.writes, dict(judge.lost))
     world = plan.create(on_trace)
     world.load_ms = plan.load_ms
     inject(world, plan.faults, plan.duration_ms)

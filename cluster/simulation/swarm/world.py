@@ -1,101 +1,155 @@
-"""The cluster of one story: its machines, its clients, the operator's tool, and the passing of time."""
+"""The world: the machines of one simulation, their network, their clients, the judge, and the passing of time.
+
+Use         ``story.py`` runs lists of steps in it. A test can also drive it directly::
+
+                world = World(seed=7)
+                world.start_cluster(masters=3, replicas_each=1)
+                world.add_clients("strings")
+                world.nodes[0].kill()
+                world.run(3000)
+                world.heal()
+"""
 
 from __future__ import annotations
 
+import itertools
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Sequence
 from random import Random
-from typing import Any, Final, cast
+from typing import Final, NoReturn
 
-from cluster.gossip.nodes import ClusterHealth
-from cluster.simulation.clients.connection import Connection, Reply, Word
-from cluster.simulation.machines.node import BUS_PORT, NODES_CONF
-from cluster.simulation.machines.server import DIR, PORT, Configuration
-from cluster.simulation.operators.tool import Tool, contact
-from cluster.simulation.swarm.client import Client
-from cluster.simulation.swarm.judge import Judge
-from cluster.simulation.swarm.node import Node, Shard
-from cluster.simulation.swarm.setups import Setup, ShardKind
-from cluster.simulation.swarm.workloads import Workload
+from cluster.simulation.swarm import calm
+from cluster.simulation.swarm.clients.applications import Applications
+from cluster.simulation.swarm.judge.judge import Judge
+from cluster.simulation.swarm.machines import founding
+from cluster.simulation.swarm.machines.bus import Bus
+from cluster.simulation.swarm.machines.node import DIR, NODES_CONF, Configuration, Node
+from cluster.simulation.swarm.machines.sentinel import Sentinel
+from cluster.simulation.swarm.machines.tool import Tool
 from cluster.simulation.system.loop import seed_trio
 from cluster.simulation.system.network import Network
 from cluster.simulation.system.scheduler import EPOCH_MS, Scheduler
-from cluster.slots.hashing import SLOT_COUNT
 
-TAGS: Final = {b"{b}": 3300, b"{f}": 3168, b"{c}": 7365, b"{g}": 7233, b"{a}": 15495, b"{d}": 11298}
-"""The hash tags of all keys, with their slots. Each of three shards begins with two."""
-WAIT_MS_MAX: Final = 40_000
-EVENTS_MAX: Final = 3_000_000
-_COMMON: Final[Configuration] = {
+WAIT_MS_MAX: Final = 60_000
+"""The time within which a node answers, or stops."""
+POLL_MS: Final = 20
+USUAL_DELAY_MS: Final = (0, 3)
+DEFAULTS: Final[Configuration] = {
     "dir": DIR,
     "protected_mode": False,
+    "enable_debug_command": True,
     "loglevel": "warning",
-    "cluster_enabled": True,
+    "appendonly": True,
     "cluster_node_timeout": 1000,
-    "cluster_allow_replica_migration": False,
     "repl_diskless_sync_delay": 0,
 }
+_ID: Final = re.compile(r"\b[0-9a-f]{40}\b")
+_OPEN: Final[list[World]] = []
 
 
 class World:
-    """A cluster in virtual time."""
+    """One simulation. All that happens in it follows from the seed."""
 
-    def __init__(self, seed: int, on_trace: Callable[[str], None] | None = None) -> None:
+    node_class: type[Node] = Node
+
+    def __init__(self, seed: int, **settings: int | bool | str) -> None:
+        close_worlds()
+        _OPEN.append(self)
         seed_trio(seed)
-        self.rng = Random(seed)
+        self.seed, self.rng = seed, Random(seed)
+        self.settings: Configuration = DEFAULTS | settings
+        """The directives of all nodes. The next start of a node reads changes."""
+        self.on_trace: Callable[[str], None] | None = None
+        """Called with each line of the trace."""
         self.scheduler = Scheduler()
-        self.scheduler.events_max = EVENTS_MAX
         self.network = Network(self.scheduler, Random(self.rng.getrandbits(64)))
-        self.judge = Judge(self.scheduler)
-        self.tool = Tool(cast(Any, self))  # Tool.start needs only the network and the trace.
-        self.shards: list[Shard] = []
         self.nodes: list[Node] = []
-        self.clients: list[Client] = []
-        self.is_reading = self.is_writing = True
+        """The servers that belong to the cluster, or to the master without cluster mode."""
+        self.followers: list[Node] = []
+        """The servers without cluster mode that replicate a node of the cluster."""
+        self.sentinels: list[Sentinel] = []
         self.away: list[Node] = []
-        """The nodes that are down while the cluster counts as calm."""
-        self.cut_off: list[Node] = []
-        self.troubles = 0
-        """The number of faults that are planned or under way."""
-        self._on_trace = on_trace
-        self._names: dict[str, str] = {}
+        """The nodes that stay down while the others count as calm."""
+        self.slots: list[int] = [0, 1]
+        """The slots in which the clients have their keys. Each shard begins with two."""
+        self.names: dict[str, list[Node]] = {}
+        """The names that a story has given to machines."""
+        self.load_ms = 0
+        """The time that a new machine takes to read a data file."""
+        self.child_ms = 20
+        """The time for which a forked child runs on a new machine."""
+        self.scripts = 0
+        """The number of lists of steps that run in the background."""
+        self.bus = Bus(self)
+        self.clients = Applications(self)
+        self.judge = Judge(self)
+        self.tool = Tool(self)
+        self._waits: dict[Callable[[], None], Callable[[], object]] = {}
+        self._names_of_ids: dict[str, str] = {}
+        self._indexes = itertools.count()
 
-    # -- the beginning and the end ----------------------------------------------------------------------
+    # -- machines ---------------------------------------------------------------------------------------
 
-    def start(self, kinds: list[ShardKind], setups: list[Setup], settings: Configuration) -> None:
-        """Start nodes whose nodes.conf names them all, and wait until they serve."""
-        settings = _COMMON | settings | {name: value for setup in setups for name, value in setup.settings.items()}
-        self.network.buffer_bytes = min(setup.buffer_bytes for setup in setups)
-        lines: list[str] = []
-        for number, kind in enumerate(kinds):
-            shard, ids = Shard(kind.durable_writes), [self.rng.randbytes(20).hex() for _ in range(kind.nodes)]
-            slots = f" {number * SLOT_COUNT // len(kinds)}-{(number + 1) * SLOT_COUNT // len(kinds) - 1}"
-            self.shards.append(shard)
-            for node_id in ids:
-                node = Node(self, shard, settings)
-                node.child_ms = max(setup.child_ms for setup in setups)
-                role, own = (f"slave {ids[0]}", "") if shard.nodes else ("master -", slots)
-                lines.append(f"{node_id} {node.ip}:{PORT}@{BUS_PORT} {role} 0 0 {number + 1} connected{own}\n")
-                shard.nodes.append(node)
-                self.nodes.append(node)
-        for node, line in zip(self.nodes, lines, strict=True):
-            text = "".join(lines).replace(line, line.replace(f"@{BUS_PORT} ", f"@{BUS_PORT} myself,"))
-            node.disk.write(NODES_CONF, f"{text}vars currentEpoch {len(kinds)} lastVoteEpoch 0\n".encode())
-            node.start()
-        self.calm_down()
+    def new_node(self, **directives: int | bool | str) -> Node:
+        """Add a machine, whose process does not run yet."""
+        node = self.node_class(self, next(self._indexes))
+        node.directives |= directives
+        node.disk.load_ms, node.child_ms = self.load_ms, self.child_ms
+        self.nodes.append(node)
+        return node
 
-    def add_clients(self, name: str, workload: Workload) -> None:
-        """Start a client of the workload for each slot in use."""
-        for tag in TAGS:
-            self.clients.append(client := Client(self, workload, tag + name.encode()))
-            self.judge.items.append(client.item)
-            client.wake()
+    def add_node(self, nodes_conf: str = "") -> Node:
+        """Start a new node in cluster mode. It knows no other node, or those of ``nodes_conf``."""
+        node = self.new_node(cluster_enabled=True)
+        if nodes_conf:
+            node.disk.write(NODES_CONF, nodes_conf.encode())
+        node.start()
+        return node
 
-    def close(self) -> None:
-        """End all processes, and so their threads."""
-        for host in self.network.hosts.values():
-            host.process.on_end = lambda: None
-            host.kill()
+    def start_cluster(self, masters: int, replicas_each: int) -> None:
+        """Start equal shards, and wait until they serve. The masters come first, then their replicas in turn."""
+        founding.start_cluster(self, [founding.Shape(1 + replicas_each)] * masters)
+
+    def start_servers(self, count: int) -> None:
+        """Start a master without cluster mode and its replicas, and wait until they are in step."""
+        founding.start_servers(self, count)
+
+    def add_clients(self, *workloads: str) -> None:
+        """Start a client of each workload for each slot in use."""
+        self.clients.add(workloads)
+
+    @property
+    def servers(self) -> list[Node]:
+        """All machines that hold data."""
+        return self.nodes + self.followers
+
+    @property
+    def machines(self) -> list[Node]:
+        """All machines that a fault can hit."""
+        return [*self.nodes, *self.followers, *self.sentinels]
+
+    @property
+    def present(self) -> list[Node]:
+        return [node for node in self.nodes if node not in self.away]
+
+    def node_at(self, ip: str | None) -> Node | None:
+        """Return the machine with this address."""
+        host = self.network.hosts.get(ip or "")
+        return host if isinstance(host, Node) else None
+
+    def by_id(self, node_id: str) -> Node:
+        """Return the node whose latest process has this id."""
+        return next(node for node in self.nodes if node.in_cluster and node.node_id == node_id)
+
+    def owner_of(self, slot: int) -> Node | None:
+        """Return the node that accepts writes to a slot, or None if there is none or more than one."""
+        serving = [node for node in self.nodes if node.serves(slot)]
+        return serving[0] if len(serving) == 1 else None
+
+    def shard_of(self, node: Node) -> list[Node]:
+        """Return the nodes that last have replicated the same master as ``node``. Running masters come first."""
+        shard = [other for other in self.nodes if self.judge.roles.are_of_one_shard(node, other)]
+        return sorted(shard, key=lambda other: not other.is_master)
 
     # -- time -------------------------------------------------------------------------------------------
 
@@ -107,121 +161,124 @@ class World:
         """Let time pass."""
         self.scheduler.run_until(self.now_ms + duration_ms)
 
-    def wait(self, obstacle: Callable[[], object], text: str = "") -> None:
-        """Let time pass while ``obstacle`` returns something. Fail with it if that takes too long."""
-        end_ms = self.now_ms + WAIT_MS_MAX
-        while found := obstacle():
-            if self.now_ms >= end_ms:
-                raise AssertionError(f"after {WAIT_MS_MAX} ms, {text or found}")
-            self.run(20)
-
-    def trace(self, who: str, text: str) -> None:
-        """Add a line to the trace, with the names of nodes in place of their ids."""
-        if self._on_trace is not None:
-            self._names |= {node.node_id: node.name for node in self.nodes if node.is_ready}
-            text = re.sub(r"\b[0-9a-f]{40}\b", lambda match: self._names.get(match[0], match[0]), text)
-            self._on_trace(f"{(self.now_ms - EPOCH_MS) / 1000:9.3f} {who:9} {text}")
-
-    # -- a cluster that serves --------------------------------------------------------------------------
-
     @property
-    def present(self) -> list[Node]:
-        return [node for node in self.nodes if node not in self.away]
+    def patience_ms(self) -> int:
+        """The usual limit of a wait. It allows for some failed elections, and for some loads."""
+        timeout_ms = 3000 if self.sentinels else int(self.settings["cluster_node_timeout"])
+        return 12_000 + 5 * timeout_ms + 4 * self.load_ms
 
-    def unrest(self) -> str:
-        """Return why the cluster is not calm, or nothing."""
-        if self.troubles:
-            return "a fault goes on"
-        for node in self.present:
-            if reason := self._unrest_of(node):
-                return f"{node} {reason}"
-        for shard in self.shards:
-            if len(masters := [node for node in shard.nodes if node.is_master]) != 1:
-                return f"the shard of {shard.nodes[0]} has the masters {masters}"
-        views = [
-            {peer.node_id: (peer.is_master, bytes(peer.slots)) for peer in node.state.nodes.values() if peer.slot_count}
-            for node in self.present
-        ]
-        return "" if all(view == views[0] for view in views) else "the nodes disagree about the slots"
+    def run_until(self, condition: Callable[[], object], limit_ms: int | None = None) -> int:
+        """Let time pass until ``condition`` is true, and return the milliseconds. Fail after ``limit_ms``."""
+        return self.run_while(lambda: not condition(), f"{condition.__name__} is still false", limit_ms)
 
-    def _unrest_of(self, node: Node) -> str:
-        if not node.is_ready or node.server.loader.is_loading or node.server.stopping.in_progress:
-            return "does not run"
-        state, ids = node.state, [each.node_id for each in self.present if each.is_ready]
-        peers = [state.nodes.get(node_id) for node_id in ids]
-        reasons = {
-            "is down": state.health is not ClusterHealth.OK,
-            "has no link to its master": not node.is_master and node.place is None,
-            "misses a node": any(peer is None or peer.is_fail or peer.is_pfail for peer in peers),
-            "waits for a failover": state.manual.end_ms,
-            "has an open move": state.moves.moving,
-        }
-        return next((reason for reason, applies in reasons.items() if applies), "")
+    def run_while(self, obstacle: Callable[[], object], text: str = "", limit_ms: int | None = None) -> int:
+        """Let time pass while ``obstacle`` returns something. After ``limit_ms``, fail with that or with ``text``."""
+        begin_ms, limit_ms = self.now_ms, self.patience_ms if limit_ms is None else limit_ms
+        while found := obstacle():
+            if self.now_ms - begin_ms >= limit_ms:
+                self.fail(f"after {limit_ms} ms, {text or found}")
+            self.run(POLL_MS)
+        return self.now_ms - begin_ms
 
-    def calm_down(self) -> None:
-        """Wait until the faults have ended, all nodes agree, and the shards are complete."""
-        self.wait(lambda: self.unrest() or self._unfinished_work())
+    def when(self, condition: Callable[[], object], limit_ms: int, action: Callable[[], None]) -> None:
+        """Run ``action`` after the pass of a node that makes ``condition`` true, or after ``limit_ms``."""
 
-    def _unfinished_work(self) -> str:
-        for shard in self.shards:
-            if not shard.is_ordinary:
-                info = self.command(shard.master, "CLUSTER", "INFO")
-                silent = re.search(rb"durable_silent_members:(\S*)", info) if isinstance(info, bytes) else None
-                if silent is None or b"durable_state:ok" not in info or (silent[1] and not self.away):
-                    return f"the durable shard of {shard.master} is not complete: {info!r}"
-        return self.unrest()
+        def end() -> None:
+            if self._waits.pop(end, None) is not None:
+                action()
 
-    def rest(self) -> None:
-        """Stop the writes. Wait until every item has been read, and every replica has its master's offset."""
-        self.is_reading, self.is_writing, begin_ms = True, False, self.now_ms
-        for client in self.clients:
-            client.wake()
-        self.wait(lambda: any(client.read_ms < begin_ms for client in self.clients), "a client gets no answer")
-        self.wait(self._lag)
+        self._waits[end] = condition
+        self.scheduler.after(limit_ms, end)
+        self.look_at_waits()
 
-    def stop_clients(self) -> None:
-        """End all reads and writes, until :meth:`rest`."""
-        self.is_reading = False
-        self.wait(lambda: any(client.is_busy for client in self.clients), "a client gets no answer")
+    def look_at_waits(self) -> None:
+        """Plan the actions of :meth:`when` whose conditions are true."""
+        for end, condition in self._waits.items():
+            if condition():
+                self.scheduler.after(0, end)
 
-    def _lag(self) -> str:
-        behind = (f"{node} lags" for node in self.present if node.place != node.shard.master.place)
-        return self.unrest() or next(behind, "")
+    # -- faults and their end ---------------------------------------------------------------------------
+
+    def partition(self, side: Iterable[Node], *, one_way: bool = False) -> None:
+        """Cut ``side`` off from all other servers and Sentinels. With ``one_way`` it can still receive."""
+        for one, other in self.pairs_across(list(side)):
+            self.network.cut |= {(one, other)} if one_way else {(one, other), (other, one)}
+
+    def pairs_across(self, side: Sequence[Node]) -> list[tuple[str, str]]:
+        """Return the address of each machine of ``side`` with that of each other machine."""
+        return [(one.ip, other.ip) for one in side for other in self.machines if other not in side]
+
+    def mend_network(self) -> None:
+        """End all partitions, firewalls, delays and losses."""
+        self.judge.poll()
+        network = self.network
+        for barriers in (network.cut, network.rejected, network.closed_ports):
+            barriers.clear()
+        network.delay_ms, network.lost_percent, network.lookup_ms = USUAL_DELAY_MS, 0, 0
+        self.bus.mend()
+        for machine in self.machines:
+            machine.has_lost_proxy = False
+
+    def end_faults(self) -> None:
+        """Mend the network and the disks, and let every process run that is not away."""
+        self.run_while(lambda: self.scripts, "steps in the background go on", 2 * WAIT_MS_MAX)
+        self.mend_network()
+        for machine in self.machines:
+            machine.process.calls_until_crash = None
+            machine.repair_disk()
+            if machine not in self.away:
+                if machine.is_stopped:
+                    self.scheduler.after(10, machine.start_when_down)  # A SIGTERM may wait for the process.
+                machine.resume()
+                machine.start_when_down()
+
+    def is_calm(self) -> bool:
+        """Return whether all present machines run, serve, and agree."""
+        return not calm.unrest(self)
+
+    def calm_down(self, limit_ms: int | None = None) -> int:
+        """Wait until the world is calm, and return the milliseconds."""
+        return self.run_while(lambda: calm.unrest(self), limit_ms=limit_ms)
 
     def check(self) -> None:
-        """Require a cluster that serves every item, and close all windows of loss."""
+        """Require a calm world that shows every item to its client. All windows of loss close then."""
         self.calm_down()
-        self.rest()
-        self.judge.close_windows()
-        for node in self.nodes:
-            node.may_exit = False
-        self.is_writing = True
+        self.judge.calmed()
+        with self.clients.resting():
+            self.run_while(lambda: calm.unrest(self) or calm.lag(self))
+            self.judge.at_rest()
 
-    # -- the operator -----------------------------------------------------------------------------------
+    def heal(self) -> None:
+        """End all faults, and :meth:`check` the world."""
+        self.end_faults()
+        self.check()
 
-    def command(self, node: Node, *words: Word) -> Reply:
-        """Send a command, and return its reply. An error is returned too."""
-        replies: list[Reply] = []
-        connection = Connection(node, PORT)
-        connection.send([list(words)], replies.extend)
-        self.scheduler.run_until(self.now_ms + WAIT_MS_MAX, lambda: replies)
-        connection.close()
-        assert replies, f"{node} does not answer {words}"
-        return replies[0]
+    # -- the trace --------------------------------------------------------------------------------------
 
-    def try_tool(self, *words: str | int) -> bool:
-        """Run the real tool, and return whether it has succeeded."""
-        self.tool.start(*words)
-        for client in self.clients:
-            client.wake(self.rng.randrange(100))
-        self.scheduler.run_until(self.now_ms + 5 * WAIT_MS_MAX, lambda: not self.tool.is_running)
-        assert not self.tool.is_running, f"{words[0]} does not end: {self.tool.lines[-3:]}"
-        return self.tool.status == 0
+    def trace(self, who: str, text: str) -> None:
+        """Add a line to the trace."""
+        if self.on_trace is not None:
+            self.on_trace(f"{(self.now_ms - EPOCH_MS) / 1000:9.3f} {who:9} {self.with_names(text)}")
 
-    def call_tool(self, *words: str | int) -> None:
-        """Run the real tool, which must succeed."""
-        assert self.try_tool(*words), f"{words[0]} fails without a fault: {self.tool.lines[-3:]}"
+    def with_names(self, text: str) -> str:
+        """Return ``text`` with ``node3`` in place of the id of that node."""
+        return _ID.sub(self._name_of, text)
 
-    def contact(self) -> str:
-        """Return the address of a node that runs."""
-        return contact(self.rng.choice([node for node in self.present if node.is_ready]))
+    def _name_of(self, found: re.Match[str]) -> str:
+        if found[0] not in self._names_of_ids:
+            self._names_of_ids |= {node.node_id: node.name for node in self.nodes if node.in_cluster}
+            self._names_of_ids |= {sentinel.run_id: sentinel.name for sentinel in self.sentinels}
+        return self._names_of_ids.get(found[0], found[0])
+
+    def fail(self, text: str) -> NoReturn:
+        """Raise AssertionError with the seed and the time."""
+        self.trace("world", f"FAILURE {text}")
+        raise AssertionError(f"seed {self.seed}, at {(self.now_ms - EPOCH_MS) / 1000:.3f} s: {self.with_names(text)}")
+
+
+def close_worlds() -> None:
+    """End the processes of the last world, and so their threads. A new world does that too."""
+    while _OPEN:
+        for host in _OPEN.pop().network.hosts.values():
+            host.process.on_end = lambda: None
+            host.kill()

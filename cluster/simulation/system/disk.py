@@ -79,6 +79,8 @@ class Disk:
         """The further time for each megabyte by which the file has grown since its last sync."""
         self.load_ms = 0
         """The time that reading a data file takes."""
+        self.edited: set[str] = set()
+        """The paths that :meth:`write` has changed, as an operator does. The reader clears the set."""
 
     # -- the simulator's side: every change works, and is on disk at once ---------------------------------
 
@@ -94,6 +96,7 @@ class Disk:
 
     def write(self, path: str, content: bytes | None) -> None:
         """Put a new file in place, with its folders. None removes the file."""
+        self.edited.add(path)
         folder = self.make_folder(os.path.dirname(path))
         inode = None
         if content is not None:

@@ -54,6 +54,8 @@ class FailingCalls:
         self._rng = rng
         self.planned: list[Failure] = []
         """The failures whose calls have not come. Removing one cancels it."""
+        self.last_ms = 0
+        """The end of the last call with a failure, in the world's time; 0: none has come."""
 
     def plan(self, failure: Failure) -> None:
         """Add a failure. Raises ValueError if no kernel has it."""
@@ -76,6 +78,7 @@ class FailingCalls:
         if due is not None:
             self.planned.remove(due)
             due.happened_ms = self._scheduler.now_ms
+            self.last_ms = due.happened_ms + due.late_ms * (due.outcome == "late")
         return due
 
     def first_part(self, data: bytes) -> bytes:

@@ -1,0 +1,145 @@
+"""The simulator's command: runs seeds, and explains the first that fails.
+
+    python -m cluster.simulation FIRST [LAST]                    the seeds from FIRST to LAST - 1
+    python -m cluster.simulation --seed 7 --scenario rack-loss --trace -
+    python -m cluster.simulation --for 5                         new seeds, for five minutes
+    python -m cluster.simulation 0 5000 --jobs 2                 name all seeds that fail
+
+docs/reference/simulator.md describes the options and the trace.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import fnmatch
+import gc
+import itertools
+import re
+import sys
+from collections import deque
+from collections.abc import Iterable, Iterator
+from concurrent.futures import ProcessPoolExecutor
+from pathlib import Path
+from random import Random
+
+from cluster import clock
+from cluster.dialects.table import IN_ALL
+from cluster.simulation.swarm.draw import Wishes
+from cluster.simulation.swarm.scenarios import DEFAULT, SCENARIOS
+from cluster.simulation.swarm.shortening import as_test, failure_of, shorten
+from cluster.simulation.swarm.story import Story, steps_in, tell
+from cluster.simulation.system.hashes import fix_hashes
+
+LAST_LINES = 40
+EPISODES_PER_MINUTE = 20
+
+
+def main(arguments: list[str]) -> int:
+    """Run the simulations that the arguments name. Return the exit code."""
+    options = _parser().parse_args(arguments)
+    names = fnmatch.filter(SCENARIOS, options.scenario)
+    if not names:
+        width = max(map(len, SCENARIOS))
+        print(*(f"{name:{width}}  {row.text}" for name, row in SCENARIOS.items()), sep="\n")
+        return 0 if options.scenario == "list" else 2
+    named = ((names[seed % len(names)], seed) for seed in _seeds(options))
+    stories = ((name, story_of(name, seed, options)) for name, seed in named)
+    if options.jobs:
+        return _survey(list(stories), options.jobs)
+    count = 0
+    for count, (scenario, story) in enumerate(stories, 1):  # noqa: B007  # The last count is printed.
+        if not _try(scenario, story, options):
+            return 1
+    print(f"{count} seeds, none failed")
+    return 0
+
+
+def _parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(prog="python -m cluster.simulation", description="Simulate clusters with faults.")
+    add = parser.add_argument
+    add("first", type=int, nargs="?", metavar="FIRST", help="the first seed")
+    add("last", type=int, nargs="?", metavar="LAST", help="the end of the seeds; it is not run itself")
+    add("--seed", type=int, help="run this seed alone, or begin with it (--for)")
+    add("--scenario", default=DEFAULT, help="a part of the tables or a fixed story, or a pattern; `list` prints all")
+    add("--story", type=Path, metavar="FILE", help="run the steps in this file instead")
+    add("--nodes", type=_size, help="the size of a drawn cluster; without it, each seed takes another one")
+    add("--sentinels", type=int, choices=range(3, 10), metavar="N", help="the number of Sentinels (3 to 9)")
+    add("--compatible-with", choices=IN_ALL, help="the dialect; without it, each seed draws one")
+    add("--minutes", type=float, help="virtual minutes of a drawn story, roughly (default: a tenth)")
+    add("--trace", metavar="FILE", help="write all events of the run to this file, or to - (the screen)")
+    add("--runs-to-shorten", type=int, default=60, metavar="N", help="simulations that a failure may cost")
+    series = parser.add_mutually_exclusive_group()
+    series.add_argument("--for", dest="for_minutes", type=float, metavar="MINUTES", help="run seeds for so long")
+    series.add_argument("--jobs", type=int, metavar="N", help="run all seeds in N processes, and name those that fail")
+    return parser
+
+
+def _size(text: str) -> int:
+    if int(text) < 6 or (int(text) % 2 and int(text) % 3):
+        raise argparse.ArgumentTypeError("the number of nodes must be even or a multiple of three, and at least 6")
+    return int(text)
+
+
+def _seeds(options: argparse.Namespace) -> Iterable[int]:
+    first = options.seed if options.seed is not None else options.first or 0
+    if options.for_minutes is not None:
+        return _until(clock.monotonic_ms() + round(options.for_minutes * 60_000), first)
+    return range(first, first + 1 if options.last is None or options.seed is not None else options.last)
+
+
+def _until(end_ms: int, first: int) -> Iterator[int]:
+    return itertools.takewhile(lambda _seed: clock.monotonic_ms() < end_ms, itertools.count(first))
+
+
+def story_of(name: str, seed: int, options: argparse.Namespace) -> Story:
+    """Return the story of a seed, as the options change it."""
+    wishes = Wishes(options.compatible_with or Random(f"dialect {seed}").choice(IN_ALL), nodes=options.nodes)
+    if options.minutes is not None:
+        wishes = wishes._replace(episodes=max(1, round(options.minutes * EPISODES_PER_MINUTE)))
+    steps = steps_in(options.story.read_text("utf-8-sig")) if options.story else SCENARIOS[name].steps(seed, wishes)
+    if options.sentinels:
+        steps = tuple(re.sub(r"^watch \d+", f"watch {options.sentinels}", step) for step in steps)
+    return Story(seed, steps, {"compatible_with": wishes.dialect})
+
+
+def _survey(stories: list[tuple[str, Story]], jobs: int) -> int:
+    """Run all stories in several processes, and print a line for each that fails. Return the exit code."""
+    failed = 0
+    with ProcessPoolExecutor(jobs) as pool:
+        failures = pool.map(failure_of, [story for _, story in stories])
+        for (scenario, story), failure in zip(stories, failures, strict=True):
+            if failure is not None:
+                failed += 1
+                print(f"seed {story.seed}, scenario {scenario}: {failure}", flush=True)
+    print(f"{len(stories)} seeds, {failed or 'none'} failed")
+    return int(failed > 0)
+
+
+def _try(scenario: str, story: Story, options: argparse.Namespace) -> bool:
+    """Run one story and print the outcome. Return False if it has failed."""
+    lines: deque[str] = deque(maxlen=LAST_LINES)
+    with contextlib.ExitStack() as files:
+        is_file = options.trace not in (None, "-")
+        file = files.enter_context(open(options.trace, "w", encoding="utf-8")) if is_file else sys.stdout
+        try:
+            outcome = tell(story, lines.append if options.trace is None else lambda line: print(line, file=file))
+        except Exception as error:
+            failure = f"{type(error).__name__}: {error}"
+        else:
+            print(f"seed {story.seed}, {scenario}: {outcome}", flush=True)
+            return True
+    print(f"seed {story.seed}, scenario {scenario}: {failure}\n\nThe end of its trace:\n", *lines, sep="\n")
+    if options.runs_to_shorten:
+        print("\nLooking for the steps that are needed …", flush=True)
+        short = shorten(story, failure, options.runs_to_shorten)
+        print(f"{len(short.steps)} of {len(story.steps)} steps are needed. With them: {failure_of(short)}\n")
+        print(f"As a test, for tests/simulation/test_found_faults.py:\n\n{as_test(short)}")
+    return False
+
+
+if __name__ == "__main__":
+    fix_hashes()
+    gc.freeze()  # The collector would take a fifth of the time: each start of a node makes many objects.
+    gc.set_threshold(200_000, 2, 2)
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,1 @@
+"""The simulated applications: their connections, their keys and their requests."""

@@ -1,0 +1,1 @@
+"""The judge: one module for each rule. judge.py lists them."""

@@ -1,0 +1,7 @@
+"""The place of the rule Sharing."""
+
+from cluster.simulation.swarm.judge.rule import Rule
+
+
+class Sharing(Rule):
+    """A rule that hears nothing yet."""

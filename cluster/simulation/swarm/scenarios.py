@@ -1,0 +1,15 @@
+"""The table for ``--scenario``. The folder ``stories`` has its rows."""
+
+from typing import Final
+
+from cluster.simulation.swarm.scenario import Scenario
+from cluster.simulation.swarm.stories import durable, failovers, members, moves, restarts, sentinels, storage, tool
+
+DEFAULT: Final = "random"
+_SUBJECTS: Final = (failovers, restarts, sentinels, durable, moves, storage, members, tool)
+
+SCENARIOS: Final = {
+    DEFAULT: Scenario("any set-ups, workloads, chores and faults"),
+    "swarm": Scenario("the same"),
+    **{name: scenario for subject in _SUBJECTS for name, scenario in subject.SCENARIOS.items()},
+}

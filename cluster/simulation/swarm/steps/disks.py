@@ -1,0 +1,59 @@
+"""The faults of disks, and what an operator does with the files of a node that is down."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.simulation.swarm.machines.node import DIR, NODES_CONF, Node
+from cluster.simulation.swarm.steps.flow import Steps
+from cluster.simulation.swarm.steps.processes import for_each
+from cluster.simulation.system.failing_calls import OUTCOMES, Call, Outcome
+
+_COPY: Final = "/copy"
+
+
+def fail_call(node: Node, call: Call, outcome: Outcome, after: int = 0, late_ms: int = 400) -> None:
+    """Let one ``write``, ``sync``, ``rename`` or ``send`` be an ``error``, ``short`` or ``late``, after some others."""
+    node.fail_call(call, outcome if outcome in OUTCOMES[call] else "error", after, late_ms=late_ms)
+
+
+def copy_folder(node: Node) -> None:
+    """Copy the node's files, as a snapshot of its volume does."""
+    node.disk.make_folder(_COPY)
+    node.disk.replace_files(_COPY, {_COPY + path: content for path, content in node.disk.files(DIR).items()})
+
+
+def put_back(node: Node, part: str = "folder") -> None:
+    """Give a node the copy of its ``folder``, or only of its ``data``, so that it keeps its nodes.conf."""
+    files = {path.removeprefix(_COPY): content for path, content in node.disk.files(_COPY).items()}
+    _replace(node, files, part)
+
+
+def erase(node: Node, part: str = "folder") -> None:
+    """Delete the ``folder`` of a node, or only its ``data``."""
+    _replace(node, {}, part)
+
+
+def _replace(node: Node, files: dict[str, bytes], part: str) -> None:
+    if node.is_running:
+        return
+    if part == "data":
+        kept = {path: content for path, content in node.disk.files(DIR).items() if path.startswith(NODES_CONF)}
+        files = {path: content for path, content in files.items() if not path.startswith(NODES_CONF)} | kept
+    node.disk.replace_files(DIR, files)
+
+
+STEPS: Final[Steps] = {
+    "break-disk": for_each(lambda node: setattr(node.disk, "is_failing", True)),
+    # Leave room for so many bytes.
+    "fill-disk": for_each(lambda node, size_bytes=0: setattr(node.disk, "free_bytes", size_bytes)),
+    # Let every sync take so long.
+    "slow-disk": for_each(lambda node, sync_ms: setattr(node.disk, "sync_ms", sync_ms)),
+    # Let a rename reach the disk before the content of its file, as XFS does.
+    "strict-disk": for_each(lambda node: setattr(node.disk, "flushes_at_rename", False)),
+    "fail-call": for_each(fail_call),
+    "repair-disk": for_each(Node.repair_disk),
+    "copy-folder": for_each(copy_folder),
+    "put-back": for_each(put_back),
+    "erase": for_each(erase),
+}

@@ -1,0 +1,1 @@
+"""The named scenarios, by subject. Most are fixed stories of rare orders of events."""

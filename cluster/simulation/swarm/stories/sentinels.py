@@ -1,0 +1,7 @@
+"""The scenarios about sentinels."""
+
+from typing import Final
+
+from cluster.simulation.swarm.scenario import Scenario
+
+SCENARIOS: Final[dict[str, Scenario]] = {}

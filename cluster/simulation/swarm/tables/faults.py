@@ -1,0 +1,68 @@
+"""The table of faults. In each episode a seed draws none, one or two."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.simulation.swarm.tables.row import Fault
+
+_STOP: Final = "stop|kill {x}"
+
+FAULTS: Final = {
+    # Processes and machines
+    "kill": Fault("kill {x}", "start {x}", weight=3),
+    "sigterm": Fault("terminate {x}", "until {x} exit 12000; start {x}", weight=2),
+    "power-cut": Fault("cut-power {x}", "start {x}", weight=2),
+    "crash-in-a-call": Fault("crash-later {x} 0..12 power|process", "kill {x}; start {x}", weight=2),
+    "shard-crash": Fault(
+        "name shard-of-{x} ={x}; kill|cut-power|terminate {x}", "start {x}", needs="!durable|aof-always", weight=2
+    ),
+    "blackout": Fault("kill|cut-power|cut-power all", "start all", needs="!durable|aof-always"),
+    "freeze": Fault("freeze {x}", "thaw {x}"),
+    "lagging-replica": Fault(
+        "name replica-of-{x} ={x}r; cut {x} {x}r; hurry 300; wait 300; kill|stop {x}; mend",
+        "start {x}",
+        "any-master",
+        weight=2,
+    ),
+    "clocks": Fault("shift-clock {x} -3000..3000; speed-clock {x} 0..60", "speed-clock {x} 0", weight=0.4),
+    # The network
+    "partition": Fault("partition {x}", "mend", weight=3),
+    "one-way": Fault("mute {x}", "mend", weight=0.5),
+    "cut-link": Fault("cut {x} replica-of-{x}|any-node", "mend"),
+    "firewall": Fault("reject {x} inbound|drop|both", "mend", weight=0.5),
+    "broken-links": Fault("reset-links {x} data|every 60|100", "reset-links {x} data", weight=2),
+    "stalled-links": Fault("stall-links {x} data|every 100..1500", "wait 0"),
+    "slow-network": Fault("slow-down 20|150 0|0|3; duplicate 0|10", "mend", weight=0.7),
+    # Disks
+    "full-disk": Fault("fill-disk {x} 0|30|2000", "repair-disk {x}; wait 0|1200; kill {x}; start {x}", needs="files"),
+    "broken-disk": Fault("break-disk {x}", "repair-disk {x}", needs="files", weight=0.5),
+    "slow-disk": Fault("slow-disk {x} 50|300", "cut-power {x}; repair-disk {x}; start {x}", needs="files", weight=0.7),
+    "failed-call": Fault(
+        "fail-call {x} write|sync|rename|send error|error|short|late 0|0|1|2; hurry 300",
+        "repair-disk {x}; hurry 200; wait 300; kill|cut-power {x}; start {x}",
+        weight=5,
+    ),
+    # Absences
+    "away": Fault(f"{_STOP}; leave {{x}}", "come-back {x}", "any-spare-node", "absence", "!blow", weight=2),
+    "away-older-folder": Fault(
+        f"copy-folder {{x}}; hurry 300; wait 400; {_STOP}; leave {{x}}",
+        "put-back {x} folder|folder|data; come-back {x}",
+        "any-spare-node",
+        "absence",
+        "!blow files",
+        weight=2,
+    ),
+    "away-without-data": Fault(
+        f"{_STOP}; leave {{x}}", "erase {x} data; come-back {x}", "any-spare-node", "absence", "!blow files"
+    ),
+    "older-folder-at-once": Fault(
+        "copy-folder {x}",
+        f"{_STOP}; put-back {{x}} folder|folder|data; start {{x}}; wait 2500",
+        "any-ordinary-master",
+        "absence",
+        "!blow files ordinary",
+        weight=2,
+    ),
+    "lost-data": Fault(f"{_STOP}; erase {{x}} data", "start {x}", needs="files"),
+}

@@ -1,0 +1,54 @@
+"""The rows of the tables. A row is a few steps, and the conditions under which a seed draws it.
+
+Words       Each row *gives* its own name, and the words in ``gives``. It *needs* words that other rows give: those of
+            the set-up, and those of its episode. ``a|b`` needs one of two, and ``!a`` forbids a word.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+
+class Setup(NamedTuple):
+    """A row that shapes or configures the machines."""
+
+    steps: str
+    gives: str = ""
+    needs: str = ""
+    weight: float = 1
+    then: str = ""
+    """Steps that follow the start of the machines."""
+
+
+class Chore(NamedTuple):
+    """A row in which an operator does something."""
+
+    steps: str
+    gives: str = ""
+    needs: str = ""
+    weight: float = 1
+    moments: str = ""
+    """Steps that wait for a delicate moment of the chore, and name a node for a fault as ``{x}``."""
+
+
+class Fault(NamedTuple):
+    """A row that hits the node ``{x}``.
+
+    A *blow* comes at a drawn moment of the chores, and ends a drawn time later. An *absence* begins before the chores
+    and ends after them.
+    """
+
+    begin: str
+    end: str
+    victim: str = "any-master|any-master|any-node"
+    gives: str = "blow"
+    needs: str = ""
+    weight: float = 1
+
+
+def is_met(needs: str, given: set[str]) -> bool:
+    """Return whether these words meet the needs of a row."""
+    return all(
+        any((word.removeprefix("!") in given) != word.startswith("!") for word in need.split("|"))
+        for need in needs.split()
+    )

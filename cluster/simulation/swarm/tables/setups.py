@@ -1,0 +1,66 @@
+"""The tables of set-ups. A seed draws one shape, one kind of files, and some options.
+
+Small shapes have the greater weights, because a simulation costs the square of its nodes.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.simulation.swarm.tables.row import Setup
+
+_ORDINARY: Final = "cluster shards ordinary votes"
+
+SHAPES: Final = {
+    "three-shards": Setup("cluster 2 2 2", f"{_ORDINARY} two-ordinary", weight=2),
+    "lone-third": Setup("cluster 2 2 1", f"{_ORDINARY} two-ordinary", weight=3),
+    "two-replicas": Setup("cluster 3 1 1", f"{_ORDINARY} two-ordinary"),
+    "two-shards": Setup("cluster 2 2|1", "cluster shards ordinary two-ordinary", weight=2),
+    "one-durable-shard": Setup("cluster 3:yes", "cluster durable", weight=3),
+    "on-request-shard": Setup("cluster 3:on-request", "cluster durable on-request", weight=2),
+    "five-members": Setup("cluster 5:yes", "cluster durable", weight=0.3),
+    "two-durable-shards": Setup("cluster 3:yes 3:yes", "cluster shards durable"),
+    "durable-beside-lone": Setup("cluster 3:yes|3:on-request 1", "cluster shards durable on-request", weight=2),
+    "mixed-shards": Setup("cluster 2 3:yes|3:on-request 1", f"{_ORDINARY} two-ordinary durable on-request", weight=1.5),
+    "replication": Setup("servers 2|3", "ordinary", weight=3),
+    "chain": Setup("servers 3 chain", "ordinary replication"),
+    "watched": Setup("servers 2|3; watch 3", "ordinary sentinels", weight=1.5),
+}
+
+FILES: Final = {
+    "aof-always": Setup("set appendfsync always", "files aof", weight=3),
+    "aof-everysec": Setup("set appendfsync everysec", "files aof", weight=3),
+    "aof-unsynced": Setup("set appendfsync no", "files", weight=0.5),
+    "snapshots": Setup("set appendonly no; set save 1|3 1", "files", weight=2),
+    "rare-snapshots": Setup("set appendonly no", "files snapshots"),
+    "no-files": Setup("set appendonly no; set save ''", weight=1.5),
+}
+
+OPTIONS: Final = {
+    "small-backlog": Setup("set repl-backlog-size 16kb"),
+    "small-encodings": Setup(
+        "set list-max-listpack-size 1; set stream-node-max-entries 2; set hash-max-listpack-entries 1;"
+        "set set-max-intset-entries 1; set zset-max-listpack-entries 2"
+    ),
+    "small-buffers": Setup("buffers 8192"),
+    "frequent-rewrites": Setup("set auto-aof-rewrite-min-size 1kb", needs="aof"),
+    "plain-rewrites": Setup("set aof-use-rdb-preamble no", needs="aof"),
+    "slow-children": Setup("child-time 100|400"),
+    "slow-loads": Setup("load-time 100|400", weight=0.7),
+    "copies-through-files": Setup("set repl-diskless-sync no"),
+    "copies-into-memory": Setup("set repl-diskless-load swapdb|on-empty-db"),
+    "partial-coverage": Setup("set cluster-require-full-coverage no", needs="shards"),
+    "plain-port": Setup("set cluster-plain-port 6380", needs="cluster !shards", weight=2),
+    "maxmemory": Setup(
+        "set maxmemory 1500kb; set repl-backlog-size 64kb; set maxmemory-policy volatile-lru|volatile-ttl", weight=0.4
+    ),
+}
+"""A seed draws each option with a chance of a quarter times its weight."""
+
+
+def cluster_of(nodes: int, *, is_durable: bool) -> Setup:
+    """Return the shape with so many nodes: in pairs, or in threes if the shards are durable or the number is odd."""
+    size = 3 if nodes % 2 or (is_durable and nodes % 3 == 0) else 2
+    if is_durable and size == 3:
+        return Setup("cluster" + " 3:yes" * (nodes // size), "cluster shards durable")
+    return Setup("cluster" + f" {size}" * (nodes // size), f"{_ORDINARY} two-ordinary")
