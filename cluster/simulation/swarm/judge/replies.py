@@ -225,7 +225,7 @@ class Replies(Rule):
     def _end_promises_of_shard(self, node: Node) -> None:
         judge = self.world.judge
         for item in self.world.clients.items:
-            if judge.roles.are_of_one_shard(judge.owners.of[item.slot].node, node):
+            if item.slot in judge.owners.of and judge.roles.are_of_one_shard(judge.owners.of[item.slot].node, node):
                 self.end_promise(item)
 
     def on_log(self, node: Node, text: str) -> None:
@@ -238,7 +238,7 @@ class Replies(Rule):
         if not self.world.judge.files[node].is_whole:
             self._forgetful.add(node)
             shard = self.world.shard_of(node)
-            voters = len(node.shard.charter.members) if node.is_durable else 0
+            voters = max((len(other.shard.charter.members) for other in shard if other.is_durable), default=0)
             if len(self._forgetful.intersection(shard)) > voters // 2:
                 self._end_promises_of_shard(node)
 

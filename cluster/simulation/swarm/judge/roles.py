@@ -65,7 +65,8 @@ class Roles(Rule):
         return self.world.now_ms - self[node].planned_ms <= ORDER_MS and not self.is_forced(node)
 
     def started(self, node: Node) -> None:
-        is_alone = node.in_cluster and len(node.state.nodes) == 1
+        # An empty node with a list returns to the shard of its former self.
+        is_alone = node.in_cluster and len(node.state.nodes) == 1 and not node.settings.cluster_members
         self._roles[node] = Role(object() if is_alone else self[node].shard, node.is_master or node.key_count > 0)
         self._master_hosts.pop(node, None)
         self._stopping_ms.pop(node, None)
@@ -74,7 +75,7 @@ class Roles(Rule):
         host = node.replication.state.master_host
         if host != self._master_hosts.get(node):
             self._master_hosts[node], role = host, self[node]
-            if node.master is not node:
+            if node.master is not node and not _has_outdated_address(node):
                 role.shard, role.planned_ms, role.forced_ms = self[node.master].shard, 0, 0
         if node.server.stopping.in_progress:
             self._stopping_ms.setdefault(node, self.world.now_ms)
@@ -105,3 +106,9 @@ class Roles(Rule):
                 other = self.world.node_at(replica.name.partition(":")[0])
                 if other is not None and other.is_ready and other.replication.state.link_up:
                     self[other].left_by = node, node.incarnation
+
+
+def _has_outdated_address(replica: Node) -> bool:
+    """Return whether another node has got the address of a replica's master."""
+    master = replica.state.myself.master if replica.in_cluster else None
+    return master is not None and replica.master.in_cluster and replica.master.node_id != master.node_id
