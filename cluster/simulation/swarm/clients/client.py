@@ -42,6 +42,8 @@ WANDERING: Final = 0.3
 """The share of turns in which a client chooses its node anew."""
 ONLOOKERS: Final = 0.15
 """The share of writes during which a second client reads the item, from the master or a replica."""
+PINGS: Final = 0.1
+"""The share of writes that a PING follows at once. Its reply needs no majority, and must not release the write's."""
 
 Outcome: TypeAlias = list[Reply] | Exception
 """The replies to the commands of a request, or its first error."""
@@ -59,6 +61,8 @@ class Client:
         self.last_error = ""
         self._node, self._port = world.nodes[0], PORT
         self._connections: dict[tuple[Node, int], Connection] = {}
+        self._durable: set[Connection] = set()
+        """The connections on which a node has accepted CLIENT DURABLE ON."""
         self._is_asking = False
         self._turns = self._plans = 0
         self._wander()
@@ -91,7 +95,7 @@ class Client:
                 return self._retry(outcome)
             value = self._workload.value_of(outcome)
             if not self._node.in_cluster and not (was_master and self._node.is_master):
-                self._judge.shown(self.item, self._node, value)
+                self._judge.shown(self.item, self._node, value, sent_ms)
                 return self._retry(LookupError("a replica's answer"))
             self._judge.read(self.item, self._master, value, sent_ms)
             self.read_ms, self.last_error = sent_ms, ""
@@ -126,7 +130,9 @@ class Client:
 
         if write.waiter:
             self._send([list(write.waiter)], on_outcome, self._connect(self._node, self._port))
-        self._send(write.commands if write.passes else _atomic(write.commands), on_outcome)
+        connection = self._send(write.commands if write.passes else _atomic(write.commands), on_outcome)
+        if self._rng.random() < PINGS:
+            connection.send([["PING"]], lambda _replies: None)
         if self._rng.random() < ONLOOKERS:
             self._world.scheduler.after(self._rng.randrange(5), lambda: self._look_on(master))
 
@@ -143,12 +149,12 @@ class Client:
     def _look_on(self, master: Node) -> None:
         node = self._rng.choice([node for node in self._world.nodes if node.master is master] or [master])
         if node.is_ready and node.is_awake:
-            connection = self._connect(node, PORT)
+            connection, sent_ms = self._connect(node, PORT), self._world.now_ms
 
             def on_outcome(outcome: Outcome) -> None:
                 connection.close()
                 if isinstance(outcome, list):
-                    self._judge.shown(self.item, node, self._workload.value_of(outcome))
+                    self._judge.shown(self.item, node, self._workload.value_of(outcome), sent_ms)
 
             connection.send([["READONLY"]], lambda _replies: None)
             self._send(_atomic(self._workload.read(self.item.keys[0])), on_outcome, connection)
@@ -197,14 +203,24 @@ class Client:
 
     def _connect(self, node: Node, port: int) -> Connection:
         connection = Connection(node, port, self._workload.bytes_per_ms)
-        if self.item.asks_for_durability:
-            connection.send([["CLIENT", "DURABLE", "ON"]], lambda _replies: None)
         if self.item.database:
             connection.send([["SELECT", self.item.database]], lambda _replies: None)
         return connection
 
-    def _send(self, commands: Commands, on_outcome: Callable[[Outcome], None], own: Connection | None = None) -> None:
-        """Send a request, on the client's usual connection or on ``own``."""
+    def _ask_for_durability(self, connection: Connection) -> None:
+        """Send CLIENT DURABLE ON before each request until the node accepts it. An ordinary shard refuses."""
+
+        def on_replies(replies: list[Reply]) -> None:
+            if replies == [b"OK"]:
+                self._durable.add(connection)
+
+        if self.item.asks_for_durability and connection not in self._durable:
+            connection.send([["CLIENT", "DURABLE", "ON"]], on_replies)
+
+    def _send(
+        self, commands: Commands, on_outcome: Callable[[Outcome], None], own: Connection | None = None
+    ) -> Connection:
+        """Send a request, on the client's usual connection or on ``own``. Return that connection."""
         node, key = self._node, (self._node, self._port)
         if own is None and (key not in self._connections or not self._connections[key].is_open):
             self._connections[key] = self._connect(*key)
@@ -221,7 +237,10 @@ class Client:
             else:
                 self._world.fail(f"{node} answers {commands[is_transaction][:2]} with {errors[0]}")
 
-        (own or self._connections[key]).send(asking + commands, unpack)
+        connection = own or self._connections[key]
+        self._ask_for_durability(connection)
+        connection.send(asking + commands, unpack)
+        return connection
 
 
 def _atomic(commands: Commands) -> Commands:

@@ -57,6 +57,10 @@ class Item:
         versions = (*range(near, len(self.history)), *range(near - 1, 0, -1))
         return next((version for version in versions if value in with_absence([self.history[version]])), 0)
 
+    def since(self, value: Value) -> list[Value]:
+        """Return a value and all that the item can have had after it."""
+        return with_absence(self.history[self.history.index(value) :] if value in self.history else self.history)
+
     def value_on(self, node: Node) -> Value:
         """Return the value in the memory of a node."""
         databases = node.server.keyspace.databases

@@ -10,6 +10,7 @@ from cluster.simulation.swarm.judge.durable import DurableElections
 from cluster.simulation.swarm.judge.elections import Elections
 from cluster.simulation.swarm.judge.exits import Exits
 from cluster.simulation.swarm.judge.files import Files
+from cluster.simulation.swarm.judge.majorities import Majorities
 from cluster.simulation.swarm.judge.members import Members
 from cluster.simulation.swarm.judge.moves import Moves
 from cluster.simulation.swarm.judge.owners import Owners
@@ -19,6 +20,7 @@ from cluster.simulation.swarm.judge.rule import Rule
 from cluster.simulation.swarm.judge.sentinels import SentinelElections
 from cluster.simulation.swarm.judge.service import Service
 from cluster.simulation.swarm.judge.sharing import Sharing
+from cluster.simulation.swarm.judge.takeovers import Takeovers
 
 if TYPE_CHECKING:
     from cluster.simulation.swarm.world import World
@@ -41,6 +43,8 @@ class Judge(Rule):
         self.service = Service(world)
         self.elections = Elections(world)
         self.durable = DurableElections(world)
+        self.majorities = Majorities(world)
+        self.takeovers = Takeovers(world)
         self.sentinels = SentinelElections(world)
         self.moves = Moves(world)
         self.members = Members(world)

@@ -13,11 +13,12 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import attrs
 
 from cluster.simulation.swarm.clients.items import Expiring, Item, Value, with_absence
+from cluster.simulation.swarm.judge.roles import TAKEOVERS
 from cluster.simulation.swarm.judge.rule import Rule
 from cluster.simulation.swarm.judge.texts import short
 from cluster.simulation.swarm.machines.node import Node
@@ -25,7 +26,13 @@ from cluster.simulation.swarm.machines.node import Node
 if TYPE_CHECKING:
     from cluster.simulation.swarm.world import World
 
-_TAKEOVERS: Final = ("Taking over the master (user request)", "taking over without a majority")
+
+class Window(NamedTuple):
+    """An open window, with the value that it leaves and the version of that value."""
+
+    name: str
+    value: Value
+    version: int
 
 
 @attrs.define
@@ -34,8 +41,7 @@ class Line:
 
     values: list[Value] = attrs.field(factory=lambda: [None])
     """The last value that a reply has confirmed, and those of later writes without a reply."""
-    window: tuple[str, Value] | None = None
-    """An open window, and the value that it leaves."""
+    window: Window | None = None
 
 
 @attrs.define
@@ -46,6 +52,12 @@ class Record:
     sides: dict[Node, Line] = attrs.field(factory=dict)
     committed: int = 0
     """The last version that a durable shard has committed; 0: no promise holds."""
+    before_takeover: int | None = None
+    """The version that was committed at a takeover in the item's shard. Nothing is promised until the world is calm."""
+
+    def window_of(self, line: Line) -> Window | None:
+        """Return the window of a line, unless it goes back behind a committed value."""
+        return line.window if line.window and line.window.version >= self.committed else None
 
 
 class Attempt(NamedTuple):
@@ -72,7 +84,7 @@ class Replies(Rule):
         """True from a takeover until the world is calm. Both sides of a partition can have a majority then."""
         self._records: dict[Item, Record] = defaultdict(Record)
         self._forgetful: set[Node] = set()
-        """The nodes that have started without complete files since the world was last calm."""
+        """The nodes that have started without complete files, until they have synchronised with an elected master."""
         self._unix_ms_max = 0
 
     def _line(self, item: Item, node: Node) -> Line:
@@ -81,8 +93,15 @@ class Replies(Rule):
 
     def possible(self, item: Item) -> list[Value]:
         """Return the values that the rightful master may have now."""
-        line = self._records[item].main
-        return line.values + ([line.window[1]] if line.window else [])
+        record = self._records[item]
+        window = record.window_of(record.main)
+        return record.main.values + ([window.value] if window else [])
+
+    def items_of_shard(self, node: Node) -> list[Item]:
+        """Return the items whose rightful master is in the shard of this node."""
+        judge = self.world.judge
+        slots = [slot for slot, owner in judge.owners.of.items() if judge.roles.are_of_one_shard(owner.node, node)]
+        return [item for item in self.world.clients.items if item.slot in slots]
 
     # -- reads ------------------------------------------------------------------------------------------
 
@@ -90,15 +109,15 @@ class Replies(Rule):
         """Check the value that a master has shown to the item's client."""
         line = self._line(item, node)
         if value not in self._as_seen(line.values, node, sent_ms):
-            if line.window is None or value not in self._as_seen([line.window[1]], node, sent_ms):
-                window = f", or after {line.window[0]!r} {short(line.window[1])}" if line.window else ""
-                self.world.fail(
-                    f"{node} shows {item} as {short(value)}, but it must be in {short(line.values)}{window}"
-                )
-            self.lost[line.window[0]] += 1
+            window = self._records[item].window_of(line)
+            if window is None or value not in self._as_seen([window.value], node, sent_ms):
+                older = f", or after {window.name!r} {short(window.value)}" if window else ""
+                self.world.fail(f"{node} shows {item} as {short(value)}, but it must be in {short(line.values)}{older}")
+            self.lost[window.name] += 1
         self._confirm(item, node, value)
+        self._report_commit(item, node, value, sent_ms)
 
-    def shown(self, item: Item, node: Node, value: Value) -> None:
+    def shown(self, item: Item, node: Node, value: Value, sent_ms: int) -> None:
         """Check the value that any node has shown to another client, perhaps during a write."""
         if value not in with_absence(item.history):
             self.world.fail(f"{node} shows {item} as {short(value)}, which no client has written")
@@ -106,6 +125,7 @@ class Replies(Rule):
         if self._commits(item, node) and value == line.values[-1] and item.history.count(value) == 1:
             if type(line.values[0]) is not Expiring:
                 line.values, self._records[item].committed = [value], item.history.index(value)
+        self._report_commit(item, node, value, sent_ms)
 
     def _as_seen(self, values: Iterable[Value], node: Node, sent_ms: int) -> list[Value]:
         """Return what a request can find of values that may expire, or that ``maxmemory`` may evict."""
@@ -130,8 +150,11 @@ class Replies(Rule):
             record.committed = len(item.history) - 1
 
     def _commits(self, item: Item, node: Node) -> bool:
-        mode = node.shard.charter.mode if node.is_durable and not self.had_takeover else "no"
-        return mode == "yes" or (mode == "on-request" and item.asks_for_durability)
+        return _waits_for_majority(item, node) and self._records[item].before_takeover is None
+
+    def _report_commit(self, item: Item, node: Node, value: Value, sent_ms: int) -> None:
+        if _waits_for_majority(item, node):
+            self.world.judge.committed(item, node, value, sent_ms)
 
     # -- writes -----------------------------------------------------------------------------------------
 
@@ -164,6 +187,8 @@ class Replies(Rule):
         if has_vanished:
             self._line(item, node).values += attempt.on_nothing or [None]
             self._records[item].committed = committed
+        else:
+            self._report_commit(item, node, value, attempt.sent_ms)
         self.world.judge.acknowledged(item, node, attempt.sent_ms)
 
     def _may_have_vanished(self, attempt: Attempt) -> bool:
@@ -187,9 +212,7 @@ class Replies(Rule):
 
     def open_window(self, item: Item, name: str, value: Value, version: int) -> None:
         """Let the rightful master show an older value, unless a later one is committed."""
-        record = self._records[item]
-        if version >= record.committed:
-            record.main.window = name, value
+        self._records[item].main.window = Window(name, value, version)
 
     def leave_side_line(self, item: Item, node: Node) -> None:
         """Let a master that was replaced go on with what it has."""
@@ -222,26 +245,43 @@ class Replies(Rule):
     def end_promise(self, item: Item) -> None:
         self._records[item].committed = 0
 
-    def _end_promises_of_shard(self, node: Node) -> None:
-        judge = self.world.judge
-        for item in self.world.clients.items:
-            if item.slot in judge.owners.of and judge.roles.are_of_one_shard(judge.owners.of[item.slot].node, node):
-                self.end_promise(item)
+    def committed_before_takeover(self, item: Item) -> Value:
+        """Return the last value that the item's shard has committed before a takeover, or its first value."""
+        return item.history[self._records[item].before_takeover or 0]
 
     def on_log(self, node: Node, text: str) -> None:
-        if any(words in text for words in _TAKEOVERS):
+        """End the promises of a shard in which a node takes over."""
+        if text.startswith(TAKEOVERS):
             self.had_takeover = True
-            self._end_promises_of_shard(node)
+            for item in self.items_of_shard(node):
+                record = self._records[item]
+                record.before_takeover, record.committed = record.before_takeover or record.committed, 0
 
     def started(self, node: Node) -> None:
-        """End the promises of a shard in which a majority, or the master of an ordinary shard, has lost writes."""
+        """End the promises of a shard in which a majority, or a node of an ordinary shard, has lost writes."""
         if not self.world.judge.files[node].is_whole:
             self._forgetful.add(node)
             shard = self.world.shard_of(node)
             voters = max((len(other.shard.charter.members) for other in shard if other.is_durable), default=0)
             if len(self._forgetful.intersection(shard)) > voters // 2:
-                self._end_promises_of_shard(node)
+                for item in self.items_of_shard(node):
+                    self.end_promise(item)
+
+    def after_pass(self, node: Node) -> None:
+        if node in self._forgetful and node.is_durable and node.shard.is_welcome:
+            self._forgetful.remove(node)
 
     def at_rest(self) -> None:
+        """Let durable shards promise again, and end the promises of shards that have become ordinary."""
         self.had_takeover = False
         self._forgetful.clear()
+        for item, record in self._records.items():
+            record.before_takeover = None
+            if not self.world.judge.owners.of[item.slot].node.is_durable:
+                self.end_promise(item)
+
+
+def _waits_for_majority(item: Item, node: Node) -> bool:
+    """Return whether this node gives the item's client the promise of durable writes."""
+    mode = node.shard.charter.mode if node.is_durable else "no"
+    return mode == "yes" or (mode == "on-request" and item.asks_for_durability)

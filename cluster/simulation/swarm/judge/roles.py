@@ -18,7 +18,9 @@ ORDER_MS: Final = 6000
 DROPS_DATA: Final = ("MASTER <-> REPLICA sync: Flushing old data", "MASTER <-> REPLICA sync: Swapping active DB")
 HAS_COPY: Final = "MASTER <-> REPLICA sync: Finished with success"
 _CONTINUES: Final = "Successful partial resynchronization with master"
-_FORCED: Final = ("Forced failover user request accepted", "Taking over the master", "MASTER MODE enabled (user")
+TAKES_OVER_ALONE: Final = "Durable shard: taking over without a majority"
+TAKEOVERS: Final = ("Taking over the master", TAKES_OVER_ALONE)
+_FORCED: Final = ("Forced failover user request accepted", "MASTER MODE enabled (user", *TAKEOVERS)
 _PLANNED: Final = ("All master replication stream processed", "Failover request received for replid")
 _ELECTION: Final = "Starting a failover election"
 

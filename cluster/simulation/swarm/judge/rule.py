@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from cluster.simulation.swarm.clients.connection import Reply
-    from cluster.simulation.swarm.clients.items import Item
+    from cluster.simulation.swarm.clients.items import Item, Value
     from cluster.simulation.swarm.machines.node import Node
     from cluster.simulation.swarm.machines.sentinel import Sentinel
     from cluster.simulation.swarm.world import World
@@ -57,6 +57,9 @@ class Rule:
 
     def acknowledged(self, item: Item, node: Node, sent_ms: int) -> None:
         """Hear that a master acknowledges a write."""
+
+    def committed(self, item: Item, node: Node, value: Value, sent_ms: int) -> None:
+        """Hear that a member of a durable shard shows or acknowledges a value, to a client that has its promise."""
 
     def confirmed(self, item: Item, node: Node, reply: Reply) -> None:
         """Hear the reply to the WAIT or WAITAOF behind that write."""
