@@ -99,6 +99,16 @@ class Files:
         status = os.statvfs(folder)
         return status.f_bavail * status.f_frsize
 
+    def temporary_folder(self) -> str:
+        """Return the folder for large temporary files. /tmp is often in memory, which the nodes need."""
+        return os.environ.get("TMPDIR") or ("/var/tmp" if os.access("/var/tmp", os.W_OK) else "/tmp")
+
+    def temporary_file(self, folder: str) -> BinaryIO:
+        """Return a new file without a name, for writing and reading."""
+        import tempfile  # noqa: PLC0415 - Only a restore needs it, and every command loads this module.
+
+        return tempfile.TemporaryFile(dir=folder)
+
     def chdir(self, path: Path) -> None:
         os.chdir(path)
 
@@ -118,6 +128,9 @@ class Files:
 
     def isdir(self, path: Path) -> bool:
         return stat.S_ISDIR(self._mode(path, follow_symlinks=True))
+
+    def isfile(self, path: Path) -> bool:
+        return stat.S_ISREG(self._mode(path, follow_symlinks=True))
 
     def _mode(self, path: Path, *, follow_symlinks: bool) -> int:
         try:

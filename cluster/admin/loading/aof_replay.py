@@ -18,7 +18,7 @@ from typing import Final
 
 from cluster.admin.errors import Refused
 from cluster.admin.interrupt import interrupted_by_signals
-from cluster.admin.loading.held_files import temporary_folder
+from cluster.machine import MACHINE
 
 _MANIFEST_SUFFIX: Final = ".manifest"
 _RUN_NODE: Final = "import sys; sys.path[:] = {path!a}; from cluster.node.__main__ import main; main()"
@@ -40,7 +40,7 @@ def replayed(folder: str) -> Iterator[str]:
     manifests = [name for name in os.listdir(folder) if name.endswith(_MANIFEST_SUFFIX)]
     if len(manifests) != 1:
         raise Refused(f"[ERR] {folder} has {len(manifests)} files named *{_MANIFEST_SUFFIX}, and needs one.")
-    with interrupted_by_signals(), tempfile.TemporaryDirectory(dir=temporary_folder()) as work:
+    with interrupted_by_signals(), tempfile.TemporaryDirectory(dir=MACHINE.files.temporary_folder()) as work:
         copy, snapshot = os.path.join(work, "appendonlydir"), os.path.join(work, "dump.rdb")
         os.mkdir(copy)
         for name in os.listdir(folder):

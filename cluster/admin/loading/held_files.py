@@ -8,9 +8,7 @@ Invariants  A file that is deleted or renamed, or whose name gets another file, 
 from __future__ import annotations
 
 import contextlib
-import os
 import shutil
-import tempfile
 from typing import BinaryIO, Final, NamedTuple
 
 from cluster.machine import MACHINE
@@ -24,11 +22,6 @@ class Version(NamedTuple):
 
     size: int
     changed_ns: int
-
-
-def temporary_folder() -> str:
-    """Return the folder for large temporary files. /tmp is often in memory, which the nodes need."""
-    return os.environ.get("TMPDIR") or ("/var/tmp" if os.access("/var/tmp", os.W_OK) else "/tmp")
 
 
 class HeldFiles:
@@ -71,13 +64,13 @@ class HeldFiles:
 
     def make_private(self, paths: list[str]) -> str:
         """Copy files into temporary files without names. Return the cause if that fails, and else an empty text."""
-        folder, copies = temporary_folder(), {}
+        folder, copies = MACHINE.files.temporary_folder(), {}
         try:
-            if sum(self.hold(path).size for path in paths) * _SHARE_OF_FREE_SPACE > shutil.disk_usage(folder).free:
+            if sum(self.hold(path).size for path in paths) * _SHARE_OF_FREE_SPACE > MACHINE.files.free_bytes(folder):
                 return f"{folder} has too little room"
             with contextlib.ExitStack() as stack:
                 for path in paths:
-                    copy = copies[path] = stack.enter_context(tempfile.TemporaryFile(dir=folder))
+                    copy = copies[path] = stack.enter_context(MACHINE.files.temporary_file(folder))
                     shutil.copyfileobj(self.rewound(path), copy)
                     copy.flush()
                     self.require_unchanged(path)

@@ -67,7 +67,7 @@ def has_keys(path: str) -> bool:
     if NAME.fullmatch(os.path.basename(os.path.normpath(path))):
         return True
     try:
-        if not os.path.isfile(path):  # A pipe can be read only once.
+        if not MACHINE.files.isfile(path):  # A pipe can be read only once.
             return False
         with MACHINE.files.open_file(path, "rb") as file:
             return file.read(6).startswith((b"REDIS", b"VALKEY"))

@@ -10,7 +10,6 @@ Invariants  In doubt, a write is listed with the reason, and not written. lost_w
 from __future__ import annotations
 
 import contextlib
-import glob
 import os
 import re
 import time
@@ -31,7 +30,9 @@ from cluster.admin.recovery.kept_review import KeptReview
 from cluster.admin.recovery.kept_search import has_keys, list_kept_files
 from cluster.admin.recovery.lost_write_groups import CHANGED, Group, doubt_about_file, group_writes
 from cluster.admin.recovery.successor import Successor, Unproven, digests_of, names_of_keys, replica_fields
+from cluster.clock import unix_ms
 from cluster.lost_writes_file import PREFIX, LostKey, LostWritesFile, parse, quote
+from cluster.machine import MACHINE
 from cluster.slots.hashing import key_slot
 from cluster.touched_keys import Key
 
@@ -99,7 +100,7 @@ def _list_text_files(
     console, is_complete = context.console, True
     for path in paths:
         try:
-            with open(path, "rb") as file:
+            with MACHINE.files.open_file(path, "rb") as file:
                 content = parse(file.read())
         except OSError as error:
             if are_named:
@@ -153,13 +154,21 @@ def _find_files(context: Context, servers: Servers) -> list[str]:
     for link in servers.links:
         reply = call(link, "CONFIG", "GET", "dir")
         folder = os.fsdecode(reply[1]) if isinstance(reply, list) and len(reply) == 2 else ""
-        found = glob.glob(os.path.join(glob.escape(folder), f"{PREFIX}*.txt"))
+        found = _text_files_in(folder)
         paths.update(found)
         lost = info_field(call_text(link, "INFO", "replication"), "lost_writes")
         if lost and not found and read_setting(link, "save-lost-writes") != "no":
             reason = f"{link.address} has lost {lost} writes. Its files are not readable here"
             context.console.left_out("file", f"{folder}/{PREFIX}*.txt", reason)
     return sorted(paths, key=os.path.basename)
+
+
+def _text_files_in(folder: str) -> list[str]:
+    try:
+        names = MACHINE.files.listdir(folder or os.curdir)
+    except (OSError, ValueError):
+        return []
+    return [os.path.join(folder, name) for name in names if name.startswith(PREFIX) and name.endswith(".txt")]
 
 
 # --- comparing --------------------------------------------------------------------------------------------------------
@@ -298,8 +307,9 @@ def _write_back(console: Console, path: str, review: Review) -> bool:
     (console.line if left_out else console.ok)(f"{written} writes written back, {left_out} left out.")
     if written:
         # The remark is for the next reader. The master's stream prevents a repetition, so the file may be read-only.
-        with contextlib.suppress(OSError), open(path, "a") as file:
-            file.write(f"# {written} writes were written back at {time.strftime('%Y-%m-%d %H:%M:%S')}.\n")
+        date = time.strftime("%Y-%m-%d %H:%M:%S", MACHINE.process.local_time(unix_ms() // 1000))
+        with contextlib.suppress(OSError), MACHINE.files.open_file(path, "ab") as file:
+            file.write(f"# {written} writes were written back at {date}.\n".encode())
     return not left_out
 
 

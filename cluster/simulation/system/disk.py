@@ -33,6 +33,8 @@ class Inode:
         self.synced_data = b""
         self.lost_pages: set[int] = set()
         """The numbers of the pages that a failed sync has marked as clean, although the disk lacks them."""
+        self.locks: dict[object, bool] = {}
+        """The open files that have a lock, and whether that is shared."""
         self.names: dict[str, Inode] = {}
         self.synced_names: dict[str, Inode] = {}
 

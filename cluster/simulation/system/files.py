@@ -44,6 +44,9 @@ class OpenFile(Descriptor):
         self.position += len(data)
         return data
 
+    def close(self) -> None:
+        self.inode.locks.pop(self, None)
+
 
 class SimulatedFiles(Files):
     """The files of one process."""
@@ -184,7 +187,11 @@ class SimulatedFiles(Files):
         self.fsync(descriptor)
 
     def lock(self, descriptor: int, *, is_shared: bool = False) -> None:
-        self.file(descriptor)  # A machine runs one node at a time.
+        file = self.file(descriptor)
+        locks = file.inode.locks
+        if any(other is not file and not (is_shared and shares) for other, shares in locks.items()):
+            raise os_error(errno.EAGAIN)
+        locks[file] = is_shared
 
     def fchmod(self, descriptor: int, mode: int) -> None:
         self.file(descriptor).inode.mode = stat.S_IFREG | mode
@@ -231,6 +238,12 @@ class SimulatedFiles(Files):
 
     def free_bytes(self, folder: str) -> int:
         return _ROOM_BYTES if self._disk.free_bytes is None else self._disk.free_bytes
+
+    def temporary_folder(self) -> str:
+        return "/"
+
+    def temporary_file(self, folder: str) -> BinaryIO:
+        return self.open_file(self.process.add(OpenFile(self._disk.new_inode(stat.S_IFREG), os.O_RDWR)), "r+b")
 
     def chdir(self, path: Path) -> None:
         self._find(path)
