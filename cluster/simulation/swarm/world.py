@@ -80,6 +80,8 @@ class World:
         """The time for which a forked child runs on a new machine."""
         self.scripts = 0
         """The number of lists of steps that run in the background."""
+        self.remedy: Callable[[], None] | None = None
+        """The work of an operator who was called. It precedes the next wait for a calm world."""
         self.bus = Bus(self)
         self.clients = Applications(self)
         self.judge = Judge(self)
@@ -117,6 +119,13 @@ class World:
     def add_clients(self, *workloads: str) -> None:
         """Start a client of each workload for each slot in use."""
         self.clients.add(workloads)
+
+    def retire(self, node: Node) -> None:
+        """Switch off a machine that has left the cluster for good. No step and no rule finds it afterwards."""
+        node.kill()
+        for group in (self.nodes, self.away, *self.names.values()):
+            if node in group:
+                group.remove(node)
 
     @property
     def servers(self) -> list[Node]:
@@ -238,6 +247,9 @@ class World:
 
     def calm_down(self, limit_ms: int | None = None) -> int:
         """Wait until the world is calm, and return the milliseconds."""
+        if remedy := self.remedy:
+            self.remedy = None
+            remedy()
         return self.run_while(lambda: calm.unrest(self), limit_ms=limit_ms)
 
     def check(self) -> None:

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 RUN_MS_MAX: Final = 180_000
 BUSY_MS: Final = 600
 """The time from the start of a command in which the clients make only short pauses."""
+_READING: Final = ("check", "doctor", "info")
 
 
 def contact(server: Host) -> str:
@@ -51,7 +52,8 @@ class Tool(Host):
         terminal = cast(TextIO, _Terminal(self))
         console = Console(terminal, terminal, terminal, is_terminal=False, has_colours=False, progress_stream=None)
         self.world.trace(self.name, " ".join(["$", *map(str, words)]))
-        self.world.clients.hurry(BUSY_MS)
+        if name not in _READING:
+            self.world.clients.hurry(BUSY_MS)
         self.run(lambda: Context(console).run(runner_of(name), arguments))
 
     def wait(self, limit_ms: int = RUN_MS_MAX) -> int:
@@ -66,19 +68,33 @@ class Tool(Host):
         self.start(*words)
         return self.wait()
 
-    def cut_off(self, server: Host) -> None:
-        """Drop all packets between this machine and a server, until the network is mended."""
-        self.network.cut |= {(self.ip, server.ip), (server.ip, self.ip)}
+    def has_printed(self, text: str) -> bool:
+        return text in "\n".join(self.lines)
 
-    def reset(self, server: Host) -> None:
-        """Break the connections to a server."""
+    def beside(self, machine: Host | None = None) -> Tool:
+        """Return a second tool that works with the files of this machine, or of another one."""
+        second = Tool(self.world, f"{(machine or self).name}+")
+        second.disk = (machine or self).disk
+        return second
+
+    def cut_off(self, *servers: Host) -> None:
+        """Drop all packets between this machine and some servers, until the network is mended."""
+        for server in servers:
+            self.network.cut |= {(self.ip, server.ip), (server.ip, self.ip)}
+
+    def reset(self, *servers: Host) -> None:
+        """Break the connections to some servers."""
         for end in list(self.endpoints):
-            if end.peer is not None and end.peer.host is server:
+            if end.peer is not None and end.peer.host in servers:
                 self.network.reset(end)
 
     def process_ends(self) -> None:
         super().process_ends()
         self.world.trace(self.name, f"exit status {self.process.exit_code}")
+        self.world.look_at_waits()
+
+    def process_waits(self) -> None:
+        self.world.look_at_waits()
 
 
 class _Terminal(io.TextIOBase):

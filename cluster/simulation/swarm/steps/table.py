@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.simulation.swarm.operator import chores
+from cluster.simulation.swarm.operator import advice, chores, commands
 from cluster.simulation.swarm.steps import (
     beginnings,
     disks,
@@ -25,7 +25,8 @@ from cluster.simulation.swarm.steps import (
 
 _MODULES: Final = (
     *(beginnings, flow, processes, network, disks, orders, expectations),
-    *(durable, moves, sentinels, members, sharing, chores),
+    *(durable, moves, sentinels, members, sharing),
+    *(commands, advice, chores),
 )
 STEPS: Final = {name: step for module in _MODULES for name, step in module.STEPS.items()}
 assert len(STEPS) == sum(len(module.STEPS) for module in _MODULES), "two steps have one name"

@@ -7,6 +7,9 @@ from typing import Final
 from cluster.simulation.swarm.tables.row import Fault
 
 _STOP: Final = "stop|kill {x}"
+_STRONG: Final = "!durable|aof-always"
+_WEAK: Final = "durable !aof-always"
+"""A durable shard with such files can need an operator after most of its nodes have crashed."""
 
 FAULTS: Final = {
     # Processes and machines
@@ -14,10 +17,12 @@ FAULTS: Final = {
     "sigterm": Fault("terminate {x}", "until {x} exit 12000; start {x}", weight=2),
     "power-cut": Fault("cut-power {x}", "start {x}", weight=2),
     "crash-in-a-call": Fault("crash-later {x} 0..12 power|process", "kill {x}; start {x}", weight=2),
-    "shard-crash": Fault(
-        "name shard-of-{x} ={x}; kill|cut-power|terminate {x}", "start {x}", needs="!durable|aof-always", weight=2
+    "shard-crash": Fault("name shard-of-{x} ={x}; kill|cut-power|terminate {x}", "start {x}", needs=_STRONG, weight=2),
+    "blackout": Fault("kill|cut-power|cut-power all", "start all", needs=_STRONG),
+    "weak-shard-crash": Fault(
+        "name shard-of-{x} ={x}; kill|cut-power|terminate {x}", "start {x}; call-operator", needs=_WEAK, weight=2
     ),
-    "blackout": Fault("kill|cut-power|cut-power all", "start all", needs="!durable|aof-always"),
+    "weak-blackout": Fault("kill|cut-power|cut-power all", "start all; call-operator", needs=_WEAK),
     "freeze": Fault("freeze {x}", "thaw {x}"),
     "lagging-replica": Fault(
         "name replica-of-{x} ={x}r; cut {x} {x}r; hurry 300; wait 300; kill|stop {x}; mend",
@@ -58,7 +63,7 @@ FAULTS: Final = {
     ),
     "older-folder-at-once": Fault(
         "copy-folder {x}",
-        f"{_STOP}; put-back {{x}} folder|folder|data; start {{x}}; wait 2500",
+        f"{_STOP}; put-back {{x}} folder|folder|data; start {{x}}; wait 2500; call-operator",
         "any-ordinary-master",
         "absence",
         "!blow files ordinary",
