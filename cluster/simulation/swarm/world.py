@@ -16,7 +16,7 @@ import itertools
 import re
 from collections.abc import Callable, Iterable, Sequence
 from random import Random
-from typing import Final, NoReturn
+from typing import TYPE_CHECKING, Final, NoReturn
 
 from cluster.simulation.swarm import calm
 from cluster.simulation.swarm.clients.applications import Applications
@@ -29,6 +29,9 @@ from cluster.simulation.swarm.machines.tool import Tool
 from cluster.simulation.system.loop import seed_trio
 from cluster.simulation.system.network import Network
 from cluster.simulation.system.scheduler import EPOCH_MS, Scheduler
+
+if TYPE_CHECKING:
+    from cluster.simulation.swarm.steps.moves import Order
 
 WAIT_MS_MAX: Final = 60_000
 """The time within which a node answers, or stops."""
@@ -74,6 +77,8 @@ class World:
         """The slots in which the clients have their keys. Each shard begins with two."""
         self.names: dict[str, list[Node]] = {}
         """The names that a story has given to machines."""
+        self.last_order: Order | None = None
+        """The last move of slots that a story has ordered by hand."""
         self.load_ms = 0
         """The time that a new machine takes to read a data file."""
         self.child_ms = 20

@@ -84,6 +84,12 @@ class Diary:
         self.read_memory()
         self.best = dict(self.versions)
 
+    def take_over(self, items: list[Item]) -> None:
+        """Forget the earlier values of items whose slot comes from another shard, and may have been here before."""
+        self.read_memory()
+        latest = {item: item.version_of(self.values.get(item), len(item.history) - 1) for item in items}
+        self.versions, self.best = self.versions | latest, self.best | latest
+
     # -- promises ---------------------------------------------------------------------------------------
 
     def look(self) -> None:

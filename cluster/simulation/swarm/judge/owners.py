@@ -1,7 +1,7 @@
 """The rightful master of each slot in use. Each change of it, and each of its starts, may open a window of loss.
 
 Owners      The claim with the greatest rank wins: the config epoch, or without cluster mode the time of the promotion.
-            A slot that passes to another shard opens no window.
+            A slot that passes to another shard opens a window only in the cases of ``window_of_move``.
 Empty       A master that starts without keys opens no window while a replica with keys can reach it. That replica
             must take over, in a cluster and under Sentinels.
 """
@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from cluster.simulation.swarm.clients.items import Item
 from cluster.simulation.swarm.judge.rule import Rule
-from cluster.simulation.swarm.judge.windows import Succession, window_of_start, window_of_succession
+from cluster.simulation.swarm.judge.windows import Succession, window_of_move, window_of_start, window_of_succession
 from cluster.simulation.swarm.machines.node import Node
 
 if TYPE_CHECKING:
@@ -109,9 +109,12 @@ class Owners(Rule):
         claim = self._claims[node] = Claim(
             version, frozenset(filter(node.claims, self.world.slots)), rank, node.is_master
         )
+        if is_promoted:
+            self.world.judge.moves.note_promotion(node)
         for slot in self.world.slots:
             owner = self.of[slot].node if slot in self.of else None
-            if owner is node and not node.is_master:
+            has_forgotten = slot not in claim.slots and self.world.judge.files[node].is_edited
+            if owner is node and (not node.is_master or has_forgotten):
                 self._pass_to_rival(slot)
             elif slot in claim.slots and owner is not node:
                 if owner is None or self._wins(node, owner, slot, is_new=slot not in before.slots):
@@ -128,7 +131,7 @@ class Owners(Rule):
         return has_left or self._claims[node].rank > theirs.rank or (is_new and self._importers.get(slot) is node)
 
     def _pass_to_rival(self, slot: int) -> None:
-        """Give the slot of a master that has stepped down to another node that claims it."""
+        """Give the slot of a master that has stepped down, or has forgotten it, to another node that claims it."""
         if rivals := [node for node in self.world.nodes if node.is_running and slot in self._claims[node].slots]:
             self._pass(slot, max(rivals, key=lambda node: self._claims[node].rank))
 
@@ -137,9 +140,14 @@ class Owners(Rule):
         self.of[slot] = Owner(heir, self.world.now_ms)
         if former is None:
             return
-        self._emptied.pop(former, None)
-        is_succession = judge.roles.are_of_one_shard(former, heir)
-        window = window_of_succession(Succession(judge, former, heir)) if is_succession else None
+        if is_succession := judge.roles.are_of_one_shard(former, heir):
+            self._emptied.pop(former, None)
+            window = window_of_succession(Succession(judge, former, heir))
+        else:
+            window = window_of_move(judge, slot, former, heir)
+            for node in self.world.shard_of(heir):
+                if node.is_ready and not node.is_loading:
+                    judge.files[node].take_over(self._items_in(slot))
         self.world.trace("judge", f"slot {slot} passes from {former} to {heir}, window: {window or 'none'}")
         for item in self._items_in(slot):
             judge.replies.end_side_line(item, heir)

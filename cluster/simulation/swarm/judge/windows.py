@@ -80,6 +80,14 @@ def window_of_succession(change: Succession) -> str | None:
     return next((name for name, applies in AT_SUCCESSION.items() if applies(change)), None)
 
 
+def window_of_move(judge: Judge, slot: int, former: Node, heir: Node) -> str | None:
+    """Return the window of a slot that passes to another shard, or None. All must remain that ``heir`` has."""
+    if (grant := judge.moves.grants.get(slot)) is not None and grant.is_shaken:
+        return "shaken move"  # A master has failed while both shards had the keys, and either copy can win.
+    # An operator has given both masters files from before the move.
+    return "other files" if judge.files[former].is_edited and judge.files[heir].is_edited else None
+
+
 def window_of_start(judge: Judge, node: Node) -> str | None:
     """Return the window that the start of a master opens, or None if it must have every write."""
     return next((name for name, applies in AT_START.items() if applies(judge, node)), None)

@@ -31,7 +31,8 @@ def flush(world: World, nodes: list[Node], *options: str) -> None:
             except CommandError:
                 is_done = False
             for item in items if is_done else ():
-                replies.expect(item, [None])
+                if node.claims(item.slot):  # FLUSHALL waits for the switch of a whole move.
+                    replies.expect(item, [None])
 
 
 STEPS: Final[Steps] = {
