@@ -9,17 +9,21 @@ from cluster.simulation.swarm.judge.copies import Copies
 from cluster.simulation.swarm.judge.durable import DurableElections
 from cluster.simulation.swarm.judge.elections import Elections
 from cluster.simulation.swarm.judge.exits import Exits
+from cluster.simulation.swarm.judge.failures import Failures
 from cluster.simulation.swarm.judge.files import Files
 from cluster.simulation.swarm.judge.majorities import Majorities
 from cluster.simulation.swarm.judge.members import Members
 from cluster.simulation.swarm.judge.moves import Moves
 from cluster.simulation.swarm.judge.owners import Owners
+from cluster.simulation.swarm.judge.reach import Reach
+from cluster.simulation.swarm.judge.records import Records
 from cluster.simulation.swarm.judge.replies import Replies
 from cluster.simulation.swarm.judge.roles import Roles
 from cluster.simulation.swarm.judge.rule import Rule
 from cluster.simulation.swarm.judge.sentinels import SentinelElections
 from cluster.simulation.swarm.judge.service import Service
 from cluster.simulation.swarm.judge.sharing import Sharing
+from cluster.simulation.swarm.judge.slot_tables import SlotTables
 from cluster.simulation.swarm.judge.takeovers import Takeovers
 
 if TYPE_CHECKING:
@@ -40,8 +44,12 @@ class Judge(Rule):
         self.owners = Owners(world)
         self.copies = Copies(world)
         self.exits = Exits(world)
+        self.reach = Reach(world)
         self.service = Service(world)
+        self.failures = Failures(world)
         self.elections = Elections(world)
+        self.slot_tables = SlotTables(world)
+        self.records = Records(world)
         self.durable = DurableElections(world)
         self.majorities = Majorities(world)
         self.takeovers = Takeovers(world)

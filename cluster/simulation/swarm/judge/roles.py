@@ -17,7 +17,7 @@ ORDER_MS: Final = 6000
 """A failover on request ends within this time."""
 DROPS_DATA: Final = ("MASTER <-> REPLICA sync: Flushing old data", "MASTER <-> REPLICA sync: Swapping active DB")
 HAS_COPY: Final = "MASTER <-> REPLICA sync: Finished with success"
-_CONTINUES: Final = "Successful partial resynchronization with master"
+CONTINUES: Final = "Successful partial resynchronization with master"
 TAKES_OVER_ALONE: Final = "Durable shard: taking over without a majority"
 TAKEOVERS: Final = ("Taking over the master", TAKES_OVER_ALONE)
 _FORCED: Final = ("Forced failover user request accepted", "MASTER MODE enabled (user", *TAKEOVERS)
@@ -86,7 +86,7 @@ class Roles(Rule):
         role = self[node]
         if text.startswith(DROPS_DATA):
             role.has_complete_data = False
-        elif text.startswith((HAS_COPY, _CONTINUES)):
+        elif text.startswith((HAS_COPY, CONTINUES)):
             role.has_complete_data = role.was_linked = True
             role.shard, role.left_by = self[node.master].shard, None
         elif text.startswith(_FORCED):
