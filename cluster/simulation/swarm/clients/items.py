@@ -61,6 +61,10 @@ class Item:
         """Return a value and all that the item can have had after it."""
         return with_absence(self.history[self.history.index(value) :] if value in self.history else self.history)
 
+    def has_had(self, value: Value, since: int) -> bool:
+        """Return whether a version from ``since`` on has this value. A value that expires counts as None too."""
+        return value in with_absence(self.history[since:])
+
     def value_on(self, node: Node) -> Value:
         """Return the value in the memory of a node."""
         databases = node.server.keyspace.databases

@@ -26,6 +26,9 @@ if TYPE_CHECKING:
 FSYNC_MS: Final = 2000
 """With ``appendfsync everysec`` a write is on disk after this time at the latest, if the disk is quick."""
 
+_DROPS_SNAPSHOT: Final = "the data has changed, and saving is off."
+"""A cache puts the snapshot of the cluster's stop aside, so that it brings no old data back."""
+
 Versions: TypeAlias = dict[Item, int]
 """A version of each item. A missing item has the version 0."""
 
@@ -193,6 +196,8 @@ class Files(Rule):
             diary.is_whole, diary.is_edited = True, False
             if node.settings.repl_diskless_load == "disabled" and not node.settings.rdb_del_sync_files:
                 diary.promise(diary.versions, "snapshot")
+        elif text.endswith(_DROPS_SNAPSHOT):
+            diary.floors["snapshot"] = {}
         elif node.has_started and text.startswith(("Background saving started", "DB saved on disk")):
             diary.look()
 

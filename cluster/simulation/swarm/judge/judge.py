@@ -24,6 +24,7 @@ from cluster.simulation.swarm.judge.sentinels import SentinelElections
 from cluster.simulation.swarm.judge.service import Service
 from cluster.simulation.swarm.judge.sharing import Sharing
 from cluster.simulation.swarm.judge.slot_tables import SlotTables
+from cluster.simulation.swarm.judge.stand_ins import StandIns
 from cluster.simulation.swarm.judge.takeovers import Takeovers
 
 if TYPE_CHECKING:
@@ -42,6 +43,7 @@ class Judge(Rule):
         self.files = Files(world)
         self.replies = Replies(world)
         self.owners = Owners(world)
+        self.stand_ins = StandIns(world)
         self.copies = Copies(world)
         self.exits = Exits(world)
         self.reach = Reach(world)

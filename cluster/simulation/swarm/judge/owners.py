@@ -2,8 +2,8 @@
 
 Owners      The claim with the greatest rank wins: the config epoch, or without cluster mode the time of the promotion.
             A slot that passes to another shard opens a window only in the cases of ``window_of_move``.
-Empty       A master that starts without keys opens no window while a replica with keys can reach it. That replica
-            must take over, in a cluster and under Sentinels.
+Empty       A master that starts without keys opens no window while a replica with later writes can reach it. That
+            replica must take over, in a cluster and under Sentinels.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from collections import defaultdict
 from typing import TYPE_CHECKING, NamedTuple
 
 from cluster.simulation.swarm.clients.items import Item
+from cluster.simulation.swarm.judge.files import Versions
 from cluster.simulation.swarm.judge.rule import Rule
 from cluster.simulation.swarm.judge.windows import Succession, window_of_move, window_of_start, window_of_succession
 from cluster.simulation.swarm.machines.node import Node
@@ -42,6 +43,8 @@ class Owners(Rule):
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self.of: dict[int, Owner] = {}
+        self.loaded: dict[Node, Versions] = {}
+        """The versions that each server has surely loaded at its last start."""
         self._claims: dict[Node, Claim] = defaultdict(Claim)
         self._importers: dict[int, Node] = {}
         """The masters that have imported slots key by key. They hold some items before they own the slot."""
@@ -57,6 +60,7 @@ class Owners(Rule):
             is_replaced = item.slot in self.of and self.of[item.slot].node is not node
             if is_replaced and node.claims(item.slot) and (not node.in_cluster or judge.replies.had_takeover):
                 judge.replies.begin_side_line(item, node)  # No majority tells it of its successor.
+        self.loaded[node] = judge.files[node].versions
         self._emptied.pop(node, None)
         if window := window_of_start(judge, node):
             if heirs := self._heirs_of_emptied(node):
@@ -71,14 +75,21 @@ class Owners(Rule):
             return []
         roles = self.world.judge.roles
         replicas = [other for other in self.world.nodes if other.is_ready and other.master is node is not other]
-        heirs = [other for other in replicas if other.key_count and roles[other].was_linked]
+        heirs = [other for other in replicas if roles[other].was_linked and self._is_never_empty_since(other)]
         return [heir for heir in heirs if roles[heir].has_complete_data and self._can_take_over(heir)]
+
+    def _is_never_empty_since(self, replica: Node) -> bool:
+        """Return whether a replica has a key that no later write has deleted. It is ahead of an empty master."""
+        versions = self.world.judge.files[replica].versions
+        return any(not item.has_had(None, versions.get(item, 0)) for item in self._items_of(replica.master))
 
     def _can_take_over(self, heir: Node) -> bool:
         world, network = self.world, self.world.network
         is_sound = not (network.cut or network.rejected or network.lost_percent or world.bus.late_ms)
         others = [machine for machine in world.machines if machine not in world.away]
         is_quick = network.delay_ms[1] < 100 and not heir.has_bad_disk
+        if world.sentinels and heir.settings.masterauth and not heir.master.settings.requirepass:
+            return False  # With a wrong password, it cannot tell its master of its keys.
         return is_sound and is_quick and all(each.is_awake and not each.is_stopping for each in (heir, *others))
 
     def poll(self) -> None:

@@ -182,6 +182,7 @@ class Replies(Rule):
         """Note the reply to a write."""
         item, node = attempt.item, attempt.node
         self.writes += 1
+        self.lost["old master"] += node in self._records[item].sides
         has_vanished, committed = self._may_have_vanished(attempt), self._records[item].committed
         self._confirm(item, node, value)
         if has_vanished:
@@ -237,7 +238,6 @@ class Replies(Rule):
 
     def calmed(self) -> None:
         for record in self._records.values():
-            self.lost["old master"] += sum(line.values[0] not in record.main.values for line in record.sides.values())
             record.sides.clear()
 
     # -- the end of a promise ---------------------------------------------------------------------------

@@ -28,11 +28,33 @@ class Succession(NamedTuple):
         return self.judge.roles[self.heir].has_complete_data
 
     @property
+    def is_offered(self) -> bool:
+        """True if the former master has started without keys, and asks the Sentinels to replace it."""
+        return self.former.is_ready and self.former.replication.state.is_yielding
+
+    @property
     def was_agreed(self) -> bool:
-        """True if the former master has handed its stream over: in a planned failover, or in an orderly stop."""
+        """True if the former master has given its role up: in a planned failover, an orderly stop or a yield."""
         roles, role = self.judge.roles, self.judge.roles[self.heir]
         is_planned = roles.is_planned(self.heir) and self.former.started_ms <= role.planned_ms
-        return is_planned or role.left_by == (self.former, self.former.incarnation)
+        return is_planned or self.is_offered or role.left_by == (self.former, self.former.incarnation)
+
+
+def _is_forced(change: Succession) -> bool:
+    return change.judge.roles.is_forced(change.heir) and change.heir not in change.judge.sentinels.choices
+
+
+def _is_yield(change: Succession) -> bool:
+    """Return whether a master that has just started gives way to a replica that has all that it has loaded."""
+    former, heir, judge = change.former, change.heir, change.judge
+    loaded = judge.owners.loaded[former]
+    if not change.has_complete_data or not (change.is_offered or judge.files[former].versions == loaded):
+        return False
+    # The manual names two cases in which a master cannot tell that the replica is behind.
+    has_no_offset = heir.settings.appendonly and not judge.roles[heir].was_linked
+    if former.saves_nothing or (has_no_offset and not former.server.aof_adapter.has_loaded_aof):
+        return True
+    return all(item.has_had(item.value_on(heir), version) for item, version in loaded.items() if heir.claims(item.slot))
 
 
 def _is_backup(change: Succession) -> bool:
@@ -51,16 +73,18 @@ def _is_lost_cache(change: Succession) -> bool:
 
 
 AT_SUCCESSION: Final[dict[str, Callable[[Succession], bool]]] = {
-    # An operator or a Sentinel has promoted a replica without asking its master.
-    "forced": lambda change: change.judge.roles.is_forced(change.heir),
+    # An operator has promoted a replica without asking its master, perhaps through a Sentinel.
+    "forced": _is_forced,
     # A master that has lent its role returns in time with other files, which an operator has restored.
     "backup": _is_backup,
     # The master has failed, and its last writes have not reached the successor.
     "failover": lambda change: change.has_complete_data and not change.was_agreed,
     # The master has started without its last writes, and yields to a replica.
-    "yield": lambda change: change.has_complete_data and not change.judge.files[change.former].is_whole,
+    "yield": _is_yield,
     # A cache has lost all its copies.
     "lost cache": _is_lost_cache,
+    # The Sentinels have waited for ``failover-timeout``, and promote a replica without data.
+    "last resort": lambda change: change.judge.sentinels.choices.get(change.heir) == "last resort",
 }
 """The windows of a new master. All must remain that it has had since it last loaded a data set."""
 

@@ -47,6 +47,16 @@ class Sentinel(Node):
         """The server to which this Sentinel sends clients."""
         return self.world.node_at(self.watched.current_address().ip) or self
 
+    def saved_lines(self, *, is_synced: bool = True) -> list[str]:
+        """Return the ``sentinel`` lines of the file, without that word. ``is_synced``: as after a power cut."""
+        lines = (self.disk.read(CONFIG_PATH, is_synced=is_synced) or b"").decode().splitlines()
+        return [line.removeprefix("sentinel ") for line in lines if line.startswith("sentinel ")]
+
+    def saved_epoch(self, directive: str, *, is_synced: bool = True) -> int:
+        """Return the ``leader-epoch`` or the ``config-epoch`` in the file, or 0."""
+        lines = self.saved_lines(is_synced=is_synced)
+        return max((int(line.split()[-1]) for line in lines if line.startswith(f"{directive} ")), default=0)
+
     def start(self) -> None:
         if self.disk.read(CONFIG_PATH) is None:
             common = config_text({"port": SENTINEL_PORT, "protected_mode": False, "loglevel": "warning"})
