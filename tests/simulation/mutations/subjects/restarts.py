@@ -28,6 +28,14 @@ MUTATIONS = [
         "restart-killed-pair",
     ),
     Mutation(
+        "new-persistence-is-not-announced",
+        "cluster/node/config/apply_changes.py",
+        "(*_CLUSTER_DIRECTIVES, *_RISK_DIRECTIVES)",
+        "_CLUSTER_DIRECTIVES",
+        "a replica that saves less replaces a master whose append-only file has just been switched on",
+        "restart-killed-pair",
+    ),
+    Mutation(
         "successor-saves-less",
         "cluster/gossip/risks.py",
         "    return master_risk == UNKNOWN or replica_risk <= master_risk",
@@ -97,7 +105,7 @@ MUTATIONS = [
         "if save or (save is None and server.settings.save):",
         "if save is not False and server.settings.save:",
         "SHUTDOWN SAVE writes no snapshot on a node without save points",
-        "tool-cache",
+        "restart-cache",
     ),
     Mutation(
         "stop-note-missing",
@@ -105,7 +113,7 @@ MUTATIONS = [
         "if self.has_saved and self._options.with_cluster:",
         "if False:",
         "a cache takes the snapshot of the cluster's stop for a lasting one",
-        "tool-cache",
+        "restart-cache",
     ),
     Mutation(
         "stop-snapshot-stays",
@@ -113,7 +121,7 @@ MUTATIONS = [
         "if self.is_for_one_start and _has_note(path):",
         "if False:",
         "a cache loads the snapshot of the cluster's stop after a later crash",
-        "tool-cache",
+        "restart-cache",
     ),
     Mutation(
         "digest-is-blind",
@@ -155,6 +163,6 @@ MUTATIONS = [
         "server.pauses.pause_for_backup(client.id, until_ms)",
         "pass",
         "the files of a backup show different moments",
-        "tool-far-backup",
+        test="tests/node/persistence/test_backups.py::test_writes_wait_until_resume_and_are_not_in_the_snapshot",
     ),
 ]

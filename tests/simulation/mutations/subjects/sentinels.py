@@ -58,6 +58,7 @@ MUTATIONS = [
         "    if master.leader_epoch <= epoch == state.current_epoch and not has_forgotten:",
         "a Sentinel votes for every candidate of an epoch",
         "sentinel-disks",
+        2,
     ),
     Mutation(
         "sentinel-needs-its-disk",
@@ -74,6 +75,7 @@ MUTATIONS = [
         "    has_forgotten = False",
         "a Sentinel that could not save its vote votes again after a restart",
         "sentinel-lost-votes",
+        1,
     ),
     Mutation(
         "sentinel-slow-disk-is-a-stall",
@@ -82,6 +84,7 @@ MUTATIONS = [
         "            pass",
         "a slow disk puts Sentinels into TILT",
         "sentinel-disks",
+        1,
     ),
     Mutation(
         "sentinel-leaves-a-cache-alone",
@@ -122,6 +125,7 @@ MUTATIONS = [
         "took_ms=0,",
         "a slow disk puts Sentinels into TILT",
         "sentinel-disks",
+        1,
     ),
     Mutation(
         "sentinel-misses-an-orderly-close",
