@@ -7,7 +7,7 @@ Scenarios   ``only`` names rows. From a table in which it names some, a seed dra
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from random import Random
 from typing import Final, NamedTuple, Protocol
 
@@ -20,6 +20,7 @@ from cluster.simulation.swarm.tables.setups import FILES, OPTIONS, SHAPES, clust
 from cluster.simulation.swarm.tables.workloads import WORKLOADS
 
 FAULTS_AT_ONCE: Final = (0, 1, 1, 1, 1, 1, 2, 2)
+"""An episode takes one of these numbers of faults, unless its scenario has others."""
 _DURATIONS: Final = "20|20|300|1200|2500"
 """A blow ends before the crash timeout, before the node timeout, or after a failover."""
 _TRIES: Final = 50
@@ -86,11 +87,11 @@ class _Draw:
             f"clients {' '.join(workloads)}",
         ]
 
-    def episode(self) -> list[str]:
+    def episode(self, faults_at_once: Sequence[int]) -> list[str]:
         """Return the steps of chores and faults that fit the set-up and each other."""
         for _ in range(_TRIES):
             chores = [self.choose(CHORES, self.candidates(CHORES)) for _ in range(self.rng.choice((1, 1, 2)))]
-            faults = [self.choose(FAULTS, self.candidates(FAULTS)) for _ in range(self.rng.choice(FAULTS_AT_ONCE))]
+            faults = [self.choose(FAULTS, self.candidates(FAULTS)) for _ in range(self.rng.choice(faults_at_once))]
             rows: list[Chore | Fault] = [*map(CHORES.__getitem__, chores), *map(FAULTS.__getitem__, faults)]
             given = self.given.union(chores, faults, *(row.gives.split() for row in rows))
             if all(is_met(row.needs, given) for row in rows):
@@ -99,7 +100,8 @@ class _Draw:
 
     def _steps_of(self, chores: list[Chore], faults: list[Fault]) -> list[str]:
         before, blows, after = ["hurry 200; wait 200..500"], [], []
-        for name, fault in zip("xz", faults, strict=False):
+        for number, fault in enumerate(faults):
+            name = f"x{number}"
             naming = f"name {fault.victim} ={{x}}"
             if "blow" in fault.gives.split():
                 moment = chores[0].moments if self.rng.random() < 0.7 else ""
@@ -109,15 +111,19 @@ class _Draw:
             else:
                 before.append(f"{naming}; {fault.begin}".format(x=name))
                 after.append(fault.end.format(x=name))
+        if "durable" in self.given and len(faults) + (CHORES["full-copy"] in chores) > 1:
+            before.append("call-operator")  # A majority may lose its data. The shard then waits for a TAKEOVER.
         first, *others = (chore.steps for chore in chores)
         return [*before, *blows, first, *(f"heal; {steps}" for steps in others), *after, "heal"]
 
 
-def draw(seed: int, only: Collection[str], wishes: Wishes) -> tuple[str, ...]:
+def draw(
+    seed: int, only: Collection[str], wishes: Wishes, faults_at_once: Sequence[int] = FAULTS_AT_ONCE
+) -> tuple[str, ...]:
     """Return the steps of a seed."""
     choices = _Draw(seed, only)
     choices.given.add(wishes.dialect)
     texts = [_COMMON, *choices.setup(wishes.nodes)]
     for _ in range(wishes.episodes):
-        texts += choices.episode()
+        texts += choices.episode(faults_at_once)
     return steps_in("\n".join(texts))

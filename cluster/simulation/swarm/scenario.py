@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import attrs
 
-from cluster.simulation.swarm.draw import Wishes, draw
+from cluster.simulation.swarm.draw import FAULTS_AT_ONCE, Wishes, draw
 from cluster.simulation.swarm.story import steps_in
 
 
@@ -19,9 +19,11 @@ class Scenario:
     """Without fixed stories: the rows from which a seed draws, as in draw.py."""
     beginning: str = ""
     """The steps before each story."""
+    faults_at_once: tuple[int, ...] = FAULTS_AT_ONCE
+    """Without fixed stories: the numbers of faults that an episode can have."""
 
     def steps(self, seed: int, wishes: Wishes) -> tuple[str, ...]:
         """Return the steps of a seed. A fixed story has its own length and its own nodes."""
         if self.stories:
             return steps_in(f"{self.beginning}\n{self.stories[seed % len(self.stories)]}")
-        return steps_in(self.beginning) + draw(seed, self.only.split(), wishes)
+        return steps_in(self.beginning) + draw(seed, self.only.split(), wishes, self.faults_at_once)

@@ -147,7 +147,10 @@ class Client:
         self._send([list(self._workload.confirmation)], on_outcome, self._connections[self._node, self._port])
 
     def _look_on(self, master: Node) -> None:
-        node = self._rng.choice([node for node in self._world.nodes if node.master is master] or [master])
+        self.look_at(self._rng.choice([node for node in self._world.nodes if node.master is master] or [master]))
+
+    def look_at(self, node: Node) -> None:
+        """Read the item from any node, as a second client."""
         if node.is_ready and node.is_awake:
             connection, sent_ms = self._connect(node, PORT), self._world.now_ms
 

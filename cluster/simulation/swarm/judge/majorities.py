@@ -60,9 +60,11 @@ class Majorities(Rule):
     def promised(self, node: Node, mode: str) -> None:
         """Check the OK to a mode. All nodes of the shard that the master knows have stored it by then."""
         self._promises[node] = mode
-        known = [other for other in self.world.shard_of(node) if other.is_ready and other.node_id in node.state.nodes]
-        for member in known if node.is_master and len(known) > 1 else [node]:
-            self._check_mode(member, mode)
+        followers = [other for other in self.world.nodes if other.is_ready and other.master is node is not other]
+        replicas = [other for other in followers if other.node_id in node.state.nodes]
+        if replicas or not node.is_master:  # A master alone refuses queries until it has a replica.
+            for member in (node, *replicas):
+                self._check_mode(member, mode)
 
     def acknowledged(self, item: Item, node: Node, sent_ms: int) -> None:
         for promiser, mode in self._promises.items():
@@ -72,7 +74,7 @@ class Majorities(Rule):
     def calmed(self) -> None:
         while self._promises:
             promiser, mode = self._promises.popitem()
-            self._check_mode(self.world.shard_of(promiser)[0], mode)
+            self._check_mode(promiser.master, mode)
 
     def _check_mode(self, node: Node, mode: str) -> None:
         if not node.is_durable or node.shard.charter.mode != mode:

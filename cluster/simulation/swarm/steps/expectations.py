@@ -16,6 +16,10 @@ FACTS: Final[dict[str, Callable[[Node], object]]] = {
     "in-step": lambda node: node.is_ready and node.replication.state.link_up,
     "durable": lambda node: node.is_durable,
     "leading": lambda node: node.leads,
+    "admitting": lambda node: node.admits_clients(),
+    "resigned": lambda node: node.shard.has_resigned,
+    "in-first-term": lambda node: node.shard.term == 1,
+    "switched-on": lambda node: node.settings.durable_writes != "no",
     "empty": lambda node: not node.key_count,
 }
 """The facts that ``expect`` can check. ``not-`` before a name demands the opposite."""

@@ -44,6 +44,10 @@ MOMENTS: Final[dict[str, Callable[[Node], object]]] = {
     "transaction": _is_inside_transaction,
     "kept-writes": _has_kept_writes,
     "failed-call": lambda node: not node.failing_calls.planned,
+    "leading": lambda node: node.leads,
+    "ordinary": lambda node: not node.is_durable,
+    "switched-on": lambda node: node.settings.durable_writes != "no",
+    "switched-off": lambda node: node.settings.durable_writes == "no",
     "exit": lambda _node: False,
 }
 """The states of a running node for which ``until`` can wait."""

@@ -26,6 +26,7 @@ _GROUPS: Final[dict[str, Callable[[World], list[Node]]]] = {
     "masters": lambda world: [node for node in world.present if any(map(node.claims, world.slots))],
     "replicas": lambda world: [node for node in world.present if node.is_ready and not node.is_master],
     "members": lambda world: [node for node in world.present if node.is_durable],
+    "leaders": lambda world: [node for node in world.present if node.leads],
     "ordinary-nodes": lambda world: [node for node in world.present if not node.is_durable],
     "ordinary-masters": lambda world: [node for node in _GROUPS["masters"](world) if not node.is_durable],
     "spare-nodes": lambda world: [node for node in world.present if _is_spare(world, node)],

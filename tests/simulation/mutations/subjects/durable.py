@@ -10,7 +10,7 @@ MUTATIONS = [
         "elif is_stored:",
         "a member acknowledges the stream of an earlier term",
         "durable-rivals",
-        35,
+        1,
     ),
     Mutation(
         "durable-votes-twice",
@@ -27,7 +27,7 @@ MUTATIONS = [
         "is_informed",
         "a member votes for a candidate with less data",
         "durable-rivals",
-        5,
+        2,
     ),
     Mutation(
         "durable-vote-before-disk",
@@ -53,6 +53,7 @@ MUTATIONS = [
         "if (is_of_master or index <= self.committed) and (",
         "a master does not hold replies",
         "durable-rivals",
+        4,
     ),
     Mutation(
         "durable-queue-holds-nothing",
@@ -61,6 +62,7 @@ MUTATIONS = [
         "now_ms), now_ms) != DROP",
         "a reply that must wait passes the queue",
         "durable-rivals",
+        4,
     ),
     Mutation(
         "durable-queue-sends-dropped",
@@ -69,7 +71,7 @@ MUTATIONS = [
         "released",
         "a reply leaves although its write may be lost",
         "durable-rivals",
-        13,
+        4,
     ),
     Mutation(
         "durable-believes-any-link",
@@ -86,7 +88,7 @@ MUTATIONS = [
         ":",
         "a replaced master answers reads",
         "durable-rivals",
-        6,
+        3,
     ),
     Mutation(
         "durable-breaks-its-promise",
@@ -95,7 +97,7 @@ MUTATIONS = [
         "pass",
         "members vote during the lease of their master",
         "durable-rivals",
-        14,
+        3,
     ),
     Mutation(
         "durable-replica-shows-all",
@@ -104,6 +106,7 @@ MUTATIONS = [
         "if (not is_of_master or index <= self.committed) and (",
         "a replica shows writes that are not committed",
         "durable-members",
+        1,
     ),
     Mutation(
         "durable-members-change-at-once",
@@ -112,7 +115,6 @@ MUTATIONS = [
         "if False:",
         "members change again before the last change is committed",
         "durable-members",
-        4,
     ),
     Mutation(
         "durable-takes-over-at-once",
@@ -121,7 +123,6 @@ MUTATIONS = [
         ":",
         "TAKEOVER does not ask the other members",
         "durable-takeovers",
-        4,
     ),
     Mutation(
         "durable-never-resigns",
@@ -170,6 +171,7 @@ MUTATIONS = [
         "if True:",
         "CLUSTER FORGET takes away a member that the majority needs",
         "durable-replacements",
+        1,
     ),
     Mutation(
         "durable-empty-witness",
@@ -187,7 +189,7 @@ MUTATIONS = [
         "            shard.confirm_data()\n            self._commits.begin_term()\n"
         "        name, _, last_bookmark =",
         "a master serves after a restart without an election",
-        "durable-memory",
+        "durable-blackout",
     ),
     Mutation(
         "durable-acknowledges-before-disk",
@@ -195,8 +197,8 @@ MUTATIONS = [
         "is_stored = is_stored and not self.shard.farewell",
         "is_stored = True",
         "members acknowledge what their disks do not have",
-        "storage-stories",
-        8,
+        "durable-blackout",
+        1,
     ),
     Mutation(
         "durable-trusts-old-file",
@@ -206,7 +208,6 @@ MUTATIONS = [
         "_configured(shard.ctx.settings)\n        if self._proven is not shard.storage:",
         "a member trusts its old file while the first rewrite runs",
         "durable-storage",
-        5,
     ),
     Mutation(
         "durable-skips-a-command",
@@ -215,6 +216,7 @@ MUTATIONS = [
         "        return []\n",
         "a replica goes on after a failed command",
         "durable-storage",
+        2,
     ),
     Mutation(
         "durable-snapshot-without-position",
@@ -231,7 +233,7 @@ MUTATIONS = [
         "places is not None",
         "a member continues the stream with a write behind its last bookmark",
         "durable-copies",
-        6,
+        1,
     ),
     Mutation(
         "durable-overlooks-writes",
@@ -240,7 +242,6 @@ MUTATIONS = [
         "if self._idle_until < 0:",
         "a member names its data by a place before its last write",
         "durable-blackout",
-        6,
     ),
     Mutation(
         "durable-reuses-history",
@@ -264,7 +265,7 @@ MUTATIONS = [
         "if client.shows_data and not client.out and client.reply_mode",
         "if client.shows_data and client.reply_mode",
         "a PING behind a write releases the write's reply before a majority has the write",
-        "durable-dense",
-        500001,
+        "durable-rivals",
+        4,
     ),
 ]

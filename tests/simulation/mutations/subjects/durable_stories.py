@@ -1,4 +1,4 @@
-"""Mutations of durable shards that the stories of cluster/simulation/durable/stories.py find."""
+"""Mutations of durable shards in takeovers, files, returns and changes of the mode."""
 
 from tests.simulation.mutations.mutation import Mutation
 
@@ -28,7 +28,6 @@ MUTATIONS = [
         "if False]",
         "a replica takes over although a member with more data answers",
         "durable-takeovers",
-        4,
     ),
     Mutation(
         "durable-stopped-taker",
@@ -37,6 +36,7 @@ MUTATIONS = [
         "pass",
         "the time in which a taker stands still counts for the hearing",
         "durable-takeovers",
+        1,
     ),
     Mutation(
         "durable-hasty-taker",
@@ -45,7 +45,7 @@ MUTATIONS = [
         "False:",
         "a node takes over although the port of a silent member accepts connections",
         "durable-takeovers",
-        10,
+        6,
     ),
     Mutation(
         "durable-loading-rival",
@@ -54,7 +54,7 @@ MUTATIONS = [
         "has_data=shard.has_data",
         "a member that loads the last writes answers a taker as an empty node",
         "durable-takeovers",
-        12,
+        3,
     ),
     Mutation(
         "durable-loading-taker",
@@ -63,7 +63,7 @@ MUTATIONS = [
         "is_loading=False,",
         "a node takes over in the middle of a load",
         "durable-takeovers",
-        1,
+        4,
     ),
     Mutation(
         "durable-early-taker",
@@ -72,7 +72,7 @@ MUTATIONS = [
         "False",
         "a new replica takes over by the rules of Redis",
         "durable-takeovers",
-        2,
+        5,
     ),
     Mutation(
         "durable-richer-member-joins",
@@ -81,7 +81,7 @@ MUTATIONS = [
         "if True:",
         "a member with more data joins a taker",
         "durable-splits",
-        3,
+        5,
     ),
     Mutation(
         "durable-taker-never-returns",
@@ -90,7 +90,7 @@ MUTATIONS = [
         "pass",
         "a taker stays a master beside a living majority",
         "durable-splits",
-        1,
+        4,
     ),
     Mutation(
         "durable-removal-is-forgotten",
@@ -99,6 +99,7 @@ MUTATIONS = [
         "False",
         "a removed master goes on claiming its slots",
         "durable-splits",
+        6,
     ),
     Mutation(
         "durable-takers-stay-apart",
@@ -107,7 +108,6 @@ MUTATIONS = [
         "False",
         "two takers never exchange a note, and both stay masters",
         "durable-splits",
-        2,
     ),
     Mutation(
         "durable-empty-only-member",
@@ -116,7 +116,7 @@ MUTATIONS = [
         "(shard.my_id,):",
         "the only member elects itself without data",
         "durable-splits",
-        7,
+        1,
     ),
     # Files
     Mutation(
@@ -134,6 +134,7 @@ MUTATIONS = [
         "if False:",
         "a member whose file has lost its end counts as a witness",
         "durable-files",
+        1,
     ),
     Mutation(
         "durable-trusts-former-dir",
@@ -142,6 +143,7 @@ MUTATIONS = [
         "if False:",
         "a member trusts the file that it has left behind in another folder",
         "durable-files",
+        2,
     ),
     Mutation(
         "durable-drops-old-file",
@@ -150,6 +152,7 @@ MUTATIONS = [
         "return False",
         "a member replaces its file by one without a position",
         "durable-files",
+        3,
     ),
     # The return of a majority
     Mutation(
@@ -159,7 +162,6 @@ MUTATIONS = [
         "False",
         "each restart of a member costs a full copy",
         "durable-returns",
-        34,
     ),
     Mutation(
         "durable-copy-waits",
@@ -168,6 +170,7 @@ MUTATIONS = [
         "False",
         "a shard that cannot serve waits for repl-diskless-sync-delay",
         "durable-returns",
+        1,
     ),
     Mutation(
         "durable-rewrite-stops-writes",
@@ -176,6 +179,7 @@ MUTATIONS = [
         " or not self._shard.ctx.settings.appendonly",
         "a member acknowledges nothing during its first rewrite",
         "durable-returns",
+        2,
     ),
     Mutation(
         "durable-waits-for-tcp",
@@ -184,7 +188,7 @@ MUTATIONS = [
         "False",
         "a replica keeps a stalled link after a partition",
         "durable-returns",
-        14,
+        3,
     ),
     Mutation(
         "durable-uncommittable-change",
@@ -193,6 +197,7 @@ MUTATIONS = [
         "True",
         "a master begins a change of members that the answering nodes cannot commit",
         "durable-returns",
+        4,
     ),
     Mutation(
         "durable-reset-keeps-place",
@@ -210,7 +215,6 @@ MUTATIONS = [
         "if False:",
         "the other masters elect a replica of a durable shard",
         "durable-beginnings",
-        1,
     ),
     Mutation(
         "durable-shard-is-secret",
@@ -219,7 +223,6 @@ MUTATIONS = [
         "pass",
         "a master does not tell the other masters that its shard is durable",
         "durable-beginnings",
-        1,
     ),
     Mutation(
         "durable-begins-without-replica",
@@ -228,7 +231,7 @@ MUTATIONS = [
         "None",
         "durable writes begin while a replica is away",
         "durable-beginnings",
-        12,
+        1,
     ),
     Mutation(
         "durable-keeps-smaller-epoch",
@@ -253,6 +256,7 @@ MUTATIONS = [
         "pass  #",
         "a replica that has changed its replication id ignores all marks",
         "durable-returns",
+        6,
     ),
     Mutation(
         "durable-forgotten-replica-counts",
@@ -261,7 +265,7 @@ MUTATIONS = [
         "if True",
         "a forgotten replica keeps its master from stepping down",
         "durable-splits",
-        12,
+        2,
     ),
     Mutation(
         "durable-file-overrules-end",
@@ -270,6 +274,7 @@ MUTATIONS = [
         "if self.is_active:",
         "a configuration file begins durable writes again after their end",
         "durable-beginnings",
+        4,
     ),
     Mutation(
         "durable-member-changes-shard",
@@ -286,6 +291,6 @@ MUTATIONS = [
         "return is_committed and any(",
         "durable writes end although a member has not stored the end",
         "durable-beginnings",
-        3,
+        5,
     ),
 ]

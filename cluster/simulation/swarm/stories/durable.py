@@ -1,7 +1,0 @@
-"""The scenarios about durable."""
-
-from typing import Final
-
-from cluster.simulation.swarm.scenario import Scenario
-
-SCENARIOS: Final[dict[str, Scenario]] = {}

@@ -1,0 +1,15 @@
+"""The beginning of the fixed stories about durable shards."""
+
+from typing import Final
+
+PATIENT: Final = "set cluster-node-timeout 15000"
+"""The story ends before any node timeout."""
+IN_MEMORY: Final = "set appendonly no; set save ''"
+VALKEY: Final = "set compatible-with valkey-9.1"
+"""Only this dialect has CLUSTER REPLICATE NO ONE, and can shorten the hearing before a takeover."""
+
+
+def beginning(*settings: str, shards: str = "3:yes") -> str:
+    """Return the steps that start a cluster with synced files, and its clients. node0 is the first shard's master."""
+    usual = "set appendfsync always; set cluster-blacklist-ttl 1; set cluster-require-full-coverage no"
+    return "; ".join([usual, *settings, f"cluster {shards}", "clients log strings", "hurry 300", "wait 300..400"])
