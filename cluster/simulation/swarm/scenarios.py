@@ -3,10 +3,21 @@
 from typing import Final
 
 from cluster.simulation.swarm.scenario import Scenario
-from cluster.simulation.swarm.stories import durable, failovers, members, moves, restarts, sentinels, storage, tool
+from cluster.simulation.swarm.stories import (
+    crashes,
+    durable,
+    elections,
+    failovers,
+    members,
+    moves,
+    restarts,
+    sentinels,
+    storage,
+    tool,
+)
 
 DEFAULT: Final = "random"
-_SUBJECTS: Final = (failovers, restarts, sentinels, durable, moves, storage, members, tool)
+_SUBJECTS: Final = (failovers, elections, crashes, restarts, sentinels, durable, moves, storage, members, tool)
 
 SCENARIOS: Final = {
     DEFAULT: Scenario("any set-ups, workloads, chores and faults"),

@@ -10,7 +10,8 @@ MUTATIONS = [
         "        return replication.state.can_replace_master(",
         "        return True or replication.state.can_replace_master(",
         "a replica that loads a snapshot may be elected",
-        "replica-loading",
+        "stale-replica",
+        1,
     ),
     Mutation(
         "foreign-data-elected",
@@ -35,7 +36,7 @@ MUTATIONS = [
         "    elif len(election.voters) >= ctx.state.quorum - 1:",
         "a replica wins without a majority",
         "half-the-masters",
-        3,
+        2,
     ),
     Mutation(
         "same-epoch-again",
@@ -67,7 +68,7 @@ MUTATIONS = [
         "    if myself.config_epoch < election.epoch:\n",
         "    if False:\n",
         "the winner of an election claims its slots under its old epoch",
-        "random",
+        "crashes",
     ),
     Mutation(
         "votes-survive-a-new-master",
@@ -117,7 +118,6 @@ MUTATIONS = [
         " > 0",
         "an empty replica becomes master although another one has the data",
         "half-lost-cache",
-        11,
     ),
     # Votes
     Mutation(
@@ -152,6 +152,7 @@ MUTATIONS = [
         "    if False:",
         "a forgotten epoch check: a master votes in an epoch that has passed",
         "late-candidate",
+        1,
     ),
     Mutation(
         "second-vote",
@@ -160,6 +161,7 @@ MUTATIONS = [
         "    if False:",
         "a master votes twice in an epoch",
         "half-the-masters",
+        1,
     ),
     Mutation(
         "vote-not-remembered",
@@ -200,7 +202,8 @@ MUTATIONS = [
         "    if (ahead == 0 or (ahead > 0 and ctx.state.rules.is_durable)) and ctx.facts.is_in_sync():",
         "    if True:",
         "a manual failover does not wait for the master's last writes",
-        "rolling-restart",
+        "planned-failovers",
+        1,
     ),
     Mutation(
         "master-does-not-pause",
@@ -208,7 +211,8 @@ MUTATIONS = [
         "    ctx.emit(PauseClients(ctx.now_ms + PAUSE_FACTOR * ctx.settings.cluster_manual_failover_timeout))\n",
         "",
         "a master accepts writes while it is replaced",
-        "rolling-restart",
+        "planned-failovers",
+        1,
     ),
     Mutation(
         "failover-without-data",
@@ -216,7 +220,6 @@ MUTATIONS = [
         "        if not has_data and mode is not FailoverMode.TAKEOVER and not is_down(ctx, master):",
         "        if False:",
         "CLUSTER FAILOVER is accepted by a replica without complete data",
-        "replica-loading",
-        16,
+        "moved-replica",
     ),
 ]

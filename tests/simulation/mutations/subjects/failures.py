@@ -10,6 +10,7 @@ MUTATIONS = [
         "    if reports < ctx.state.quorum:",
         "    if False:",
         "one node alone declares another one failed",
+        "flapping-link",
     ),
     Mutation(
         "sleeper-serves",
@@ -34,7 +35,6 @@ MUTATIONS = [
         "        if False:",
         "a master that was cut off serves before it knows its successor",
         "switch-failure",
-        35,
     ),
     Mutation(
         "no-evidence-needed",
@@ -67,7 +67,7 @@ MUTATIONS = [
         "    node.refused_since_ms = 0\n",
         "",
         "refusals count although the port has accepted a connection since",
-        "crashes-of-most",
+        "crashes",
     ),
     Mutation(
         "firewall-is-a-crash",
@@ -76,6 +76,7 @@ MUTATIONS = [
         "    if not can_be_replaced(node):",
         "a master behind a firewall that rejects connections is replaced at once",
         "firewalls",
+        1,
     ),
     Mutation(
         "crash-needs-no-replica",

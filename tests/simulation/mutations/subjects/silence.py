@@ -53,7 +53,6 @@ MUTATIONS = [
         "pass",
         "an ordinary master that was replaced early accepts writes until the node timeout",
         "silent-master",
-        1,
     ),
     Mutation(
         "silence-stale-replica",
