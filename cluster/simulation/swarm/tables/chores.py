@@ -12,6 +12,25 @@ CHORES: Final = {
     "failover": Chore(
         "hurry 300; wait 20..100; send any-replica CLUSTER FAILOVER; wait 400", needs="cluster", weight=2
     ),
+    "failover-with-lag": Chore(
+        "name replica-of-any-ordinary-master =heir; stall-links heir data 100..400; delay FAILOVER_AUTH_ACK 0|100;"
+        "hurry 600 40; wait 20..100; send heir CLUSTER FAILOVER; until heir master 800",
+        needs="cluster ordinary",
+    ),
+    "forced-failover": Chore(
+        "name replica-of-any-ordinary-master =heir; hurry 300; wait 20..100; send heir CLUSTER FAILOVER FORCE|TAKEOVER;"
+        "wait 400",
+        needs="cluster ordinary",
+    ),
+    "other-master": Chore(
+        "send replica-of-any-ordinary-master CLUSTER REPLICATE id:any-ordinary-master; hurry 200; wait 300",
+        needs="two-ordinary",
+        weight=0.5,
+    ),
+    # A spare replica moves to a master that has had no replica for five seconds.
+    "replica-migration": Chore(
+        "name replicas1 =gone; kill gone; wait 7000; start gone", needs="spare-replica !blow", weight=4
+    ),
     "save": Chore("send masters|nodes BGSAVE; hurry 200; wait 300", moments="until {x} child|child-end 300"),
     "rewrite": Chore(
         "wait 20; send masters|nodes BGREWRITEAOF; hurry 200; wait 300",

@@ -7,6 +7,8 @@ from typing import Final
 from cluster.simulation.swarm.tables.row import Fault
 
 _STOP: Final = "stop|kill {x}"
+_OUTAGE: Final = "name replica-of-{x} ={x}r; kill|partition|freeze {x}"
+_RETURN: Final = "thaw {x}; start {x}"
 _STRONG: Final = "!durable|aof-always"
 _WEAK: Final = "durable !aof-always"
 """A durable shard with such files can need an operator after most of its nodes have crashed."""
@@ -39,6 +41,37 @@ FAULTS: Final = {
     "broken-links": Fault("reset-links {x} data|every 60|100", "reset-links {x} data", weight=2),
     "stalled-links": Fault("stall-links {x} data|every 100..1500", "wait 0"),
     "slow-network": Fault("slow-down 20|150 0|0|3; duplicate 0|10", "mend", weight=0.7),
+    "uneven-links": Fault("skew-links 50|200", "mend", needs="cluster", weight=0.5),
+    "ended-proxy": Fault("end-proxy {x}", "mend", needs="cluster", weight=0.4),
+    # Elections of ordinary shards
+    "rack-loss": Fault(
+        "name {x} any-replica ={x}; cut-power {x}", "start {x}", "any-master", needs=f"votes {_STRONG}", weight=0.5
+    ),
+    "late-votes": Fault(
+        f"delay FAILOVER_AUTH_REQUEST|FAILOVER_AUTH_ACK 200..900; {_OUTAGE}; wait 700",
+        f"mend; {_RETURN}",
+        "any-ordinary-master",
+        needs="votes",
+    ),
+    "uninformed-master": Fault(
+        f"{_OUTAGE}; until {{x}}r master 2500; hurry 200; wait 200",
+        f"mend; cut {{x}} {{x}}r; {_RETURN}; hurry 1200 200; wait 1200; mend",
+        "any-ordinary-master",
+        needs="votes",
+    ),
+    "impatient-operator": Fault(
+        f"{_OUTAGE}; wait 0..300; send {{x}}r CLUSTER FAILOVER FORCE|TAKEOVER; hurry 200",
+        f"mend; {_RETURN}",
+        "any-ordinary-master",
+        needs="cluster ordinary",
+    ),
+    "foreign-replica": Fault(
+        "send replica-of-any-ordinary-master CLUSTER REPLICATE id:{x}; wait 0..30; kill {x}; wait 1500",
+        "start {x}",
+        "any-ordinary-master",
+        needs="votes",
+        weight=0.7,
+    ),
     # Disks
     "full-disk": Fault("fill-disk {x} 0|30|2000", "repair-disk {x}; wait 0|1200; kill {x}; start {x}", needs="files"),
     "broken-disk": Fault("break-disk {x}", "repair-disk {x}", needs="files", weight=0.5),

@@ -15,6 +15,7 @@ SHAPES: Final = {
     "three-shards": Setup("cluster 2 2 2", f"{_ORDINARY} two-ordinary", weight=2),
     "lone-third": Setup("cluster 2 2 1", f"{_ORDINARY} two-ordinary", weight=3),
     "two-replicas": Setup("cluster 3 1 1", f"{_ORDINARY} two-ordinary"),
+    "spare-replica": Setup("cluster 3 2 1", f"{_ORDINARY} two-ordinary", weight=0.4),
     "two-shards": Setup("cluster 2 2|1", "cluster shards ordinary two-ordinary", weight=2),
     "one-durable-shard": Setup("cluster 3:yes", "cluster durable", weight=3),
     "on-request-shard": Setup("cluster 3:on-request", "cluster durable on-request", weight=2),
@@ -50,6 +51,12 @@ OPTIONS: Final = {
     "copies-through-files": Setup("set repl-diskless-sync no"),
     "copies-into-memory": Setup("set repl-diskless-load swapdb|on-empty-db"),
     "partial-coverage": Setup("set cluster-require-full-coverage no", needs="shards"),
+    "long-node-timeout": Setup("set cluster-node-timeout 3000", needs="votes", weight=0.4),
+    "silence-timeout": Setup(
+        "set cluster-node-timeout 3000; set cluster-silence-timeout 500", needs="votes", weight=0.5
+    ),
+    "no-crash-timeout": Setup("set cluster-crash-timeout 0", needs="cluster", weight=0.2),
+    "token": Setup("set cluster-token secret-0123456789", needs="cluster", weight=0.3),
     "plain-port": Setup("set cluster-plain-port 6380", needs="cluster !shards", weight=2),
     "maxmemory": Setup(
         "set maxmemory 1500kb; set repl-backlog-size 64kb; set maxmemory-policy volatile-lru|volatile-ttl", weight=0.4
