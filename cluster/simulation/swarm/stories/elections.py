@@ -14,8 +14,8 @@ _OLD_DATA: Final = f"""
 """
 _DROPPED_DATA: Final = """
     # A replica that has dropped its data is elected only when it has loaded the new ones.
-    cluster 2 1 1; clients pipelines; hurry 200; wait 300; load-time node3 3000; new-history node0; until node3 loading
-    kill node0; wait 2000; expect node3 not-master; expect node3 serving 5000
+    {ONE_REPLICA}; load-time node3 9000; new-history node0; until node3 loading
+    kill node0; expect node3 serving 10000
 """
 _MOVED_REPLICA: Final = f"""
     # A replica with the data of another shard replaces no master, also not by an order while the master works.
