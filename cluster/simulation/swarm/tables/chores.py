@@ -43,5 +43,31 @@ CHORES: Final = {
         moments="name any-replica =y; until y received|loading|in-step 600; name y|master-of-y ={x}",
         weight=2,
     ),
+    "emptied-master": Chore(
+        "name any-ordinary-master =m; name replicas-of-m =stale; lock-out|kill|stop stale; writes off; flush m;"
+        "kill|stop|cut-power m; start m; wait 0|300; start stale; let-in stale; wait 1500; writes on",
+        needs="!blow files ordinary",
+        weight=1.5,
+    ),
+    "restore-snapshot": Chore("restore-snapshot any-ordinary-master 0|200", needs="!blow !absence files ordinary"),
+    # Without cluster mode
+    "promote": Chore(
+        "hurry 400; wait 20..100; send any-replica REPLICAOF NO ONE; wait 0|300; end-faults; follow-latest",
+        needs="replication",
+        weight=4,
+    ),
+    "hand-over": Chore(
+        "hurry 400; wait 20..100; send masters FAILOVER TIMEOUT 1000; wait 300; end-faults; follow-latest",
+        needs="replication",
+        weight=4,
+    ),
+    "sentinel-failover": Chore(
+        "hurry 400; wait 20..100; send any-sentinel SENTINEL FAILOVER mymaster; wait 400", needs="sentinels", weight=3
+    ),
+    "coordinated-failover": Chore(
+        "hurry 400; wait 20..100; send any-sentinel SENTINEL FAILOVER mymaster COORDINATED; wait 400",
+        needs="sentinels",
+        weight=4,
+    ),
     "flush": Chore("flush any-master", needs="!blow", weight=0.7),
 }

@@ -17,6 +17,22 @@ FAULTS: Final = {
     # Processes and machines
     "kill": Fault("kill {x}", "start {x}", weight=3),
     "sigterm": Fault("terminate {x}", "until {x} exit 12000; start {x}", weight=2),
+    "shutdown": Fault("stop {x} SAVE|NOSAVE|FORCE NOW|FORCE", "start {x}", weight=1.5),
+    "aborted-shutdown": Fault("terminate {x}; wait 0..15; send {x} SHUTDOWN ABORT", "start {x}", weight=0.7),
+    "one-after-the-other": Fault(
+        "name replicas-of-{x} ={x}r; stop|kill {x}; wait 0|200|700; stop|kill {x}r",
+        "start {x}|{x}r; wait 0|200|700; start {x} {x}r",
+        "any-ordinary-master",
+        needs="ordinary",
+        weight=1.5,
+    ),
+    "locked-out-replica": Fault(
+        "name replica-of-{x} ={x}r; lock-out {x}r; hurry 300; wait 400; kill|kill|stop {x}",
+        "start {x}; let-in {x}r",
+        "any-ordinary-master",
+        needs="ordinary",
+        weight=1.5,
+    ),
     "power-cut": Fault("cut-power {x}", "start {x}", weight=2),
     "crash-in-a-call": Fault("crash-later {x} 0..12 power|process", "kill {x}; start {x}", weight=2),
     "shard-crash": Fault("name shard-of-{x} ={x}; kill|cut-power|terminate {x}", "start {x}", needs=_STRONG, weight=2),
@@ -80,6 +96,21 @@ FAULTS: Final = {
         "fail-call {x} write|sync|rename|send error|error|short|late 0|0|1|2; hurry 300",
         "repair-disk {x}; hurry 200; wait 300; kill|cut-power {x}; start {x}",
         weight=5,
+    ),
+    # Sentinels, each while the master fails
+    "lost-sentinel": Fault(
+        "name masters ={x}m; kill {x}m; wait 0|900..1100; kill|cut-power|freeze {x}",
+        "thaw {x}; start {x} {x}m",
+        "any-sentinel",
+        needs="sentinels",
+        weight=3,
+    ),
+    "sentinel-beside-master": Fault("partition {x} masters", "mend", "any-sentinel", needs="sentinels", weight=3),
+    "sentinel-disks": Fault(
+        "name masters ={x}m; break-disk|fill-disk {x}; kill {x}m",
+        "repair-disk {x}; start {x}m",
+        "sentinels|any-sentinel",
+        needs="sentinels",
     ),
     # Absences
     "away": Fault(f"{_STOP}; leave {{x}}", "come-back {x}", "any-spare-node", "absence", "!blow", weight=2),

@@ -26,6 +26,7 @@ SHAPES: Final = {
     "replication": Setup("servers 2|3", "ordinary", weight=3),
     "chain": Setup("servers 3 chain", "ordinary replication"),
     "watched": Setup("servers 2|3; watch 3", "ordinary sentinels", weight=1.5),
+    "patiently-watched": Setup("servers 2|3; watch 1 down-after-milliseconds=5000", "ordinary sentinels"),
 }
 
 FILES: Final = {
@@ -46,6 +47,13 @@ OPTIONS: Final = {
     "small-buffers": Setup("buffers 8192"),
     "frequent-rewrites": Setup("set auto-aof-rewrite-min-size 1kb", needs="aof"),
     "plain-rewrites": Setup("set aof-use-rdb-preamble no", needs="aof"),
+    "mixed-files": Setup(
+        "",
+        needs="!durable snapshots|no-files",
+        weight=2,
+        then="name masters|replicas|any-node =savers; set savers appendonly yes; send savers CONFIG SET appendonly yes;"
+        "until savers no-child; wait 100",
+    ),
     "slow-children": Setup("child-time 100|400"),
     "slow-loads": Setup("load-time 100|400", weight=0.7),
     "copies-through-files": Setup("set repl-diskless-sync no"),
