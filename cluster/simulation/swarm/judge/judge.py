@@ -11,6 +11,8 @@ from cluster.simulation.swarm.judge.elections import Elections
 from cluster.simulation.swarm.judge.exits import Exits
 from cluster.simulation.swarm.judge.failures import Failures
 from cluster.simulation.swarm.judge.files import Files
+from cluster.simulation.swarm.judge.indexes import Indexes
+from cluster.simulation.swarm.judge.libraries import Libraries
 from cluster.simulation.swarm.judge.majorities import Majorities
 from cluster.simulation.swarm.judge.members import Members
 from cluster.simulation.swarm.judge.moves import Moves
@@ -59,6 +61,8 @@ class Judge(Rule):
         self.moves = Moves(world)
         self.members = Members(world)
         self.sharing = Sharing(world)
+        self.libraries = Libraries(world)
+        self.indexes = Indexes(world)
         self._rules = [rule for rule in vars(self).values() if isinstance(rule, Rule)]
         for event in _EVENTS:
             setattr(self, event, _to_all([getattr(rule, event) for rule in self._rules if event in vars(type(rule))]))

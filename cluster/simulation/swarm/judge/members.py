@@ -2,8 +2,8 @@
 
 One cluster Masters whose lists have had a common entry at their starts never serve in different clusters.
 Heirs       An empty node takes slots only if no other node of its shard has keys. That node would copy the empty one.
-In the end  Each node of a list is a member, and has the present address of each other one. No node remembers a node that
-            has lost its disk.
+In the end  Each node of a list is a member, and has the present address of each other one. No node remembers
+            a node that has lost its disk.
 """
 
 from __future__ import annotations
