@@ -93,10 +93,16 @@ class _Draw:
             chores = [self.choose(CHORES, self.candidates(CHORES)) for _ in range(self.rng.choice((1, 1, 2)))]
             faults = [self.choose(FAULTS, self.candidates(FAULTS)) for _ in range(self.rng.choice(faults_at_once))]
             rows: list[Chore | Fault] = [*map(CHORES.__getitem__, chores), *map(FAULTS.__getitem__, faults)]
-            given = self.given.union(chores, faults, *(row.gives.split() for row in rows))
-            if all(is_met(row.needs, given) for row in rows):
+            if self._fit_together([*chores, *faults], rows):
                 return self._steps_of([CHORES[name] for name in chores], [FAULTS[name] for name in faults])
         return []
+
+    def _fit_together(self, names: list[str], rows: list[Chore | Fault]) -> bool:
+        """Return whether the set-up and the other rows meet the needs of each row. So a row can forbid its double."""
+        words = [[name, *row.gives.split()] for name, row in zip(names, rows, strict=True)]
+        return all(
+            is_met(row.needs, self.given.union(*words[:place], *words[place + 1 :])) for place, row in enumerate(rows)
+        )
 
     def _steps_of(self, chores: list[Chore], faults: list[Fault]) -> list[str]:
         before, blows, after = ["hurry 200; wait 200..500"], [], []

@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from cluster.simulation.swarm.clients.connection import Connection, Reply, Word
 from cluster.simulation.swarm.clients.items import Item, Value
+from cluster.simulation.swarm.clients.writes import Commands, Turn
 from cluster.simulation.swarm.machines.node import PORT, Node
-from cluster.simulation.swarm.tables.workloads import Commands, Turn, Workload
+from cluster.simulation.swarm.tables.workloads import Workload
 from cluster.simulation.system.host import UNIX_OFFSET_MS
 
 if TYPE_CHECKING:
@@ -33,6 +34,7 @@ REFUSALS: Final = frozenset(
         "MASTERDOWN",
         "OOM",
         "UNBLOCKED",
+        "Function",  # ERR Function not found
     ]
 )
 """The errors that say that a request has had no effect. Any other error is a failure."""

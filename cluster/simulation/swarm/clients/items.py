@@ -13,6 +13,7 @@ import attrs
 
 from cluster.keyspace import strings
 from cluster.keyspace.packed import unpack
+from cluster.native.kernel import id_text
 from cluster.native.table import PackedValue
 
 if TYPE_CHECKING:
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
 
 Value: TypeAlias = Any
 """The content of an item, as in ``_CONTENTS``. Several keys give a tuple. None: no key of the item exists."""
+_HOUR_MS: Final = 3_600_000
 
 
 class Expiring(NamedTuple):
@@ -28,6 +30,28 @@ class Expiring(NamedTuple):
 
     value: Value
     unix_ms: int
+
+
+class About(int):
+    """A time that the server computes from its own clock. It equals each time within an hour.
+
+    The next read shows the exact time, and copies.py compares exact values at once.
+    """
+
+    __hash__ = None  # type: ignore[assignment]
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, int) and abs(self - other) <= _HOUR_MS
+
+
+@attrs.frozen(eq=False)
+class Unknown:  # noqa: PLW1641 - No set holds such a value.
+    """The same for any other value, or part of a value, that the server chooses. It equals each that passes a test."""
+
+    test: Callable[[Value], bool] = attrs.field(repr=False)
+
+    def __eq__(self, other: object) -> bool:
+        return other is self or self.test(other)
 
 
 @attrs.define(eq=False)
@@ -84,14 +108,21 @@ def with_absence(values: Iterable[Value]) -> list[Value]:
     return [*values, None] if any(type(value) is Expiring for value in values) else values
 
 
+def hash_value(fields: Iterable[tuple[bytes, bytes, int]]) -> Value:
+    """Return the value of a hash from each field's name, text and expiry time or -1. It expires with its only field."""
+    rows = tuple(sorted(fields))
+    return Expiring(rows, rows[0][2]) if len(rows) == 1 and rows[0][2] >= 0 else rows or None
+
+
 def _stream(stream: Any) -> Value:
-    pending = (each.entry_id for group in stream.groups.values() for each in group.pending.ascending())
-    return tuple(tuple(number >> 64 for number in ids) for ids in ((row[0] for row in stream.entries()), pending))
+    entries = tuple((id_text(entry_id), words[1]) for entry_id, words in stream.entries())
+    pending = (each for group in stream.groups.values() for each in group.pending.ascending())
+    return entries, tuple((id_text(each.entry_id), each.owner, each.delivery_count) for each in pending)
 
 
 def _hash(value: Any) -> Value:
     times = getattr(value, "times", {})
-    return frozenset((name, text, int(times[name]) if name in times else -1) for name, text in value.fields.items())
+    return hash_value((name, text, int(times[name]) if name in times else -1) for name, text in value.fields.items())
 
 
 _CONTENTS: Final[dict[bytes, Callable[[Any], Value]]] = {
@@ -103,7 +134,7 @@ _CONTENTS: Final[dict[bytes, Callable[[Any], Value]]] = {
     b"vectorset": lambda vectors: frozenset(name for name, _ in vectors.records.items()),
     b"ReJSON-RL": lambda document: document.text,
 }
-"""The form of each type but strings. A stream is the times in the ids of its entries, and of its pending entries."""
+"""The form of each type but strings. A stream is its entries, and its pending entries."""
 
 
 def _stored(database: Database, key: bytes) -> Value:

@@ -69,5 +69,12 @@ CHORES: Final = {
         needs="sentinels",
         weight=4,
     ),
+    "shared-changes": Chore("change-shared 300..900", needs="shared", weight=4),
+    "new-library": Chore("load-library|delete-library masters 1..3; hurry 300; wait 400", needs="libraries", weight=2),
+    "new-index": Chore(
+        "send any-master FT.DROPINDEX indexed-hashes|indexed-json; hurry 500; wait 0..200; create-indexes any-master",
+        needs="indexes",
+        weight=2,
+    ),
     "flush": Chore("flush any-master", needs="!blow", weight=0.7),
 }

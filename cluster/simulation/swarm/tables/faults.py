@@ -134,4 +134,26 @@ FAULTS: Final = {
         weight=2,
     ),
     "lost-data": Fault(f"{_STOP}; erase {{x}} data", "start {x}", needs="files"),
+    # Lists of members, and shared records
+    # A shard needs TAKEOVER if it loses two disks or, if it is durable and does not sync, one disk beside a crash.
+    "lost-disk": Fault(
+        "kill|cut-power {x}; erase {x}",
+        "start {x}",
+        needs="listed !lost-disk !lost-data !durable|aof-always|!blow",
+        weight=10,
+    ),
+    "away-without-disk": Fault(
+        f"{_STOP}; leave {{x}}", "erase {x}; come-back {x}", "any-spare-node", "absence", "listed !blow !absence", 3
+    ),
+    "new-address": Fault("new-address {x} 0|0|2000", "start {x}", needs="listed", weight=3),
+    "swapped-addresses": Fault(
+        "name {x} any-node ={x}; swap-addresses {x} 0|0|2000",
+        "start {x}",
+        needs="listed !durable|aof-always",
+        weight=3,
+    ),
+    "late-names": Fault(
+        "hide-name {x} 0..2000; slow-names 0|700; kill {x}", "start {x}; mend", needs="listed", weight=2
+    ),
+    "lost-records": Fault("kill {x}; lose-records {x}", "start {x}", needs="shared", weight=3),
 }

@@ -23,6 +23,8 @@ SHAPES: Final = {
     "two-durable-shards": Setup("cluster 3:yes 3:yes", "cluster shards durable"),
     "durable-beside-lone": Setup("cluster 3:yes|3:on-request 1", "cluster shards durable on-request", weight=2),
     "mixed-shards": Setup("cluster 2 3:yes|3:on-request 1", f"{_ORDINARY} two-ordinary durable on-request", weight=1.5),
+    "listed-durable": Setup("share; form 3 2", "cluster durable listed shared", weight=1.5),
+    "listed-ordinary": Setup("share; form 6 1", f"{_ORDINARY} two-ordinary listed shared", weight=1),
     "replication": Setup("servers 2|3", "ordinary", weight=3),
     "chain": Setup("servers 3 chain", "ordinary replication"),
     "watched": Setup("servers 2|3; watch 3", "ordinary sentinels", weight=1.5),
@@ -65,7 +67,20 @@ OPTIONS: Final = {
     ),
     "no-crash-timeout": Setup("set cluster-crash-timeout 0", needs="cluster", weight=0.2),
     "token": Setup("set cluster-token secret-0123456789", needs="cluster", weight=0.3),
-    "plain-port": Setup("set cluster-plain-port 6380", needs="cluster !shards", weight=2),
+    "plain-port": Setup("set cluster-plain-port 6380; buffers 8192", "small-buffers", "cluster !shards", weight=2),
+    "troubled-founding": Setup(
+        "meanwhile wait 20..700, name any-node|node0 =early, kill|cut-power early, wait 0..300, erase|start early, "
+        "start early",
+        needs="listed",
+        weight=1.5,
+    ),
+    "shared-records": Setup("share", "shared", "cluster !listed", weight=0.3),
+    "libraries": Setup(
+        "",
+        then="load-library masters 0; load-library masters 1; load-library masters 2; delete-library masters 2; check",
+        weight=0.7,
+    ),
+    "indexes": Setup("", then="create-indexes any-master", weight=0.5),
     "maxmemory": Setup(
         "set maxmemory 1500kb; set repl-backlog-size 64kb; set maxmemory-policy volatile-lru|volatile-ttl", weight=0.4
     ),
