@@ -23,7 +23,7 @@ class Majorities(Rule):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self._had: dict[Node, set[tuple[Item, Value]]] = defaultdict(set)
+        self._had: dict[tuple[Node, Item], list[Value]] = defaultdict(list)
         """A member may have lost a value since the commit, so its present data is not enough."""
         self._promises: dict[Node, str] = {}
         """The nodes that have accepted a mode since the world was last calm."""
@@ -32,7 +32,9 @@ class Majorities(Rule):
 
     def after_pass(self, node: Node) -> None:
         if node.is_durable:
-            self._had[node].update(self.world.judge.files[node].values.items())
+            for item, value in self.world.judge.files[node].values.items():
+                if not (had := self._had[node, item]) or value is not had[-1]:
+                    had.append(value)
 
     def committed(self, item: Item, node: Node, value: Value, sent_ms: int) -> None:
         charter, position = node.shard.charter, node.shard.position
@@ -48,7 +50,7 @@ class Majorities(Rule):
             self.world.fail(f"{node} shows {item} as {short(value)}, which no majority has: {lacking} lack it")
 
     def _has_had(self, member: Node, item: Item, values: list[Value]) -> bool:
-        return any((item, value) in self._had[member] for value in values) or item.value_on(member) in values
+        return any(value in values for value in (item.value_on(member), *reversed(self._had[member, item])))
 
     # -- orders -----------------------------------------------------------------------------------------
 

@@ -21,8 +21,8 @@ def list_members(world: World, _nodes: list[Node], count: int, replicas: int) ->
         masters = master_count(count, replicas)
         world.slots = [number * SLOT_COUNT // masters + offset for number in range(masters) for offset in (1, 100)]
     while len(world.nodes) < count:
-        node = world.new_node(cluster_enabled=True)
-        world.network.names[node.name] = node.ip
+        world.new_node(cluster_enabled=True)
+    world.network.names |= {node.name: node.ip for node in world.nodes}
     entries = " ".join(f"{node.name}:{PORT}" for node in world.nodes)
     for node in world.nodes:
         node.directives |= {"cluster_members": entries, "cluster_replicas": replicas}

@@ -68,10 +68,11 @@ OPTIONS: Final = {
     "no-crash-timeout": Setup("set cluster-crash-timeout 0", needs="cluster", weight=0.2),
     "token": Setup("set cluster-token secret-0123456789", needs="cluster", weight=0.3),
     "plain-port": Setup("set cluster-plain-port 6380; buffers 8192", "small-buffers", "cluster !shards", weight=2),
+    # A durable shard needs TAKEOVER if its first member crashes before it has synced its file and admitted the others.
     "troubled-founding": Setup(
         "meanwhile wait 20..700, name any-node|node0 =early, kill|cut-power early, wait 0..300, erase|start early, "
         "start early",
-        needs="listed",
+        needs="listed !durable|aof-always",
         weight=1.5,
     ),
     "shared-records": Setup("share", "shared", "cluster !listed", weight=0.3),
