@@ -11,13 +11,10 @@ import pytest
 from cluster.gossip.messages import MessageType
 from cluster.search.cluster import shard
 from cluster.search.cluster.messages import Question
-from cluster.simulation.clients.connection import Connection, Reply, Word
-from cluster.simulation.durable.world import DurableWorld
-from cluster.simulation.machines.node import SimulatedNode
-from cluster.simulation.machines.server import PORT
-from cluster.simulation.operators.key_by_key import KeyByKeyMove
-from cluster.simulation.operators.tool import Tool
-from cluster.simulation.world import World
+from cluster.simulation.swarm.clients.connection import Connection, Reply, Word
+from cluster.simulation.swarm.machines.node import PORT, Node
+from cluster.simulation.swarm.story import perform
+from cluster.simulation.swarm.world import World
 from cluster.slots.hashing import key_slot
 
 CREATE: list[Word] = ["FT.CREATE", "i", "PREFIX", 1, "d", "SCHEMA", "n", "NUMERIC", "SORTABLE"]
@@ -29,7 +26,7 @@ FOUND = [len(KEYS), *KEYS]
 SUMMED = [1, [b"sum", b"%d" % sum(range(len(KEYS)))]]
 
 
-def ask(node: SimulatedNode, *requests: list[Word]) -> Any:
+def ask(node: Node, *requests: list[Word]) -> Any:
     """Return the last reply at the moment at which it comes. An error is its text."""
     replies: list[Reply] = []
     link = Connection(node, PORT)
@@ -42,28 +39,29 @@ def ask(node: SimulatedNode, *requests: list[Word]) -> Any:
     return str(replies[-1]) if isinstance(replies[-1], Exception) else replies[-1]
 
 
-def start(masters: int = 3, replicas: int = 0, kind: type[World] = World, **settings: int | bool | str) -> World:
+def start(masters: int = 3, replicas: int = 0, **settings: int | bool | str) -> World:
     """Return a cluster with the documents, and without an index."""
-    world = kind(1, 0, **settings)
+    world = World(1, **settings)
     world.start_cluster(masters, replicas)
-    world.run_until(world.is_serving, 5000)
     login: list[list[Word]] = [["AUTH", str(settings["requirepass"])]] if "requirepass" in settings else []
     for node in world.nodes[:masters]:
         ask(node, *login, *(["HSET", key, "n", number] for number, key in enumerate(KEYS)))  # Others get MOVED.
     return world
 
 
-def names(node: SimulatedNode) -> list[bytes]:
+def names(node: Node) -> list[bytes]:
     return sorted(ask(node, ["FT._LIST"]))
 
 
-def restart(node: SimulatedNode) -> None:
-    node.kill()
-    node.start()
-    node.world.run_until(lambda: not node.is_starting and node.world.is_serving(), 10_000)
+def add_master(world: World) -> Node:
+    """Return a new master without slots, when it has the indexes of the cluster."""
+    node = world.add_node()
+    perform(world, f"until {node} ready; send {node} CLUSTER MEET ip:node0 {PORT}")
+    world.run_until(lambda: node.server.search is not None and world.is_calm())
+    return node
 
 
-def query_until(world: World, is_done: Callable[[], bool], nodes: list[SimulatedNode], pause_ms: int) -> list[str]:
+def query_until(world: World, is_done: Callable[[], bool], nodes: list[Node], pause_ms: int) -> list[str]:
     """Send queries all the time. Each result must be complete. Return the errors."""
     answers: list[list[Reply]] = []
     sent, end_ms = 0, world.now_ms + 20_000
@@ -119,12 +117,8 @@ def test_definitions_reach_later_nodes_and_a_dropped_index_stays_away() -> None:
     away.kill()
     assert ask(second, ["FT.DROPINDEX", "old"]) == b"OK"
     assert f"lack the slots 10922-16383: master {away.ip}:{PORT}" in ask(first, SEARCH)
-    restart(away)
-    new = world.add_node()
-    world.run_until(lambda: not new.is_starting, 1000)
-    world.meet(new, first)
-    world.run_until(lambda: new.server.search is not None and len(new.state.nodes) == 4 and not new.state.health, 9000)
-    world.run(1000)
+    world.heal()
+    new = add_master(world)
     assert [(names(node), ask(node, SEARCH)) for node in world.nodes] == [([b"i"], FOUND)] * 4
 
     assert ask(new, ["CLUSTER", "RESET"]) == b"OK"
@@ -138,11 +132,11 @@ def test_results_have_each_document_once_while_slots_move(way: str) -> None:
     world = start()
     source, target, _ = world.nodes
     ask(source, CREATE)
-    world.slow_down(6)
+    perform(world, "slow-down 6")
     if way == "whole":
         assert ask(source, ["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 5000, "NODE", target.node_id]) == b"OK"
     else:
-        KeyByKeyMove(world, FULL_SLOT, source, target).run()
+        perform(world, f"meanwhile move-keys {target} {FULL_SLOT}")
 
     def has_moved() -> bool:
         return all(node.state.owners[FULL_SLOT] is node.state.find(target.node_id) for node in world.nodes)
@@ -156,7 +150,7 @@ def test_the_indexes_of_masters_and_replicas_follow_the_keys_of_a_slot(way: str)
     source, target = world.nodes[:2]
     ask(source, CREATE)
     if way == "key by key":
-        KeyByKeyMove(world, FULL_SLOT, source, target).run()
+        perform(world, f"meanwhile move-keys {target} {FULL_SLOT}")
     elif way == "whole":
         ask(source, ["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", FULL_SLOT, FULL_SLOT, "NODE", target.node_id])
     else:
@@ -172,13 +166,10 @@ def test_the_indexes_of_masters_and_replicas_follow_the_keys_of_a_slot(way: str)
 
 def test_a_key_that_is_on_both_ends_of_a_move_to_a_master_without_slots_counts_once() -> None:
     world = start(1)
-    source, target = world.nodes[0], world.add_node()
-    world.run_until(lambda: not target.is_starting, 1000)
+    (source,) = world.nodes
     ask(source, CREATE)
-    world.meet(target, source)
-    world.run_until(lambda: target.server.search is not None and not target.state.health, 9000)
-    KeyByKeyMove(world, FULL_SLOT, source, target).open()
-    world.run(50)
+    target = add_master(world)
+    perform(world, f"open-slot {target} {FULL_SLOT}; wait 50")
     for options in (["KEYS", *KEYS[20:25]], ["COPY", "KEYS", *KEYS[25:30]]):
         assert ask(source, ["MIGRATE", target.ip, PORT, "", 0, 1000, *options]) == b"OK"
 
@@ -188,7 +179,7 @@ def test_a_key_that_is_on_both_ends_of_a_move_to_a_master_without_slots_counts_o
 @pytest.mark.slow
 @pytest.mark.parametrize("fault", ["kill", "partition", "durable"])
 def test_results_are_complete_or_errors_during_a_failover(fault: str) -> None:
-    world = start(3, 1) if fault != "durable" else start(2, 2, DurableWorld, durable_writes="yes")
+    world = start(3, 1) if fault != "durable" else start(2, 2, durable_writes="yes")
     lost, *others = world.nodes
     assert ask(lost, CREATE) == b"OK"
     world.run(200)
@@ -196,7 +187,7 @@ def test_results_are_complete_or_errors_during_a_failover(fault: str) -> None:
         world.partition([lost])
     else:
         lost.kill()
-    end_ms = world.now_ms + 2 * world.node_timeout_ms + 1500
+    end_ms = world.now_ms + 2 * lost.settings.cluster_node_timeout + 1500
 
     errors = query_until(world, lambda: world.now_ms > end_ms, world.nodes if lost.is_running else others, 130)
 
@@ -262,7 +253,7 @@ def test_key_patterns_hold_on_all_shards_and_for_the_internal_commands() -> None
 def test_a_restore_brings_the_indexes_of_a_backup_back() -> None:
     world = start(2)
     first, second = world.nodes
-    tool, address = Tool(world), f"{first.ip}:{PORT}"
+    tool, address = world.tool, f"{first.ip}:{PORT}"
     ask(first, CREATE, ["FT.ALIASADD", "a", "i"])
     assert tool.call("backup", address, "/backup") == 0, tool.lines
     ask(first, ["FT.DROPINDEX", "i", "DD"], ["FT.CREATE", "younger", "SCHEMA", "t", "TAG"])
@@ -301,10 +292,7 @@ def test_the_flush_of_a_master_that_serves_no_keys_drops_no_index(master: str) -
     first, flushed, *_ = world.nodes
     ask(first, CREATE)
     if master == "without slots":
-        flushed = world.add_node()
-        world.run_until(lambda: not flushed.is_starting, 1000)
-        world.meet(flushed, first)
-        world.run_until(lambda: flushed.server.search is not None and not flushed.state.health, 9000)
+        flushed = add_master(world)
     else:
         world.partition([world.nodes[3]])
         flushed.kill()
@@ -318,7 +306,7 @@ def test_the_flush_of_a_master_that_serves_no_keys_drops_no_index(master: str) -
 
 @pytest.mark.slow
 def test_a_durable_client_sees_no_uncommitted_write_of_another_shard() -> None:
-    world = start(2, 2, DurableWorld, durable_writes="on-request")
+    world = start(2, 2, durable_writes="on-request")
     first, second = world.nodes[:2]
     ask(first, CREATE, SEARCH)
     world.run(500)

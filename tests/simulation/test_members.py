@@ -2,67 +2,66 @@
 
 from __future__ import annotations
 
-from functools import partial
-from unittest import mock
-
 import pytest
 
 from cluster.causes import CLUSTER_STOPPER
 from cluster.errors import CommandError
 from cluster.hosts import without_colons
 from cluster.node.forming import LOOKUPS_MAX
-from cluster.simulation.machines.node import SimulatedNode
-from cluster.simulation.machines.server import DIR, PORT
-from cluster.simulation.members.world import MembersWorld
-from cluster.simulation.runs import plan_run, run
-from cluster.simulation.world import World
+from cluster.simulation.swarm.machines.node import DIR, NODES_CONF, PORT, Node
+from cluster.simulation.swarm.steps.members import move
+from cluster.simulation.swarm.story import perform
+from cluster.simulation.swarm.world import World
 
 LIMIT_MS = 10_000
+WHOLE = f"expect-whole {LIMIT_MS}; check"
 
 
-def machines(masters: int, replicas: int, **settings: int | str) -> MembersWorld:
-    world = MembersWorld(1, cluster_replicas=replicas, **settings)
-    world.start_cluster(masters, replicas)
+def machines(count: int, replicas: int, **settings: int | str) -> World:
+    world = World(1, **{"appendfsync": "always"} | settings)
+    perform(world, f"list-members {count} {replicas}")
     return world
 
 
-def formed(masters: int, replicas: int, **settings: int | str) -> MembersWorld:
-    """Return a cluster with some acknowledged writes."""
-    world = machines(masters, replicas, **settings)
-    world.heal()
-    world.run_until(world.is_whole, 5000)
-    world.history.run_clients()
-    world.run(500)
-    world.check_healed()
-    world.history.is_writing = False
+def formed(count: int, replicas: int, **settings: int | str) -> World:
+    """Return a cluster with some acknowledged writes, which all replicas have."""
+    world = machines(count, replicas, **settings)
+    perform(world, "start nodes; expect-whole 5000; clients log; wait 50; writes off; check")
     return world
 
 
-def field(node: SimulatedNode, name: str) -> str:
-    lines = node.command("CLUSTER", "INFO").decode().splitlines() if node.has_started else ()
+def give_list(nodes: list[Node], entries: str) -> None:
+    for node in nodes:
+        node.directives["cluster_members"] = entries
+
+
+def field(node: Node, name: str) -> str:
+    lines = node.command("CLUSTER", "INFO", wait_ms=100).decode().splitlines() if node.has_started else ()
     fields = dict(line.split(":") for line in lines if line.startswith("cluster_members_"))  # As redis-py does.
     return fields.get(f"cluster_members_{name}", "")
 
 
-def await_reason(node: SimulatedNode, words: str) -> None:
+def data_of(node: Node) -> dict[str, object]:
+    return {str(item): value for item in node.world.clients.items if (value := item.value_on(node))}
+
+
+def await_reason(node: Node, words: str) -> None:
     """Wait until the log and CLUSTER INFO name a cause."""
-    node.world.run_until(lambda: any(words in line for line in node.log), LIMIT_MS)
+    node.world.run_until(lambda: node.has_logged(words), LIMIT_MS)
     assert without_colons(words) in field(node, "waits")
 
 
-def lose_disks(world: MembersWorld, *nodes: SimulatedNode) -> None:
+def lose_disks(*nodes: Node) -> None:
     for node in nodes:
-        node.kill()
-        world.empty_disk(node)
-        node.start()
+        perform(node.world, f"kill {node}; erase {node}; start {node}")
 
 
 def test_six_members_form_the_cluster_of_create_in_spite_of_the_delay_for_copies() -> None:
-    world = machines(3, 1, repl_diskless_sync_delay=5)
-    world.own_settings = {index: {"availability_zone": "abc"[index // 2]} for index in range(6)}
+    world = machines(6, 1, repl_diskless_sync_delay=5)
+    for node, zone in zip(world.nodes, "aabbcc", strict=True):
+        node.directives["availability_zone"] = zone
 
-    world.heal()
-    world.run_until(world.is_whole, 4000)
+    perform(world, "start nodes; expect-whole 4000")
 
     masters = [node.state.myself for node in world.nodes if node.state.myself.is_master]
     assert [(node.config_epoch, node.slot_count) for node in masters] == [(1, 5461), (3, 5462), (5, 5461)]
@@ -71,23 +70,20 @@ def test_six_members_form_the_cluster_of_create_in_spite_of_the_delay_for_copies
 
 
 @pytest.mark.parametrize(
-    ("own", "words"),
+    ("step", "words"),
     [
-        ({"cluster_members": "node0:6379 node1:6379 late:6379"}, "waiting for late:6379 (its name has no address"),
-        ({"cluster_members": "node0:6379 node1:6379 node2:6379@7"}, "its bus port 7 accepts no connection"),
-        ({"cluster_members": "node0:6379 node1:6379 10.0.0.1:6379"}, "both lead to this node"),
-        ({"cluster_members": "node1:6379 node2:6379"}, "no entry of cluster-members leads to this node"),
-        ({"cluster_replicas": 1}, "3 members with cluster-replicas 1 make no cluster"),
-        ({"cluster_replicas": 2}, "has other values of cluster-members or cluster-replicas"),
+        ("nodes cluster-members node0:6379 node1:6379 late:6379", "waiting for late:6379 (its name has no address"),
+        ("nodes cluster-members node0:6379 node1:6379 node2:6379@7", "its bus port 7 accepts no connection"),
+        ("nodes cluster-members node0:6379 node1:6379 10.0.0.1:6379", "both lead to this node"),
+        ("node0 cluster-members node1:6379 node2:6379", "no entry of cluster-members leads to this node"),
+        ("node0 cluster-replicas 1", "3 members with cluster-replicas 1 make no cluster"),
+        ("node0 cluster-replicas 2", "has other values of cluster-members or cluster-replicas"),
     ],
 )
-def test_a_node_names_the_cause_for_which_no_cluster_forms(own: dict[str, int | bool | str], words: str) -> None:
+def test_a_node_names_the_cause_for_which_no_cluster_forms(step: str, words: str) -> None:
     world = machines(3, 0)
-    world.own_settings[0] = own
-    if "node2" not in str(own) or "@" in str(own):
-        world.settings["cluster_members"] = own.get("cluster_members", world.settings["cluster_members"])
 
-    world.heal()
+    perform(world, f"set {step}; start nodes")
 
     await_reason(world.nodes[0], words)
     assert [field(node, "state") for node in world.nodes] == ["empty"] * 3
@@ -95,79 +91,68 @@ def test_a_node_names_the_cause_for_which_no_cluster_forms(own: dict[str, int | 
 
 def test_the_order_of_a_list_is_free_and_config_set_can_mend_it() -> None:
     world = machines(3, 0)
-    world.own_settings[1] = {"cluster_members": "node1:6379 node2:6379"}
-    world.heal()
+    perform(world, "set node1 cluster-members node1:6379 node2:6379; start nodes")
     await_reason(world.nodes[0], "node1:6379 has other values")
 
     world.nodes[1].command("CONFIG", "SET", "cluster-members", "NODE2:6379,node1:6379 node0:6379")
 
-    world.run_until(world.is_whole, LIMIT_MS)
+    perform(world, WHOLE)
     with pytest.raises(CommandError, match="Only a restart"):
         world.nodes[1].command("CONFIG", "SET", "cluster-members", "")
 
 
 def test_a_resolver_that_hangs_costs_few_threads_and_does_not_delay_the_stop() -> None:
     world = machines(3, 0)
-    world.settings["cluster_members"] = " ".join(f"name{number}:6379" for number in range(40))
-    world.network.lookup_ms = 600_000
-    node = world.nodes[0]
-    node.start()
+    give_list(world.nodes, " ".join(f"name{number}:6379" for number in range(40)))
 
-    world.run(3000)
-    assert len(node.process.threads) == 1 + LOOKUPS_MAX
-    node.shut_down()
+    perform(world, "slow-names 600_000; start node0; wait 3000")
 
-    world.run_until(lambda: not node.is_running, 500)
+    assert len(world.nodes[0].process.threads) == 1 + LOOKUPS_MAX
+    perform(world, "terminate node0; expect node0 not-running 500")
 
 
 def test_a_master_without_a_copy_takes_its_slots_again_and_its_former_self_keeps_its_keys() -> None:
     world = formed(3, 0)
     node = world.nodes[1]
-    files, writes = node.disk.files(DIR), node.writes()
+    files, data = node.disk.files(DIR), data_of(node)
 
-    lose_disks(world, node)
-    world.check_healed(LIMIT_MS)
-    world.run(300)
-    assert any("All its keys are lost" in line for line in node.log)
+    lose_disks(node)
+    perform(world, f"{WHOLE}; wait 300")
+    assert node.has_logged("All its keys are lost")
     assert node.server.events is not None
     assert any(b'"loss":"incomplete-copy"' in line for line in node.server.events.journal.lines())
 
-    former = world.machines[3]
+    former = world.new_node(**node.directives)
+    world.nodes.remove(former)  # No client knows this machine.
     former.disk.replace_files(DIR, files)
     former.start()
     await_reason(former, "an empty node has replaced this one")
-    assert former.writes() == writes != {}
-    assert not former.accepts_queries()
-    assert world.is_whole()
+    assert data_of(former) == data != {}
+    assert not any(map(former.serves, world.slots))
+    perform(world, "expect-whole 0")
 
 
 def test_a_node_that_was_reset_stays_outside_until_its_directory_is_empty() -> None:
-    world = formed(1, 2)
+    world = formed(3, 2)
     node = world.nodes[2]
-    for other in world.nodes[:2]:
-        other.command("CLUSTER", "FORGET", node.node_id)
-    world.run(100)
-    node.command("CLUSTER", "RESET")
-    world.run(200)
-    node.kill()
-    node.start()
+    perform(world, "send node0 node1 CLUSTER FORGET id:node2; wait 100; send node2 CLUSTER RESET; wait 200")
+    perform(world, "kill node2; start node2")
 
     await_reason(node, "this node was reset")
     assert len(node.state.nodes) == 1
 
-    lose_disks(world, node)
-    world.check_healed(LIMIT_MS)
+    lose_disks(node)
+    perform(world, WHOLE)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("masters", "replicas", "lost"), [(1, 2, (0, 1)), (1, 2, (1, 2)), (3, 1, (0, 1))])
-def test_the_loss_of_most_disks_waits_for_a_takeover(masters: int, replicas: int, lost: tuple[int, int]) -> None:
-    world = formed(masters, replicas)
+@pytest.mark.parametrize(("count", "replicas", "lost"), [(3, 2, (0, 1)), (3, 2, (1, 2)), (6, 1, (0, 1))])
+def test_the_loss_of_most_disks_waits_for_a_takeover(count: int, replicas: int, lost: tuple[int, int]) -> None:
+    world = formed(count, replicas)
     empty = [world.nodes[index] for index in lost]
-    ids = {node.node_id for node in empty}
-    takers = [node for node in world.nodes if node not in empty and (node.state.myself.master or node).node_id in ids]
+    taker = next(node for node in world.shard_of(empty[0]) if node not in empty)
 
-    lose_disks(world, *empty)
+    lose_disks(*empty)
     await_reason(empty[0], "If their disks cannot return, send CLUSTER FAILOVER TAKEOVER")
     world.run(2000)
     assert [field(node, "state") for node in empty] == ["empty"] * 2
@@ -175,32 +160,27 @@ def test_the_loss_of_most_disks_waits_for_a_takeover(masters: int, replicas: int
         with pytest.raises(CommandError, match=r"CLUSTERDOWN|MOVED"):
             node.command("SET", "key", "value")
 
-    (takers or world.nodes)[0].command("CLUSTER", "FAILOVER", "TAKEOVER")
-    world.check_healed(LIMIT_MS)
+    taker.command("CLUSTER", "FAILOVER", "TAKEOVER")
+    perform(world, f"{WHOLE}; expect-no-loss")
 
 
 def test_a_survivor_that_has_forgotten_all_others_takes_new_members() -> None:
-    world = formed(1, 2)
+    world = formed(3, 2)
     survivor, *lost = world.nodes
-    for node in lost:
-        node.kill()
-    world.run(1000)
-    survivor.command("CLUSTER", "FAILOVER", "TAKEOVER")
-    world.run(3000)
+    perform(world, "kill node1 node2; wait 1000; send node0 CLUSTER FAILOVER TAKEOVER; wait 3000")
     for node in lost:
         survivor.command("CLUSTER", "FORGET", node.node_id)
     world.run(200)
     assert field(survivor, "state") == "member"
 
-    lose_disks(world, *lost)
+    lose_disks(*lost)
 
-    world.check_healed(LIMIT_MS)
-    world.history.check_end()
+    perform(world, f"{WHOLE}; expect-no-loss")
 
 
 @pytest.mark.slow
 def test_a_node_that_was_removed_in_its_absence_says_so() -> None:
-    world = formed(1, 2)
+    world = formed(3, 2)
     *others, node = world.nodes
     node.kill()
     for other in others:
@@ -219,148 +199,112 @@ def test_a_node_that_was_removed_in_its_absence_says_so() -> None:
 def test_a_durable_shard_returns_from_a_regular_stop_without_one_disk(
     files: dict[str, str], with_cluster: bool
 ) -> None:
-    world = formed(1, 2, cluster_node_timeout=15_000, **files)
+    world = formed(3, 2, cluster_node_timeout=15_000, **files)
     world.run(200)
     for node in world.nodes:
         if with_cluster:
             node.request([["CLIENT", "SETNAME", CLUSTER_STOPPER], ["SHUTDOWN", "SAVE", "NOW"]], lambda _replies: None)
         else:
             node.shut_down()
-    world.run_until(lambda: not any(node.is_running for node in world.nodes), 30_000)
-    world.empty_disk(next(node for node in world.nodes if node.state.myself.is_master))
+    perform(world, "expect nodes not-running 30_000")
+    master = next(node for node in world.nodes if node.state.myself.is_master)
 
-    world.heal()
-
-    world.run_until(world.is_whole, 5000)
-    world.history.check_end()
+    perform(world, f"erase {master}; start nodes; expect-whole 5000; expect-no-loss")
 
 
 @pytest.mark.slow
 def test_a_cluster_made_by_hand_gets_the_list_node_by_node_and_then_heals() -> None:
-    world = machines(3, 1)
-    members = world.settings.pop("cluster_members")
-    world.heal()
-    world.run(200)
-    with mock.patch.object(world, "is_healed", partial(World.is_healed, world)):
-        world.create_cluster(3, 1)
-
-    world.settings["cluster_members"] = members
+    world = World(1, appendfsync="always")
+    perform(world, "cluster 2 2 2; clients log; wait 50; writes off; list-members 6 1")
     for node in world.nodes:
-        node.kill()
-        node.start()
-        world.run(300)
-    world.check_healed(LIMIT_MS)
-    world.run(1000)
-    lose_disks(world, world.nodes[0])
+        perform(world, f"kill {node}; start {node}; wait 300")
+    perform(world, f"{WHOLE}; wait 1000")
 
-    world.check_healed(LIMIT_MS)
+    lose_disks(world.nodes[0])
+
+    perform(world, f"{WHOLE}; expect-no-loss")
 
 
 def test_in_a_list_of_addresses_an_empty_node_finds_its_former_self_after_a_swap() -> None:
-    world = machines(1, 2)
-    world.settings["cluster_members"] = " ".join(f"{node.ip}:{PORT}" for node in world.nodes)
-    world.heal()
-    world.run_until(world.is_whole, LIMIT_MS)
-    one, other = world.nodes[:2]
-    one.cut_power()
-    other.cut_power()
+    world = machines(3, 2)
+    give_list(world.nodes, " ".join(f"{node.ip}:{PORT}" for node in world.nodes))
+    perform(world, f"start nodes; {WHOLE}")
 
-    world.empty_disk(one)
-    world.move({one: other.ip, other: one.ip}, 0)
-    world.heal()
+    perform(world, "swap-addresses node0 node1; erase node0; start nodes")
 
-    world.check_healed(LIMIT_MS)
+    perform(world, WHOLE)
 
 
 @pytest.mark.slow
 def test_an_empty_node_at_the_outdated_address_of_a_silent_member_does_not_replace_it() -> None:
-    world = formed(3, 1)
+    world = formed(6, 1)
     moved, emptied = [node for node in world.nodes if node.state.myself.is_replica][:2]
-    moved.kill()
-    emptied.kill()
-    world.empty_disk(emptied)
-    with mock.patch.object(world, "publish"):
-        world.move({emptied: moved.ip, moved: world.new_address()}, 0)
+    outdated = dict(world.network.names)
+    perform(world, f"kill {moved} {emptied}; erase {emptied}")
+    move(world, {emptied: moved.ip, moved: "10.2.0.1"}, 0)
+    world.run(1)
+    world.network.names |= outdated
 
     emptied.start()
     world.run(5000)
 
     assert (field(emptied, "state"), field(emptied, "entry")) == ("empty", f"{moved.name}/{PORT}")
-    world.publish(moved, 0)
-    world.publish(emptied, 0)
-    world.heal()
-    world.check_healed(LIMIT_MS)
+    perform(world, f"hide-name nodes 0; start nodes; {WHOLE}")
 
 
 @pytest.mark.slow
 def test_an_empty_node_joins_neither_of_two_clusters_in_its_list() -> None:
-    world = machines(1, 2)
-    world.list_machines(6)
-    for index in range(6):
-        first = index // 3 * 3
-        world.own_settings[index] = {"cluster_members": " ".join(f"node{first + step}:{PORT}" for step in range(3))}
-    with mock.patch.object(world.checker, "note_working_masters"):  # Two clusters are meant here.
-        world.heal()
-        world.run_until(lambda: all(field(node, "state") == "member" for node in world.nodes), LIMIT_MS)
-        world.own_settings.clear()
-        for node in world.nodes:
-            node.command("CONFIG", "SET", "cluster-members", str(world.settings["cluster_members"]))
+    world = machines(6, 2)
+    both = str(world.nodes[0].directives["cluster_members"])
+    for half in (world.nodes[:3], world.nodes[3:]):
+        give_list(half, " ".join(f"{node}:{PORT}" for node in half))
+    perform(world, "start nodes")
+    world.run_until(lambda: all(field(node, "state") == "member" for node in world.nodes), LIMIT_MS)
+    give_list(world.nodes, both)
+    for node in world.nodes:
+        node.command("CONFIG", "SET", "cluster-members", both)
 
-        lose_disks(world, world.nodes[1])
+    lose_disks(world.nodes[1])
 
-        await_reason(world.nodes[1], "are in different clusters")
-        await_reason(world.nodes[0], "is in another cluster")
-        assert [len(node.state.nodes) for node in world.nodes] == [3, 1, 3, 3, 3, 3]
+    await_reason(world.nodes[1], "are in different clusters")
+    await_reason(world.nodes[0], "is in another cluster")
+    assert [len(node.state.nodes) for node in world.nodes] == [3, 1, 3, 3, 3, 3]
 
 
 @pytest.mark.slow
 def test_a_replica_that_restarts_without_the_address_of_its_emptied_master_is_elected() -> None:
-    world = formed(3, 1, cluster_node_timeout=15_000)
+    world = formed(6, 1, cluster_node_timeout=15_000)
     replica, other = [node for node in world.nodes if node.state.myself.is_replica][:2]
     other.kill()  # This delays the election.
-    former = replica.state.myself.master
-    assert former is not None
-    lose_disks(world, *(node for node in world.nodes if node.node_id == former.node_id))
+    lose_disks(replica.master)
     world.run_until(lambda: "noaddr" in replica.synced_nodes_conf(), LIMIT_MS)
     assert replica.state.myself.is_replica
 
     replica.kill()
-    world.heal()
 
-    world.check_healed(LIMIT_MS)
-    world.history.check_end()
+    perform(world, f"start nodes; {WHOLE}; expect-no-loss")
 
 
 def test_a_node_with_keys_is_not_taken_into_a_cluster() -> None:
     world = formed(3, 0)
     node = world.nodes[1]
-    writes = node.writes()
+    data = data_of(node)
     node.kill()
-    node.disk.write(f"{DIR}/nodes.conf", None)
+    node.disk.write(NODES_CONF, None)
     node.start()
 
     await_reason(node, "this node has keys or slots")
-    assert (node.writes(), len(node.state.nodes)) == (writes, 1)
+    assert (data_of(node), len(node.state.nodes)) == (data, 1)
 
 
 @pytest.mark.slow
 def test_new_members_form_a_shard_while_the_others_have_the_shorter_list() -> None:
-    world = formed(3, 1)
-    world.list_machines(7)
-    world.nodes[6].start()
+    world = formed(6, 1)
+    perform(world, "list-members 7 1; start node6")
     await_reason(world.nodes[6], "a new shard needs 2 new members, and the list has 1")
 
-    world.list_machines(8)
-    world.nodes[6].command("CONFIG", "SET", "cluster-members", str(world.settings["cluster_members"]))
-    world.nodes[7].start()
+    perform(world, "list-members 8 1; start node7")
+    world.nodes[6].command("CONFIG", "SET", "cluster-members", world.nodes[7].directives["cluster_members"])
 
-    world.check_healed(LIMIT_MS)
+    perform(world, WHOLE)
     assert [node.state.myself.slot_count for node in world.nodes[6:]] == [0, 0]
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("scenario", "seed"), [("founding", 90), ("founding", 132), ("founding", 20976), ("healing", 1), ("in-time", 1)]
-)
-def test_a_cluster_forms_among_faults(scenario: str, seed: int) -> None:
-    run(plan_run(f"members-{scenario}", seed))

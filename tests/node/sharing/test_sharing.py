@@ -11,26 +11,24 @@ import pytest
 
 from cluster.acl.passwords import hash_password
 from cluster.gossip.messages import MessageType
-from cluster.simulation.base import AnySimulation
-from cluster.simulation.clients.connection import Connection, Reply, Word
-from cluster.simulation.durable.world import DurableWorld
-from cluster.simulation.judges.sharing import USERS_FILE
-from cluster.simulation.machines.node import NODES_CONF, SimulatedNode
-from cluster.simulation.machines.server import DIR, PLAIN_PORT, PORT
-from cluster.simulation.sharing.steps import library
-from cluster.simulation.world import World
+from cluster.simulation.swarm.clients.connection import Connection, Reply, Word
+from cluster.simulation.swarm.judge.sharing import USERS_FILE
+from cluster.simulation.swarm.machines.node import NODES_CONF, PLAIN_PORT, PORT, Node
+from cluster.simulation.swarm.steps.sharing import library
+from cluster.simulation.swarm.story import perform
+from cluster.simulation.swarm.world import World
 
 FORMER = ["AUTH", "former", "one"]
 
 
-def start(masters: int = 1, replicas: int = 2, kind: type[World] = World, **settings: int | bool | str) -> World:
+def start(masters: int = 1, replicas: int = 2, **settings: int | bool | str) -> World:
     shared = {"cluster_share_users": True, "cluster_share_functions": True, "user": "former on >one ~* +@all"}
-    world = kind(1, 0, **shared | settings)
+    world = World(1, **shared | settings)
     world.start_cluster(masters, replicas)
     return world
 
 
-def step_until(world: AnySimulation, condition: Callable[[], bool]) -> None:
+def step_until(world: World, condition: Callable[[], bool]) -> None:
     """Advance the time to the millisecond in which the condition is true."""
     end_ms = world.now_ms + 6000
     while not condition():
@@ -38,34 +36,39 @@ def step_until(world: AnySimulation, condition: Callable[[], bool]) -> None:
         world.run(1)
 
 
-def send(node: SimulatedNode, *requests: list[Any], port: int = PORT, link: Connection | None = None) -> list[Reply]:
+def send(node: Node, *requests: list[Any], port: int = PORT, link: Connection | None = None) -> list[Reply]:
     """Send requests on a new connection. The list gets the replies when all have come."""
     replies: list[Reply] = []
     (link or Connection(node, port)).send(list(requests), replies.extend)
     return replies
 
 
-def ask(node: SimulatedNode, *requests: list[Any], port: int = PORT, link: Connection | None = None) -> Any:
+def ask(node: Node, *requests: list[Any], port: int = PORT, link: Connection | None = None) -> Any:
     """Return the last reply at the moment at which it comes. An error is its first word."""
     replies = send(node, *requests, port=port, link=link)
     step_until(node.world, lambda: bool(replies))
     return str(replies[-1]).split()[0] if isinstance(replies[-1], Exception) else replies[-1]
 
 
-def do(node: SimulatedNode, *words: Word) -> Any:
+def do(node: Node, *words: Word) -> Any:
     return ask(node, list(words))
 
 
-def has_user(node: SimulatedNode, name: bytes) -> bool:
+def until_equal(world: World) -> None:
+    """Wait until all nodes have the same users and libraries."""
+    world.run_while(world.judge.sharing.unrest, limit_ms=5000)
+
+
+def has_user(node: Node, name: bytes) -> bool:
     return node.server.acl.find(name) is not None
 
 
-def until_started(node: SimulatedNode) -> None:
+def until_started(node: Node) -> None:
     node.start()
     step_until(node.world, lambda: not node.is_starting)
 
 
-def join(node: SimulatedNode, master: SimulatedNode) -> None:
+def join(node: Node, master: Node) -> None:
     node.world.run_until(lambda: not node.is_starting, 1000)
     do(node, "CLUSTER", "MEET", master.ip, PORT)
     node.world.run_until(lambda: master.node_id in node.state.nodes and node.node_id in master.state.nodes, 5000)
@@ -92,29 +95,28 @@ def test_all_nodes_have_a_change_at_its_reply_and_close_the_sessions_of_a_delete
     assert world.nodes[0].state.messages_sent[MessageType.MODULE] == sent  # Nodes with equal records send nothing.
 
 
-def _restart(node: SimulatedNode) -> Callable[[], None]:
+def _restart(node: Node) -> Callable[[], None]:
     node.kill()
     return lambda: until_started(node)
 
 
-def _old_files(node: SimulatedNode) -> Callable[[], None]:
-    node.back_up()
+def _old_files(node: Node) -> Callable[[], None]:
+    perform(node.world, f"copy-folder {node}")
 
     def back() -> None:
-        node.kill()
-        node.restore()
+        perform(node.world, f"kill {node}; put-back {node}")
         until_started(node)
 
     return back
 
 
-def _no_file(node: SimulatedNode) -> Callable[[], None]:
+def _no_file(node: Node) -> Callable[[], None]:
     node.kill()
     node.disk.write(USERS_FILE, None)
     return lambda: until_started(node)
 
 
-def _pause(node: SimulatedNode) -> Callable[[], None]:
+def _pause(node: Node) -> Callable[[], None]:
     node.world.partition([node])  # No note waits in its sockets.
     node.stop()
     node.world.run(1500)
@@ -126,7 +128,7 @@ def _pause(node: SimulatedNode) -> Callable[[], None]:
     return back
 
 
-def _partition(node: SimulatedNode) -> Callable[[], None]:
+def _partition(node: Node) -> Callable[[], None]:
     node.world.partition([node])
     node.world.run(2500)
 
@@ -140,7 +142,7 @@ def _partition(node: SimulatedNode) -> Callable[[], None]:
 
 @pytest.mark.parametrize("go_away", [_restart, _old_files, _no_file, _pause, _partition])
 def test_a_node_that_was_away_refuses_a_deleted_user_from_its_first_request(
-    go_away: Callable[[SimulatedNode], Callable[[], None]],
+    go_away: Callable[[Node], Callable[[], None]],
 ) -> None:
     world = start()
     world.network.delay_ms = (5, 5)
@@ -154,7 +156,7 @@ def test_a_node_that_was_away_refuses_a_deleted_user_from_its_first_request(
     replies = send(away, FORMER, ["AUTH", "default", "any"], ["ECHO", "x" * 20_000])
     world.run_until(lambda: bool(replies), 2000)
     assert "WRONGPASS" in str(replies[0]) and len(replies[2]) == 20_000
-    world.shared.check_end()
+    until_equal(world)
     assert not has_user(master, b"former")
 
 
@@ -167,7 +169,7 @@ def test_a_change_on_a_node_that_is_cut_off_loses_against_a_deletion() -> None:
 
     world.mend_network()
 
-    world.shared.check_end()
+    until_equal(world)
     assert (has_user(master, b"former"), has_user(master, b"new")) == (False, True)
 
 
@@ -176,11 +178,10 @@ def test_an_emptied_disk_and_a_node_of_another_cluster_bring_no_user_back() -> N
     master, emptied, moved = world.nodes
     for words in (["DELUSER", "former"], ["SETUSER", "former"], ["DELUSER", "former"]):
         do(master, "ACL", *words)
-    emptied.kill()
-    emptied.disk.replace_files(DIR, {})
+    perform(world, f"kill {emptied}; erase {emptied}")
     until_started(emptied)
     assert has_user(emptied, b"former")
-    world.reject([moved], to_side_only=False, resets=True)
+    perform(world, f"reject {moved}")
     for words in (["SETUSER", "former"], ["DELUSER", "former"], ["SETUSER", "former"]):
         do(moved, "ACL", *words)
     assert do(moved, "CLUSTER", "RESET", "HARD") == b"OK"
@@ -235,7 +236,7 @@ def test_a_disk_that_fails_refuses_changes_and_still_takes_those_of_others() -> 
     assert not has_user(master, b"former")
 
     master.repair_disk()
-    world.shared.check_end()
+    until_equal(world)
 
 
 def test_a_damaged_file_ends_the_start_with_the_remedy() -> None:
@@ -244,7 +245,7 @@ def test_a_damaged_file_ends_the_start_with_the_remedy() -> None:
     node.kill()
     node.disk.write(USERS_FILE, b"[[")
 
-    world.checker.on_exit = Mock()  # type: ignore[method-assign]
+    world.judge.ended = Mock()  # type: ignore[method-assign]  # The exit is meant.
 
     until_started(node)
 
@@ -253,9 +254,8 @@ def test_a_damaged_file_ends_the_start_with_the_remedy() -> None:
 
 
 def test_in_a_durable_shard_ok_needs_the_disks_of_a_majority() -> None:
-    world = start(kind=DurableWorld)
+    world = start(durable_writes="yes", appendfsync="always")
     master, one, two = world.nodes
-    world.run_until(lambda: len(master.state.durable_members) == 3, 5000)
     two.kill()
     assert do(master, "ACL", "SETUSER", "app") == b"OK"
     assert b'"app"' in (one.disk.read(USERS_FILE, is_synced=True) or b"")
@@ -279,7 +279,7 @@ def test_replication_and_the_plain_port_outlast_a_new_password_and_a_restart_wit
         node.kill()
     for node in world.nodes:
         node.start()
-    world.run_until(lambda: world.is_healed() and replica.replication.state.link_up, 5000)
+    world.run_until(lambda: world.is_calm() and replica.replication.state.link_up, 5000)
 
     assert ask(replica, ["AUTH", "new"], ["INCR", "k"], port=PLAIN_PORT) == 3
     assert [ask(node, ["AUTH", "old"]) for node in world.nodes] == ["WRONGPASS"] * 3
@@ -294,7 +294,7 @@ def test_the_log_names_a_configured_user_that_is_ignored(token: str) -> None:
 
     def warnings_after_restart(**settings: str) -> list[str]:
         replica.kill()
-        world.own_settings[replica.index] = dict(settings)
+        replica.directives |= settings
         until_started(replica)
         assert ask(replica, ["AUTH", "old"]) == b"OK"
         return [line for line in replica.log if "This node ignores what requirepass" in line]
@@ -308,9 +308,9 @@ def test_a_first_password_in_the_files_protects_the_cluster_and_a_missing_one_do
     world = start()
     master, edited, _ = world.nodes
     edited.kill()
-    world.own_settings[edited.index] = {"requirepass": "first"}
+    edited.directives |= {"requirepass": "first"}
     until_started(edited)
-    world.shared.check_end()
+    until_equal(world)
     master.kill()
     until_started(master)
 
@@ -332,7 +332,7 @@ def test_a_pipeline_of_wrong_passwords_does_not_stall_a_node_that_salts_them(log
 
 
 def test_a_promoted_replica_does_not_wait_for_its_lost_master() -> None:
-    world = start(kind=DurableWorld)
+    world = start(durable_writes="yes", appendfsync="always")
     master = world.nodes[0]
     world.run(1000)
     world.partition([master])
@@ -356,7 +356,7 @@ def test_a_whole_move_needs_no_masterauth() -> None:
 @pytest.mark.parametrize("token", ["", "0123456789abcdef"])
 def test_the_hash_of_a_password_crosses_only_a_protected_bus(token: str) -> None:
     settings = {"cluster_token": token} if token else {}
-    world = World(1, 0, cluster_share_users=True, requirepass="configured", **settings)
+    world = World(1, cluster_share_users=True, requirepass="configured", **settings)
     crossed, tamper = bytearray(), world.network.tamper
     assert tamper is not None
     world.network.tamper = lambda end, data: crossed.extend(data if end.port != PORT else b"") or tamper(end, data)
@@ -381,7 +381,7 @@ def test_a_local_user_lets_an_operator_in_who_has_lost_all_passwords() -> None:
     master, replica, _ = world.nodes
     do(master, "ACL", "SETUSER", "default", "off")
     replica.kill()
-    world.own_settings[replica.index] = {"user": "local:admin on >rescue +@all"}
+    replica.directives |= {"user": "local:admin on >rescue +@all"}
     until_started(replica)
 
     assert ask(replica, ["AUTH", "local:admin", "rescue"], ["ACL", "SETUSER", "default", "on"]) == b"OK"
@@ -389,12 +389,12 @@ def test_a_local_user_lets_an_operator_in_who_has_lost_all_passwords() -> None:
 
 
 def test_acl_load_changes_the_cluster_and_an_old_file_at_a_start_does_not() -> None:
-    world = World(1, 0, cluster_share_users=True)
+    world = World(1, cluster_share_users=True)
     world.start_cluster(1, 1)
     master, replica = world.nodes
     replica.kill()
     replica.disk.write("/etc/users.acl", b"user kept on nopass\nuser former on nopass\n")
-    world.own_settings[replica.index] = {"aclfile": "/etc/users.acl"}
+    replica.directives |= {"aclfile": "/etc/users.acl"}
     until_started(replica)
     assert do(replica, "ACL", "DELUSER", "former") == 1
     replica.kill()
@@ -408,10 +408,10 @@ def test_acl_load_changes_the_cluster_and_an_old_file_at_a_start_does_not() -> N
 
 
 def test_nodes_without_the_directive_are_left_alone() -> None:
-    world = World(1, 0, cluster_share_users=True, requirepass="old", masterauth="old")
-    world.own_settings = {0: {"cluster_share_users": False}, 2: {"cluster_share_users": False}}
-    world.own_settings[2] |= {"cluster_share_functions": True}
-    world.start_cluster(1, 2)
+    world = World(1, cluster_share_users=True, requirepass="old", masterauth="old")
+    perform(world, "cluster 3; kill node0 node2; set node0 node2 cluster-share-users no")
+    world.nodes[0].disk.write(USERS_FILE, None)
+    perform(world, "set node2 cluster-share-functions yes; start nodes; check")
     without, sharing, other_kind = world.nodes
     began_ms = world.now_ms
 
@@ -430,7 +430,7 @@ def test_every_change_of_libraries_holds_on_all_masters_their_replicas_and_later
 
     def holds(*sources: str) -> bool:
         is_at_once = sorted(one.server.scripting.functions.sources()) == sorted(map(str.encode, sources))
-        world.shared.check_end()
+        until_equal(world)
         return is_at_once
 
     assert do(two, "FUNCTION", "LOAD", first) == b"a" and holds(first)
@@ -444,7 +444,7 @@ def test_every_change_of_libraries_holds_on_all_masters_their_replicas_and_later
     until_started(one)  # Its append-only file has the deleted library.
     join(world.add_node(), two)
 
-    world.run_until(world.is_healed, 5000)
+    world.run_until(world.is_calm, 5000)
     assert holds(second)
 
 
@@ -467,7 +467,7 @@ def test_a_repeated_change_that_brings_a_master_up_to_date_reaches_its_replica_o
 
     assert ask(two, ["CLIENT", "UNPAUSE"], ["FUNCTION", "LOAD", library("a", "f")]) == b"a"
 
-    world.shared.check_end()
+    until_equal(world)
     assert not any("CRITICAL" in line for node in world.nodes for line in node.log)
 
 
@@ -478,7 +478,7 @@ def test_concurrent_libraries_with_the_same_function_end_the_same() -> None:
     send(one, ["FUNCTION", "LOAD", library("b", "f")])
     assert do(two, "FUNCTION", "LOAD", library("a", "f")) == b"a"
 
-    world.shared.check_end()
+    until_equal(world)
     assert one.server.scripting.functions.sources() == [library("a", "f").encode()]
     assert do(one, "FUNCTION", "FLUSH") == b"OK"
     world.run(600)

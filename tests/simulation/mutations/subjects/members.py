@@ -10,7 +10,6 @@ MUTATIONS = [
         "    if gaps := survey.gaps() * (len(survey.answers) < max(count - 1, 3)):  # A silent",
         "the first member founds a cluster without those that start later",
         "members-in-time",
-        7,
     ),
     Mutation(
         "heir-takes-slots-of-replica",
