@@ -59,7 +59,7 @@ def _plan(world: World, nodes: list[Node], what: int | str) -> Order | None:
             return None
         nodes, slots = [world.last_order.source], world.last_order.slots
     else:
-        slots = 1 << (what if isinstance(what, int) else _draw_slot(world))
+        slots = 1 << (what if isinstance(what, int) else _draw_slot(world, nodes))
     source = world.owner_of(lowest_slot(slots))
     if source is None:
         return None
@@ -76,11 +76,15 @@ def _plan(world: World, nodes: list[Node], what: int | str) -> Order | None:
     return order
 
 
-def _draw_slot(world: World) -> int:
+def _draw_slot(world: World, targets: list[Node]) -> int:
     """Return a slot in use. Mostly it is of a shard with an absent node, which then keeps outdated keys."""
-    mates = [node for absent in world.away for node in world.shard_of(absent)]
-    near = [slot for slot in world.slots if world.owner_of(slot) in mates]
-    return world.rng.choice(world.slots + 3 * near)
+
+    def slots_of(nodes: list[Node]) -> list[int]:
+        mates = [mate for node in nodes for mate in world.shard_of(node)]
+        return [slot for slot in world.slots if world.owner_of(slot) in mates]
+
+    slots = [slot for slot in world.slots + 3 * slots_of(world.away) if slot not in slots_of(targets)]
+    return world.rng.choice(slots or world.slots)
 
 
 # -- whole moves ----------------------------------------------------------------------------------------
@@ -250,9 +254,10 @@ def _move_keys(source: Node, target: Node, slot: int) -> Iterator[Wait]:
         yield from _open(source, target, slot)
         while keys := (yield from _ask(source, "CLUSTER", "GETKEYSINSLOT", slot, KEYS_AT_ONCE)):
             yield from _ask(source, "MIGRATE", target.ip, PORT, "", 0, MIGRATE_MS, "REPLACE", "KEYS", *keys)
-        greatest_epoch = target.state.max_epoch()
+        greatest = target.state.max_epoch()
+        least_epoch = greatest if target.state.myself.config_epoch == greatest else greatest + 1
         yield from _ask(target, "CLUSTER", "SETSLOT", slot, "NODE", target.node_id)
-        if target.state.myself.config_epoch < greatest_epoch:
+        if target.state.myself.config_epoch < least_epoch:
             target.world.fail(f"{target} claims the imported slot {slot}, and not under the greatest epoch")
     if source.is_master:  # A master can follow the target of its last slot.
         yield from _ask(source, "CLUSTER", "SETSLOT", slot, "NODE", target.node_id)

@@ -6,9 +6,27 @@ from typing import Final
 
 from cluster.simulation.swarm.tables.row import Chore
 
+USUAL_STATES: Final = (
+    "export:connecting|export:snapshotting|export:replicating|export:waiting-to-pause|export:paused|"
+    "export:recording-grant|export:granted|export:deleting|import:receiving|import:catching-up|"
+    "import:waiting-for-paused|import:recording-keys|import:requested|import:claimed|import:confirming"
+)
+"""The states of a whole move without faults."""
+_IN_A_MOVE: Final = f"until-move {USUAL_STATES}|import:requested|export:granted|import:claimed|import:confirming"
+"""A wait for one of them. Those in which the slots change hands count twice."""
+_MOVED: Final = "until-move end 3000"
+_SLOWED: Final = "until-move export:snapshotting; hold-back source moves 200..600"
+_STAYING: Final = "cluster-allow-replica-migration no"
+
+
+def _move(steps: str, needs: str = "", weight: float = 1) -> Chore:
+    """Return a chore with whole moves, whose faults wait for a state of the first move."""
+    return Chore(steps, "moving", f"shards {needs}", weight, _IN_A_MOVE)
+
+
 CHORES: Final = {
     "no-chore": Chore("wait 300..800", weight=3),
-    "reshard": Chore("reshard", needs="shards", weight=6),
+    "reshard": _move("reshard", weight=6),
     "failover": Chore(
         "hurry 300; wait 20..100; send any-replica CLUSTER FAILOVER; wait 400", needs="cluster", weight=2
     ),
@@ -43,6 +61,7 @@ CHORES: Final = {
         moments="name any-replica =y; until y received|loading|in-step 600; name y|master-of-y ={x}",
         weight=2,
     ),
+    "flush": Chore("flush any-master", needs="!blow", weight=0.7),
     "emptied-master": Chore(
         "name any-ordinary-master =m; name replicas-of-m =stale; lock-out|kill|stop stale; writes off; flush m;"
         "kill|stop|cut-power m; start m; wait 0|300; start stale; let-in stale; wait 1500; writes on",
@@ -76,5 +95,25 @@ CHORES: Final = {
         needs="indexes",
         weight=2,
     ),
-    "flush": Chore("flush any-master", needs="!blow", weight=0.7),
+    # Moves by hand
+    "whole-move": _move(f"migrate; {_MOVED}", weight=3),
+    "long-move": _move(f"migrate; {_SLOWED}; {_MOVED}", weight=3),
+    "evicting-move": _move(f"migrate; {_SLOWED}; wait 100; evict source|target; {_MOVED}", "maxmemory", weight=10),
+    "there-and-back": _move(f"migrate; {_MOVED}; hurry 200 60; wait 250; migrate back; {_MOVED}", weight=3),
+    "cancelled-move": _move(f"migrate; {_IN_A_MOVE}; send source CLUSTER CANCELSLOTMIGRATIONS; {_MOVED}"),
+    "flushed-move": _move(f"migrate; {_IN_A_MOVE}; flush source|target; {_MOVED}", "!blow"),
+    # The source stays a shard of its own, because other rows count on the shape.
+    "drain": _move(
+        f"set {_STAYING}; send nodes CONFIG SET {_STAYING}; migrate every-slot; heal; migrate back; {_MOVED}",
+        "!absence",
+        weight=0.7,
+    ),
+    "sure-move": _move("migrate; heal; expect-moved", weight=0),
+    "forgetful-move": _move(
+        f"migrate; {_IN_A_MOVE}; send source CLUSTER FORGET id:target; {_MOVED}", "!absence", weight=0
+    ),
+    # As in Redis, a fault can leave a key at both masters or at none, and older files keep moved keys for `fix`.
+    "move-keys": Chore(
+        "hurry 100 20; move-keys", needs="shards aof-always|no-files !blow !away-older-folder !older-folder-at-once"
+    ),
 }

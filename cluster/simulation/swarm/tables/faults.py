@@ -88,6 +88,17 @@ FAULTS: Final = {
         needs="votes",
         weight=0.7,
     ),
+    # Whole moves
+    "held-back-link": Fault("hold-back {x} moves|stream 100..1500", "wait 0", "any-master", needs="moving", weight=3),
+    "lagging-successor": Fault(
+        "hold-back {x} stream 1500; wait 5|50|200; kill {x}", "start {x}", "any-master", needs="moving", weight=2
+    ),
+    "failover-in-a-move": Fault("send replica-of-{x} CLUSTER FAILOVER", "wait 0", needs="moving", weight=2),
+    "bumped-epoch": Fault("send {x} CLUSTER BUMPEPOCH", "wait 0", "any-master", needs="moving"),
+    "copy-in-a-move": Fault("new-history {x}", "kill {x}; start {x}", "any-master", needs="moving"),
+    "save-in-a-move": Fault(
+        "send {x} BGSAVE|BGREWRITEAOF; wait 0|250; kill {x}", "start {x}", "any-master", needs="moving files"
+    ),
     # Disks
     "full-disk": Fault("fill-disk {x} 0|30|2000", "repair-disk {x}; wait 0|1200; kill {x}; start {x}", needs="files"),
     "broken-disk": Fault("break-disk {x}", "repair-disk {x}", needs="files", weight=0.5),
@@ -124,6 +135,16 @@ FAULTS: Final = {
     ),
     "away-without-data": Fault(
         f"{_STOP}; leave {{x}}", "erase {x} data; come-back {x}", "any-spare-node", "absence", "!blow files"
+    ),
+    # The node learns the present slots of its master, and takes over before it has any of that master's writes.
+    "away-then-promoted": Fault(
+        f"{_STOP}; leave {{x}}",
+        "name master-of-{x} ={x}m; send {x}m CLIENT PAUSE 3000; come-back {x}; until {x} ready; wait 300;"
+        "kill {x}m; send {x} CLUSTER FAILOVER TAKEOVER; wait 100; start {x}m",
+        "any-spare-node",
+        "absence",
+        "!blow files moving !durable",
+        weight=4,
     ),
     "older-folder-at-once": Fault(
         "copy-folder {x}",
