@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
-from functools import partial
-
 import pytest
 
-from cluster.simulation.machines.node import SimulatedNode
-from cluster.simulation.machines.server import DIR, PORT, Configuration
-from cluster.simulation.operators.key_by_key import KeyByKeyMove
-from cluster.simulation.world import World
+from cluster.simulation.swarm.machines.node import DIR, PORT, Configuration, Node
+from cluster.simulation.swarm.story import perform
+from cluster.simulation.swarm.world import World
 
 pytestmark = pytest.mark.slow
 
 MOVED_KEY, MOVED_SLOT = "{b}deleted", 3300
 KEPT_KEY, KEPT_SLOT = "{f}kept", 3168
-LIMIT_MS = 20_000
+GONE_MS = 2000
+"""After this time, a master does not wait for a replica that is away."""
 FILES: dict[str, Configuration] = {"snapshot": {"appendonly": False, "save": "3600 1"}, "aof": {"appendonly": True}}
 
 both_moves = pytest.mark.parametrize("how", ["key-by-key", "whole"])
@@ -25,34 +23,29 @@ both_files = pytest.mark.parametrize("files", FILES)
 class Story:
     """Three shards. The first has a key in a slot that moves to the second shard, and a key in a slot that stays."""
 
-    def __init__(self, files: str, how: str) -> None:
+    def __init__(self, files: str, how: str, shards: str = "2 1 1") -> None:
         self.how = how
-        self.world = world = World(1, 0, cluster_node_timeout=3000, **FILES[files])
-        world.start_cluster(3, 1)
-        self.master, self.target, self.third, self.replica = world.nodes[:4]
+        self.world = world = World(1, **FILES[files])
+        perform(world, f"cluster {shards}")
+        self.master, self.target, _, self.replica = world.nodes[:4]
         self.master.command("SET", MOVED_KEY, "old")
         self.master.command("SET", KEPT_KEY, "old")
-        world.run(1500)
+        world.run(600)  # The nodes tell each other their offsets.
         self.master.command("SAVE")
         self.replica.command("SAVE")
 
-    def move(self, source: SimulatedNode, target: SimulatedNode) -> None:
-        if self.how == "whole":
-            source.command("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", MOVED_SLOT, MOVED_SLOT, "NODE", target.node_id)
-        else:
-            KeyByKeyMove(self.world, MOVED_SLOT, source, target).run()
-        self.world.run_until(lambda: target.serves(MOVED_SLOT) and not source.serves(MOVED_SLOT), LIMIT_MS)
-        self.world.run_until(lambda: not self.world.moving_slots and not source.state.moves.moving, LIMIT_MS)
+    def move_to(self, target: Node) -> None:
+        order = "migrate" if self.how == "whole" else "move-keys"
+        perform(self.world, f"{order} {target} {MOVED_SLOT}; expect-moved; wait 20")
 
-    def move_away_and_delete(self, source: SimulatedNode) -> None:
-        self.move(source, self.target)
+    def move_away_and_delete(self) -> None:
+        self.move_to(self.target)
         assert self.target.command("DEL", MOVED_KEY) == 1
 
-    def stop(self, node: SimulatedNode) -> None:
-        node.shut_down()
-        self.world.run_until(lambda: not node.is_running, LIMIT_MS)
+    def stop(self, node: Node) -> None:
+        perform(self.world, f"stop {node}")
 
-    def start(self, node: SimulatedNode, *, hears_first: SimulatedNode | None = None) -> None:
+    def start(self, node: Node, *, hears_first: Node | None = None) -> None:
         others = [each for each in self.world.nodes if hears_first and each not in (node, hears_first)]
         cuts = {pair for other in others for pair in ((node.ip, other.ip), (other.ip, node.ip))}
         self.world.network.cut |= cuts
@@ -61,15 +54,15 @@ class Story:
         self.world.network.cut -= cuts
 
     def promote_replica(self) -> None:
-        self.world.run_until(lambda: self.replica.state.owners[MOVED_SLOT].node_id == self.target.node_id, LIMIT_MS)
+        self.world.run_until(lambda: self.replica.state.owners[MOVED_SLOT].node_id == self.target.node_id)
         self.replica.command("CLUSTER", "FAILOVER", "TAKEOVER")
-        self.world.run_until(lambda: self.replica.serves(KEPT_SLOT), LIMIT_MS)
+        self.world.run_until(lambda: self.replica.serves(KEPT_SLOT))
 
-    def check_return_of_slot(self, master: SimulatedNode) -> None:
+    def check_return_of_slot(self, master: Node) -> None:
         self.world.run(500)
-        self.world.run_until(lambda: master.serves(KEPT_SLOT) and self.target.serves(MOVED_SLOT), LIMIT_MS)
+        self.world.run_until(lambda: master.serves(KEPT_SLOT) and self.target.serves(MOVED_SLOT))
         assert not master.state.importing, "fix would move the old keys to the owner"
-        self.move(self.target, master)
+        self.move_to(master)
         assert master.command("GET", KEPT_KEY) == b"old"
         assert master.command("GET", MOVED_KEY) is None
 
@@ -80,15 +73,15 @@ class Story:
 def test_a_master_with_a_folder_from_before_the_move_keeps_its_other_keys(files: str, how: str, first: str) -> None:
     story = Story(files, how)
     master, replica = story.master, story.replica
-    master.back_up()
-    story.move_away_and_delete(master)
+    perform(story.world, "copy-folder node0")
+    story.move_away_and_delete()
     master.command("SET", KEPT_KEY, "newer than the backup")
     story.stop(master)
-    master.restore()
+    perform(story.world, "put-back node0")
 
     story.start(master, hears_first=getattr(story, first))
 
-    story.world.run_until(lambda: replica.state.myself.is_replica and replica.replication.state.link_up, LIMIT_MS)
+    story.world.run_until(lambda: replica.state.myself.is_replica and replica.replication.state.link_up)
     assert replica.command("CLUSTER", "GETKEYSINSLOT", KEPT_SLOT, 10) == [KEPT_KEY.encode()]
     story.check_return_of_slot(master)
 
@@ -96,10 +89,9 @@ def test_a_master_with_a_folder_from_before_the_move_keeps_its_other_keys(files:
 def test_a_master_that_takes_its_role_back_with_an_old_snapshot_drops_the_keys_of_a_whole_move() -> None:
     story = Story("snapshot", "whole")
     master, backup = story.master, story.master.disk.read(f"{DIR}/dump.rdb")
-    story.move_away_and_delete(master)
+    story.move_away_and_delete()
     story.stop(master)
     master.disk.write(f"{DIR}/dump.rdb", backup)
-    story.world.history.restored(master)
 
     story.start(master)
 
@@ -107,20 +99,20 @@ def test_a_master_that_takes_its_role_back_with_an_old_snapshot_drops_the_keys_o
 
 
 def test_masters_that_are_all_restored_from_before_a_move_key_by_key_keep_its_keys_for_fix() -> None:
-    story = Story("snapshot", "key-by-key")
+    story = Story("snapshot", "key-by-key", "2 2 1")
     source, target = story.master, story.target
     target.command("SET", "{c}own", "old")
     target.command("SAVE")
     backups = {node: node.disk.read(f"{DIR}/dump.rdb") for node in (source, target)}
-    story.move(source, target)
+    story.move_to(target)
 
     for node, slot in ((source, KEPT_SLOT), (target, MOVED_SLOT)):
         story.stop(node)
         node.disk.write(f"{DIR}/dump.rdb", backups[node])
-        story.world.history.restored(node)
         story.start(node)
-        story.world.run_until(partial(node.serves, slot), LIMIT_MS)
-    story.world.run(5000)
+        perform(story.world, f"expect-service {slot} 6000")
+        assert node.serves(slot)
+    story.world.run(2500)
 
     assert target.command("GET", MOVED_KEY) is None
     assert source.command("CLUSTER", "GETKEYSINSLOT", MOVED_SLOT, 10) == [MOVED_KEY.encode()]
@@ -137,9 +129,9 @@ def test_a_replica_that_missed_the_move_drops_the_moved_keys_as_master(files: st
     if absence == "down":
         story.stop(replica)
     else:
-        story.world.network.cut |= {(master.ip, replica.ip), (replica.ip, master.ip)}
-    story.world.run(5000)
-    story.move_away_and_delete(master)
+        perform(story.world, f"cut {master} {replica}")
+    story.world.run(GONE_MS)
+    story.move_away_and_delete()
     master.kill()
     if absence == "down":
         story.start(replica)
@@ -157,15 +149,15 @@ def test_the_same_for_a_replica_that_has_seen_the_move_begin(how: str) -> None:
         master.command("DEBUG", "SLOTMIGRATION", "PREVENT-PAUSE", 1)
         master.command("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", MOVED_SLOT, MOVED_SLOT, "NODE", target.node_id)
     else:
-        KeyByKeyMove(story.world, MOVED_SLOT, master, target).open()
-    story.world.run_until(lambda: bool(replica.state.moves.moving or replica.state.migrating), LIMIT_MS)
+        perform(story.world, f"open-slot node1 {MOVED_SLOT}")
+    story.world.run_until(lambda: bool(replica.state.moves.moving or replica.state.migrating))
     story.stop(replica)
-    story.world.run(5000)
+    story.world.run(GONE_MS)
     if how == "whole":
         master.command("DEBUG", "SLOTMIGRATION", "PREVENT-PAUSE", 0)
     else:
-        KeyByKeyMove(story.world, MOVED_SLOT, master, target).run()
-    story.world.run_until(lambda: target.serves(MOVED_SLOT), LIMIT_MS)
+        story.move_to(target)
+    story.world.run_until(lambda: target.serves(MOVED_SLOT))
     assert target.command("DEL", MOVED_KEY) == 1
     story.world.run(500)
     master.kill()
@@ -180,8 +172,8 @@ def test_the_same_for_a_replica_that_has_seen_the_move_begin(how: str) -> None:
 def test_the_keys_stay_away_if_the_new_master_restarts_from_its_old_snapshot(how: str) -> None:
     story = Story("snapshot", how)
     story.stop(story.replica)
-    story.world.run(5000)
-    story.move_away_and_delete(story.master)
+    story.world.run(GONE_MS)
+    story.move_away_and_delete()
     story.master.kill()
     story.start(story.replica)
     story.promote_replica()
@@ -198,11 +190,11 @@ def test_a_replaced_master_that_missed_the_move_can_lead_again(how: str, first: 
     story = Story("aof", how)
     master, replica = story.master, story.replica
     master.kill()
-    story.world.run_until(lambda: replica.serves(KEPT_SLOT) and story.target.serves(6000), LIMIT_MS)
-    story.move_away_and_delete(replica)
+    story.world.run_until(lambda: replica.serves(KEPT_SLOT) and story.target.serves(6000))
+    story.move_away_and_delete()
     story.world.network.closed_ports.add((replica.ip, PORT))
     story.start(master, hears_first=getattr(story, first))
-    story.world.run_until(lambda: master.state.myself.is_replica, LIMIT_MS)
+    story.world.run_until(lambda: master.state.myself.is_replica)
     replica.kill()
 
     master.command("CLUSTER", "FAILOVER", "TAKEOVER")

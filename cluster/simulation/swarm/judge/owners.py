@@ -45,6 +45,8 @@ class Owners(Rule):
         self.of: dict[int, Owner] = {}
         self.loaded: dict[Node, Versions] = {}
         """The versions that each server has surely loaded at its last start."""
+        self.restored: set[Node] = set()
+        """The nodes that have started with an operator's files since the world was last at rest."""
         self._claims: dict[Node, Claim] = defaultdict(Claim)
         self._importers: dict[int, Node] = {}
         """The masters that have imported slots key by key. They hold some items before they own the slot."""
@@ -62,6 +64,8 @@ class Owners(Rule):
                 judge.replies.begin_side_line(item, node)  # No majority tells it of its successor.
         self.loaded[node] = judge.files[node].versions
         self._emptied.pop(node, None)
+        if judge.files[node].is_edited:
+            self.restored.add(node)
         if window := window_of_start(judge, node):
             if heirs := self._heirs_of_emptied(node):
                 self._emptied[node] = window, heirs
@@ -179,6 +183,7 @@ class Owners(Rule):
                     self._open(window, heir, self._items_in(slot))
 
     def at_rest(self) -> None:
+        self.restored.clear()
         self._importers = {slot: node for slot, node in self._importers.items() if slot in node.state.importing}
 
     # -- items ------------------------------------------------------------------------------------------

@@ -108,8 +108,9 @@ def window_of_move(judge: Judge, slot: int, former: Node, heir: Node) -> str | N
     """Return the window of a slot that passes to another shard, or None. All must remain that ``heir`` has."""
     if (grant := judge.moves.grants.get(slot)) is not None and grant.is_shaken:
         return "shaken move"  # A master has failed while both shards had the keys, and either copy can win.
-    # An operator has given both masters files from before the move.
-    return "other files" if judge.files[former].is_edited and judge.files[heir].is_edited else None
+    # An operator has given both shards files from before the move.
+    are_restored = (judge.owners.restored.intersection(judge.world.shard_of(node)) for node in (former, heir))
+    return "other files" if all(are_restored) else None
 
 
 def window_of_start(judge: Judge, node: Node) -> str | None:

@@ -35,7 +35,7 @@ _USUAL_WAYS: Final[tuple[list[ExportState | ImportState], ...]] = (
     [state for state in ImportState if state.name not in ("IN_DOUBT", "DELETING", "DENYING")],
 )
 """The states of each side in a move without faults, in their order. One pass of a node can go through several."""
-ROUSING_MS: Final = 2500
+ROUSING_MS: Final = 1000
 ROUSING_PAUSE_MS: Final = 60
 KEYS_AT_ONCE: Final = 5
 RETRY_MS: Final = 200
@@ -154,7 +154,7 @@ def expect_moved(world: World, _nodes: list[Node], within_ms: int = 5000) -> Non
     def is_missing() -> bool:
         owner, target = world.owner_of(slot), world.shard_of(order.target)[0]
         if owner is target:
-            return bool(_jobs(world))
+            return any(node in (target, world.shard_of(order.source)[0]) for node, _ in _jobs(world))
         if owner is not None and target.is_master and _has_lost_order(owner, order):
             _send(world, Order(owner, target, order.slots))
         return True

@@ -137,7 +137,7 @@ _OLD_BACKUPS: Final = (
     {_RESTORED}; kill both; put-back both; start node1; wait 200..400; start node0""",
     f"""# A message under the target's old epoch frees no slot. Its replica knows of the move, and takes over.
     {_RESTORED}; delay UPDATE 1000; kill both; put-back both; start node1; wait 200..400; start node0; wait 500
-    kill node1; mend; expect node4 serving 6000""",
+    kill node1; mend; expect-moved""",
 )
 
 _PLAIN: Final = "three-shards lone-third two-replicas"

@@ -95,7 +95,7 @@ MUTATIONS = [
         "elif ",
         "a target in doubt does not take the slots when the source asks",
         "moves-stories",
-        37,
+        6,
     ),
     Mutation(
         "move-done-before-sync",
@@ -157,7 +157,7 @@ MUTATIONS = [
         "False",
         "a target that was replaced during its claim stays a second master of its shard",
         "moves-stories",
-        78,
+        16,
     ),
     Mutation(
         "move-charter-stores-grant",
@@ -354,7 +354,7 @@ MUTATIONS = [
         "            self.export_writes(requests)\n",
         "            pass\n",
         "simple writes during a move do not reach the target",
-        "moves-drain",
-        500000,
+        "moves-stories",
+        27,
     ),
 ]
