@@ -12,7 +12,7 @@ _OLD_DATA: Final = f"""
     set cluster-replica-validity-factor 1; set repl-ping-replica-period 1; {ONE_REPLICA}
     cut node0 node3; wait 3000; reset-links node0 data; kill node0; mend; wait 2500; expect node3 not-master
 """
-_DROPPED_DATA: Final = """
+_DROPPED_DATA: Final = f"""
     # A replica that has dropped its data is elected only when it has loaded the new ones.
     {ONE_REPLICA}; load-time node3 9000; new-history node0; until node3 loading
     kill node0; expect node3 serving 10000

@@ -36,8 +36,8 @@ _FROZEN_FOR_A_WHILE: Final = """
     freeze node0; wait 800..2200; thaw node0; hurry 600; wait 600
 """
 _CUT_REPLICA: Final = """
-    # The suspicion of one node replaces no master.
-    cut node0 node3; wait 3000; mend; wait 100..1000
+    # The suspicions of a replica and of one master replace no master.
+    cut node0 node1 node3; wait 3000; mend; wait 100..1000
     cut node0 node1; wait 100..2000; expect-no-loss
 """
 _BROKEN_STREAM: Final = """
@@ -50,7 +50,7 @@ _BROKEN_STREAM: Final = """
 """
 _LAGGING_SUCCESSOR: Final = """
     # The master pauses its writes, and the replica waits for all earlier ones.
-    stall-links node3 data 300; delay FAILOVER_AUTH_ACK 200; hurry 700 30; wait 100
+    stall-links node3 data 500; delay FAILOVER_AUTH_ACK 200; hurry 900 40; wait 100
     send node3 CLUSTER FAILOVER; expect-log node3 'manual failover can start' 1000
     stall-links node3 data 500; expect node3 master 1000; expect-no-loss
 """

@@ -17,7 +17,7 @@ MUTATIONS = [
         "commits.cut_off_ms = ctx.now_ms",
         "pass",
         "a cut-off master of a durable shard lets its clients wait for the node timeout",
-        "durable-silence",
+        test="tests/simulation/test_silent_machines.py::test_a_cut_off_master_disconnects_waiting_clients_and_refuses_new_ones",
     ),
     Mutation(
         "silence-without-majority",
@@ -26,7 +26,6 @@ MUTATIONS = [
         "has_majority = True",
         "a stalled switch replaces the master",
         "durable-false-alarms",
-        9,
     ),
     Mutation(
         "silence-counts-own-stall",
@@ -35,7 +34,7 @@ MUTATIONS = [
         "elapsed_ms",
         "the time in which an observer has not looked counts as silence",
         "durable-false-alarms",
-        4,
+        1,
     ),
     Mutation(
         "silence-waits-for-tcp",
