@@ -9,6 +9,7 @@
     assert shard.votes(replica, other, term=replica.shard.term + 1)
 
 The nodes are those of the simulator, so ``kill``, ``start``, ``cut_power``, ``command`` and ``disk`` are there.
+The simulator's judge watches them, also while the test plays the peers.
 A test may read and change a node's objects directly. Calls that reach sockets, files or clocks need ``node.inside``.
 """
 
@@ -30,12 +31,11 @@ from cluster.gossip.effects import Send
 from cluster.gossip.messages import Message, MessageType, Module
 from cluster.node.cluster_mode import ClusterAdapter
 from cluster.node.durable.adapter import DurableMode
-from cluster.simulation.clients.connection import Word
-from cluster.simulation.clients.keys import entry, log_key
-from cluster.simulation.durable.node import DurableNode
-from cluster.simulation.durable.world import DurableWorld
-from cluster.simulation.machines.server import DIR, PORT
+from cluster.simulation.swarm.clients.connection import Word
+from cluster.simulation.swarm.machines.node import DIR, PORT, Node
+from cluster.simulation.swarm.world import World
 from cluster.simulation.system.network import Endpoint
+from tests.support.simulated import entry, log_key, numbers_on
 from tests.support.wire import encode
 
 TIMEOUT_MS = 1000
@@ -53,10 +53,10 @@ class Reply:
     has_left: bool = False
 
 
-class _RecordedNode(DurableNode):
+class _RecordedNode(Node):
     """A node that keeps each note and acknowledgement that it hands to a link, whether or not the link works."""
 
-    def __init__(self, world: DurableWorld, index: int) -> None:
+    def __init__(self, world: World, index: int) -> None:
         super().__init__(world, index)
         self.notes: list[Note] = []
         self.acks: list[tuple[int, int]] = []
@@ -78,41 +78,42 @@ class _RecordedNode(DurableNode):
         if self.is_running and isinstance(body, Module) and body.type != KEY_MESSAGE:
             self.notes.append(decode_note(body.payload))
             if (peer := order.links[0].node) is not None:
-                self.scheduler.guarded(self.world.checker.on_send, self, self.world.server_at(peer.ip), order.message)
+                target = self.world.node_at(peer.ip)
+                self.scheduler.guarded(self.world.judge.durable.on_message, self, target, order.message)
 
 
-def adapter_of(node: DurableNode) -> DurableMode:
+def adapter_of(node: Node) -> DurableMode:
     """Return the node's adapter for durable writes, also while they are off."""
     adapter = cast(ClusterAdapter, node.engine.context.facts).durable
     assert adapter is not None
     return adapter
 
 
-def finish_pass(node: DurableNode) -> None:
+def finish_pass(node: Node) -> None:
     """Let a node react now to what the test has changed in it."""
     node.inside(adapter_of(node).wake)
 
 
-def set_mode(node: DurableNode, mode: str) -> None:
+def set_mode(node: Node, mode: str) -> None:
     """Set ``durable-writes``, as a master does whose CONFIG SET has just passed all checks."""
     node.server.config.note("durable-writes", mode)
     finish_pass(node)
 
 
-def replicate_no_one(node: DurableNode) -> None:
+def replicate_no_one(node: Node) -> None:
     """Give the order of CLUSTER REPLICATE NO ONE, a command that only Valkey's dialect has. Raises CommandError."""
     bus = node.server.bus
     assert bus is not None
     node.inside(lambda: bus.perform(node.engine.operations.replicate_no_one(node.now_ms)))
 
 
-def force_copies(master: DurableNode) -> None:
+def force_copies(master: Node) -> None:
     """Let all replicas of a master synchronise in full."""
     master.request([["DEBUG", "CHANGE-REPL-ID"], ["CLIENT", "KILL", "TYPE", "replica"]], lambda _replies: None)
     master.world.run(0)
 
 
-def deliver(node: DurableNode, sender: DurableNode, message: Message) -> None:
+def deliver(node: Node, sender: Node, message: Message) -> None:
     """Give ``node`` a bus message of ``sender``, also through a cut."""
 
     def receive() -> None:
@@ -125,13 +126,13 @@ def deliver(node: DurableNode, sender: DurableNode, message: Message) -> None:
     node.inside(receive)
 
 
-def stream_end(node: DurableNode, peer: DurableNode | None = None) -> Endpoint:
+def stream_end(node: Node, peer: Node | None = None) -> Endpoint:
     """Return a replica's end of its replication link, or with ``peer`` a master's end of the link of that replica."""
     ends = [end for end in node.endpoints if end.port == PORT and end.is_outbound == (peer is None)]
     return [end for end in ends if peer is None or (end.peer is not None and end.peer.host is peer)][-1]
 
 
-def edit_log(node: DurableNode, change: Callable[[bytes], bytes]) -> None:
+def edit_log(node: Node, change: Callable[[bytes], bytes]) -> None:
     """Change the last part of the append-only file of a node that does not run."""
     files = node.disk.files(DIR)
     path = max(path for path in files if path.endswith(".incr.aof"))
@@ -148,11 +149,11 @@ class ShardHarness:
     """Shards of ``members`` nodes that serve, and have committed their whole stream. The masters are first."""
 
     def __init__(self, members: int = 3, *, shards: int = 1, **settings: int | bool | str) -> None:
-        self.world = world = DurableWorld(1, 0, **{"cluster_node_timeout": TIMEOUT_MS} | settings)
+        self.world = world = World(1, **{"durable_writes": "yes", "cluster_node_timeout": TIMEOUT_MS} | settings)
         world.node_class = _RecordedNode
         world.network.delay_ms = (1, 1)
         self._show, world.network.on_send = world.network.on_send, self._note_acks
-        self.nodes = world.durable_nodes
+        self.nodes = world.nodes
         if shards == 1:  # A master that hears no other one would wait two seconds before it serves.
             world.scheduler.after(
                 100, lambda: self.nodes[0].request([["DEBUG", "FAULT", "TRUST"]], lambda _replies: None)
@@ -175,21 +176,21 @@ class ShardHarness:
         raise AssertionError(f"not within {limit_ms} ms:\n" + "\n".join(self.logs()))
 
     def settle(self) -> None:
-        """Advance the clocks until all nodes serve, and know that all of their stream is committed."""
-        self.world.run_until(self.world.is_serving, 30 * TIMEOUT_MS)
+        """Advance the clocks until the world is calm, and all nodes know that all of their stream is committed."""
+        self.world.calm_down(30 * TIMEOUT_MS)
         commits = [node.durability.commits for node in self.nodes]
         self.until(lambda: all(one.committed == one.needed_index() for one in commits))
 
-    def elected(self, among: Sequence[DurableNode]) -> DurableNode:
+    def elected(self, among: Sequence[Node]) -> Node:
         """Advance the clocks until one of these nodes leads, and return it."""
         self.until(lambda: any(node.leads for node in among))
         return next(node for node in among if node.leads)
 
-    def cut(self, *side: DurableNode) -> None:
+    def cut(self, *side: Node) -> None:
         """Hold back all data between these nodes and the others. The nodes close silent links after a while."""
         self.world.partition(side)
 
-    def cut_between(self, one: DurableNode, other: DurableNode) -> None:
+    def cut_between(self, one: Node, other: Node) -> None:
         """Hold back all data between two nodes."""
         self.world.network.cut |= {(one.ip, other.ip), (other.ip, one.ip)}
 
@@ -210,16 +211,15 @@ class ShardHarness:
 
     # -- clients --------------------------------------------------------------------------------------
 
-    def write(self, node: DurableNode, value: int) -> Reply:
+    def write(self, node: Node, value: int) -> Reply:
         """Append a value to the log of SLOT, whether or not the shard admits clients."""
-        self.world.clients.issued = max(self.world.clients.issued, value)
         return self._request(node, ["APPEND", log_key(SLOT), entry(value)])
 
-    def read(self, node: DurableNode) -> Reply:
+    def read(self, node: Node) -> Reply:
         """Read on a master or a replica, whether or not the shard admits clients."""
         return self._request(node, ["READONLY"], ["GET", log_key(SLOT)])
 
-    def _request(self, node: DurableNode, *requests: list[Word]) -> Reply:
+    def _request(self, node: Node, *requests: list[Word]) -> Reply:
         """Send requests past the refusals of the shard, which only spare clients a wait. Any other error fails."""
         reply = Reply()
 
@@ -233,13 +233,13 @@ class ShardHarness:
             self.run(0)
         return reply
 
-    def values(self, node: DurableNode) -> list[int]:
+    def values(self, node: Node) -> list[int]:
         """Return the log of SLOT in the node's data set."""
-        return node.numbers(SLOT)
+        return numbers_on(node, SLOT)
 
     # -- inputs that the test sends in the name of a peer, also through a cut ---------------------------
 
-    def hear(self, node: DurableNode, sender: DurableNode, kind: Kind, **changes: Any) -> list[Note]:
+    def hear(self, node: Node, sender: Node, kind: Kind, **changes: Any) -> list[Note]:
         """Give ``node`` a note with the sender's state, in which ``changes`` replace fields. Return its answers."""
         theirs = sender.shard
         note = Note(kind, theirs.term, theirs.charter, theirs.position, theirs.memory)
@@ -249,17 +249,17 @@ class ShardHarness:
         deliver(node, sender, Message(header, Module(MODULE_ID, 0, encode_note(note))))
         return self.notes_of(node)[before:]
 
-    def votes(self, node: DurableNode, candidate: DurableNode, **changes: Any) -> bool:
+    def votes(self, node: Node, candidate: Node, **changes: Any) -> bool:
         """Ask ``node`` for its vote, as :meth:`hear` does. Return whether the vote leaves."""
         return any(note.kind is Kind.VOTE for note in self.hear(node, candidate, Kind.REQUEST, **changes))
 
-    def mark(self, replica: DurableNode, term: int, index: int, committed: int) -> list[tuple[int, int]]:
+    def mark(self, replica: Node, term: int, index: int, committed: int) -> list[tuple[int, int]]:
         """Add a mark to the stream of a replica that stays cut off. Return the positions that it acknowledges."""
         before = len(self.acks_of(replica))
         _arrive(stream_end(replica), encode("REPLCONF", "GETACK", f"{term} {index} {committed} {replica.now_ms}"))
         return self.acks_of(replica)[before:]
 
-    def ack(self, master: DurableNode, replica: DurableNode, position: tuple[int, int] | None = None) -> None:
+    def ack(self, master: Node, replica: Node, position: tuple[int, int] | None = None) -> None:
         """Let a replica acknowledge a position; by default that of the master's last mark, which is sent first."""
         commits = master.durability.commits
         if commits.is_mark_due:
@@ -268,17 +268,17 @@ class ShardHarness:
         text = f"{replica.shard.my_id} {term} {index} {commits.marked_ms} 0"
         _arrive(stream_end(master, replica), encode("REPLCONF", "ACK", 0, "DURABLE", text))
 
-    def forget(self, node: DurableNode, other: DurableNode) -> None:
+    def forget(self, node: Node, other: Node) -> None:
         """Send CLUSTER FORGET to ``node``. Raises CommandError."""
         node.command("CLUSTER", "FORGET", other.node_id)
 
     # -- outputs --------------------------------------------------------------------------------------
 
-    def notes_of(self, node: DurableNode) -> list[Note]:
+    def notes_of(self, node: Node) -> list[Note]:
         """Return all notes that a node has sent."""
         return list(cast(_RecordedNode, node).notes)
 
-    def acks_of(self, node: DurableNode) -> list[tuple[int, int]]:
+    def acks_of(self, node: Node) -> list[tuple[int, int]]:
         """Return all positions that a node has acknowledged."""
         return list(cast(_RecordedNode, node).acks)
 

@@ -9,7 +9,7 @@ import pytest
 
 from cluster.durability.copies import StreamCopies
 from cluster.replication.replica import Announcement, Replica, ReplicaState
-from cluster.simulation.world import World
+from cluster.simulation.swarm.world import World
 
 TIMEOUT_MS = 1000
 
@@ -18,7 +18,7 @@ class Master:
     """A master with one replica in the cluster. Time stands still for the nodes, and the test sets the links."""
 
     def __init__(self) -> None:
-        world = World(1, 0, cluster_node_timeout=TIMEOUT_MS)
+        world = World(1, cluster_node_timeout=TIMEOUT_MS)
         world.start_cluster(1, 1)
         node = world.nodes[0]
         self.links = node.replication.feed.replicas

@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-from functools import partial
-
 import pytest
 
 from cluster.causes import CLUSTER_STOPPER
 from cluster.durability.records import Kind
-from cluster.failover.operations import FailoverMode
 from cluster.gossip import outgoing
 from cluster.gossip.messages import EMPTY, Message, MessageFlags, MessageType
-from cluster.simulation.durable.node import DurableNode
-from cluster.simulation.durable.world import DurableWorld
-from cluster.simulation.machines.server import PORT
+from cluster.simulation.swarm.machines.node import PORT, Node
+from cluster.simulation.swarm.world import World
 from tests.durability.harness import (
     IN_MEMORY,
     TIMEOUT_MS,
@@ -22,16 +18,17 @@ from tests.durability.harness import (
     set_mode,
     stream_end,
 )
+from tests.support.simulated import fail_over, meet
 
 
-def restart(*nodes: DurableNode) -> None:
+def restart(*nodes: Node) -> None:
     for node in nodes:
         node.kill()
     for node in nodes:
         node.start()
 
 
-def take_epoch(node: DurableNode, epoch: int) -> None:
+def take_epoch(node: Node, epoch: int) -> None:
     node.state.current_epoch = epoch - 1
     node.inside(node.engine.context.take_next_epoch)
     assert node.state.myself.config_epoch == epoch
@@ -47,9 +44,8 @@ def in_memory(members: int = 3) -> ShardHarness:
 # -- replicas that do not know that the shard is durable ----------------------------------------------------
 
 
-def plain_shard() -> DurableWorld:
-    world = DurableWorld(1, 0, durable_writes="no", cluster_node_timeout=TIMEOUT_MS)
-    world.is_serving = partial(super(DurableWorld, world).is_serving)  # type: ignore[method-assign]
+def plain_shard() -> World:
+    world = World(1, cluster_node_timeout=TIMEOUT_MS)
     world.start_cluster(1, 2)
     return world
 
@@ -57,7 +53,7 @@ def plain_shard() -> DurableWorld:
 @pytest.mark.parametrize("away_ms", [0, 2 * TIMEOUT_MS], ids=["unnoticed", "noticed"])
 def test_a_shard_commits_nothing_before_all_its_replicas_know_that_it_is_durable(away_ms: int) -> None:
     world = plain_shard()
-    master, _, absent = world.durable_nodes
+    master, _, absent = world.nodes
     world.partition([absent])
     world.run(away_ms)
     assert master.durability.orders.unready_replica() is (master.state.nodes[absent.node_id] if away_ms else None)
@@ -80,8 +76,8 @@ def test_takeover_replaces_a_master_that_died_before_other_shards_heard_of_the_e
     set_mode(master, "no")
     shard.until(lambda: not replica.shard.is_active)
     master.cut_power()
-    shard.until(lambda: any("its shard is durable" in line for line in voter.log))
-    replica.fail_over(FailoverMode.TAKEOVER)
+    shard.until(lambda: voter.has_logged("its shard is durable"))
+    fail_over(replica, "TAKEOVER")
     shard.until(lambda: voter.state.owners[0] is voter.state.nodes[replica.shard.my_id])
 
 
@@ -94,7 +90,7 @@ def test_other_masters_do_not_vote_for_a_replica_of_a_durable_shard() -> None:
     header = outgoing.build_header(candidate.engine.context, MessageType.FAILOVER_AUTH_REQUEST, MessageFlags.FORCEACK)
     deliver(voter, candidate, Message(header, EMPTY))
     assert voter.state.last_vote_epoch < header.current_epoch
-    assert any("its shard is durable" in line for line in voter.log)
+    assert voter.has_logged("its shard is durable")
 
 
 # -- a master without a majority ----------------------------------------------------------------------------
@@ -201,7 +197,7 @@ def test_a_master_that_was_reset_begins_no_shard_with_its_former_members(ranges:
     for first, last in ranges:
         master.command("CLUSTER", "ADDSLOTSRANGE", first, last)
     for node in shard.nodes[1:]:
-        shard.world.meet(master, node)
+        meet(master, node)
     shard.run(12 * TIMEOUT_MS)
     assert sum("begins durable writes" in line for line in master.log) == 1
     assert shard.elected(others).state.myself.slot_count
@@ -223,7 +219,7 @@ def test_a_master_that_begins_durable_writes_before_it_hears_of_its_replacement_
     shard.until(lambda: not any(node.shard.is_active for node in shard.nodes))
     shard.run(TIMEOUT_MS)
     shard.cut(former)
-    successor.fail_over(FailoverMode.TAKEOVER)
+    fail_over(successor, "TAKEOVER")
     set_mode(former, "yes")
     shard.until(lambda: former.shard.leads)
     shard.mend()
@@ -240,7 +236,7 @@ def test_a_new_shard_yields_to_a_successor_also_after_a_restart() -> None:
     shard.cut(former)
     set_mode(former, "yes")
     shard.until(lambda: former.shard.leads and former.shard.position[1])
-    successor.fail_over(FailoverMode.TAKEOVER)
+    fail_over(successor, "TAKEOVER")
     former.kill()
     former.start()
     shard.until(lambda: former.shard.leads)
@@ -255,7 +251,7 @@ def _shut_down_together(harness: ShardHarness) -> None:
     harness.until(lambda: not any(node.is_running for node in harness.nodes))
 
 
-def _writes_within_a_second(harness: ShardHarness, node: DurableNode | None = None) -> None:
+def _writes_within_a_second(harness: ShardHarness, node: Node | None = None) -> None:
     began_ms = harness.world.now_ms
     harness.until(lambda: any(one.shard.leads and one.admits_clients() for one in harness.nodes), 1000)
     master = harness.elected(harness.nodes)

@@ -10,35 +10,35 @@ from unittest import mock
 import pytest
 
 from cluster.errors import CommandError
-from cluster.failover.operations import FailoverMode
 from cluster.node.durable import disk_watch
 from cluster.persistence import aof_rewrite
 from cluster.persistence.aof_adapter import AofState
-from cluster.simulation.durable.node import DurableNode
+from cluster.simulation.swarm.machines.node import Node
 from cluster.simulation.system.files import SimulatedFiles
 from tests.durability.harness import ShardHarness, adapter_of, force_copies
+from tests.support.simulated import fail_over
 
 LONG = {"cluster_node_timeout": 15_000}
 
 
-def fail_file(shard: ShardHarness, node: DurableNode) -> None:
-    node.set_disk_failing(True)
+def fail_file(shard: ShardHarness, node: Node) -> None:
+    node.disk.is_failing = True
     shard.write(shard.nodes[0], 1)
 
 
-def fail_snapshot(_shard: ShardHarness, node: DurableNode) -> None:
+def fail_snapshot(_shard: ShardHarness, node: Node) -> None:
     node.command("CONFIG", "SET", "save", "3600 1")
     node.disk.free_bytes = 0
     node.command("BGSAVE")
 
 
-def fail_nodes_conf(_shard: ShardHarness, node: DurableNode) -> None:
-    node.set_disk_failing(True)
+def fail_nodes_conf(_shard: ShardHarness, node: Node) -> None:
+    node.disk.is_failing = True
     with pytest.raises(CommandError):
         node.command("CLUSTER", "DELSLOTS", 77)
 
 
-def repair(shard: ShardHarness, *nodes: DurableNode) -> None:
+def repair(shard: ShardHarness, *nodes: Node) -> None:
     for node in nodes:
         node.disk.is_failing, node.disk.free_bytes = False, None
     shard.until(lambda: all("durable_state:ok" in adapter_of(node).info() for node in nodes))
@@ -54,7 +54,7 @@ def repair(shard: ShardHarness, *nodes: DurableNode) -> None:
     ],
 )
 def test_a_master_with_a_failing_disk_is_replaced_and_returns_as_a_member(
-    fail: Callable[[ShardHarness, DurableNode], None], settings: dict[str, str], name: str
+    fail: Callable[[ShardHarness, Node], None], settings: dict[str, str], name: str
 ) -> None:
     shard = ShardHarness(3, **LONG, **settings)
     former, *replicas = shard.nodes
@@ -75,7 +75,7 @@ def test_no_role_changes_without_a_majority_of_working_disks(count: int) -> None
     shard = ShardHarness(3, appendfsync="always", **LONG)
     master, term = shard.nodes[0], shard.nodes[0].shard.term
     for node in shard.nodes[:count]:
-        node.set_disk_failing(True)
+        node.disk.is_failing = True
     reply = shard.write(master, 1)
     shard.run(3000)
     assert not reply.has_left and not master.shard.has_resigned
@@ -105,14 +105,14 @@ def test_a_member_with_a_failing_disk_is_no_candidate() -> None:
     fail_snapshot(shard, member)
     shard.until(lambda: member.state.failing_files)
     member.disk.free_bytes = None  # It could save a term.
-    member.fail_over(FailoverMode.FORCE)
+    fail_over(member, "FORCE")
     shard.run(1000)
     assert master.leads
 
 
 def test_with_appendfsync_always_no_client_gets_a_reply_for_a_write_that_no_disk_has() -> None:
     shard = ShardHarness(2, appendfsync="always", durable_writes="on-request")
-    shard.nodes[0].set_disk_failing(True)
+    shard.nodes[0].disk.is_failing = True
     replies: list[object] = []
     shard.nodes[0].request([["SET", "other", "1"]], replies.extend)
     shard.run(200)
@@ -127,11 +127,11 @@ def test_a_file_beyond_retries_is_replaced_before_its_member_counts_again(
     master, member = shard.nodes
     if cause == "long stream":
         monkeypatch.setattr(disk_watch, "UNWRITTEN_BYTES_MAX", 10)
-        member.set_disk_failing(True)
+        member.disk.is_failing = True
     reply = shard.write(master, 1)
     with mock.patch.object(SimulatedFiles, "sync_data", side_effect=OSError(errno.EIO, "")):
         shard.until(lambda: member.server.aof.state is AofState.OFF, 100)
-    member.set_disk_failing(True)
+    member.disk.is_failing = True
     shard.run(12_000)  # Longer than the attempts of an ordinary replica.
     assert member.is_running and not reply.has_left and not member.server.aof.buffer_bytes
     repair(shard, member)
@@ -147,10 +147,10 @@ def test_a_member_whose_new_file_has_often_lacked_room_returns_within_seconds(mo
     shard = ShardHarness(2, **LONG)
     master, member = shard.nodes
     monkeypatch.setattr(disk_watch, "UNWRITTEN_BYTES_MAX", 10)
-    member.set_disk_failing(True)
+    member.disk.is_failing = True
     reply = shard.write(master, 1)
     shard.until(lambda: member.server.aof.state is AofState.OFF)
-    member.set_disk_failing(False)
+    member.disk.is_failing = False
     with mock.patch.object(aof_rewrite, "rewrite_file", return_value=False):
         shard.until(lambda: member.server.aof.rewrites.limit_minutes == 2, 5000)
     shard.until(lambda: reply.has_left, 3000)
@@ -170,7 +170,7 @@ def test_a_rewrite_that_has_failed_before_a_full_copy_is_no_disk_error(fails_aga
         force_copies(master)
         shard.until(lambda: aof.state is not AofState.ON)
         shard.until(lambda: aof.state is AofState.ON or member.state.failing_files)
-    assert any("my disk fails" in line for line in member.log) is fails_again
+    assert member.has_logged("my disk fails") is fails_again
 
 
 def test_no_rewrite_begins_while_writes_wait_for_the_old_file() -> None:

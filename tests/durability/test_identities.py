@@ -7,15 +7,15 @@ import pytest
 
 from cluster.durability.identities import Identities
 from cluster.replication.replica import Announcement, Replica
-from cluster.simulation.durable.node import DurableNode
+from cluster.simulation.swarm.machines.node import Node
 from tests.durability.harness import ShardHarness, finish_pass
 
 
-def link_of(master: DurableNode, node: DurableNode) -> Replica:
+def link_of(master: Node, node: Node) -> Replica:
     return next(replica for replica in master.replication.feed.replicas if replica.host == node.ip)
 
 
-def counts(shard: ShardHarness, link: Replica, named: DurableNode) -> bool:
+def counts(shard: ShardHarness, link: Replica, named: Node) -> bool:
     """Return whether an acknowledgement on this link, in the name of a member, lets the reply to a write leave."""
     master = shard.nodes[0]
     shard.run(10)

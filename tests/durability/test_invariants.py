@@ -12,10 +12,10 @@ import pytest
 from cluster.durability.charters import Charters
 from cluster.durability.engine import HALTED
 from cluster.durability.records import Kind, Memory
-from cluster.simulation.durable.node import DurableNode
+from cluster.simulation.swarm.machines.node import Node
 from tests.durability.harness import ShardHarness, finish_pass
 
-DEFECTS: dict[str, Callable[[DurableNode], None]] = {
+DEFECTS: dict[str, Callable[[Node], None]] = {
     "the term has fallen": lambda node: setattr(node.shard, "term", 0),
     "the vote of a term has changed": lambda node: setattr(node.shard, "voted_for", "f" * 40),
     "the committed index has fallen": lambda node: setattr(node.durability.commits, "committed", 0),
@@ -25,7 +25,7 @@ DEFECTS: dict[str, Callable[[DurableNode], None]] = {
 }
 
 
-def log_exceptions(node: DurableNode) -> list[BaseException | None]:
+def log_exceptions(node: Node) -> list[BaseException | None]:
     """Let the simulation go on after an unexpected exception of this node. Return the list that collects them."""
     reported: list[BaseException | None] = []
     node.engine.context.report_exception = lambda: reported.append(sys.exception())
@@ -75,7 +75,7 @@ def test_a_halted_replica_gives_no_reply_and_no_acknowledgement_until_its_restar
 def test_no_note_mark_or_acknowledgement_makes_an_invariant_false() -> None:
     shard, rng = ShardHarness(), random.Random(1)
     shard.cut_all()
-    shard.world.checker.fail = lambda _text: None  # type: ignore[method-assign, assignment]  # The peers lie.
+    shard.world.fail = lambda _text: None  # type: ignore[method-assign, assignment]  # The peers lie.
     ids = [node.shard.my_id for node in shard.nodes]
     for _ in range(300):
         node, sender = rng.sample(shard.nodes, 2)

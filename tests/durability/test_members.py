@@ -9,21 +9,22 @@ import pytest
 from cluster.durability.election import COMPLAIN_MS
 from cluster.durability.records import Kind, Slots
 from cluster.errors import CommandError
-from cluster.simulation.durable.node import DurableNode
+from cluster.simulation.swarm.machines.node import Node
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import SlotRange
 from tests.durability.harness import TIMEOUT_MS, ShardHarness, replicate_no_one
+from tests.support.simulated import replicate
 
 
-def ids(*nodes: DurableNode) -> set[str]:
+def ids(*nodes: Node) -> set[str]:
     return {node.shard.my_id for node in nodes}
 
 
-def members(node: DurableNode) -> set[str]:
+def members(node: Node) -> set[str]:
     return set(node.shard.charter.members)
 
 
-def with_spare(size: int) -> tuple[ShardHarness, DurableNode]:
+def with_spare(size: int) -> tuple[ShardHarness, Node]:
     """Return a shard of ``size`` members, and an empty master that all of them know."""
     shard = ShardHarness(size + 1)
     master, *_, spare = shard.nodes
@@ -37,7 +38,7 @@ def test_a_new_replica_waits_for_a_silent_member_and_then_takes_its_place() -> N
     shard, spare = with_spare(3)
     master, replica, dead, _ = shard.nodes
     dead.kill()
-    spare.replicate(master)
+    replicate(spare, master)
     shard.until(lambda: spare.shard.my_id in master.durability.commits.progress)
     shard.run(200)
     assert members(master) == ids(master, replica, dead)
@@ -50,7 +51,7 @@ def test_a_new_replica_joins_at_once_if_the_majority_does_not_grow() -> None:
     shard, spare = with_spare(4)
     master, dead, *_ = shard.nodes
     dead.kill()
-    spare.replicate(master)
+    replicate(spare, master)
     shard.until(lambda: members(master) == ids(*shard.nodes))
 
 
@@ -77,11 +78,11 @@ def test_a_member_that_has_left_is_removed_only_when_the_others_can_commit_that(
     shard.until(lambda: members(master) == ids(master, away))
 
 
-ORDERS: dict[str, Callable[[ShardHarness, DurableNode], object]] = {
+ORDERS: dict[str, Callable[[ShardHarness, Node], object]] = {
     "forget": lambda shard, node: shard.forget(shard.nodes[0], node),
     "reset": lambda _shard, node: node.command("CLUSTER", "RESET"),
     "no one": lambda _shard, node: replicate_no_one(node),
-    "replicate": lambda shard, node: node.replicate(shard.nodes[-1]),
+    "replicate": lambda shard, node: replicate(node, shard.nodes[-1]),
 }
 
 

@@ -6,12 +6,12 @@ import pytest
 
 from cluster.durability.records import Exile, format_charter
 from cluster.errors import CommandError
-from cluster.failover.operations import FailoverMode
-from cluster.simulation.durable.node import DurableNode
+from cluster.simulation.swarm.machines.node import Node
 from tests.durability.harness import TIMEOUT_MS, ShardHarness, set_mode
+from tests.support.simulated import accepts_queries, fail_over
 
 
-def switch(node: DurableNode, mode: str) -> object:
+def switch(node: Node, mode: str) -> object:
     return node.command("CONFIG", "SET", "durable-writes", mode, wait_ms=2000)
 
 
@@ -57,7 +57,7 @@ def test_a_replica_of_an_ordinary_shard_refuses_to_promise(mode: str, in_file: s
     assert switch(replica, "no") == b"OK"
 
 
-def ignored_by(node: DurableNode) -> bytes:
+def ignored_by(node: Node) -> bytes:
     return bytes(node.command("CLUSTER", "INFO")).partition(b"durable_ignored_setting:")[2].partition(b"\r")[0]
 
 
@@ -66,10 +66,10 @@ def test_a_value_without_effect_is_shown_also_after_a_promotion_until_an_order_d
     shard = ordinary_shard()
     master, heir, _ = shard.nodes
     set_mode(heir, "yes")
-    shard.until(lambda: any("durable-writes yes has no effect" in line for line in heir.log))
+    shard.until(lambda: heir.has_logged("durable-writes yes has no effect"))
     assert (ignored_by(master), ignored_by(heir)) == (b"", b"yes")
-    heir.fail_over(FailoverMode.TAKEOVER)
-    shard.until(lambda: len(heir.replication.feed.replicas) == 2 and heir.accepts_queries())
+    fail_over(heir, "TAKEOVER")
+    shard.until(lambda: len(heir.replication.feed.replicas) == 2 and accepts_queries(heir))
     assert (heir.settings.durable_writes, ignored_by(heir)) == ("no", b"yes")
     assert switch(heir, order) == b"OK"
     assert (heir.shard.is_active, ignored_by(heir)) == (order == "yes", b"")
@@ -186,6 +186,6 @@ def test_a_replica_ignores_its_own_setting_also_after_its_promotion() -> None:
     replica = shard.nodes[1]
     set_mode(replica, "yes")
     assert not replica.durability.is_wanted
-    replica.fail_over(FailoverMode.TAKEOVER)
+    fail_over(replica, "TAKEOVER")
     shard.run(TIMEOUT_MS)
     assert replica.state.myself.is_master and not replica.durability.is_wanted

@@ -8,9 +8,7 @@ import pytest
 
 from cluster.durability.records import Memory
 from cluster.replication.places import WITHOUT_WRITES, Place
-from cluster.simulation.durable.node import DurableNode
-from cluster.simulation.machines.node import NODES_CONF
-from cluster.simulation.machines.server import DIR
+from cluster.simulation.swarm.machines.node import DIR, NODES_CONF, Node
 from tests.durability.harness import ShardHarness, edit_log, force_copies, set_mode
 from tests.support.wire import encode
 
@@ -38,7 +36,7 @@ def with_last_bookmark(change: Callable[[bytes], bytes | None]) -> Callable[[byt
     return edit
 
 
-def shut_down(shard: ShardHarness, *nodes: DurableNode) -> None:
+def shut_down(shard: ShardHarness, *nodes: Node) -> None:
     for node in nodes:
         node.shut_down()
     shard.until(lambda: not any(node.is_running for node in nodes))

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.failover.operations import FailoverMode
 from cluster.gossip.health import REJOIN_DELAY_MS_MAX, REJOIN_DELAY_MS_MIN
 from cluster.gossip.nodes import ClusterHealth
-from cluster.simulation.durable.node import DurableNode
+from cluster.simulation.swarm.machines.node import Node
 from tests.durability.harness import TIMEOUT_MS, ShardHarness
+from tests.support.simulated import fail_over
 
 
-def _two_shards() -> tuple[ShardHarness, DurableNode, list[DurableNode]]:
+def _two_shards() -> tuple[ShardHarness, Node, list[Node]]:
     """Return a cluster with Redis's longest rejoin delay, the master of one shard, and the nodes of the other."""
     harness = ShardHarness(shards=2, appendfsync="always", cluster_node_timeout=REJOIN_DELAY_MS_MAX)
     master = harness.nodes[0]
@@ -50,7 +50,7 @@ def test_a_master_that_returns_with_its_majority_does_not_serve_while_others_nam
         node for node in harness.nodes if node.shard.my_id in harness.nodes[0].shard.charter.members
     ]
     harness.cut(master, replica)
-    taker.fail_over(FailoverMode.TAKEOVER)
+    fail_over(taker, "TAKEOVER")
     harness.until(lambda: taker.shard.leads and master.state.health is ClusterHealth.FAIL)
     harness.mend()
     for node in (master, replica):

@@ -4,27 +4,26 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.simulation.clients.keys import log_key
-from cluster.simulation.durable.node import DurableNode
-from cluster.simulation.operators.tool import Tool, contact
+from cluster.simulation.swarm.machines.node import Node
+from cluster.simulation.swarm.machines.tool import contact
 from tests.durability.harness import SLOT, TIMEOUT_MS
-from tests.durability.test_takeover import has_logged
 from tests.durability.test_taker_slots import KEPT, Story, order
+from tests.support.simulated import accepts_queries, log_key
 
 pytestmark = pytest.mark.slow
 
 LATER_KEY = log_key(SLOT) + b":later"
 
 
-def resharded_after_takeover() -> tuple[Story, DurableNode]:
+def resharded_after_takeover() -> tuple[Story, Node]:
     """Return a story in which the taker has got a replica, and has moved SLOT to the other shard; and that replica."""
     story = Story(is_other_durable=False)
     story.master.kill()
     story.heir.kill()
     assert not story.take_over(story.taker)
-    spare, taker = story.nodes[story.world.add_node().index], contact(story.taker)
+    spare, taker = story.world.add_node(), contact(story.taker)
     story.until(lambda: spare.has_started)
-    assert Tool(story.world).call("add-node", contact(spare), taker, "--master-id", taker) == 0
+    assert story.world.tool.call("add-node", contact(spare), taker, "--master-id", taker) == 0
     story.move(SLOT, story.taker, story.other)
     order(story.other, "SET", LATER_KEY, "only copy")
     return story, spare
@@ -63,7 +62,7 @@ def test_a_master_that_was_elected_before_it_heard_the_owner_does_not_outbid_it(
 
     assert story.owners(SLOT, story.others) == {story.other.node_id} and story.values(story.other) == [1]
     assert story.values(leader) == [1]
-    assert has_logged(leader, f"master {story.other.node_id} has got slot {SLOT}")
+    assert leader.has_logged(f"master {story.other.node_id} has got slot {SLOT}")
 
 
 def test_a_master_that_has_restarted_still_defends_its_slots_against_a_new_claim() -> None:
@@ -87,14 +86,14 @@ def test_the_old_members_go_on_with_their_other_slots_by_the_advice_of_log_and_t
     spare.kill()
     story.start(story.master, story.heir)
     story.run(12 * TIMEOUT_MS)
-    assert has_logged(story.master, f"master {story.other.node_id} has got slot {SLOT}")
-    tool = Tool(story.world)
+    assert story.master.has_logged(f"master {story.other.node_id} has got slot {SLOT}")
+    tool = story.world.tool
     assert tool.call("check", contact(story.master)) == 1
     assert "if it still elects no master" in " ".join(" ".join(tool.lines).split())
 
     assert not story.take_over(story.master)
 
-    story.until(lambda: story.master.admits_clients() and story.other.accepts_queries())
+    story.until(lambda: story.master.admits_clients() and accepts_queries(story.other))
     assert_other_serves_its_slot(story)
     assert story.owners(KEPT, story.others) == {story.master.node_id}
 
@@ -106,7 +105,7 @@ def test_the_old_members_leave_the_slots_that_fix_has_given_away() -> None:
     story.run(3 * TIMEOUT_MS)
     for words in (("DELSLOTSRANGE", 0, 8191), ("ADDSLOTSRANGE", 0, 8191), ("BUMPEPOCH",)):  # The steps of fix.
         order(story.other, "CLUSTER", *words)
-    story.until(story.other.accepts_queries)
+    story.until(lambda: accepts_queries(story.other))
     order(story.other, "SET", LATER_KEY, "only copy")
 
     story.start(*story.members)
@@ -122,7 +121,7 @@ def test_the_old_members_leave_the_slots_of_a_taker_that_has_ended_durable_write
     story.heir.kill()
     assert not story.take_over(story.taker)
     order(story.taker, "CONFIG", "SET", "durable-writes", "no")
-    story.until(story.taker.accepts_queries)
+    story.until(lambda: accepts_queries(story.taker))
     order(story.taker, "SET", LATER_KEY, "only copy")
     story.cut(story.taker)
     story.start(story.master, story.heir)

@@ -7,14 +7,12 @@ import pytest
 from cluster.durability.held import HeldMessages, Publication
 from cluster.durability.records import Kind, Memory, Slots, format_charter, parse_charter
 from cluster.durability.shard import LEASE_MS, PROMISE_MS
-from cluster.failover.operations import FailoverMode
 from cluster.gossip.messages import MessageType
-from cluster.simulation.clients.keys import entry
-from cluster.simulation.durable.node import DurableNode
-from cluster.simulation.durable.world import DurableWorld
-from cluster.simulation.machines.server import DIR
+from cluster.simulation.swarm.machines.node import DIR, Node
+from cluster.simulation.swarm.world import World
 from cluster.slots.ranges import SlotRange
 from tests.durability.harness import IN_MEMORY, SLOT, TIMEOUT_MS, ShardHarness
+from tests.support.simulated import entry, fail_over, meet, replicate
 
 ALWAYS: dict[str, int | bool | str] = {"appendonly": True, "appendfsync": "always"}
 
@@ -27,7 +25,7 @@ def without_promises(members: int = 3) -> ShardHarness:
     return shard
 
 
-def make_candidate(shard: ShardHarness, node: DurableNode, supporters: list[DurableNode]) -> None:
+def make_candidate(shard: ShardHarness, node: Node, supporters: list[Node]) -> None:
     """Let a node that is cut off miss its master, and ask for votes."""
     term = node.shard.term
     shard.hear(node, shard.nodes[0], Kind.POLL)  # A master polls after its restart.
@@ -113,9 +111,9 @@ def test_term_and_vote_are_on_disk_before_the_vote_leaves() -> None:
     shard = without_promises()
     _, voter, candidate = shard.nodes
     term = voter.shard.term + 1
-    voter.set_disk_failing(True)
+    voter.disk.is_failing = True
     assert not shard.votes(voter, candidate, term=term)
-    voter.set_disk_failing(False)
+    voter.disk.is_failing = False
     assert shard.votes(voter, candidate, term=term)
     voter.cut_power()
     voter.start()
@@ -126,7 +124,7 @@ def test_a_charter_is_on_disk_before_an_acknowledgement_depends_on_it() -> None:
     shard = without_promises()
     master, replica, _ = shard.nodes
     term, index = replica.shard.position
-    replica.set_disk_failing(True)
+    replica.disk.is_failing = True
     shard.hear(replica, master, Kind.NEWS, charter=master.shard.charter._replace(position=(term, index + 1)))
     assert shard.mark(replica, term, index + 1, index) == []
 
@@ -302,13 +300,12 @@ def test_a_member_keeps_the_promise_of_its_previous_process() -> None:
 # -- members ----------------------------------------------------------------------------------------------
 
 
-def add_replica(shard: ShardHarness, master: DurableNode) -> DurableNode:
+def add_replica(shard: ShardHarness, master: Node) -> Node:
     """Start a node, and let it replicate ``master``."""
-    shard.world.add_node()
-    node = shard.nodes[-1]
-    shard.world.meet(node, master)
+    node = shard.world.add_node()
+    meet(node, master)
     shard.until(lambda: master.shard.my_id in node.state.nodes and node.shard.my_id in master.state.nodes)
-    node.replicate(master)
+    replicate(node, master)
     return node
 
 
@@ -417,29 +414,29 @@ def test_with_appendfsync_always_a_member_acknowledges_only_what_is_on_its_disk(
 def test_a_member_counts_only_for_what_its_file_has(index: int) -> None:
     shard = ShardHarness(2, appendfsync="everysec")
     member = shard.nodes[index]
-    member.set_disk_failing(True)
+    member.disk.is_failing = True
     reply = shard.write(shard.nodes[0], 1)
     shard.run(200)
     assert member.is_running and shard.values(member) == [1] and not reply.has_left
-    member.set_disk_failing(False)
+    member.disk.is_failing = False
     shard.until(lambda: reply.has_left)
 
 
 @pytest.mark.parametrize("index", [0, 1], ids=["master", "replica"])
 def test_with_appendfsync_always_a_member_whose_disk_fails_goes_on_and_does_not_count(index: int) -> None:
     shard = ShardHarness(2, **ALWAYS)
-    shard.nodes[index].set_disk_failing(True)
+    shard.nodes[index].disk.is_failing = True
     reply = shard.write(shard.nodes[0], 1)
     shard.run(LEASE_MS)
     assert shard.nodes[index].is_running and not reply.has_left
-    shard.nodes[index].set_disk_failing(False)
+    shard.nodes[index].disk.is_failing = False
     shard.until(lambda: reply.has_left)
 
 
 def test_without_a_file_a_member_acknowledges_what_it_has_received() -> None:
     shard = ShardHarness(2, appendonly=False)
     master, replica = shard.nodes
-    replica.set_disk_failing(True)
+    replica.disk.is_failing = True
     reply = shard.write(master, 1)
     shard.until(lambda: reply.has_left, 20)
 
@@ -454,7 +451,7 @@ def test_a_new_master_has_the_slots_and_the_open_moves_of_the_charter() -> None:
     source.state.set_migrating(SLOT, source.state.nodes[target.shard.my_id])
     shard.write(source, 2)
     shard.settle()
-    heir.fail_over(FailoverMode.NORMAL)
+    fail_over(heir)
     shard.elected([heir])
     assert heir.state.myself.slots == source.state.myself.slots
     assert heir.state.migrating[SLOT].node_id == target.shard.my_id
@@ -490,7 +487,7 @@ def test_other_shards_see_an_election_as_a_greater_config_epoch() -> None:
     shard = ShardHarness(2, shards=2)
     former, observer, heir, _ = shard.nodes
     epoch = observer.state.current_epoch
-    heir.fail_over(FailoverMode.NORMAL)
+    fail_over(heir)
     seen = observer.state.nodes[heir.shard.my_id]
     shard.until(lambda: observer.state.owners[SLOT] is seen)
     assert seen.config_epoch > epoch
@@ -498,17 +495,15 @@ def test_other_shards_see_an_election_as_a_greater_config_epoch() -> None:
 
 
 def test_without_durable_writes_the_engine_sends_saves_and_draws_nothing() -> None:
-    world = DurableWorld(1, 0, durable_writes="no")
-    for _ in range(2):
-        world.add_node()
-    master, replica = world.durable_nodes
+    world = World(1, durable_writes="no")
+    master, replica = world.add_node(), world.add_node()
     master.command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
-    world.meet(replica, master)
+    meet(replica, master)
     world.run(500)
-    replica.replicate(master)
+    replicate(replica, master)
     world.run(3000)
     assert master.replication.feed.replicas
-    for node in world.durable_nodes:
+    for node in world.nodes:
         assert not node.state.messages_sent[MessageType.MODULE] and "durable" not in node.synced_nodes_conf().lower()
         chance = node.server.rng.getstate()
         node.durability.before_saving(node.now_ms)

@@ -5,15 +5,15 @@ from __future__ import annotations
 import pytest
 
 from cluster.durability.records import Exile
-from cluster.simulation.durable.node import DurableNode
-from cluster.simulation.operators.tool import Tool, contact
+from cluster.simulation.swarm.machines.node import Node
+from cluster.simulation.swarm.machines.tool import contact
 from tests.durability.harness import TIMEOUT_MS, ShardHarness
-from tests.durability.test_takeover import has_logged, taken_over_by_laggards, written
+from tests.durability.test_takeover import taken_over_by_laggards, written
 
 pytestmark = pytest.mark.slow
 
 
-def with_superseded_member() -> tuple[ShardHarness, DurableNode, DurableNode]:
+def with_superseded_member() -> tuple[ShardHarness, Node, Node]:
     """Return a shard, the only running node that has the write 1, and the taker, which serves."""
     shard = taken_over_by_laggards(5, 2)
     fuller, taker = shard.nodes[1], shard.nodes[-1]
@@ -27,7 +27,7 @@ def with_superseded_member() -> tuple[ShardHarness, DurableNode, DurableNode]:
 
 def refusal(shard: ShardHarness, *words: str) -> str:
     """Run the tool, which must fail. Return its output as one line."""
-    tool = Tool(shard.world)
+    tool = shard.world.tool
     assert tool.call(*words) == 1, tool.lines
     shard.run(TIMEOUT_MS)
     return " ".join(" ".join(tool.lines).split())
@@ -57,7 +57,7 @@ def test_del_node_removes_a_superseded_member_after_either_remedy(remedy: str) -
     shard, fuller, taker = with_superseded_member()
     fuller.kill() if remedy == "stop" else fuller.command("CLUSTER", "RESET")
 
-    Tool(shard.world).call("del-node", contact(taker), fuller.node_id)
+    shard.world.tool.call("del-node", contact(taker), fuller.node_id)
 
     assert fuller.node_id not in taker.state.nodes
 
@@ -80,7 +80,7 @@ def test_del_node_of_the_lost_master_gives_its_fuller_replica_no_other_master() 
     shard = taken_over_by_laggards(3, 1)
     lost, fuller, taker = shard.nodes
     fuller.start()
-    shard.until(lambda: has_logged(fuller, "with less data than I have"))
+    shard.until(lambda: fuller.has_logged("with less data than I have"))
     shard.run(TIMEOUT_MS)
 
     text = refusal(shard, "del-node", contact(taker), lost.node_id)

@@ -3,25 +3,32 @@
 from __future__ import annotations
 
 from itertools import pairwise
+from unittest import mock
 
 import pytest
 
 from cluster.durability.records import Memory
 from cluster.node.durable.adapter import DurableMode
-from cluster.simulation.durable.node import DurableNode
+from cluster.simulation.swarm.machines.node import Node
+from cluster.simulation.system.network import Endpoint
 from tests.durability.harness import Reply, ShardHarness, adapter_of, edit_log
 
 
-def write_that_fails_on(shard: ShardHarness, replica: DurableNode, value: int) -> Reply:
+def write_that_fails_on(shard: ShardHarness, replica: Node, value: int) -> Reply:
     """Write to the master, and wait until the command has failed on the replica."""
-    shard.world.misspelled[replica] = b"APPEND"
-    reply = shard.write(shard.nodes[0], value)
-    shard.until(lambda: not replica.shard.has_data)
-    shard.world.spell_right(replica)
+
+    def misspell(end: Endpoint, data: bytes) -> list[tuple[bytes, int]]:
+        is_to_replica = end.peer is not None and end.peer.host is replica
+        return [(data.replace(b"APPEND", b"APPEN_") if is_to_replica else data, 0)]
+
+    replica.expected_errors += 1
+    with mock.patch.object(shard.world.network, "tamper", misspell):
+        reply = shard.write(shard.nodes[0], value)
+        shard.until(lambda: not replica.shard.has_data)
     return reply
 
 
-def restart(shard: ShardHarness, node: DurableNode) -> None:
+def restart(shard: ShardHarness, node: Node) -> None:
     node.kill()
     node.start()
     shard.until(lambda: not node.is_loading)

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.replication import feed
 from cluster.replication.backlog import CHUNK_BYTES, MIN_SIZE_BYTES
-from cluster.simulation.durable.node import DurableNode
+from cluster.simulation.swarm.machines.node import Node
 from tests.durability.harness import ShardHarness
 
 USUAL_BYTES = MIN_SIZE_BYTES + 2 * CHUNK_BYTES
@@ -24,7 +24,7 @@ def fill(shard: ShardHarness, size_bytes: int) -> None:
         shard.nodes[0].command("SET", "other", "v" * 10_000, wait_ms=100)
 
 
-def kept_bytes(node: DurableNode) -> int:
+def kept_bytes(node: Node) -> int:
     backlog = node.replication.feed.backlog
     assert backlog is not None
     return backlog.histlen

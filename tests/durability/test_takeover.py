@@ -8,11 +8,10 @@ from cluster.durability.lineage import POLL_MS
 from cluster.durability.records import Exile
 from cluster.durability.takeover import HEARING_MS
 from cluster.errors import CommandError
-from cluster.failover.operations import FailoverMode
-from cluster.simulation.clients.keys import entry, log_key
-from cluster.simulation.durable.node import DurableNode
+from cluster.simulation.swarm.machines.node import Node
 from tests.durability.harness import SLOT, TIMEOUT_MS, ShardHarness, force_copies, set_mode
 from tests.durability.test_elections import in_memory, restart, take_epoch
+from tests.support.simulated import entry, fail_over, log_key, meet, numbers_on, replicate
 
 # -- the hearing ------------------------------------------------------------------------------------------
 
@@ -21,7 +20,7 @@ def test_a_takeover_in_a_healthy_shard_is_an_ordinary_election() -> None:
     shard = ShardHarness()
     master, taker, _ = shard.nodes
     reply = shard.write(master, 1)
-    taker.fail_over(FailoverMode.TAKEOVER)
+    fail_over(taker, "TAKEOVER")
     shard.elected([taker])
     shard.settle()
     assert reply.has_left and shard.values(taker) == [1]
@@ -33,7 +32,7 @@ def test_a_taker_that_stands_still_during_the_hearing_does_not_go_on_alone() -> 
     master, taker, other = shard.nodes
     shard.cut(taker)
     shard.write(master, 1)
-    taker.fail_over(FailoverMode.TAKEOVER)
+    fail_over(taker, "TAKEOVER")
     shard.run(100)
     taker.stop()
     shard.run(HEARING_MS)
@@ -41,7 +40,7 @@ def test_a_taker_that_stands_still_during_the_hearing_does_not_go_on_alone() -> 
     shard.run(600)
     shard.mend()
     shard.run(HEARING_MS)
-    assert not has_logged(taker, "taking over") and shard.values(other) == [1]
+    assert not taker.has_logged("taking over") and shard.values(other) == [1]
 
 
 def test_a_replica_that_lags_does_not_take_over_while_a_majority_answers() -> None:
@@ -50,15 +49,15 @@ def test_a_replica_that_lags_does_not_take_over_while_a_majority_answers() -> No
     shard.cut_between(master, taker)
     shard.write(master, 1)
     shard.run(10)
-    taker.fail_over(FailoverMode.TAKEOVER)
+    fail_over(taker, "TAKEOVER")
     shard.run(HEARING_MS + 200)
     assert master.shard.leads and shard.values(other) == [1]
-    assert any("no takeover" in line for line in taker.log)
+    assert taker.has_logged("no takeover")
 
 
-def take_over_alone(shard: ShardHarness, *takers: DurableNode) -> None:
+def take_over_alone(shard: ShardHarness, *takers: Node) -> None:
     for taker in takers:
-        taker.fail_over(FailoverMode.TAKEOVER)
+        fail_over(taker, "TAKEOVER")
     shard.until(lambda: all(node.shard.leads and not node.state.manual.end_ms for node in takers))
 
 
@@ -79,7 +78,7 @@ def test_an_empty_replica_does_not_take_over_from_the_only_node_with_data() -> N
     master, taker, other = shard.nodes
     restart(taker, other)
     assert not shard.values(taker)
-    taker.fail_over(FailoverMode.TAKEOVER)
+    fail_over(taker, "TAKEOVER")
     shard.run(HEARING_MS + 200)
     shard.settle()
     assert [shard.values(node) for node in shard.nodes] == [[1]] * 3 and not master.shard.charter.parents
@@ -95,7 +94,7 @@ def test_a_replica_that_lags_does_not_take_over_while_the_other_one_loads_the_la
     force_copies(master)
     shard.until(lambda: other.shard.is_loading and not other.shard.has_data)
     master.cut_power()
-    taker.fail_over(FailoverMode.TAKEOVER)
+    fail_over(taker, "TAKEOVER")
     assert shard.values(shard.elected([taker, other])) == [1]
 
 
@@ -103,20 +102,20 @@ def test_a_new_replica_takes_over_before_it_is_in_the_shard_only_if_all_members_
     shard = ShardHarness(4)
     master, *others, taker = shard.nodes
     taker.command("CLUSTER", "RESET")
-    shard.world.meet(taker, master)
+    meet(taker, master)
     shard.until(lambda: master.shard.my_id in taker.state.nodes)
     shard.run(TIMEOUT_MS)
-    taker.replicate(master)
+    replicate(taker, master)
     with pytest.raises(CommandError, match="not joined"):
-        taker.fail_over(FailoverMode.TAKEOVER)
+        fail_over(taker, "TAKEOVER")
     for node in (master, others[0]):
         node.cut_power()
     shard.run(3 * TIMEOUT_MS)
     with pytest.raises(CommandError, match=f"Node {others[1].shard.my_id} is up.*not joined"):
-        taker.fail_over(FailoverMode.TAKEOVER)
+        fail_over(taker, "TAKEOVER")
     others[1].cut_power()
     shard.run(3 * TIMEOUT_MS)
-    taker.fail_over(FailoverMode.TAKEOVER)
+    fail_over(taker, "TAKEOVER")
     assert taker.state.myself.is_master
 
 
@@ -127,19 +126,19 @@ def test_a_node_that_takes_over_alone_deletes_the_keys_of_its_former_shard() -> 
         if node is not taker:
             node.cut_power()
     taker.inside(lambda: taker.server.keyspace.databases[0].set_string(log_key(16000), entry(1)))
-    assert taker.numbers(16000)
+    assert numbers_on(taker, 16000)
     taker.replication.state.has_synchronised, taker.state.has_foreign_data = False, True
-    taker.fail_over(FailoverMode.TAKEOVER)
+    fail_over(taker, "TAKEOVER")
     shard.until(lambda: taker.shard.leads)
     shard.run(TIMEOUT_MS)  # It first keeps the keys in a file.
-    assert not taker.numbers(16000)
+    assert not numbers_on(taker, 16000)
 
 
 def test_a_node_takes_over_alone_when_no_majority_answers() -> None:
     shard = ShardHarness()
     taker = shard.nodes[1]
     shard.cut(taker)
-    taker.fail_over(FailoverMode.TAKEOVER)
+    fail_over(taker, "TAKEOVER")
     shard.run(HEARING_MS - 200)
     assert not taker.shard.leads
     shard.elected([taker])
@@ -150,16 +149,16 @@ def test_the_only_member_needs_an_operator_after_it_has_lost_its_data() -> None:
     shard = in_memory()
     taker = shard.nodes[1]
     shard.cut(taker)
-    taker.fail_over(FailoverMode.TAKEOVER)
+    fail_over(taker, "TAKEOVER")
     shard.elected([taker])
     restart(taker)
     shard.run(2 * TIMEOUT_MS)
     assert not taker.shard.leads
-    taker.fail_over(FailoverMode.TAKEOVER)
+    fail_over(taker, "TAKEOVER")
     shard.elected([taker])
 
 
-def written(shard: ShardHarness, master: DurableNode, value: int) -> None:
+def written(shard: ShardHarness, master: Node, value: int) -> None:
     reply = shard.write(master, value)
     shard.until(lambda: reply.has_left)
 
@@ -174,10 +173,6 @@ def with_laggards(members: int, laggards: int) -> ShardHarness:
     return shard
 
 
-def has_logged(node: DurableNode, text: str) -> bool:
-    return any(text in line for line in node.log)
-
-
 def test_no_node_takes_over_while_the_port_of_a_member_accepts_connections() -> None:
     shard = with_laggards(3, 1)
     master, busy, taker = shard.nodes
@@ -185,8 +180,8 @@ def test_no_node_takes_over_while_the_port_of_a_member_accepts_connections() -> 
     busy.stop()
     taker.start()
     shard.run(100)
-    taker.fail_over(FailoverMode.TAKEOVER)
-    shard.until(lambda: has_logged(taker, f"member {busy.node_id} accepts connections"))
+    fail_over(taker, "TAKEOVER")
+    shard.until(lambda: taker.has_logged(f"member {busy.node_id} accepts connections"))
     assert not taker.shard.leads
     busy.cut_power()
     take_over_alone(shard, taker)
@@ -199,8 +194,8 @@ def test_no_node_takes_over_while_a_minority_with_more_data_answers() -> None:
         node.kill()
     taker.start()
     shard.run(100)
-    taker.fail_over(FailoverMode.TAKEOVER)
-    shard.until(lambda: has_logged(taker, f"member {survivor.node_id} has more data"))
+    fail_over(taker, "TAKEOVER")
+    shard.until(lambda: taker.has_logged(f"member {survivor.node_id} has more data"))
     take_over_alone(shard, survivor)
     shard.until(survivor.admits_clients)
     assert shard.values(taker) == [1]
@@ -233,12 +228,12 @@ def test_a_member_with_more_data_keeps_it_until_the_operator_gives_it_a_master()
         assert shard.values(former) == [1] and not former.state.myself.slot_count
     assert b"durable_stopped:superseded" in former.command("CLUSTER", "INFO")
     with pytest.raises(CommandError, match=f"No takeover while node {taker.node_id} answers.*CLUSTER REPLICATE"):
-        former.fail_over(FailoverMode.TAKEOVER)
+        fail_over(former, "TAKEOVER")
     shard.cut(former)
     shard.run(3 * POLL_MS)
-    former.fail_over(FailoverMode.TAKEOVER)
+    fail_over(former, "TAKEOVER")
     shard.mend()
-    shard.until(lambda: has_logged(former, "no takeover"))
+    shard.until(lambda: former.has_logged("no takeover"))
     former.command("CLUSTER", "REPLICATE", taker.node_id)
     shard.until(lambda: former.node_id in taker.shard.charter.members)
     assert shard.values(former) == [2]
@@ -254,11 +249,11 @@ def test_the_refusals_of_an_ordinary_shard_name_its_stopped_node_and_the_remedy(
     shard.until(lambda: not former.is_starting and former.shard.exile is Exile.SUPERSEDED)
     shard.forget(taker, former)
     assert taker.command("CONFIG", "SET", "durable-writes", "no", wait_ms=2000) == b"OK"
-    shard.world.meet(taker, former)
+    meet(taker, former)
     shard.until(lambda: len(taker.state.myself.replicas) == 2)
     remedy = f"{former.node_id}.*durable_stopped.*CLUSTER REPLICATE"
     with pytest.raises(CommandError, match=remedy):
-        helper.fail_over(FailoverMode.TAKEOVER)
+        fail_over(helper, "TAKEOVER")
     with pytest.raises(CommandError, match=remedy):
         taker.command("CONFIG", "SET", "durable-writes", "yes", wait_ms=2000)
     former.command("CLUSTER", "REPLICATE", taker.node_id)
@@ -270,7 +265,7 @@ def test_a_member_with_more_data_replaces_a_taker_that_has_not_served() -> None:
     shard = taken_over_by_laggards(3, 1)
     former, _, taker = shard.nodes
     former.start()
-    shard.until(lambda: has_logged(former, "with less data than I have"))
+    shard.until(lambda: former.has_logged("with less data than I have"))
     assert b"durable_stopped:ahead" in former.command("CLUSTER", "INFO")
     take_over_alone(shard, former)
     shard.until(former.admits_clients)
@@ -286,7 +281,7 @@ def test_a_master_that_restarts_empty_in_the_middle_of_yes_does_not_erase_its_re
     shard.until(lambda: all(node.shard.is_active for node in replicas))
     restart(master)
     take_over_alone(shard, master)
-    shard.until(lambda: all(has_logged(node, "with less data than I have") for node in replicas))
+    shard.until(lambda: all(node.has_logged("with less data than I have") for node in replicas))
     take_over_alone(shard, replicas[0])
     shard.settle()
     assert [shard.values(node) for node in shard.nodes] == [[1]] * 3
@@ -333,8 +328,8 @@ def test_a_member_that_loses_its_taker_before_it_has_synchronised_keeps_its_data
     *gone, taker, joiner, laggard = shard.nodes
     for node in gone:
         node.kill()
-    taker.fail_over(FailoverMode.TAKEOVER)
-    shard.until(lambda: has_logged(joiner, "I join its shard"))
+    fail_over(taker, "TAKEOVER")
+    shard.until(lambda: joiner.has_logged("I join its shard"))
     taker.cut_power()
     laggard.start()
     shard.run(100)
@@ -387,9 +382,9 @@ def test_a_removed_master_redirects_takes_nothing_over_and_can_be_added_again() 
     with pytest.raises(CommandError, match="MOVED"):
         former.command("GET", log_key(SLOT))
     with pytest.raises(CommandError, match="I was removed"):
-        former.fail_over(FailoverMode.TAKEOVER)
+        fail_over(former, "TAKEOVER")
     for node in others:
-        shard.world.meet(node, former)
+        meet(node, former)
     shard.settle()
     assert shard.values(former) == [1] and not master.shard.charter.removed
 
@@ -426,7 +421,7 @@ def test_a_removal_is_remembered_after_the_end_until_the_node_is_met_again() -> 
     master, _, removed = shard.nodes
     removed.start()
     shard.until(lambda: not removed.is_starting and removed.shard.exile is Exile.REMOVED)
-    shard.world.meet(master, removed)
+    meet(master, removed)
     shard.until(lambda: not removed.shard.is_active and removed.replication.state.link_up)
 
 
@@ -436,5 +431,5 @@ def test_a_removed_node_takes_nothing_over_while_only_a_replica_of_its_former_sh
     master.kill()
     removed.start()
     shard.run(100)
-    removed.fail_over(FailoverMode.TAKEOVER)
-    shard.until(lambda: has_logged(removed, f"no takeover: member {other.node_id}"))
+    fail_over(removed, "TAKEOVER")
+    shard.until(lambda: removed.has_logged(f"no takeover: member {other.node_id}"))

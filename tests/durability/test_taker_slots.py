@@ -6,15 +6,14 @@ from collections.abc import Sequence
 
 import pytest
 
-from cluster.failover.operations import FailoverMode
 from cluster.gossip.messages import MessageType
-from cluster.simulation.clients.keys import log_key
-from cluster.simulation.durable.node import DurableNode
-from cluster.simulation.operators.tool import Tool, contact
+from cluster.simulation.swarm.machines.node import Node
+from cluster.simulation.swarm.machines.tool import contact
 from cluster.slots.ranges import SlotRange
 from tests.durability.harness import SLOT, TIMEOUT_MS, ShardHarness
 from tests.durability.test_elections import restart
-from tests.durability.test_takeover import has_logged, written
+from tests.durability.test_takeover import written
+from tests.support.simulated import accepts_queries, fail_over, log_key, meet
 
 pytestmark = pytest.mark.slow
 
@@ -24,7 +23,7 @@ THEIRS = 16000
 """A slot of the last shard."""
 
 
-def order(node: DurableNode, *words: str | bytes | int) -> object:
+def order(node: Node, *words: str | bytes | int) -> object:
     return node.command(*words, wait_ms=2 * TIMEOUT_MS)
 
 
@@ -42,51 +41,52 @@ class Story(ShardHarness):
         order(self.master, "SET", log_key(KEPT), "")
         self.run(50)
 
-    def move(self, slot: int, source: DurableNode, target: DurableNode) -> None:
-        self.until(source.admits_clients if source.shard.is_active else source.accepts_queries)
+    def move(self, slot: int, source: Node, target: Node) -> None:
+        self.until(lambda: source.admits_clients() if source.is_durable else accepts_queries(source))
         order(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.node_id)
         self.until(lambda: target.state.myself.owns(slot) and not source.moves.engine.ledger.open)
         self.run(200)
 
-    def miss_loss(self, absent: DurableNode, *also_absent: DurableNode) -> None:
+    def miss_loss(self, absent: Node, *also_absent: Node) -> None:
         """Move SLOT away and write to it while nodes are down. Then only ``absent`` is left of the first shard."""
         for node in (absent, *also_absent):
             node.kill()
         self.move(SLOT, self.elected([node for node in self.members if node is not absent]), self.other)
-        self.until(self.other.accepts_queries)
+        self.until(lambda: accepts_queries(self.other))
         order(self.other, "APPEND", log_key(SLOT), b"")
         self.lose_all_but(absent)
 
-    def lose_all_but(self, survivor: DurableNode) -> None:
+    def lose_all_but(self, survivor: Node) -> None:
         for node in self.members:
             if node.is_running:
                 node.kill()
         self.start(survivor)
 
-    def start(self, *nodes: DurableNode) -> None:
+    def start(self, *nodes: Node) -> None:
         for node in nodes:
             node.start()
         self.until(lambda: not any(node.is_starting for node in nodes))
 
-    def take_over(self, node: DurableNode) -> str:
+    def take_over(self, node: Node) -> str:
         """Send TAKEOVER. Return the reason of a refusal, or nothing."""
         lines = len(node.log)
-        node.fail_over(FailoverMode.TAKEOVER)
+        fail_over(node, "TAKEOVER")
         self.until(lambda: not node.state.manual.end_ms)
         self.run(TIMEOUT_MS)
         return "" if node.leads else next(line for line in node.log[lines:] if "no takeover" in line)
 
-    def owners(self, slot: int, nodes: Sequence[DurableNode]) -> set[str]:
+    def owners(self, slot: int, nodes: Sequence[Node]) -> set[str]:
         return {getattr(node.state.owners[slot], "node_id", "") for node in nodes}
 
-    def assert_slot_has_left(self, taker: DurableNode) -> None:
+    def assert_slot_has_left(self, taker: Node) -> None:
         assert [self.values(node) for node in (*self.others, taker)] == [[1], [1], [1], []]
         assert self.owners(SLOT, [*self.others, taker]) == {self.other.node_id}
-        assert self.owners(KEPT, [*self.others, taker]) == {taker.node_id} and key_count(taker) == 1
+        assert self.owners(KEPT, [*self.others, taker]) == {taker.node_id} and taker.key_count == 1
 
 
-def key_count(node: DurableNode) -> int:
-    return len(node.server.keyspace.databases[0])
+def has_synced_file(node: Node) -> bool:
+    aof = node.server.aof
+    return aof.last_write_ok and aof.has_synced(aof.position)
 
 
 @pytest.mark.parametrize("is_other_durable", [False, True])
@@ -116,7 +116,7 @@ def test_a_taker_gets_a_slot_that_has_come_and_add_node_brings_the_shard_back() 
     assert story.owners(THEIRS, [story.taker, *story.others]) == {story.taker.node_id}
     spare, taker = story.world.add_node(), contact(story.taker)
     story.until(lambda: spare.has_started)
-    assert Tool(story.world).call("add-node", contact(spare), taker, "--master-id", taker) == 0
+    assert story.world.tool.call("add-node", contact(spare), taker, "--master-id", taker) == 0
     story.until(story.taker.admits_clients)
 
 
@@ -130,7 +130,7 @@ def test_add_node_and_fix_give_a_taker_the_slot_of_which_no_node_could_tell_it()
     story.lose_all_but(story.taker)
     assert not story.take_over(story.taker) and not story.taker.state.myself.owns(THEIRS)
 
-    tool, spare, taker = Tool(story.world), story.world.add_node(), contact(story.taker)
+    tool, spare, taker = story.world.tool, story.world.add_node(), contact(story.taker)
     fix = ("fix", taker, "--fix-with-unreachable-masters")
     assert tool.call(*fix) == 1 and "Add a replica first" in tool.lines[-1]
     assert tool.call("add-node", contact(spare), taker, "--master-id", taker) == 0
@@ -146,7 +146,7 @@ def test_a_taker_that_has_missed_the_end_of_a_whole_move_follows_its_outcome(is_
     taker, slot = story.taker, SLOT if is_export else THEIRS
     source, target = (story.master, story.other) if is_export else (story.other, story.master)
     source.order("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.node_id)
-    story.until(lambda: taker.moves.engine.ledger.open and taker.has_synced_file)
+    story.until(lambda: taker.moves.engine.ledger.open and has_synced_file(taker))
     taker.kill()
     story.until(lambda: target.state.myself.owns(slot) and not source.moves.engine.ledger.open)
     story.run(200)
@@ -157,7 +157,7 @@ def test_a_taker_that_has_missed_the_end_of_a_whole_move_follows_its_outcome(is_
 
     spare, name = story.world.add_node(), contact(taker)
     story.until(lambda: spare.has_started)
-    assert Tool(story.world).call("add-node", contact(spare), name, "--master-id", name) == 0
+    assert story.world.tool.call("add-node", contact(spare), name, "--master-id", name) == 0
     story.until(lambda: taker.admits_clients() and not taker.moves.engine.ledger.open)
     if is_export:
         story.assert_slot_has_left(taker)
@@ -229,7 +229,7 @@ def test_a_taker_that_has_heard_only_an_outdated_node_yields_to_the_owner() -> N
 
     story.mend()
 
-    story.until(lambda: has_logged(story.taker, "I give them up") and witness.replication.state.link_up)
+    story.until(lambda: story.taker.has_logged("I give them up") and witness.replication.state.link_up)
     story.run(TIMEOUT_MS)
     story.assert_slot_has_left(story.taker)
 
@@ -247,23 +247,23 @@ def test_the_outdated_claim_of_a_replica_costs_the_taker_no_slot() -> None:
 
     assert not story.take_over(story.taker)
 
-    assert story.taker.state.myself.owns(THEIRS) and key_count(story.taker) == 3
+    assert story.taker.state.myself.owns(THEIRS) and story.taker.key_count == 3
 
 
 def test_no_node_takes_over_against_a_master_that_it_does_not_know() -> None:
     story = Story(1)
     story.taker.kill()
     story.world.settings["durable_writes"] = "no"
-    story.other = newcomer = story.nodes[story.world.add_node().index]
+    story.other = newcomer = story.world.add_node()
     story.until(lambda: newcomer.has_started)
-    story.world.meet(newcomer, story.master)
-    story.until(lambda: story.taker.node_id in newcomer.state.nodes and newcomer.accepts_queries())
+    meet(newcomer, story.master)
+    story.until(lambda: story.taker.node_id in newcomer.state.nodes and accepts_queries(newcomer))
     story.move(SLOT, story.master, newcomer)
     story.lose_all_but(story.taker)
 
     assert f"master {newcomer.node_id} claims slots" in story.take_over(story.taker)
 
-    story.world.meet(story.taker, newcomer)
+    meet(story.taker, newcomer)
     story.run(TIMEOUT_MS)
     assert not story.take_over(story.taker)
     assert (story.values(newcomer), story.values(story.taker)) == ([1], [])
@@ -283,7 +283,7 @@ def test_a_node_whose_slots_have_all_left_keeps_its_keys() -> None:
     assert story.values(story.taker) == [1] and story.other.state.myself.owns(SLOT)
 
 
-def gone_on_without_durable_writes() -> tuple[Story, DurableNode]:
+def gone_on_without_durable_writes() -> tuple[Story, Node]:
     """Return a shard that was taken over, and its ordinary master, which has never been in a durable shard."""
     story = Story(1)
     for node in (story.master, story.heir):
@@ -291,14 +291,14 @@ def gone_on_without_durable_writes() -> tuple[Story, DurableNode]:
     story.take_over(story.taker)
     order(story.taker, "CONFIG", "SET", "durable-writes", "no")
     story.world.settings["durable_writes"] = "no"
-    successor = story.nodes[story.world.add_node().index]
+    successor = story.world.add_node()
     story.until(lambda: successor.has_started)
-    tool, taker = Tool(story.world), contact(story.taker)
+    tool, taker = story.world.tool, contact(story.taker)
     assert tool.call("add-node", contact(successor), taker, "--master-id", taker) == 0
     story.run(TIMEOUT_MS)
     story.taker.kill()
     successor.command("CLUSTER", "FAILOVER", "TAKEOVER")
-    story.until(successor.accepts_queries)
+    story.until(lambda: accepts_queries(successor))
     return story, successor
 
 
@@ -307,7 +307,7 @@ def test_no_former_member_takes_over_from_a_later_master_that_is_not_durable(rol
     story, successor = gone_on_without_durable_writes()
     former = getattr(story, role)
     story.start(former)
-    story.world.meet(former, successor)
+    meet(former, successor)
     story.run(TIMEOUT_MS)
 
     assert f"gone on without this node, and node {successor.node_id}" in story.take_over(former)
@@ -324,7 +324,7 @@ def test_no_former_member_takes_over_while_a_replica_of_a_later_master_answers(h
         story.run(TIMEOUT_MS)
         order(successor, "CONFIG", "SET", "durable-writes", "yes")
     story.start(story.heir)
-    story.world.meet(story.heir, successor)
+    meet(story.heir, successor)
     story.run(TIMEOUT_MS)
     if not has_begun_anew:
         successor.kill()
@@ -350,9 +350,9 @@ def test_no_node_takes_over_while_another_master_claims_its_slot_under_a_smaller
 def test_the_tool_advises_against_the_return_of_a_majority_whose_slots_another_master_serves(command: str) -> None:
     story, successor = gone_on_without_durable_writes()
     story.start(story.master)
-    story.world.meet(story.master, successor)
+    meet(story.master, successor)
     story.run(TIMEOUT_MS)
-    tool = Tool(story.world)
+    tool = story.world.tool
 
     assert tool.call(command, contact(story.master)) == 1
 

@@ -7,10 +7,8 @@ from collections.abc import Callable
 
 from cluster.kept_files import KeptFile, State, listed_in
 from cluster.persistence.rdb_entries import EntryParser
-from cluster.simulation.durable.world import DurableWorld
-from cluster.simulation.machines.server import DIR, Configuration, SimulatedServer
-from cluster.simulation.sentinel.world import SentinelWorld
-from cluster.simulation.world import World
+from cluster.simulation.swarm.machines.node import DIR, Configuration, Node
+from cluster.simulation.swarm.world import World
 
 LIMIT_MS = 30_000
 SLOT = 3300
@@ -22,7 +20,7 @@ FULL_SYNC = "MASTER <-> REPLICA sync: Finished with success"
 class Scene:
     """A simulation whose first shard has keys. ``shard`` begins with its first master."""
 
-    def __init__(self, world: World | SentinelWorld, shard: list[SimulatedServer]) -> None:
+    def __init__(self, world: World, shard: list[Node]) -> None:
         self.world, self.shard = world, shard
         self.jobs = 0
         self.has_queue = False
@@ -30,23 +28,22 @@ class Scene:
 
     @classmethod
     def of_cluster(cls, files: str = "aof", masters: int = 3, replicas: int = 1, **settings: int | bool | str) -> Scene:
-        kind = DurableWorld if "durable_writes" in settings else World
-        world = kind(1, 0, **FILES[files] | settings)
+        world = World(1, **FILES[files] | settings)
         world.start_cluster(masters, replicas)
         return cls(world, list(world.nodes[::masters]))
 
     @classmethod
     def of_replication(cls, files: str = "aof", servers: int = 2, **settings: int | bool | str) -> Scene:
-        world = SentinelWorld(1, servers, 0, **FILES[files] | {"min_replicas_to_write": 0} | settings)
-        world.start_servers()
+        world = World(1, **FILES[files] | settings)
+        world.start_servers(servers)
         return cls(world, list(world.nodes))
 
     @property
-    def master(self) -> SimulatedServer:
+    def master(self) -> Node:
         (master,) = (server for server in self.shard if server.serves(SLOT))
         return master
 
-    def fill(self, name: str, count: int, server: SimulatedServer | None = None) -> None:
+    def fill(self, name: str, count: int, server: Node | None = None) -> None:
         pairs = (word for number in range(count) for word in (f"{{b}}{name}{number}", name))
         assert (server or self.master).command("MSET", *pairs, wait_ms=1000) == b"OK"
         self.world.run(300)
@@ -66,9 +63,9 @@ class Scene:
             self.world.scheduler.after(40, self._work)
 
     def until(self, condition: Callable[[], object]) -> None:
-        self.world.run_until(lambda: bool(condition()), LIMIT_MS)
+        self.world.run_until(condition, LIMIT_MS)
 
-    def stop(self, *servers: SimulatedServer) -> None:
+    def stop(self, *servers: Node) -> None:
         for server in servers:
             server.shut_down()
         self.until(lambda: not any(server.is_running for server in servers))
@@ -92,11 +89,11 @@ class Scene:
         return [file.state for file in self.kept()]
 
 
-def kept_by(server: SimulatedServer) -> list[KeptFile]:
+def kept_by(server: Node) -> list[KeptFile]:
     return listed_in(server.command("INFO", "persistence", wait_ms=1000).decode())
 
 
-def keys_in(server: SimulatedServer, file: KeptFile) -> set[str]:
+def keys_in(server: Node, file: KeptFile) -> set[str]:
     content = server.disk.read(f"{DIR}/{file.name}", is_synced=True)
     assert content is not None
     portions = EntryParser(len(content)).portions(io.BytesIO(content))
@@ -107,5 +104,5 @@ def names(name: str, count: int) -> set[str]:
     return {f"{{b}}{name}{number}" for number in range(count)}
 
 
-def logged(server: SimulatedServer, text: str) -> int:
+def logged(server: Node, text: str) -> int:
     return sum(text in line for line in server.log)

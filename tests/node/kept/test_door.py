@@ -7,26 +7,26 @@ import pytest
 from cluster.kept_files import KeptFile, Reason, State
 from cluster.node.kept import folder
 from cluster.node.kept.folder import MARGIN_BYTES, remove
-from cluster.simulation.machines.server import DIR, PORT, SimulatedServer
-from cluster.simulation.operators.tool import Tool, contact
+from cluster.simulation.swarm.machines.node import DIR, PORT, Node
+from cluster.simulation.swarm.machines.tool import contact
 from tests.node.kept.scenes import FILES, FULL_SYNC, SLOT, Scene, kept_by, keys_in, logged, names
 
 both_files = pytest.mark.parametrize("files", FILES)
 
 
-def return_from_older_volume(scene: Scene) -> SimulatedServer:
+def return_from_older_volume(scene: Scene) -> Node:
     """Let the master start without its last five keys. Return its replica, which had them."""
     master, replica = scene.shard
     master.command("SAVE")
-    master.back_up()
+    backup = master.disk.files(DIR)
     scene.fill("new", 5)
     scene.stop(master)
-    master.restore()
+    master.disk.replace_files(DIR, backup)
     master.start()
     return replica
 
 
-def only_file(scene: Scene, server: SimulatedServer) -> KeptFile:
+def only_file(scene: Scene, server: Node) -> KeptFile:
     scene.until(lambda: [file for file in kept_by(server) if file.state is not State.UNCHECKED])
     (file,) = kept_by(server)
     return file
@@ -51,10 +51,10 @@ def test_the_snapshot_of_a_running_volume_is_older_too() -> None:
     scene = Scene.of_replication()
     master, replica = scene.shard
     master.command("SET", "{b}unrecorded", "x")
-    master.back_up()
+    backup = master.disk.files(DIR)
     scene.fill("new", 10)
     master.kill()
-    master.restore()
+    master.disk.replace_files(DIR, backup)
 
     master.start()
 
@@ -141,11 +141,11 @@ def test_a_file_that_adds_no_key_is_no_alarm_and_stays_quiet_after_a_restart() -
 def test_expired_keys_are_not_missing() -> None:
     scene = Scene.of_replication()
     master, replica = scene.shard
-    master.back_up()
+    backup = master.disk.files(DIR)
     master.command("SET", "{b}short", "x", "PX", 500)
     scene.fill("new", 5)
     scene.stop(master)
-    master.restore()
+    master.disk.replace_files(DIR, backup)
     scene.world.run(500)
 
     master.start()
@@ -255,7 +255,7 @@ def test_a_write_to_the_append_only_file_takes_the_room_of_a_kept_file(monkeypat
 # In a cluster -------------------------------------------------------------------------------------------------
 
 
-def claim_slot(scene: Scene) -> SimulatedServer:
+def claim_slot(scene: Scene) -> Node:
     """Let the third master take the slot with the keys, without a move. Return that master."""
     claimant = scene.world.nodes[2]
     claimant.command("CLUSTER", "SETSLOT", SLOT, "NODE", claimant.node_id)
@@ -276,7 +276,7 @@ def test_a_master_keeps_the_keys_of_a_slot_that_another_master_claims(files: str
     assert (file.reason, file.state, file.keys, file.missing) == (Reason.LOST_SLOTS, State.MISSING, 20, 18)
     assert keys_in(master, file) == names("old", 20)
     assert master.command("DBSIZE") == 1
-    tool = Tool(scene.world)
+    tool = scene.world.tool
     assert tool.call("history", contact(claimant)) == 0
     assert any(f"{contact(master)} keeps 18 keys that the cluster lacks in {file.name}" in line for line in tool.lines)
 
@@ -357,7 +357,7 @@ def test_a_master_that_has_lost_its_last_slot_is_no_proof_for_its_replica() -> N
     master.command("CONFIG", "SET", "appendonly", "no")
     master.command("SET", "k8036", "x")  # Slot 8191, its last one.
     move = ("--from", master.node_id, "--to", claimant.node_id, "--slots", 8191)
-    assert Tool(scene.world).call("reshard", contact(master), *move) == 0
+    assert scene.world.tool.call("reshard", contact(master), *move) == 0
 
     claimant.command("CLUSTER", "SETSLOT", 8191, "NODE", claimant.node_id)
     claimant.command("CLUSTER", "BUMPEPOCH")

@@ -6,7 +6,7 @@ import functools
 import os
 import shutil
 from collections.abc import Callable
-from typing import Any, cast
+from typing import Any
 
 import attrs
 import pytest
@@ -23,9 +23,8 @@ from cluster.node.kept.ignored_files import (
     evidence_for_aof,
     evidence_for_snapshot,
 )
-from cluster.simulation.machines.server import DIR, SimulatedServer
-from cluster.simulation.storage.world import ChainWorld, StorageHistory
-from cluster.simulation.world import World
+from cluster.simulation.swarm.machines.node import DIR, Node
+from cluster.simulation.swarm.world import World
 from tests.durability.harness import ShardHarness
 from tests.support.servers import OurNode, RealRedis, StartFailure
 
@@ -38,9 +37,10 @@ class Story:
     """A server without cluster mode, and its operator. Each step takes some seconds."""
 
     def __init__(self, replicas: int = 0, **settings: Any) -> None:
-        self.world = ChainWorld(1, **{"appendonly": True, "appendfsync": "always", "save": "3600 1"} | settings)
-        self.world.start_cluster(1, replicas)
-        self.node: SimulatedServer = self.world.nodes[-1]
+        self.world = World(1, **{"appendonly": True, "appendfsync": "always", "save": "3600 1"} | settings)
+        self.world.start_servers(1 + replicas)
+        self.node = self.world.nodes[-1]
+        self.world.run_while(lambda: self.node.server.saving.saver.child)  # The first AOF would prevent a shutdown.
 
     def send(self, *requests: str) -> None:
         for request in requests:
@@ -115,7 +115,6 @@ def test_an_aof_that_never_had_anything_counts_as_missing(preamble: bool) -> Non
     story.stop("kill")
     story.node.disk.write(NOTE, None)
     story.node.disk.write(DUMP, snapshot)
-    cast(StorageHistory, story.world.history).diary(story.node).cut_off()  # The judge expects the old data.
     story.start()
     assert story.data() == [b"only-copy"]
     story.send("DEL only-copy")
@@ -152,7 +151,7 @@ def test_a_durable_shard_that_turns_the_aof_on_at_a_stop_of_all_members_serves_a
         node.request([["SHUTDOWN", "NOW"]], lambda _replies: None)
     shard.until(lambda: not any(node.is_running for node in shard.nodes))
     shard.world.settings |= {"appendonly": True, "appendfsync": "always"}
-    for stop in (SimulatedServer.cut_power, lambda _node: None):
+    for stop in (Node.cut_power, lambda _node: None):
         for node in shard.nodes:
             node.start()
         shard.settle()
@@ -163,14 +162,14 @@ def test_a_durable_shard_that_turns_the_aof_on_at_a_stop_of_all_members_serves_a
 
 @pytest.mark.slow
 def test_a_master_that_turns_the_aof_on_does_not_take_its_own_snapshot_for_a_backup() -> None:
-    world = World(1, 0, appendonly=False, save="3600 1", cluster_node_timeout=5000)
+    world = World(1, appendonly=False, save="3600 1", cluster_node_timeout=5000)
     world.start_cluster(3, 1)
     master, heir = world.nodes[0], world.nodes[3]
     master.command("SET", "b", "old")
     master.shut_down()
     world.run_until(lambda: not master.is_running and heir.state.myself.is_master, 5000)
     heir.command("SET", "b", "new")
-    world.own_settings[0] = {"appendonly": True}
+    master.directives["appendonly"] = True
     master.start()
     world.run(4000)
     assert heir.command("GET", "b") == b"new"
@@ -178,14 +177,14 @@ def test_a_master_that_turns_the_aof_on_does_not_take_its_own_snapshot_for_a_bac
 
 @pytest.mark.slow
 def test_a_master_without_save_points_yields_if_it_has_only_an_old_snapshot() -> None:
-    world = World(1, 0, appendonly=False, save="", cluster_node_timeout=5000, cluster_crash_timeout=0)
+    world = World(1, appendonly=False, save="", cluster_node_timeout=5000, cluster_crash_timeout=0)
     world.start_cluster(3, 1)
     master, replica = world.nodes[0], world.nodes[3]
     for request in ("SET b old", "SAVE", "SET b new", "CLUSTER SAVECONFIG"):
         master.command(*request.split())
         world.run(500)
     master.kill()
-    world.own_settings[0] = {"appendonly": True}
+    master.directives["appendonly"] = True
     master.start()
     world.run(8000)
     assert replica.state.myself.is_master and replica.command("GET", "b") == b"new"
@@ -194,7 +193,7 @@ def test_a_master_without_save_points_yields_if_it_has_only_an_old_snapshot() ->
 @pytest.mark.slow
 @pytest.mark.parametrize("has_replica_restarted", [False, True])
 def test_a_master_that_has_lost_its_aof_does_not_give_its_replica_an_old_snapshot(has_replica_restarted: bool) -> None:
-    world = World(1, 0, appendonly=True, save="3600 1", cluster_node_timeout=5000)
+    world = World(1, appendonly=True, save="3600 1", cluster_node_timeout=5000)
     world.start_cluster(3, 1)
     master, replica = world.nodes[0], world.nodes[3]
     for request in ("SET b old", "SAVE", "SET b new"):
@@ -230,7 +229,7 @@ def test_a_member_that_has_lost_its_aof_elects_no_master_with_its_old_snapshot()
 
 @pytest.mark.slow
 def test_the_new_aof_has_the_ledger_of_the_snapshot() -> None:
-    world = World(1, 0, appendonly=False, save="3600 1", cluster_node_timeout=5000, cluster_crash_timeout=0)
+    world = World(1, appendonly=False, save="3600 1", cluster_node_timeout=5000, cluster_crash_timeout=0)
     world.start_cluster(3, 0)
     source, target, _ = world.nodes
     source.command("SET", "b", "moved")
@@ -239,11 +238,11 @@ def test_the_new_aof_has_the_ledger_of_the_snapshot() -> None:
     world.run(1000)
     ledger = target.server.ledger_records.to_save()
     target.command("SAVE")
-    world.own_settings[1] = {"appendonly": True}
+    target.directives["appendonly"] = True
     for _start in range(2):
         target.kill()
         target.start()
-        world.run_until(target.accepts_queries, 10_000)
+        world.run_until(lambda: target.serves(3300), 10_000)
         target.disk.write(DUMP, None)
     assert ledger and target.server.ledger_records.to_save() == ledger
     assert target.command("GET", "b") == b"moved"
@@ -288,7 +287,7 @@ def test_the_snapshot_of_a_full_synchronisation_is_not_kept(has_new_aof: bool) -
     if replica.is_running:
         replica.kill()
     story.start()
-    assert not any("This start ignores" in line for line in replica.log)
+    assert not replica.has_logged("This start ignores")
 
 
 def run_without_aof(story: Story) -> None:

@@ -15,35 +15,35 @@ from cluster.durability.taker_slots import TakerSlots
 from cluster.gossip import outdated_keys
 from cluster.gossip.effects import DeleteKeysInSlots
 from cluster.kept_files import State
-from cluster.simulation.machines.node import SimulatedNode
-from cluster.simulation.machines.server import DIR
-from cluster.simulation.operators.tool import Tool, contact
-from cluster.simulation.world import World
+from cluster.simulation.swarm.machines.node import DIR, Node
+from cluster.simulation.swarm.machines.tool import contact
+from cluster.simulation.swarm.story import perform
+from cluster.simulation.swarm.world import World
 from tests.durability import test_spared_members, test_taker_slots
-from tests.node.kept.scenes import LIMIT_MS, kept_by
-from tests.simulation import test_away_during_a_move
+from tests.node.kept.scenes import LIMIT_MS, SLOT, Scene, kept_by
+from tests.support.simulated import accepts_queries
 
 pytestmark = pytest.mark.slow
 Values = dict[str, bytes | None]
 
 
-def values(node: SimulatedNode, keys: Iterable[str]) -> Values:
+def values(node: Node, keys: Iterable[str]) -> Values:
     return {key: node.command("GET", key, wait_ms=1000) for key in keys}
 
 
-def write(node: SimulatedNode, keys: Iterable[str], value: str) -> Values:
+def write(node: Node, keys: Iterable[str], value: str) -> Values:
     for key in keys:
         assert node.command("SET", key, value, wait_ms=1000) == b"OK"
     return dict.fromkeys(keys, value.encode())
 
 
-def alarms(node: SimulatedNode) -> list[str]:
+def alarms(node: Node) -> list[str]:
     return [f"{DIR}/{file.name}" for file in kept_by(node) if file.state is State.MISSING]
 
 
-def follow_the_page(world: World, member: SimulatedNode, *keepers: SimulatedNode) -> None:
+def follow_the_page(world: World, member: Node, *keepers: Node) -> None:
     """Bring back the keys that some nodes have erased. ``member`` is any node of the cluster."""
-    tool, files = Tool(world), []
+    tool, files = world.tool, []
     world.run_until(lambda: all(map(alarms, keepers)), LIMIT_MS)
     for keeper in keepers:
         assert tool.call("doctor", contact(keeper)) == 1
@@ -75,7 +75,7 @@ def test_a_taker_claims_slots_that_have_left_its_shard(monkeypatch: pytest.Monke
     assert not story.take_over(story.taker)
     spare, taker = story.world.add_node(), contact(story.taker)
     story.until(lambda: spare.has_started)
-    assert Tool(story.world).call("add-node", contact(spare), taker, "--master-id", taker) == 0
+    assert story.world.tool.call("add-node", contact(spare), taker, "--master-id", taker) == 0
     story.until(story.taker.admits_clients)
     assert values(story.taker, expected) == dict.fromkeys(changed, b"old") | dict.fromkeys(created)
     assert [node.command("CLUSTER", "COUNTKEYSINSLOT", 0) for node in story.others] == [0, 0, 0]
@@ -89,17 +89,18 @@ def test_a_master_with_an_old_folder_wipes_its_shard(monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(
         outdated_keys, "note_lost_slots", lambda ctx, _claimant, slots, **_: ctx.emit(DeleteKeysInSlots(tuple(slots)))
     )
-    story = test_away_during_a_move.Story("snapshot", "key-by-key")
-    world, master, replica = story.world, story.master, story.replica
+    scene = Scene.of_cluster("snapshot", masters=2, cluster_node_timeout=3000)
+    world, (master, replica) = scene.world, scene.shard
     expected = write(master, [f"{{f}}{number}" for number in range(20)], "never moved")
     master.command("SAVE")
-    master.back_up()
-    story.move_away_and_delete(master)
-    story.stop(master)
-    master.restore()
-    story.start(master, hears_first=replica)
+    backup = master.disk.files(DIR)
+    move = ("--to", world.nodes[1].node_id, "--ranges", SLOT, "--key-by-key")
+    assert world.tool.call("reshard", contact(master), *move) == 0
+    scene.stop(master)
+    master.disk.replace_files(DIR, backup)
+    perform(world, "cut node0 node1 node3; start node0; wait 300; mend")  # The master hears its replica first.
     world.run_until(lambda: replica.state.myself.is_replica and replica.replication.state.link_up, LIMIT_MS)
-    world.run_until(master.accepts_queries, LIMIT_MS)
+    world.run_until(lambda: accepts_queries(master), LIMIT_MS)
     assert master.command("DBSIZE") == replica.command("DBSIZE") == 0
 
     follow_the_page(world, master, master, replica)
@@ -110,11 +111,10 @@ def test_a_master_with_an_old_folder_wipes_its_shard(monkeypatch: pytest.MonkeyP
 def test_del_node_erases_the_member_that_a_takeover_has_spared(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(data_checks, "sole_writes", lambda *_: "")
     shard, fuller, taker = test_spared_members.with_superseded_member()
-    erased = fuller.contents()
-    assert not erased.items() <= taker.contents().items()
-    Tool(shard.world).call("del-node", contact(taker), fuller.node_id)
-    assert not fuller.contents()
+    assert (shard.values(fuller), shard.values(taker)) == ([1], [2])
+    shard.world.tool.call("del-node", contact(taker), fuller.node_id)
+    assert not fuller.key_count
 
     follow_the_page(shard.world, taker, fuller)
 
-    assert erased.items() <= taker.contents().items()
+    assert shard.values(taker) == [1]

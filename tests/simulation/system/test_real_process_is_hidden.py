@@ -18,8 +18,8 @@ from cluster.machine import MACHINE
 from cluster.machine.process import Platform
 from cluster.node.config import apply_changes
 from cluster.node.metrics.answers import answer
-from cluster.simulation.machines.server import DIR, PLAIN_PORT
-from cluster.simulation.world import World
+from cluster.simulation.swarm.machines.node import DIR, PLAIN_PORT
+from cluster.simulation.swarm.world import World
 
 REPORTS = (
     "INFO everything",
@@ -55,8 +55,8 @@ def pretend(patch: pytest.MonkeyPatch, number: int) -> None:
 
 def shown(dialect: str) -> dict[str, Any]:
     """Return the reports, the metrics and the files of a node that has done some work. One file is its log."""
-    world = World(1, nodes=1, compatible_with=dialect, logfile="log", metrics_port=9121, appendonly=True)
-    node = world.nodes[0]
+    world = World(1, compatible_with=dialect, logfile="log", metrics_port=9121, appendonly=True)
+    node = world.add_node()
     world.run(500)
     node.command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
     world.run(2500)
@@ -84,13 +84,14 @@ def test_a_seed_gives_the_same_reports_and_files_in_any_process(patch: pytest.Mo
 
 
 def test_a_node_counts_only_the_values_that_it_has_freed_itself() -> None:
-    world = World(1, nodes=2)
+    world = World(1)
+    busy, idle = world.add_node(), world.add_node()
     world.run(500)
-    world.nodes[0].command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+    busy.command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
     world.run(2500)
-    world.nodes[0].command("RPUSH", "list", *range(5000))
-    world.nodes[0].command("FLUSHALL", "ASYNC")
-    world.nodes[1].command("CONFIG", "RESETSTAT")
+    busy.command("RPUSH", "list", *range(5000))
+    busy.command("FLUSHALL", "ASYNC")
+    idle.command("CONFIG", "RESETSTAT")
     counted = [b"lazyfreed_objects:1" in node.command("INFO", "memory").splitlines() for node in world.nodes]
     assert counted == [True, False]
 
@@ -101,9 +102,9 @@ def test_a_node_leaves_the_limits_and_the_title_of_the_real_process_alone(patch:
     patch.setattr(resource, "setrlimit", lambda *arguments: calls.append(arguments))
     patch.setattr(system, "local_port_count", lambda: calls.append("ports") or 1)
     patch.setattr(apply_changes, "set_title", lambda *arguments, **_options: calls.append(arguments))
-    world = World(1, nodes=1, cluster_plain_port=PLAIN_PORT)
+    world = World(1, cluster_plain_port=PLAIN_PORT)
+    node = world.add_node()
     world.run(500)
-    node = world.nodes[0]
     node.command("CONFIG", "SET", "maxclients", 20_000, "proc-title-template", "{port}")
     assert node.inside(lambda: node.server.plain is not None and node.server.plain.admission.has_room(100))
     assert calls == []
