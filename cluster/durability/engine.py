@@ -117,6 +117,7 @@ class Durability:
         ctx.hooks.wanted_rules = lambda: DURABLE if self.is_wanted else ORDINARY
         ctx.hooks.electors = lambda: [node for node in map(ctx.state.find, ctx.state.durable_members) if node]
         ctx.hooks.keeps_slot = self._keeps_slot
+        ctx.hooks.keeps_epoch = self._must_yield
         ctx.hooks.objection_to_failover = self.lineage.objection
         ctx.hooks.objection_to_removal = self.members.objection
 
@@ -347,12 +348,20 @@ class Durability:
         if self.shard.is_active and is_gossip:
             self._election.later_owners.on_gossip(sender, header)
             self._election.takeover.slots.on_gossip(sender, header)
-            if self.shard.leads and is_unused(self.shard.charter):
+            if self._must_yield(sender, header):
                 self._election.takeover.slots.yield_to(sender, header)
         if self.shard.leads and self._ctx.state.migrating:
             slots.follow_target(self._ctx.state, sender, header)
         if self.shard.is_active and is_gossip and slots.is_rival(self.shard, sender, header):
             self.shard.tell([sender], Kind.POLL)  # Its answer shows whether a takeover relates the two shards.
+
+    def _must_yield(self, sender: Node, header: Header) -> bool:
+        """Return whether this node is a taker that has never served, and another shard has a later claim to its slots.
+
+        The two epochs are often equal. A taker that resolved this collision would make the owner delete the keys.
+        """
+        is_new_taker = self.shard.leads and is_unused(self.shard.charter)
+        return is_new_taker and bool(self._election.takeover.slots.claimed_later(sender, header))
 
     def _is_replaced_by(self, header: Header) -> bool:
         """Return whether this master's shard has promised nothing, and ``header`` outbids its slots."""

@@ -195,17 +195,22 @@ class TakerSlots:
 
     # -- after the takeover -----------------------------------------------------------------------------
 
+    def claimed_later(self, sender: Node, header: Header) -> int:
+        """Return the slots of this master that another shard claims under an epoch of which it had not heard."""
+        myself = self._state.myself
+        is_later = header.master_id is None and header.config_epoch >= myself.config_epoch
+        if not is_later or self._is_of_my_shard(sender):
+            return 0
+        return int.from_bytes(header.slots, "little") & myself.slot_bits
+
     def yield_to(self, sender: Node, header: Header) -> None:
-        """Give up the slots that another shard claims under an epoch of which this master had not heard.
+        """Give up the slots of :meth:`claimed_later`.
 
         Call this only on the master of a shard that a takeover has founded, and that has never served.
         """
-        shard, ctx, myself = self._shard, self._shard.ctx, self._state.myself
-        is_later = header.master_id is None and header.config_epoch >= myself.config_epoch
+        shard, ctx = self._shard, self._shard.ctx
         # The id of a node's shard is known only after its first answer.
-        if not is_later or not sender.answered_link_created_ms or self._is_of_my_shard(sender):
-            return
-        if slots := int.from_bytes(header.slots, "little") & myself.slot_bits:
+        if sender.answered_link_created_ms and (slots := self.claimed_later(sender, header)):
             shard.log(f"the slots {_text(slots)} have moved to {sender.node_id} before my takeover. I give them up.")
             for slot in bits_to_slots(slots):
                 self._state.set_migrating(slot, None)

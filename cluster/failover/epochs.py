@@ -36,6 +36,8 @@ def resolve_collision(ctx: Context, sender: Node, header: Header) -> None:
         return
     if sender.config_epoch != myself.config_epoch or sender.node_id <= myself.node_id:
         return
+    if ctx.hooks.keeps_epoch(sender, header):
+        return
     ctx.take_next_epoch()
     ctx.log(
         LogLevel.VERBOSE,

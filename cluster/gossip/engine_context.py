@@ -54,6 +54,8 @@ class Hooks:
     """Returns the known members of this node's shard, if they elect its master."""
     keeps_slot: Callable[[int, Node], bool] = lambda _slot, _claimant: False
     """Asked in a durable shard before this master gives up a slot that a node claims under a greater epoch."""
+    keeps_epoch: Callable[[Node, Header], bool] = lambda _sender, _header: False
+    """Asked before this master takes a greater config epoch because the sender of a header has the same one."""
     objection_to_failover: Callable[[bool], str] = lambda _is_takeover: ""
     """Asked before CLUSTER FAILOVER. A node that has stopped in its durable shard gives an error."""
     objection_to_removal: Callable[[Node], str] = lambda _node: ""

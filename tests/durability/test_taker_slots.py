@@ -4,15 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+import attrs
 import pytest
 
+from cluster.failover.epochs import resolve_collision
 from cluster.gossip.messages import MessageType
+from cluster.gossip.nodes import Node as Peer
+from cluster.gossip.nodes import NodeFlags
+from cluster.gossip.outgoing import build_header
 from cluster.simulation.swarm.machines.node import Node
 from cluster.simulation.swarm.machines.tool import contact
-from cluster.slots.ranges import SlotRange
+from cluster.slots.ranges import SlotRange, slots_to_bitmap
 from tests.durability.harness import SLOT, TIMEOUT_MS, ShardHarness
 from tests.durability.test_elections import restart
-from tests.durability.test_takeover import written
+from tests.durability.test_takeover import take_over_alone, written
 from tests.support.simulated import accepts_queries, fail_over, log_key, meet
 
 pytestmark = pytest.mark.slow
@@ -232,6 +237,24 @@ def test_a_taker_that_has_heard_only_an_outdated_node_yields_to_the_owner() -> N
     story.until(lambda: story.taker.has_logged("I give them up") and witness.replication.state.link_up)
     story.run(TIMEOUT_MS)
     story.assert_slot_has_left(story.taker)
+
+
+@pytest.mark.parametrize(("slots", "bump"), [([SLOT], 0), ([], 1)], ids=["owner", "other master"])
+def test_a_taker_does_not_outbid_an_owner_with_the_same_epoch_before_its_first_answer(
+    slots: list[int], bump: int
+) -> None:
+    """Of two masters with one epoch, the one with the smaller id would take a greater epoch."""
+    shard = ShardHarness(2)
+    master, taker = shard.nodes
+    master.kill()
+    take_over_alone(shard, taker)
+    context, epoch = taker.engine.context, taker.state.myself.config_epoch
+    peer = Peer("f" * 40, NodeFlags.MASTER, config_epoch=epoch)
+    header = attrs.evolve(build_header(context, MessageType.PING), sender=peer.node_id, slots=slots_to_bitmap(slots))
+
+    taker.inside(lambda: resolve_collision(context, peer, header))
+
+    assert taker.state.myself.config_epoch == epoch + bump
 
 
 def test_the_outdated_claim_of_a_replica_costs_the_taker_no_slot() -> None:
