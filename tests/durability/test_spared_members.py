@@ -33,14 +33,14 @@ def refusal(shard: ShardHarness, *words: str) -> str:
     return " ".join(" ".join(tool.lines).split())
 
 
-@pytest.mark.parametrize("command", ["del-node", "replicate"])
-def test_no_command_empties_a_superseded_member(command: str) -> None:
+def test_no_command_empties_a_superseded_member() -> None:
     shard, fuller, taker = with_superseded_member()
-    nodes = (taker, fuller) if command == "del-node" else (fuller, taker)
 
-    assert "may have writes that its master lacks. Nothing was changed" in refusal(shard, command, *map(contact, nodes))
+    for command, nodes in (("del-node", (taker, fuller)), ("replicate", (fuller, taker))):
+        text = refusal(shard, command, *map(contact, nodes))
 
-    assert shard.values(fuller) == [1] and fuller.node_id in taker.state.nodes
+        assert "may have writes that its master lacks. Nothing was changed" in text, command
+        assert shard.values(fuller) == [1] and fuller.node_id in taker.state.nodes, command
 
 
 def test_hand_over_makes_no_replica_of_a_superseded_member() -> None:
@@ -89,12 +89,13 @@ def test_del_node_of_the_lost_master_gives_its_fuller_replica_no_other_master() 
     assert shard.values(fuller) == [1]
 
 
-@pytest.mark.parametrize("command", ["check", "doctor"])
-def test_the_tool_advises_to_empty_a_superseded_member_only_while_its_master_serves(command: str) -> None:
+def test_the_tool_advises_to_empty_a_superseded_member_only_while_its_master_serves() -> None:
     shard, fuller, taker = with_superseded_member()
-    assert "CLUSTER REPLICATE" in refusal(shard, command, contact(fuller))
+    for command in ("check", "doctor"):
+        assert "CLUSTER REPLICATE" in refusal(shard, command, contact(fuller)), command
 
     taker.kill()
 
-    text = refusal(shard, command, contact(fuller))
-    assert "repair the shard of its master" in text and "CLUSTER REPLICATE" not in text and "RESET" not in text
+    for command in ("check", "doctor"):
+        text = refusal(shard, command, contact(fuller))
+        assert "repair the shard of its master" in text and "CLUSTER REPLICATE" not in text and "RESET" not in text

@@ -369,15 +369,15 @@ def test_no_node_takes_over_while_another_master_claims_its_slot_under_a_smaller
     assert f"does not agree yet whether node {story.other.node_id} has slot {SLOT}" in story.take_over(story.taker)
 
 
-@pytest.mark.parametrize("command", ["check", "doctor"])
-def test_the_tool_advises_against_the_return_of_a_majority_whose_slots_another_master_serves(command: str) -> None:
+def test_the_tool_advises_against_the_return_of_a_majority_whose_slots_another_master_serves() -> None:
     story, successor = gone_on_without_durable_writes()
     story.start(story.master)
     meet(story.master, successor)
     story.run(TIMEOUT_MS)
     tool = story.world.tool
 
-    assert tool.call(command, contact(story.master)) == 1
+    for command in ("check", "doctor"):
+        assert tool.call(command, contact(story.master)) == 1
 
-    text = " ".join(" ".join(tool.lines).split())
-    assert "not start its other members" in text and "TAKEOVER" not in text
+        text = " ".join(" ".join(tool.lines).split())
+        assert "not start its other members" in text and "TAKEOVER" not in text
