@@ -67,7 +67,7 @@ class DurableElections(Rule):
                     self._check_lost_slot(node, slot)
 
     def _check_lost_slot(self, master: Node, slot: int) -> None:
-        has_keys = any(item.slot == slot and item.value_on(master) is not None for item in self.world.clients.items)
+        has_keys = master.engine.context.facts.keys_in_slot(slot) > 0
         is_deleted_by_order = master.state.owners[slot] is None
         is_moved = master.moves.engine.ledger.slots_in() >> slot & 1
         has_missed_a_move = is_unused(master.shard.charter)  # A taker gives way until it has a replica.
