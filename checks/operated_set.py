@@ -12,10 +12,8 @@ from collections.abc import Callable, Sequence
 from typing import Final, Self
 
 from checks.chaos import keys_in
+from checks.routine_steps import Routine, Step
 from cluster.replication.empty_master_guard import YOUNG_MS
-from cluster.simulation.faults import Fault
-from cluster.simulation.operators.promises import EMPTY_MS
-from cluster.simulation.runs import Run
 from tests.support.clusters import NOT_YET, ClusterFixture, slot_ranges
 from tests.support.sentinels import NAME, SentinelGroup
 from tests.support.servers import Kind, Server
@@ -32,20 +30,22 @@ REPLY_SECONDS: Final = 0.5
 """The longest wait of a client for an answer."""
 STOP_SECONDS: Final = 60.0
 REPEAT_SECONDS: Final = 1.0
+CALL_SECONDS: Final = 1.5
+"""A replica calls its master within this time after all processes run and all links work."""
 BACKUP: Final = "backup"
 
 
 class OperatedSet:
-    """The servers of one kind for a routine, in the order of the simulator: masters, replicas, Sentinels."""
+    """The servers of one kind for a routine, in this order: masters, replicas, Sentinels."""
 
-    def __init__(self, kind: Kind, routine: Run) -> None:
-        shape, self._timeout_ms = routine.cluster, routine.timeout_ms
+    def __init__(self, kind: Kind, routine: Routine) -> None:
+        shape, self._timeout_ms = routine.shape, routine.scenario.timeout_ms
         self._group: ClusterFixture | SentinelGroup
-        if routine.sentinels:
+        if routine.scenario.sentinels:
             self._group = SentinelGroup(
-                sentinels=[kind] * routine.sentinels,
+                sentinels=[kind] * routine.scenario.sentinels,
                 nodes=[kind] * shape.nodes,
-                sentinel_lines=[f"down-after-milliseconds {NAME} {routine.timeout_ms}"],
+                sentinel_lines=[f"down-after-milliseconds {NAME} {self._timeout_ms}"],
             )
             self._processes: list[Server] = [*self._group.nodes, *self._group.sentinels]
         else:
@@ -88,7 +88,7 @@ class OperatedSet:
                     self._written[key] = time.monotonic()
                     break
 
-    def perform(self, step: Fault) -> None:
+    def perform(self, step: Step) -> None:
         """Take a step, and return when it is done."""
         processes, began = [self._processes[index] for index in step.nodes], time.monotonic()
         STEPS[step.kind](processes)
@@ -103,8 +103,8 @@ class OperatedSet:
                     self._empty_since = began
 
     def acknowledged(self) -> set[bytes]:
-        """Return the acknowledged keys, except those in the window ``empty master`` of the simulator."""
-        until = min(self._repaired + EMPTY_MS / 1000, self._empty_since + YOUNG_MS / 1000)
+        """Return the acknowledged keys, except those that an empty master has accepted before a replica called it."""
+        until = min(self._repaired + CALL_SECONDS, self._empty_since + YOUNG_MS / 1000)
         return {key for key, written in self._written.items() if not self._empty_since <= written <= until}
 
     def settle(self, seconds: float) -> bool:
@@ -143,7 +143,7 @@ class OperatedSet:
         )
 
 
-# Steps, as in cluster/simulation/operators/steps.py ------------------------------------------------------------------
+# Steps ---------------------------------------------------------------------------------------------------------------
 
 
 def _start(processes: Sequence[Server]) -> None:

@@ -1,10 +1,10 @@
 """An operator's routines on real processes: Hashslot beside redis-server. A routine that loses data only here fails.
 
     python -m checks.routines --minutes 10                      new routines of all scenarios
-    python -m checks.routines --scenario operator --seed 7      one routine, which the simulator runs too
+    python -m checks.routines --scenario operator --seed 7      one routine
 
 Both sets take each step at the same time, and get the same keys between the steps. Only keys that both have
-acknowledged are compared. The routines are those of cluster/simulation/operators/routines.py. Units: seconds.
+acknowledged are compared. The routines are those of routine_steps.py. Units: seconds.
 """
 
 from __future__ import annotations
@@ -20,9 +20,7 @@ from typing import Final
 import attrs
 
 from checks.operated_set import OperatedSet
-from cluster.simulation.faults import Fault
-from cluster.simulation.operators.routines import ROUTINES
-from cluster.simulation.runs import Run, plan_run
+from checks.routine_steps import SCENARIOS, Routine, Step, draw_routine
 from tests.support.real_servers import real_redis_missing
 
 WRITE_MS: Final = 200
@@ -58,10 +56,10 @@ class Comparison:
         return f"{text}; not compared: {self.undecided}" if self.undecided else text
 
 
-def compare(routine: Run) -> Comparison:
+def compare(routine: Routine) -> Comparison:
     """Perform a routine on both sets. If Hashslot does worse, print the ends of its logs."""
     with OperatedSet("ours", routine) as ours, OperatedSet("real", routine) as real:
-        _perform(routine.faults, (ours, real))
+        _perform(routine.steps, (ours, real))
         is_settled, redis_is_settled = ours.settle(SETTLE_SECONDS), real.settle(SETTLE_SECONDS)
         keys = ours.acknowledged() & real.acknowledged()
         lost_here, lost_there = keys - ours.keys(), keys - real.keys()
@@ -79,7 +77,7 @@ def compare(routine: Run) -> Comparison:
         return comparison
 
 
-def _perform(steps: Sequence[Fault], sets: Sequence[OperatedSet]) -> None:
+def _perform(steps: Sequence[Step], sets: Sequence[OperatedSet]) -> None:
     numbers = itertools.count()
 
     def write() -> None:
@@ -93,23 +91,23 @@ def _perform(steps: Sequence[Fault], sets: Sequence[OperatedSet]) -> None:
             for each in sets:  # Hashslot is first and slower, so that the step ends at the same time for both.
                 each.perform(step)
             continue
-        end = time.monotonic() + step.value / 1000
+        end = time.monotonic() + step.duration_ms / 1000
         while (rest := end - time.monotonic()) > 0:
             time.sleep(min(rest, WRITE_MS / 1000))
             write()
 
 
-def _near_timeout(routine: Run, absences: Sequence[float]) -> str:
-    earliest, latest = (routine.timeout_ms / 1000 + margin for margin in NEAR_TIMEOUT)
+def _near_timeout(routine: Routine, absences: Sequence[float]) -> str:
+    earliest, latest = (routine.scenario.timeout_ms / 1000 + margin for margin in NEAR_TIMEOUT)
     near = [seconds for seconds in absences if earliest < seconds < latest]
     return f"a master was away for {near[0]:.1f} s, which is near the timeout" if near else ""
 
 
-def describe(routine: Run) -> str:
+def describe(routine: Routine) -> str:
     """Return the persistence and the steps of a routine."""
     steps = (
-        f"wait {step.value} ms" if step.kind == "wait" else " ".join([step.kind, *map(str, step.nodes)])
-        for step in routine.faults
+        f"wait {step.duration_ms} ms" if step.kind == "wait" else " ".join([step.kind, *map(str, step.nodes)])
+        for step in routine.steps
     )
     return f"persistence: {' '.join(routine.persistence)}\nsteps: {', '.join(steps)}"
 
@@ -119,9 +117,9 @@ def main(arguments: list[str]) -> int:
     parser = argparse.ArgumentParser(prog="python -m checks.routines", description="An operator's routines.")
     parser.add_argument("--minutes", type=float, default=0, help="begin new routines for so long (default: run one)")
     parser.add_argument("--seed", type=int, default=0, help="the first seed (default: 0)")
-    parser.add_argument("--scenario", default="*", help=f"{', '.join(ROUTINES)}, or a pattern (default: all)")
+    parser.add_argument("--scenario", default="*", help=f"{', '.join(SCENARIOS)}, or a pattern (default: all)")
     options = parser.parse_args(arguments)
-    names = fnmatch.filter(ROUTINES, options.scenario)
+    names = fnmatch.filter(SCENARIOS, options.scenario)
     if not names:
         parser.error(f"no scenario matches {options.scenario!r}")
     if reason := real_redis_missing():
@@ -131,7 +129,7 @@ def main(arguments: list[str]) -> int:
     while not outcomes or time.monotonic() < end:
         seed = options.seed + len(outcomes)
         name = names[seed % len(names)]
-        routine = plan_run(name, seed)
+        routine = draw_routine(name, seed)
         outcomes.append(compare(routine))
         print(f"seed {seed}, {name}: {outcomes[-1]}", flush=True)
         if outcomes[-1].has_failed:
