@@ -10,27 +10,38 @@ import pytest
 
 from cluster.errors import CommandError
 from cluster.replication.empty_master_guard import OFFER_MS, PROTECTION_MS, YIELD_MS, YOUNG_MS
-from cluster.simulation.machines.server import DIR, PORT
-from cluster.simulation.sentinel.machines import WatchedServer
-from cluster.simulation.sentinel.plans import CACHE
-from cluster.simulation.sentinel.world import SentinelWorld
-from tests.sentinel.stories import HOST, LIMIT_MS, cut, events, is_master, names, settle, started, write
+from cluster.simulation.swarm.machines.node import DIR, PORT, Node
+from cluster.simulation.swarm.world import World
+from tests.sentinel.stories import (
+    CACHE,
+    HOST,
+    KEY,
+    LIMIT_MS,
+    copies_are_equal,
+    cut,
+    events,
+    is_master,
+    names,
+    settle,
+    started,
+    write,
+)
 from tests.support.replication import follow, in_step
 from tests.support.servers import OurNode
 from tests.support.waiting import eventually
 
 
-def cache(**options: Any) -> SentinelWorld:
+def cache(**options: Any) -> World:
     """Return a master that saves nothing and has one write, and its replica, with a Sentinel."""
     return started(1, **{"nodes": 2, "sentinels": 1, "down_after_milliseconds": 30_000} | CACHE | options)
 
 
-def without_failovers() -> SentinelWorld:
+def without_failovers() -> World:
     """Return the same with a Sentinel that listens on the servers, but never reaches its quorum."""
     return cache(quorum=2)
 
 
-def restart(world: SentinelWorld, *indexes: int) -> None:
+def restart(world: World, *indexes: int) -> None:
     for index in indexes:
         world.nodes[index].kill()
     world.run(300)
@@ -38,14 +49,14 @@ def restart(world: SentinelWorld, *indexes: int) -> None:
         world.nodes[index].start()
 
 
-def let_pass(server: WatchedServer, duration_ms: int) -> None:
+def let_pass(server: Node, duration_ms: int) -> None:
     """Let time pass for one server alone. That is cheaper than to simulate it."""
     server.clock_offset_ms += duration_ms
     server.process.run_now()
 
 
-def have_data(world: SentinelWorld) -> list[bool]:
-    return [1 in node.numbers(0) for node in world.nodes]
+def have_data(world: World) -> list[bool]:
+    return [node.server.keyspace.databases[0].peek(KEY.encode()) is not None for node in world.nodes]
 
 
 def test_a_replica_takes_over_and_the_empty_master_follows_it_at_once() -> None:
@@ -55,7 +66,7 @@ def test_a_replica_takes_over_and_the_empty_master_follows_it_at_once() -> None:
     world.run_until(lambda: not is_master(world.nodes[0]), 3000)
 
     settle(world)
-    world.run_until(world.history.copies_are_equal, LIMIT_MS)
+    world.run_until(lambda: copies_are_equal(world), LIMIT_MS)
     assert have_data(world) == [True, True, True]
 
 
@@ -101,9 +112,9 @@ def test_a_master_that_no_sentinel_replaces_serves_again() -> None:
         world.nodes[0].command("DEL", "key")
     assert have_data(world) == [False, True]
 
-    world.run_until(world.history.copies_are_equal, OFFER_MS + 10_000)
+    world.run_until(lambda: copies_are_equal(world), OFFER_MS + 10_000)
 
-    write(world, world.nodes[0])
+    write(world.nodes[0])
 
 
 def test_replicaof_with_the_same_address_ends_the_wait() -> None:
@@ -113,7 +124,7 @@ def test_replicaof_with_the_same_address_ends_the_wait() -> None:
 
     world.nodes[1].command("REPLICAOF", HOST, PORT)
 
-    world.run_until(world.history.copies_are_equal, OFFER_MS + 10_000)
+    world.run_until(lambda: copies_are_equal(world), OFFER_MS + 10_000)
     assert have_data(world) == [False, False]
 
 
@@ -142,7 +153,6 @@ def test_a_master_that_has_lost_its_aof_yields_unless_its_snapshot_was_put_there
         master.disk.write(path, None)
     if is_restore:
         master.disk.write(f"{DIR}/dump.rdb", master.disk.read(f"{DIR}/dump.rdb"))
-    world.history.restored(master)
 
     master.start()
     world.run(3000)
@@ -155,7 +165,7 @@ def test_a_replica_that_may_not_be_promoted_does_not_stop_the_master() -> None:
     world = cache(priorities=[0])
     restart(world, 0)
 
-    world.run_until(world.history.copies_are_equal, 10_000)
+    world.run_until(lambda: copies_are_equal(world), 10_000)
 
     assert "+sdown" not in events(world)
 
@@ -165,11 +175,11 @@ def test_a_master_that_has_served_clients_for_a_while_keeps_its_role() -> None:
     master, replica = world.nodes
     world.network.rejected[replica.ip, master.ip] = True
     restart(world, 0)
-    write(world, master)
+    write(master)
     let_pass(master, YOUNG_MS)
     world.mend_network()
 
-    world.run_until(world.history.copies_are_equal, 10_000)
+    world.run_until(lambda: copies_are_equal(world), 10_000)
 
     assert is_master(master) and master.replication.state.started_empty
     let_pass(master, PROTECTION_MS)
@@ -185,10 +195,10 @@ def test_the_first_master_of_a_set_serves_its_own_replica_that_has_forgotten_its
     restart(world, 1)
     world.network.rejected[replica.ip, master.ip] = True
     world.run(1500)  # The Sentinel connects.
-    assert replica.writes()
+    assert replica.key_count
     world.mend_network()
 
-    world.run_until(world.history.copies_are_equal, 10_000)
+    world.run_until(lambda: copies_are_equal(world), 10_000)
 
     assert is_master(master)
 

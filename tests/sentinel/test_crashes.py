@@ -8,9 +8,9 @@ import pytest
 
 from cluster.errors import ConfigError
 from cluster.sentinel import directives
-from cluster.simulation.faults import KINDS
-from cluster.simulation.sentinel.machines import MASTER
-from cluster.simulation.sentinel.world import SentinelWorld
+from cluster.simulation.swarm.machines.sentinel import MASTER
+from cluster.simulation.swarm.story import perform
+from cluster.simulation.swarm.world import World
 from tests.sentinel.stories import break_link, connections, events, has_new_master, is_master, refresh, started, write
 
 DOWN_AFTER_MS = 4000
@@ -18,8 +18,9 @@ WAIT_MS = 2000
 """A time in which a crash is noticed, and silence is not."""
 
 
-def given_sentinels(seed: int = 1, **options: Any) -> SentinelWorld:
-    usual = {"nodes": 2, "sentinels": 1, "down_after_milliseconds": DOWN_AFTER_MS, "crash_timeout": 500}
+def given_sentinels(seed: int = 1, *, has_crash_timeout: bool = True, **options: Any) -> World:
+    usual = {"nodes": 2, "sentinels": 1, "down_after_milliseconds": DOWN_AFTER_MS}
+    usual |= {"crash_timeout": 500} if has_crash_timeout else {}
     world = started(seed, **usual | options)
     world.run(1000)  # A Sentinel connects to a server only once a second.
     return world
@@ -42,16 +43,15 @@ def test_a_master_that_restarts_sooner_is_not_down() -> None:
     world = given_sentinels()
 
     for _ in range(3):
-        KINDS["crash"](world, [world.nodes[0]], 300)
-        world.run(2000)
+        perform(world, "kill node0; wait 300; start node0; wait 1700")
 
     assert "+sdown" not in events(world)
 
 
-@pytest.mark.parametrize("firewall", [0, 1, 2])
-def test_a_master_behind_a_firewall_that_refuses_connections_has_not_crashed(firewall: int) -> None:
+@pytest.mark.parametrize("firewall", ["", "inbound", "inbound drop"])
+def test_a_master_behind_a_firewall_that_refuses_connections_has_not_crashed(firewall: str) -> None:
     world = given_sentinels()
-    KINDS["reject"](world, [world.nodes[0]], firewall)
+    perform(world, f"reject node0 {firewall}")
 
     world.run(DOWN_AFTER_MS * 3 // 4)
 
@@ -68,7 +68,7 @@ def test_a_master_whose_replicas_are_connected_has_not_crashed() -> None:
 
     world.run(WAIT_MS)
 
-    assert sentinel.master.link.has_hung_up
+    assert sentinel.watched.link.has_hung_up
     assert "+sdown" not in events(world)
 
 
@@ -99,7 +99,7 @@ def test_a_replica_that_lacks_what_the_master_has_reported_was_not_in_step() -> 
     world = given_sentinels()
     master, replica = world.nodes
     world.network.cut.add((master.ip, replica.ip))
-    write(world, master)
+    write(master)
     refresh(world)
     master.kill()
     break_link(world, 1)
@@ -121,13 +121,12 @@ def test_after_a_crash_a_replica_that_was_in_step_wins_against_a_better_priority
 
 
 def test_by_default_a_master_that_restarts_stays_the_master() -> None:
-    world = given_sentinels(crash_timeout=0)  # The file has no such line.
+    world = given_sentinels(has_crash_timeout=False)
 
-    KINDS["crash"](world, [world.nodes[0]], WAIT_MS)
-    world.run(DOWN_AFTER_MS + 500)
+    perform(world, f"kill node0; wait {WAIT_MS}; start node0; wait {DOWN_AFTER_MS + 500 - WAIT_MS}")
 
     assert "+sdown" not in events(world)
-    assert world.history.losses() == {}
+    assert not has_new_master(world)
 
 
 def test_0_turns_it_off() -> None:
@@ -142,12 +141,12 @@ def test_0_turns_it_off() -> None:
 
 def test_the_directive_is_saved_only_if_it_is_not_at_its_default() -> None:
     """Redis-sentinel does not start with a file that has it."""
-    (sentinel,) = given_sentinels(nodes=1, crash_timeout=0).sentinels
+    (sentinel,) = given_sentinels(nodes=1, has_crash_timeout=False).sentinels
 
     assert not any(line.startswith("crash-timeout") for line in sentinel.saved_lines())
     sentinel.command("SENTINEL", "SET", MASTER, "crash-timeout", 700)
     sentinel.kill()
     sentinel.start()
-    assert sentinel.master.crash_timeout_ms == 700
+    assert sentinel.watched.crash_timeout_ms == 700
     with pytest.raises(ConfigError, match="negative time parameter"):
-        directives.apply(sentinel.engine.ctx, ["crash-timeout", MASTER, "-1"])
+        directives.apply(sentinel.sentinel_engine.ctx, ["crash-timeout", MASTER, "-1"])

@@ -7,18 +7,17 @@ from typing import Any
 import pytest
 
 from cluster.errors import CommandError
-from cluster.failover.operations import FailoverMode
 from cluster.sentinel.effects import Request, RequestKind, Send
 from cluster.sentinel.state import FailoverState, Flag
-from cluster.simulation.faults import inject
-from cluster.simulation.machines.server import PORT
-from cluster.simulation.runs import HEAL_MS, plan_run
-from cluster.simulation.sentinel.machines import MASTER, SimulatedSentinel
-from cluster.simulation.sentinel.world import SHORT_PERIODS, SentinelWorld
+from cluster.simulation.swarm.machines.node import PORT
+from cluster.simulation.swarm.machines.sentinel import MASTER, Sentinel
+from cluster.simulation.swarm.story import perform
+from cluster.simulation.swarm.world import World
 from tests.sentinel.stories import (
     HOST,
     LIMIT_MS,
     NOW_MS,
+    SHORT_PERIODS,
     alone,
     break_link,
     cut,
@@ -30,6 +29,7 @@ from tests.sentinel.stories import (
     order_failover,
     refresh,
     reset_connections_to_master,
+    set_periods,
     settle,
     started,
     write,
@@ -38,7 +38,7 @@ from tests.sentinel.stories import (
 pytestmark = pytest.mark.slow
 
 
-def ready(**options: Any) -> SentinelWorld:
+def ready(**options: Any) -> World:
     """Return the smallest set: a master, a replica and a Sentinel."""
     return started(**{"nodes": 2, "sentinels": 1} | options)
 
@@ -53,7 +53,7 @@ def test_a_dead_master_is_replaced_within_seconds_and_comes_back_as_a_replica() 
     assert world.now_ms - began_ms < 5000
     world.run_until(lambda: all("+switch-master" in names(sentinel) for sentinel in world.sentinels), 5000)
     leader = next(sentinel for sentinel in world.sentinels if "+elected-leader" in names(sentinel))
-    told = [name for name in names(leader, began_ms) if name not in ("-sdown", "-odown", "-role-change")]
+    told = [name for name in names(leader, began_ms) if name not in ("-sdown", "-odown")]
     assert told[:19] == [
         *("+sdown", "+odown", "+new-epoch", "+try-failover", "+vote-for-leader", "+elected-leader"),
         *("+failover-state-select-slave", "+selected-slave", "+failover-state-send-slaveof-noone"),
@@ -62,7 +62,7 @@ def test_a_dead_master_is_replaced_within_seconds_and_comes_back_as_a_replica() 
         *("+failover-end", "+switch-master", "+slave", "+slave"),
     ]
 
-    world.set_timings(**SHORT_PERIODS)
+    set_periods(world, **SHORT_PERIODS)
     world.nodes[0].start()
     assert is_master(world.nodes[0])
     settle(world)
@@ -89,16 +89,13 @@ def test_a_new_master_is_not_taken_for_the_dead_one() -> None:
         world.run(2500)
         for sentinel in world.sentinels:
             assert names(sentinel).count("+switch-master") == 1
-            assert not any(
-                name == "+sdown" and "master" in text[:6] and f" {HOST} " not in text
-                for _, name, text in sentinel.events
-            )
+            assert all(f" {HOST} " in line for line in sentinel.log if " +sdown master " in line)
 
 
 def test_a_server_that_refuses_the_subscription_counts_as_disconnected() -> None:
     """Redis shows it so, and opens a new connection each second until the password is right."""
     world = ready(nodes=1)
-    link = world.sentinels[0].master.link
+    link = world.sentinels[0].watched.link
     world.network.delay_ms = (30, 30)  # The refused subscription lasts long enough for run_until to see it.
     world.nodes[0].command("CONFIG", "SET", "requirepass", "secret")
     reset_connections_to_master(world)
@@ -128,7 +125,7 @@ def test_split_votes_cost_a_second_election_and_no_more() -> None:
         world.nodes[0].kill()
         settle(world)
         assert world.now_ms - began_ms < 7000
-        if max(world.elections.leaders) > 1:
+        if max(world.judge.sentinels.leaders) > 1:
             return
     pytest.fail("no votes were split")
 
@@ -176,7 +173,7 @@ def test_a_sentinel_that_stood_still_holds_nobody_for_down(stall_ms: int) -> Non
     world = ready(nodes=1, tilt_period=1000)
     (sentinel,) = world.sentinels
     world.network.delay_ms = (100, 100)
-    world.run_until(lambda: sentinel.master.link.active_ping_ms is not None, 2000)
+    world.run_until(lambda: sentinel.watched.link.active_ping_ms is not None, 2000)
     sentinel.stop()
     world.run(stall_ms)
     sentinel.resume()
@@ -197,7 +194,7 @@ def test_a_leader_that_stood_still_does_not_go_on_with_old_votes(stall_ms: int) 
     refresh(world)
     world.nodes[0].kill()
     world.run_until(lambda: "+elected-leader" in names(leader), LIMIT_MS)
-    assert leader.master.failover_state is FailoverState.SELECT_SLAVE
+    assert leader.watched.failover_state is FailoverState.SELECT_SLAVE
     leader.stop()
     world.mend_network()
     world.nodes[0].start()
@@ -228,11 +225,11 @@ def test_an_order_to_a_sentinel_in_tilt_is_not_executed_half_a_minute_later() ->
 
 def test_the_replica_with_the_lowest_priority_number_and_the_most_data_wins() -> None:
     world = ready(nodes=5, priorities=(0, 50, 20, 20))
-    replicas = world.sentinels[0].master.replicas
+    replicas = world.sentinels[0].watched.replicas
     # With equal data, the smallest run id would win.
     behind, ahead = sorted(world.nodes[3:], key=lambda node: replicas[f"{node.ip}:{PORT}"].run_id or "")
     cut(world, world.nodes[0], behind)
-    write(world, world.nodes[0])
+    write(world.nodes[0])
     world.nodes[0].kill()
 
     settle(world)
@@ -258,15 +255,15 @@ def test_a_replica_that_missed_a_command_is_the_last_resort(all_missed: bool) ->
 def test_a_coordinated_failover_loses_no_write() -> None:
     world = ready(nodes=3, sentinels=2)
     world.network.delay_ms = (20, 40)
-    world.history.run_clients()
-    assert order_failover(world.sentinels[1], FailoverMode.NORMAL)
+    perform(world, "clients log; hurry 1000; wait 100")
+    assert order_failover(world.sentinels[1], "COORDINATED")
     world.run_until(lambda: has_new_master(world), LIMIT_MS)
 
     new = next(filter(is_master, world.nodes[1:]))
     assert not is_master(world.nodes[0])
     assert new.replication.state.master_repl_offset >= world.nodes[0].replication.state.master_repl_offset
     settle(world)
-    assert world.history.losses() == {}
+    perform(world, "expect-no-loss")
     assert "+sdown" not in events(world)
 
 
@@ -275,27 +272,27 @@ def test_a_coordinated_failover_ends_when_the_master_refuses() -> None:
     (sentinel,) = world.sentinels
     break_link(world, 1)
     world.nodes[0].command("CLIENT", "KILL", "TYPE", "replica")  # The Sentinel does not know this yet.
-    assert order_failover(sentinel, FailoverMode.NORMAL)
+    assert order_failover(sentinel, "COORDINATED")
 
     world.run(500)
 
     assert "-failover-abort-master-refused" in names(sentinel)
     assert is_master(world.nodes[0])
-    assert not sentinel.master.flags & Flag.FAILOVER_IN_PROGRESS
+    assert not sentinel.watched.flags & Flag.FAILOVER_IN_PROGRESS
 
 
 def test_a_failover_that_an_operator_asks_for_needs_a_replica_and_is_one_at_a_time() -> None:
     world = ready(**SHORT_PERIODS)
     assert order_failover(world.sentinels[0])
     with pytest.raises(CommandError, match="INPROG Failover already in progress"):
-        world.sentinels[0].fail_over(FailoverMode.FORCE)
+        world.sentinels[0].command("SENTINEL", "FAILOVER", MASTER)
     world.run_until(lambda: is_settled(world) and not is_master(world.nodes[0]), LIMIT_MS)
 
     with pytest.raises(CommandError, match="NOGOODSLAVE No suitable replica to promote"):
-        ready(nodes=1).sentinels[0].fail_over(FailoverMode.FORCE)
+        ready(nodes=1).sentinels[0].command("SENTINEL", "FAILOVER", MASTER)
 
 
-def cache_without_master(caches: tuple[int, ...] = (0, 1), **options: Any) -> SentinelWorld:
+def cache_without_master(caches: tuple[int, ...] = (0, 1), **options: Any) -> World:
     """Return a simulation in which the master is dead, and its replica was restarted without its data."""
     world = ready(caches=caches, **options)
     for node in world.nodes:
@@ -337,7 +334,7 @@ def test_a_replica_without_data_is_not_promoted_while_another_one_has_data() -> 
 
     assert not is_master(empty)
     with pytest.raises(CommandError, match="NOGOODSLAVE"):
-        world.sentinels[0].fail_over(FailoverMode.FORCE)
+        world.sentinels[0].command("SENTINEL", "FAILOVER", MASTER)
 
 
 def test_an_operator_promotes_a_replica_without_data_at_once() -> None:
@@ -362,8 +359,7 @@ def test_no_order_replaces_a_living_master_by_a_replica_without_data() -> None:
 
 def test_replicas_turn_to_the_new_master_one_after_the_other() -> None:
     """A replica that does not obey delays the others for slave-reconf-timeout at most."""
-    lines = [f"parallel-syncs {MASTER} 1"]
-    world = ready(nodes=5, priorities=[1], lines=lines, slave_reconf_timeout=1500, failover_timeout=60_000)
+    world = ready(nodes=5, priorities=[1], parallel_syncs=1, slave_reconf_timeout=1500, failover_timeout=60_000)
     (sentinel,), deaf = world.sentinels, world.nodes[3]
     deaf.command("ACL", "SETUSER", "default", "-slaveof")
     world.nodes[0].kill()
@@ -372,7 +368,7 @@ def test_replicas_turn_to_the_new_master_one_after_the_other() -> None:
 
     def note() -> bool:
         nonlocal most
-        most = max(most, sum(bool(replica.flags & busy) for replica in sentinel.master.replicas.values()))
+        most = max(most, sum(bool(replica.flags & busy) for replica in sentinel.watched.replicas.values()))
         return "+switch-master" in names(sentinel)
 
     world.run_until(note, 20_000)
@@ -404,7 +400,7 @@ def test_the_script_that_keeps_a_master_busy_is_killed_once_the_master_is_down()
 
 def test_a_master_that_restarts_again_and_again_is_replaced() -> None:
     """It answers LOADING, which is no silence."""
-    world = ready(down_after_milliseconds=30_000, lines=[f"master-reboot-down-after-period {MASTER} 1500"])
+    world = ready(down_after_milliseconds=30_000, master_reboot_down_after_period=1500)
     master = world.nodes[0]
     master.kill()
     master.start()
@@ -442,11 +438,11 @@ def test_two_operators_who_replace_a_master_at_once_leave_one_master() -> None:
     assert order_failover(first) and order_failover(second)
     world.run_until(lambda: all("+promoted-slave" in names(each) for each in world.sentinels), LIMIT_MS)
     assert is_master(world.nodes[1]) and is_master(world.nodes[2])
-    assert first.master.config_epoch == second.master.config_epoch
+    assert first.watched.config_epoch == second.watched.config_epoch
     world.mend_network()
 
     settle(world)
-    assert first.master.config_epoch == second.master.config_epoch
+    assert first.watched.config_epoch == second.watched.config_epoch
 
 
 def test_servers_that_follow_one_another_get_a_master_again() -> None:
@@ -478,7 +474,7 @@ def test_a_master_is_replaced_although_no_sentinel_can_save_its_state() -> None:
     )
 
 
-def vote(sentinel: SimulatedSentinel, candidate: str, epoch: int) -> str | None:
+def vote(sentinel: Sentinel, candidate: str, epoch: int) -> str | None:
     """Ask a Sentinel for its vote. Return the candidate that it has voted for."""
     _, leader, _ = sentinel.command("SENTINEL", "is-master-down-by-addr", HOST, PORT, epoch, candidate, wait_ms=10)
     return None if leader == b"*" else leader.decode()
@@ -488,7 +484,7 @@ def test_a_sentinel_that_may_have_forgotten_its_vote_does_not_vote_again() -> No
     """It cannot save its votes, and was restarted."""
     world = ready(nodes=1)
     (sentinel,) = world.sentinels
-    sentinel.set_disk_failing(True)
+    sentinel.disk.is_failing = True
     assert vote(sentinel, "a" * 40, 5) == "a" * 40
     assert sentinel.command("SENTINEL", "CKQUORUM", MASTER).startswith(b"OK 1 usable")
 
@@ -506,7 +502,7 @@ def test_a_sentinel_that_may_have_forgotten_its_vote_does_not_vote_again() -> No
 def test_a_failover_waits_some_seconds_for_sentinels_that_may_have_forgotten_their_votes() -> None:
     world = ready(sentinels=2)
     for sentinel in world.sentinels:
-        sentinel.set_disk_failing(True)
+        sentinel.disk.is_failing = True
         sentinel.kill()
         sentinel.start()
     began_ms = world.now_ms
@@ -526,19 +522,3 @@ def test_time_that_the_disk_needs_is_no_stall() -> None:
     world.run_until(lambda: has_new_master(world), 25_000)
 
     assert "+tilt" not in events(world)
-
-
-@pytest.mark.parametrize("seed", range(2))
-@pytest.mark.release
-def test_whatever_fails_there_is_one_master_in_the_end(seed: int) -> None:
-    plan = plan_run("sentinels", seed, sentinels=3 if seed % 2 else 5)
-    world = plan.create(None)
-    world.load_ms = plan.load_ms
-    inject(world, plan.faults, plan.duration_ms)
-    world.heal()
-
-    world.check_healed(HEAL_MS)
-
-    world.history.is_writing = False
-    world.run(3000)
-    assert world.is_healed()

@@ -7,21 +7,21 @@ import functools
 import pytest
 
 from cluster.sentinel import directives
-from cluster.simulation.machines.server import PORT
-from cluster.simulation.sentinel.machines import MASTER, SENTINEL_PORT
-from cluster.simulation.sentinel.world import SHORT_PERIODS, SentinelWorld
+from cluster.simulation.swarm.machines.node import PORT
+from cluster.simulation.swarm.machines.sentinel import MASTER, SENTINEL_PORT
+from cluster.simulation.swarm.world import World
 from cluster.simulation.system.host import Host
-from tests.sentinel.stories import LIMIT_MS, is_master, names, record_requests, settle, started
+from tests.sentinel.stories import LIMIT_MS, SHORT_PERIODS, is_master, names, record_requests, settle, started
 
 ALIAS = "10.9.9.9"
 
 
-def tell_of_alias(world: SentinelWorld, machine: Host, port: int, directive: str, *rest: str) -> None:
+def tell_of_alias(world: World, machine: Host, port: int, directive: str, *rest: str) -> None:
     """Give a machine a second address, and all Sentinels a record of it."""
     world.network.hosts[ALIAS] = machine
     words = [directive, MASTER, ALIAS, str(port), *rest]
     for sentinel in world.sentinels:
-        sentinel.inside(functools.partial(directives.apply, sentinel.engine.ctx, words))
+        sentinel.inside(functools.partial(directives.apply, sentinel.sentinel_engine.ctx, words))
 
 
 @pytest.mark.parametrize("index", [0, 1], ids=["master", "replica"])
@@ -33,7 +33,7 @@ def test_a_server_with_two_addresses_is_known_once_and_keeps_its_role(index: int
 
     assert is_master(world.nodes[0])
     for sentinel in world.sentinels:
-        assert list(sentinel.master.replicas) == [f"{world.nodes[1].ip}:{PORT}"]
+        assert list(sentinel.watched.replicas) == [f"{world.nodes[1].ip}:{PORT}"]
         assert names(sentinel).count("-dup-slave") == 1
         assert not any(ALIAS in line for line in sentinel.saved_lines())
 
@@ -61,5 +61,5 @@ def test_a_sentinel_that_answers_for_two_records_has_one_vote(index: int) -> Non
 
     world.run(500)
 
-    assert world.is_discovered()
+    assert [len(sentinel.watched.sentinels) for sentinel in world.sentinels] == [1, 1]
     assert "-dup-sentinel" in names(world.sentinels[0])

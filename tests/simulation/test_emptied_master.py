@@ -7,10 +7,9 @@ from typing import Any
 
 import pytest
 
-from cluster.simulation.base import AnySimulation
-from cluster.simulation.machines.server import DIR, Configuration, SimulatedServer
-from cluster.simulation.members.world import MembersWorld
-from cluster.simulation.world import World
+from cluster.simulation.swarm.machines.node import DIR, Configuration, Node
+from cluster.simulation.swarm.story import perform
+from cluster.simulation.swarm.world import World
 from tests.sentinel.stories import started
 
 pytestmark = pytest.mark.slow
@@ -24,28 +23,25 @@ FILES: dict[str, Configuration] = {
 }
 
 
-def in_cluster(settings: Configuration) -> AnySimulation:
-    world = World(1, 0, cluster_node_timeout=3000, **settings)
+def in_cluster(settings: Configuration) -> World:
+    world = World(1, cluster_node_timeout=3000, **settings)
     world.start_cluster(1, 1)
     return world
 
 
-def with_members(settings: Configuration) -> AnySimulation:
-    world = MembersWorld(1, cluster_node_timeout=3000, cluster_replicas=1, **settings)
-    world.start_cluster(3, 1)
-    world.heal()
-    world.run_until(world.is_whole, LIMIT_MS)
+def with_members(settings: Configuration) -> World:
+    world = World(1, cluster_node_timeout=3000, **settings)
+    perform(world, "form 6 1")
     return world
 
 
-def under_sentinel(settings: Any) -> AnySimulation:
+def under_sentinel(settings: Any) -> World:
     world = started(1, nodes=2, sentinels=1, down_after_milliseconds=30_000, **settings)
-    world.history.flushed(world.nodes[0])
     world.nodes[0].command("FLUSHALL")
     return world
 
 
-SET_UPS: dict[str, Callable[[Configuration], AnySimulation]] = {
+SET_UPS: dict[str, Callable[[Configuration], World]] = {
     "cluster": in_cluster,
     "members": with_members,
     "sentinel": under_sentinel,
@@ -69,7 +65,7 @@ class Story:
         self.master.command("BGREWRITEAOF" if self.master.settings.appendonly else "BGSAVE")
         self.world.run(500)
 
-    def stop(self, node: SimulatedServer, how: str = "sigterm") -> None:
+    def stop(self, node: Node, how: str = "sigterm") -> None:
         if how == "kill":
             node.kill()
         else:
@@ -170,7 +166,7 @@ def test_a_replica_with_later_writes_than_the_emptied_snapshot_takes_over(set_up
 def test_the_same_if_that_replica_has_restarted_from_an_append_only_file_which_has_no_offset(set_up: str) -> None:
     story = Story(set_up, "snapshot")
     story.replica.command("CONFIG", "SET", "appendonly", "yes")
-    story.world.own_settings[story.replica.index] = {"appendonly": True}
+    story.replica.directives["appendonly"] = True
     story.add_jobs()
     story.master.command("FLUSHALL")
     story.add_jobs()
@@ -193,11 +189,11 @@ def test_a_master_yields_with_an_older_volume_on_which_it_was_emptied(set_up: st
     if is_saved:
         story.save()
     story.world.run(500)
-    story.master.back_up()
+    perform(story.world, f"copy-folder {story.master}")
     story.add_jobs()
     story.stop(story.master, "kill")
 
-    story.master.restore()
+    perform(story.world, f"put-back {story.master}")
     story.master.start()
 
     assert story.jobs_in_the_end() == [1, 1]
@@ -229,9 +225,7 @@ def test_a_master_that_has_lost_its_files_yields_also_after_it_has_written_empty
     story.add_jobs()
     story.stop(story.replica)
     story.stop(master)
-    kept = {path: content for path, content in master.disk.files(DIR).items() if path.endswith("nodes.conf")}
-    master.disk.replace_files(DIR, kept)
-    story.world.history.restored(master)
+    perform(story.world, f"erase {master} data")
     master.start()
     story.world.run(300)
     story.save()

@@ -1,89 +1,87 @@
-"""An operator's routines that lose no data with Redis, and the checks of promises.py that judge them."""
+"""The judge of restarts: the windows in which an operator's routine may lose writes, and the errors outside them."""
 
 from __future__ import annotations
 
-import attrs
 import pytest
 
+from cluster.failover.lost_data_wait import LostDataWait
+from cluster.gossip.nodes import Condition, Node
 from cluster.node.persistence.snapshots import Snapshots
-from cluster.simulation.faults import Fault
-from cluster.simulation.operators.routines import ROUTINES, step, wait
-from cluster.simulation.runs import Run, failure_of, plan_run, run
-from cluster.simulation.scenarios import Cluster
+from cluster.replication.empty_master_guard import EmptyMasterGuard
+from cluster.simulation.swarm.story import Story, perform, steps_in, tell
+from cluster.simulation.swarm.world import World
 
 pytestmark = pytest.mark.slow
 
-
-def in_cluster(masters: str, replicas: str, *steps: Fault) -> Run:
-    """Return a routine for six nodes with default timeouts, and with this persistence for each role."""
-    persistence = (masters,) * 3 + (replicas,) * 3
-    return Run(1, Cluster(3, 1), (wait(500), *steps, wait(1000)), 0, 0, ROUTINES["operator"].settings, 0, persistence)
-
-
-def under_sentinels(persistence: str, *steps: Fault) -> Run:
-    """Return a routine for three servers with Sentinels and default timeouts."""
-    settings = ROUTINES["operator-sentinels"].settings
-    return Run(1, Cluster(1, 2), (wait(500), *steps, wait(1000)), 0, 0, settings, 3, (persistence,) * 3)
+WRITES = "clients log; hurry 300; wait 400"
+PAIR = f"cluster 2 1 1; {WRITES}"
+"""The master node0 has the replica node3."""
+EMPTIED = """
+    name replica0 =stale; lock-out stale; writes off; flush node0; {unsaved}
+    kill node0; start node0; let-in stale; wait 1500
+"""
+UNSAVED = "writes on; hurry 200; wait 200; writes off; wait 20"
 
 
-def restart(stop: str, pause_ms: int) -> tuple[Fault, ...]:
-    """Return the steps that restart the first master."""
-    return step(stop, 0), wait(pause_ms), step("start", 0)
+def windows_of(text: str) -> set[str]:
+    """Return the windows in which a story loses writes."""
+    return set(tell(Story(1, steps_in(text))).lost)
 
 
-STOP_ALL = (*(step("shutdown", node) for node in range(6)), step("start", *range(6)))
-RESTORE = (step("copy-data", 0), wait(500), step("flush", 0), step("shutdown", 0), step("put-data-back", 0))
-SAFE = {
-    "only masters save, and all nodes restart": in_cluster("aof", "none", *STOP_ALL),
-    "the link is down at a stop": in_cluster("aof", "aof", step("link-down", 3), wait(1500), *restart("sigterm", 1000)),
-    "the link is down at a kill": in_cluster(
-        "aof", "aof", step("link-down", 3), wait(1500), *restart("kill-all", 1000)
-    ),
-    "a master returns empty": in_cluster("none", "none", *restart("kill-all", 100)),
-    "a master restarts under Sentinels": under_sentinels("aof", *restart("sigterm", 1000)),
-    "a master returns empty under Sentinels": under_sentinels("none", *restart("kill-all", 100)),
-    "a backup is restored": in_cluster("rdb", "rdb", *RESTORE, wait(1000), step("start", 0)),
-}
-
-
-@pytest.mark.parametrize("name", SAFE)
-def test_a_routine_keeps_the_data(name: str) -> None:
-    assert set(run(SAFE[name]).lost) <= {"operator", "empty master"}
+def has_keys_or_is_unheard(_wait: LostDataWait, replica: Node) -> bool:
+    return Condition.HAS_KEYS in replica.condition or not replica.repl_offset_ms
 
 
 def test_writes_that_no_disk_has_may_be_lost() -> None:
-    routine = in_cluster("rdb", "rdb", step("kill-all", 0, 3), step("start", 0, 3))
-
-    assert set(run(routine).lost) == {"unsaved"}
+    assert windows_of(f"set appendonly no; {PAIR}; kill shard0; start nodes") == {"unsaved"}
 
 
 def test_a_stale_replica_may_win_after_the_node_timeout() -> None:
-    routine = in_cluster("aof", "aof", step("link-down", 3), wait(1500), *restart("kill-all", 4000))
+    story = f"{PAIR}; lock-out node3; hurry 300; wait 300; kill node0; expect node3 master 4000; let-in node3"
 
-    assert set(run(attrs.evolve(routine, settings=routine.settings | {"cluster_node_timeout": 2000})).lost) == {
-        "timeout"
-    }
+    assert windows_of(story) == {"failover"}
 
 
 def test_a_shutdown_that_does_not_save_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Snapshots, "save", lambda *_: True)
 
-    failure = failure_of(in_cluster("rdb", "rdb", *STOP_ALL))
-
-    assert failure is not None
-    assert "was stopped in order, and starts with other data" in failure
+    with pytest.raises(AssertionError, match="is older than its files have promised"):
+        windows_of(f"set appendonly no; servers 1; {WRITES}; stop node0")
 
 
-@pytest.mark.parametrize("scenario", ROUTINES)
-def test_a_random_routine_starts_what_it_stops(scenario: str) -> None:
-    """On real processes, no other step starts them, and a second start or stop is an error."""
-    for seed in range(50):
-        down: set[int] = set()
-        for each in plan_run(scenario, seed).faults:
-            if each.kind == "start":
-                assert down >= set(each.nodes)
-                down -= set(each.nodes)
-            elif each.kind.startswith(("sigterm", "shutdown", "kill")):
-                assert down.isdisjoint(each.nodes)
-                down |= set(each.nodes)
-        assert not down
+@pytest.mark.parametrize("unsaved", ["", UNSAVED], ids=["complete files", "unsaved writes"])
+@pytest.mark.parametrize("machines", ["cluster 2 1 1", "servers 2; watch 1"])
+def test_a_yield_to_a_stale_replica_is_found(monkeypatch: pytest.MonkeyPatch, machines: str, unsaved: str) -> None:
+    story = f"set appendonly no; {machines}; {WRITES}; {EMPTIED.format(unsaved=unsaved)}"
+    assert windows_of(story) <= {"unsaved"}
+    data_loaded = EmptyMasterGuard.data_loaded
+    monkeypatch.setattr(LostDataWait, "_may_have_more", has_keys_or_is_unheard)
+    monkeypatch.setattr(
+        EmptyMasterGuard,
+        "data_loaded",
+        lambda guard, now_ms, **_: data_loaded(guard, now_ms, has_log=False, was_emptied=False),
+    )
+
+    with pytest.raises(AssertionError, match=r"node[13] shows .* but it must be in"):
+        windows_of(story)
+
+
+@pytest.mark.parametrize(
+    ("has_log", "change"),
+    [
+        (False, "appendonly yes"),
+        (True, "appendfsync always"),
+        (False, "save ''"),
+        (False, "shutdown-on-sigterm nosave"),
+    ],
+)
+def test_a_replica_hears_of_a_new_persistence_of_its_master_at_once(has_log: bool, change: str) -> None:
+    """The ticks of an idle node rest, so they do not announce it."""
+    world = World(1, cluster_node_timeout=15_000, appendonly=has_log)
+    perform(world, "cluster 2; wait 1000")
+    master, replica = world.nodes
+    before = master.state.myself.risk
+
+    perform(world, f"send node0 CONFIG SET {change}; wait 10")
+
+    assert replica.state.nodes[master.node_id].risk == master.state.myself.risk != before
