@@ -62,7 +62,7 @@ _REQUEST_AFTER_THE_RETURN: Final = f"""
 _REQUEST_AFTER_NEW_EPOCHS: Final = f"""
     # A master does not vote in an epoch that has passed.
     delay FAILOVER_AUTH_REQUEST 1500; kill node0; expect-log node3 {_REQUEST} 2000
-    send node1 CLUSTER BUMPEPOCH; wait 700; send node2 CLUSTER BUMPEPOCH; wait 900
+    freeze node3; send node1 CLUSTER BUMPEPOCH; wait 700; send node2 CLUSTER BUMPEPOCH; wait 900
 """
 _UNINFORMED_REPLICA: Final = """
     # A master does not vote for slots that have a newer owner.

@@ -67,7 +67,7 @@ MUTATIONS = [
         "    node.refused_since_ms = 0\n",
         "",
         "refusals count although the port has accepted a connection since",
-        "crashes",
+        "crashes-of-most",
     ),
     Mutation(
         "firewall-is-a-crash",
