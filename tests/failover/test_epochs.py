@@ -6,7 +6,9 @@ import pytest
 
 from cluster.gossip.effects import SaveConfig
 from cluster.gossip.messages import MessageType
+from cluster.simulation.swarm.world import World
 from tests.support.engines import EngineHarness, logged, node_id, of_kind
+from tests.support.simulated_clusters import given_strangers
 
 
 def test_of_two_masters_with_one_epoch_the_smaller_id_moves_on() -> None:
@@ -45,11 +47,8 @@ def test_replicas_do_not_collide() -> None:
 
 def test_a_new_cluster_of_equal_epochs_ends_with_different_ones() -> None:
     """Each pair of masters resolves its own collision. In the end all epochs differ."""
-    from cluster.simulation.world import World
-
-    world = World(seed=3, nodes=5)
-    for node in world.nodes[1:]:
-        world.meet(node, world.nodes[0])
+    world = World(seed=3)
+    given_strangers(world, 5)
     world.run_until(lambda: len({node.state.myself.config_epoch for node in world.nodes}) == 5, 5000)
     world.run(1000)
 

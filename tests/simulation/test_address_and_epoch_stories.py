@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.gossip.messages import MessageType
-from cluster.simulation.machines.server import DIR
-from tests.simulation.test_cluster_stories import TIMEOUT_MS, given_cluster, replica_of
+from cluster.simulation.swarm.story import perform
+from tests.support.simulated_clusters import TIMEOUT_MS, given_cluster, replica_of, write_for_a_while
 
 pytestmark = pytest.mark.slow
 
@@ -14,19 +13,14 @@ pytestmark = pytest.mark.slow
 @pytest.mark.parametrize("bus_delay_ms", [0, 700])
 def test_a_master_at_whose_address_a_new_node_starts_is_replaced_by_its_replica(bus_delay_ms: int) -> None:
     """With the delay, replication reaches the new node before the bus has its answer."""
-    world = given_cluster(has_clients=True, cluster_node_timeout=3 * TIMEOUT_MS)
-    master = world.nodes[0]
-    heir = replica_of(world, master)
-    slots = set(heir.writes())
-    master.kill()
-    master.disk.replace_files(DIR, {})
-    world.history.restored(master)
-    master.start()
-    world.delay_messages(MessageType.PONG, bus_delay_ms)
+    world = given_cluster(cluster_node_timeout=3 * TIMEOUT_MS)
+    write_for_a_while(world)
+    heir = replica_of(world, world.nodes[0])
+    perform(world, f"kill node0; erase node0; start node0; delay PONG {bus_delay_ms}")
 
     world.run_until(lambda: heir.serves(0), 8 * TIMEOUT_MS)
 
-    assert set(heir.writes()) >= slots > set()
+    assert heir.key_count == 2
 
 
 @pytest.mark.parametrize("seed", [2, 4])

@@ -4,62 +4,49 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.failover.operations import FailoverMode
-from cluster.simulation.clients.keys import SLOTS_WITH_KEYS, tag_of
-from cluster.simulation.faults import KINDS
-from cluster.simulation.machines.node import SimulatedNode
-from cluster.simulation.world import World
+from cluster.simulation.swarm.clients.keys import tag_of
+from cluster.simulation.swarm.machines.node import Node
+from cluster.simulation.swarm.story import perform
+from cluster.simulation.swarm.world import World
+from cluster.simulation.system.scheduler import EPOCH_MS
 from cluster.slots.hashing import SLOT_COUNT
+from tests.support.simulated_clusters import (
+    TIMEOUT_MS,
+    create_cluster,
+    given_cluster,
+    given_strangers,
+    replica_of,
+    serves_all,
+    write_for_a_while,
+)
 
 pytestmark = pytest.mark.slow
 
-TIMEOUT_MS = 1000
 
-
-def given_cluster(
-    masters: int = 3, replicas_each: int = 1, *, seed: int = 1, has_clients: bool = False, **settings: int | bool
-) -> World:
-    world = World(seed, 0, **settings)
-    world.start_cluster(masters, replicas_each)
-    if has_clients:
-        world.history.run_clients()
-    world.run(500)
-    return world
-
-
-def replica_of(world: World, master: SimulatedNode) -> SimulatedNode:
-    (replica,) = [
-        node
-        for node in world.nodes
-        if node.state.myself.master is not None and node.state.myself.master.node_id == master.state.myself.node_id
-    ]
-    return replica
-
-
-def serves_all(world: World) -> bool:
-    """Return whether each slot has exactly one node that accepts writes."""
-    claims = [node.state.myself.slot_bits for node in world.nodes if node.is_awake and node.accepts_queries()]
-    return sum(claims) == (1 << SLOT_COUNT) - 1 and sum(bits.bit_count() for bits in claims) == SLOT_COUNT
+def view_of(node: Node) -> dict[str, object]:
+    return {
+        name: (peer.master and peer.master.node_id, peer.is_master and peer.config_epoch, peer.slot_bits, peer.is_fail)
+        for name, peer in node.state.nodes.items()
+    }
 
 
 def test_six_strangers_become_a_cluster() -> None:
     world = World(1)
 
-    world.create_cluster(masters=3, replicas_each=1)
+    create_cluster(world, masters=3, replicas_each=1)
 
-    world.checker.check_agreement()
+    world.check()
     assert serves_all(world)
-    assert world.now_ms - 1_000_000 < 5000
+    assert world.now_ms - EPOCH_MS < 5000
 
 
 @pytest.mark.parametrize("node_timeout_ms", [1, 100])
 def test_a_node_timeout_shorter_than_a_tick_still_makes_a_cluster(node_timeout_ms: int) -> None:
     """The tests of redis-server use 1 ms."""
     world = World(1, cluster_node_timeout=node_timeout_ms)
-    world.create_cluster(3, 1)
-    world.history.is_writing = False
+    create_cluster(world, 3, 1)
     world.run(500)
-    world.check_healed()
+    world.check()
     epochs = [node.state.current_epoch for node in world.nodes]
 
     world.nodes[0].kill()
@@ -78,14 +65,15 @@ def test_a_quiet_cluster_stays_quiet() -> None:
 
 
 def test_the_replica_of_a_killed_master_takes_over_and_the_master_returns_as_its_replica() -> None:
-    world = given_cluster(has_clients=True)
+    world = given_cluster()
+    write_for_a_while(world)
     victim = world.nodes[0]
     heir = replica_of(world, victim)
 
     victim.kill()
     outage_ms = world.run_until(lambda: serves_all(world), 10_000)
     victim.start()
-    world.check_healed()
+    world.check()
 
     assert heir.state.myself.slot_count == SLOT_COUNT // 3
     assert victim.state.myself.master is not None
@@ -95,22 +83,19 @@ def test_the_replica_of_a_killed_master_takes_over_and_the_master_returns_as_its
 
 
 def test_a_replica_that_loads_when_its_master_dies_takes_over_with_the_whole_data_set() -> None:
-    world = given_cluster(has_clients=True)
+    world = given_cluster()
+    write_for_a_while(world)
     master = world.nodes[0]
     heir = replica_of(world, master)
-    heir.disk.load_ms, slots = 3000, set(master.writes())
-    KINDS["new-history"](world, [master], 0)
-    world.run_until(lambda: not heir.has_complete_data, 3000)
-    master.kill()
+    perform(world, "load-time node3 9000; new-history node0; until node3 loading; kill node0")
 
-    world.run(1200)
+    world.run_until(lambda: heir.state.nodes[master.node_id].is_fail)
     assert heir.is_loading and heir.state.myself.is_replica
-    assert heir.state.nodes[master.node_id].is_fail
     world.run_until(lambda: heir.serves(0), 10_000)
 
-    assert set(heir.writes()) >= slots > set()
+    assert heir.key_count == 2
     master.start()
-    world.check_healed()
+    world.check()
     assert replica_of(world, heir) is master
 
 
@@ -126,7 +111,7 @@ def test_a_master_stopped_for_longer_than_the_node_timeout_serves_nothing_when_i
         assert not victim.order("SET", tag_of(0), 1), "what it took now would be lost"
         world.run(10)
     assert victim.state.myself.is_replica
-    world.check_healed()
+    world.check()
 
 
 def test_a_master_stopped_while_nobody_could_replace_it_serves_again() -> None:
@@ -154,7 +139,7 @@ def test_a_cluster_that_stood_still_as_a_whole_serves_again_soon() -> None:
         node.resume()
 
     assert world.run_until(lambda: serves_all(world), 10_000) <= 1000
-    world.check_healed()
+    world.check()
     assert [node.state.myself.slot_count for node in world.nodes] == owners
 
 
@@ -175,7 +160,8 @@ def test_a_stop_shorter_than_the_node_timeout_is_not_noticed() -> None:
 
 def test_a_master_cut_off_with_clients_stops_serving_before_it_is_replaced() -> None:
     """Cluster spec, "Write safety": the window for lost writes is the node timeout."""
-    world = given_cluster(has_clients=True)
+    world = given_cluster()
+    write_for_a_while(world)
     victim = world.nodes[0]
     heir = replica_of(world, victim)
     world.partition([victim])
@@ -188,11 +174,11 @@ def test_a_master_cut_off_with_clients_stops_serving_before_it_is_replaced() -> 
     world.run(TIMEOUT_MS)
     assert not victim.serves(0)
 
-    world.heal()
+    world.end_faults()
     for _ in range(60):
         assert not victim.serves(0)
         world.run(20)
-    world.check_healed()
+    world.check()
 
 
 def test_the_majority_goes_on_without_the_minority() -> None:
@@ -203,9 +189,8 @@ def test_the_majority_goes_on_without_the_minority() -> None:
     world.run_until(lambda: all(any(n.serves(slot) for n in world.nodes[2:]) for slot in (0, 16383)), 20_000)
     world.run(TIMEOUT_MS)
     assert not any(node.serves(0) for node in minority)
-    world.heal()
 
-    world.check_healed()
+    world.heal()
     assert all(node.state.myself.is_replica for node in minority)
 
 
@@ -217,15 +202,14 @@ def test_without_a_majority_nobody_is_elected() -> None:
     world.run(5000)
 
     assert all(node.state.myself.is_replica for node in replicas)
-    assert world.checker.winners == {}
+    assert not world.judge.elections.winners
     world.heal()
-    world.check_healed()
 
 
 @pytest.mark.parametrize("after_power_loss", [False, True])
 def test_all_six_restarted_at_once_keep_slots_epochs_and_roles(after_power_loss: bool) -> None:
     world = given_cluster()
-    before = [world._view(node) for node in world.nodes]
+    before = [view_of(node) for node in world.nodes]
     for node in world.nodes:
         node.cut_power() if after_power_loss else node.kill()
     world.run(1000)
@@ -233,35 +217,33 @@ def test_all_six_restarted_at_once_keep_slots_epochs_and_roles(after_power_loss:
     for node in world.nodes:
         node.start()
 
-    world.check_healed()
-    assert [world._view(node) for node in world.nodes] == before
+    world.check()
+    assert [view_of(node) for node in world.nodes] == before
 
 
-@pytest.mark.parametrize("mode", list(FailoverMode))
-def test_manual_failover_swaps_the_roles_without_an_outage(mode: FailoverMode) -> None:
-    world = given_cluster(has_clients=True)
+@pytest.mark.parametrize("mode", ["", "FORCE", "TAKEOVER"])
+def test_manual_failover_swaps_the_roles_without_an_outage(mode: str) -> None:
+    world = given_cluster()
+    write_for_a_while(world)
     master = world.nodes[0]
     heir = replica_of(world, master)
     # Only a normal failover waits for what the master has sent last.
-    knows_all = master if mode is FailoverMode.NORMAL else heir
+    knows_all = heir if mode else master
     offset = knows_all.replication.state.master_repl_offset
 
-    heir.fail_over(mode)
+    heir.command("CLUSTER", "FAILOVER", *mode.split())
     took_ms = world.run_until(lambda: heir.serves(0), 5000)
 
-    world.check_healed()
+    world.check()
     assert replica_of(world, heir) is master
     assert heir.replication.state.master_repl_offset >= offset
-    assert took_ms <= (1000 if mode is FailoverMode.NORMAL else 500)
+    assert took_ms <= (500 if mode else 1000)
 
 
 def test_an_orphaned_master_is_given_a_replica() -> None:
     world = given_cluster(masters=2, replicas_each=2)
     rich, poor = world.nodes[0], world.nodes[1]
-    for node in world.nodes[2:]:
-        master = node.state.myself.master
-        if master is not None and master.node_id == poor.state.myself.node_id:
-            node.kill()
+    perform(world, "kill replicas1")
 
     def poor_has_a_working_replica() -> bool:
         return any(not replica.is_fail for replica in rich.state.nodes[poor.state.myself.node_id].replicas)
@@ -287,29 +269,27 @@ def test_a_replica_that_was_away_learns_the_new_master_from_others() -> None:
 
     assert not old.serves(0)
     world.heal()
-    world.check_healed()
 
 
 def test_slots_move_with_their_keys_while_clients_write() -> None:
-    world = given_cluster(has_clients=True)
-    target, slots = world.nodes[1], SLOTS_WITH_KEYS[:7]
+    world = given_cluster(replicas_each=0)
+    write_for_a_while(world)
+    target, slots = world.nodes[1], world.slots[:2]
+    writes = world.judge.replies.writes
 
-    for slot in slots:
-        KINDS["move-slot-now"](world, [target], slot)
-        world.run(20)
-    world.check_healed()
+    perform(world, "hurry 300 10; wait 20; move-keys node1 slot0; wait 20; move-keys node1 slot1; wait 100")
 
+    assert world.judge.replies.writes > writes
+    perform(world, "expect-no-loss")
     assert all(node.state.owners[slot] is node.state.nodes[target.node_id] for node in world.nodes for slot in slots)
-    assert any(write.server is not target for slot in slots for write in world.history.writes.get(slot, ()))
-    assert world.history.losses() == {}
+    assert target.key_count == 4
 
 
 @pytest.mark.release
 def test_a_crowd() -> None:
     """By gossip all nodes get to know each other, although each has met only one."""
-    world = World(seed=5, nodes=24)
-    for node in world.nodes[1:]:
-        world.meet(node, world.nodes[0])
+    world = World(seed=5)
+    given_strangers(world, 24)
 
     took_ms = world.run_until(lambda: all(len(node.state.nodes) == 24 for node in world.nodes), 30_000)
 

@@ -8,14 +8,11 @@ import pytest
 
 from cluster.admin.inspection import history_merge
 from cluster.causes import Cause, Loss
-from cluster.failover.operations import FailoverMode
 from cluster.history.events import Event, Kind, decode_all
 from cluster.history.observer import party_of
-from cluster.simulation.durable.node import DurableNode
-from cluster.simulation.durable.world import DurableWorld
-from cluster.simulation.machines.node import SimulatedNode
-from cluster.simulation.machines.server import PORT
-from cluster.simulation.world import World
+from cluster.simulation.swarm import calm
+from cluster.simulation.swarm.machines.node import PORT, Node
+from cluster.simulation.swarm.world import World
 
 pytestmark = pytest.mark.slow
 
@@ -23,15 +20,15 @@ pytestmark = pytest.mark.slow
 class Observed:
     """A cluster, and the journals of its nodes."""
 
-    def __init__(self, world: World, masters: int, replicas: int) -> None:
-        self.world = world
-        world.start_cluster(masters, replicas)
-        world.run(500)
+    def __init__(self, *, is_durable: bool, **settings: int) -> None:
+        self.world = World(1, durable_writes="yes" if is_durable else "no", **settings)
+        self.world.start_cluster(*((1, 2) if is_durable else (3, 1)))
+        self.world.run(500)
 
     def run_until(self, condition: Callable[[], object]) -> None:
         self.world.run_until(lambda: bool(condition()), 30_000)
 
-    def events(self, kind: Kind, *, without: SimulatedNode | None = None) -> list[Event]:
+    def events(self, kind: Kind, *, without: Node | None = None) -> list[Event]:
         testimonies = [
             history_merge.Testimony(party_of(node.state.myself), tuple(decode_all(log.journal.lines())))
             for node in self.world.nodes
@@ -42,13 +39,13 @@ class Observed:
     def causes(self) -> list[Cause]:
         return [event.cause for event in self.events(Kind.FAILOVER)]
 
-    def wait_for_master(self, node: SimulatedNode) -> None:
-        self.run_until(lambda: node.state.myself.slot_count and self.world.is_healed())
+    def wait_for_master(self, node: Node) -> None:
+        self.run_until(lambda: node.state.myself.slot_count and self.world.is_calm())
         self.world.run(200)  # The nodes look for events with their next tick.
 
 
 def test_each_failover_of_a_shard_is_listed_once_with_its_cause_also_without_the_new_master() -> None:
-    cluster = Observed(World(1, 0), 3, 1)
+    cluster = Observed(is_durable=False)
     first, *voters, second = cluster.world.nodes[:4]
     killed_ms = cluster.world.now_ms
     first.kill()
@@ -68,7 +65,7 @@ def test_each_failover_of_a_shard_is_listed_once_with_its_cause_also_without_the
     assert [len(cluster.events(kind)) for kind in (Kind.FAILED, Kind.BACK, Kind.SLOTS)] == [1, 1, 0]
 
     for fault, mend, successor in ((second.stop, second.resume, first), (first.shut_down, first.start, second)):
-        cluster.run_until(cluster.world.history.copies_are_equal)
+        cluster.run_until(lambda: not calm.lag(cluster.world))
         cluster.run_until(successor.engine.context.facts.is_in_sync)
         fault()
         cluster.run_until(lambda node=successor: node.state.myself.is_master)  # type: ignore[misc]
@@ -76,11 +73,12 @@ def test_each_failover_of_a_shard_is_listed_once_with_its_cause_also_without_the
         mend()
         cluster.wait_for_master(successor)
     cluster.run_until(first.engine.context.facts.is_in_sync)
-    first.fail_over(FailoverMode.TAKEOVER)
+    first.command("CLUSTER", "FAILOVER", "TAKEOVER")
     cluster.wait_for_master(first)
     cluster.run_until(second.engine.context.facts.is_in_sync)
     first.request([["SHUTDOWN", "NOW"]], lambda _replies: None)
-    cluster.wait_for_master(second)
+    cluster.run_until(lambda: second.serves(0) and not first.is_running)
+    cluster.world.run(200)
     first.start()
     cluster.wait_for_master(second)
 
@@ -89,12 +87,10 @@ def test_each_failover_of_a_shard_is_listed_once_with_its_cause_also_without_the
     assert facts[:4] == [(True, Loss.POSSIBLE), (True, Loss.POSSIBLE), (True, Loss.NONE), (False, Loss.POSSIBLE)]
 
 
-@pytest.mark.parametrize(("make_world", "masters", "replicas"), [(World, 3, 1), (DurableWorld, 1, 2)])
-def test_a_master_that_still_loads_its_data_after_a_crash_is_not_called_silent(
-    make_world: type[World], masters: int, replicas: int
-) -> None:
-    cluster = Observed(make_world(1, 0), masters, replicas)
-    master, successor = cluster.world.nodes[0], cluster.world.nodes[masters]
+@pytest.mark.parametrize("is_durable", [True, False], ids=["durable", "ordinary"])
+def test_a_master_that_still_loads_its_data_after_a_crash_is_not_called_silent(is_durable: bool) -> None:
+    cluster = Observed(is_durable=is_durable)
+    master, successor, *_ = cluster.world.shard_of(cluster.world.nodes[0])
     seen = successor.state.nodes[master.state.myself.node_id]
     master.kill()
     cluster.run_until(lambda: all(node.state.nodes[seen.node_id].refused_since_ms for node in cluster.world.nodes[1:]))
@@ -108,9 +104,9 @@ def test_a_master_that_still_loads_its_data_after_a_crash_is_not_called_silent(
 
 
 def test_a_durable_master_that_returns_during_the_vote_is_not_called_silent() -> None:
-    world = DurableWorld(1, 0)
-    cluster = Observed(world, 1, 2)
-    master, *members = world.durable_nodes
+    cluster = Observed(is_durable=True)
+    world = cluster.world
+    master, *members = world.nodes
     term = master.shard.term
     master.kill()
     for _ in range(30_000):
@@ -124,16 +120,16 @@ def test_a_durable_master_that_returns_during_the_vote_is_not_called_silent() ->
 
 
 def test_a_durable_shard_tells_silence_from_a_restart_and_from_a_master_without_a_majority() -> None:
-    world = DurableWorld(1, 0)
-    cluster = Observed(world, 1, 2)
+    cluster = Observed(is_durable=True)
+    world = cluster.world
 
-    def master() -> DurableNode:
-        cluster.run_until(lambda: world.is_healed() and all(node.admits_clients() for node in world.durable_nodes))
+    def master() -> Node:
+        world.calm_down()
         world.run(1200)  # The account of the last election is in its file by then.
-        return next(node for node in world.durable_nodes if node.shard.leads)
+        return next(node for node in world.nodes if node.shard.leads)
 
-    def wait_for_successor(former: DurableNode) -> None:
-        cluster.run_until(lambda: any(node.shard.leads for node in world.durable_nodes if node is not former))
+    def wait_for_successor(former: Node) -> None:
+        cluster.run_until(lambda: any(node.shard.leads for node in world.nodes if node is not former))
 
     silent = master()
     silent.stop()
@@ -158,8 +154,8 @@ def test_a_durable_shard_tells_silence_from_a_restart_and_from_a_master_without_
 
 @pytest.mark.parametrize("is_durable", [True, False], ids=["durable", "ordinary"])
 def test_a_silent_machine_is_named_also_without_the_new_master(is_durable: bool) -> None:
-    world = (DurableWorld if is_durable else World)(1, 0, cluster_node_timeout=15_000, cluster_silence_timeout=1000)
-    cluster = Observed(world, 1, 2) if is_durable else Observed(world, 3, 1)
+    cluster = Observed(is_durable=is_durable, cluster_node_timeout=15_000, cluster_silence_timeout=1000)
+    world = cluster.world
     world.nodes[0].cut_power()
     world.run(2000)
 

@@ -1,37 +1,28 @@
-"""``cluster-silence-timeout``: what clients see, and where it is off. plans/silence.py has the stories."""
+"""``cluster-silence-timeout``: what clients see, and where it is off. stories/crashes.py has the stories."""
 
 from __future__ import annotations
 
 import pytest
 
-from cluster.simulation.clients.connection import Connection, Reply, Word
-from cluster.simulation.durable.world import DurableWorld
-from cluster.simulation.machines.server import PLAIN_PORT, PORT, SimulatedServer
-from cluster.simulation.plans.silence import SILENCE_OUTAGE_MS
-from cluster.simulation.runs import plan_run, run
+from cluster.simulation.swarm.clients.connection import Connection, Reply, Word
+from cluster.simulation.swarm.machines.node import PLAIN_PORT, PORT, Node
+from cluster.simulation.swarm.stories.crashes import OUTAGE_MS
+from cluster.simulation.swarm.world import World
 from cluster.simulation.system.sockets import SimulatedNetwork
-from cluster.simulation.world import World
+from tests.support.simulated_clusters import given_cluster
 
 pytestmark = pytest.mark.slow
 
 
-def durable_shard(**settings: int | bool | str) -> DurableWorld:
-    world = DurableWorld(1, 0, cluster_node_timeout=15_000, **settings)
-    world.start_cluster(1, 2)
-    world.run(300)
-    return world
+def durable_shard(**settings: int | bool | str) -> World:
+    return given_cluster(1, 2, cluster_node_timeout=15_000, durable_writes="yes", appendfsync="always", **settings)
 
 
-def ask(node: SimulatedServer, port: int, *words: Word) -> list[Reply]:
+def ask(node: Node, port: int, *words: Word) -> list[Reply]:
     """Send a request on a new connection. Return the list that gets the reply."""
     replies: list[Reply] = []
     Connection(node, port).send([list(words)], replies.extend)
     return replies
-
-
-@pytest.mark.parametrize("scenario", ["durable-silence", "durable-false-alarms", "silent-master"])
-def test_a_cluster_survives_the_story(scenario: str) -> None:
-    run(plan_run(scenario, seed=1))
 
 
 def test_a_cut_off_master_disconnects_waiting_clients_and_refuses_new_ones() -> None:
@@ -62,7 +53,7 @@ def test_the_plain_port_closes_its_connections_to_a_silent_master_and_names_the_
     world.run(100)
     newcomer = ask(replica, PLAIN_PORT, "SET", "k", "v")
 
-    world.run(SILENCE_OUTAGE_MS - 100)
+    world.run(OUTAGE_MS - 100)
 
     successor = world.owner_of(0)
     assert successor is not None and isinstance(blocked[0], ConnectionError) and newcomer == [b"OK"]
@@ -84,8 +75,7 @@ def test_without_probes_a_durable_shard_waits_for_the_node_timeout(
 
 
 def test_an_ordinary_shard_probes_nothing_by_default() -> None:
-    world = World(1, 0, cluster_node_timeout=15_000)
-    world.start_cluster(3, 1)
+    world = given_cluster(cluster_node_timeout=15_000)
     world.partition(world.nodes[:1])
     world.run(3000)
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.simulation.durable.world import DurableWorld
-from cluster.simulation.machines.node import SimulatedNode
-from cluster.simulation.machines.server import PORT
-from cluster.simulation.world import World
+from cluster.simulation.swarm.machines.node import PORT, Node
+from cluster.simulation.swarm.story import perform
+from cluster.simulation.swarm.world import World
+from tests.support.simulated_clusters import create_cluster
 
 pytestmark = pytest.mark.slow
 
@@ -16,10 +16,8 @@ STEPS = (f"{OLD} none", OLD, f"{NEW} {OLD}", NEW, f"{NEW} none", "none")
 
 
 def started(is_durable: bool, **settings: str) -> World:
-    world = DurableWorld(1, 0, **settings) if is_durable else World(1, 0, **settings)
-    world.start_cluster(*((1, 2) if is_durable else (3, 1)))
-    world.history.run_clients()
-    world.run(300)
+    world = World(1, **settings)
+    perform(world, f"cluster {'3:yes' if is_durable else '2 1 1'}; clients log; wait 300")
     return world
 
 
@@ -27,7 +25,7 @@ def roles(world: World) -> list[tuple[bool, int]]:
     return [(node.state.myself.is_master, node.state.current_epoch) for node in world.nodes]
 
 
-def refusals(node: SimulatedNode) -> list[str]:
+def refusals(node: Node) -> list[str]:
     return [line for line in node.log if "Refused a link" in line]
 
 
@@ -43,7 +41,7 @@ def test_config_set_introduces_changes_and_removes_the_token_without_a_failover(
             node.command("CONFIG", "SET", "cluster-token", value)
             world.run(30)
         world.run(200)
-    world.check_healed()
+    world.check()
 
     assert roles(world) == before
     assert not any(refusals(node) or "secret-" in "".join(node.log) for node in world.nodes)
@@ -74,28 +72,25 @@ def test_a_link_that_has_just_missed_the_first_step_does_not_stop_the_second() -
 
 @pytest.mark.parametrize(("is_durable", "first"), [(False, 0), (True, 2)])
 def test_rolling_restarts_introduce_or_change_the_token(is_durable: bool, first: int) -> None:
-    world = started(is_durable, appendonly="yes", cluster_token=STEPS[first - 1])
+    world = started(is_durable, cluster_token=STEPS[first - 1])
     for value in STEPS[first : first + 2]:
         for node in world.nodes:
-            world.own_settings[node.index] = {"cluster_token": value}
-            node.shut_down()
-            node.start_when_down()
-            world.run_until(
-                lambda node=node, value=value: node.settings.cluster_token == tuple(value.encode().split()), 20_000
-            )  # type: ignore[misc]
-            world.run_until(world.is_healed, 20_000)
+            perform(world, f"set {node} cluster-token {value}; stop {node}; start {node}")
+            world.calm_down()
+            assert node.settings.cluster_token == tuple(value.encode().split())
             world.run(300)
-    world.check_healed()
+    world.check()
 
     assert not any(map(refusals, world.nodes))
 
 
 @pytest.mark.parametrize("token", [OLD, "none"])
 def test_a_node_with_another_token_learns_and_changes_nothing(token: str) -> None:
-    world = World(1, 3, cluster_token=NEW)
-    world.create_cluster(3, 0)
-    world.own_settings[3] = {"cluster_token": token}
-    member, stranger = world.nodes[0], world.add_node()
+    world = World(1, cluster_token=NEW)
+    create_cluster(world, 3, 0)
+    member, stranger = world.nodes[0], world.new_node(cluster_enabled=True, cluster_token=token)
+    stranger.start()
+    world.run_until(lambda: stranger.is_ready)
     stranger.command("CLUSTER", "SET-CONFIG-EPOCH", 100)
     before = roles(world)
     stranger.command("CLUSTER", "MEET", member.ip, PORT)
