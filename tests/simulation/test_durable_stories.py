@@ -7,68 +7,60 @@ import pytest
 from cluster.durability.election import REPEAT_MS
 from cluster.durability.records import Memory
 from cluster.durability.shard import PROMISE_MS
-from cluster.failover.operations import FailoverMode
 from cluster.gossip.messages import MessageType
-from cluster.simulation.durable.world import DurableWorld
-from cluster.simulation.machines.node import NODES_CONF
-from cluster.simulation.machines.server import DIR
+from cluster.simulation.swarm.clients.connection import Reply
+from cluster.simulation.swarm.machines.node import NODES_CONF
+from cluster.simulation.swarm.story import perform
+from cluster.simulation.swarm.world import World
 
 pytestmark = pytest.mark.slow
 
 
-def started(masters: int = 1, replicas: int = 2, **settings: int | bool | str) -> DurableWorld:
-    world = DurableWorld(1, 0, **settings)
-    world.start_cluster(masters, replicas)
-    world.history.run_clients()
-    world.run(300)
+def started(shards: str = "3", **settings: int | bool | str) -> World:
+    world = World(1, durable_writes="yes", **settings)
+    perform(world, f"cluster {shards}; clients log; hurry 300; wait 300")
     return world
 
 
 def test_a_crashed_master_is_replaced_long_before_the_node_timeout() -> None:
-    world = started(cluster_node_timeout=15_000)
-    master, *replicas = world.durable_nodes
-    master.kill()
-    world.run_until(lambda: any(node.serves(0) and node.admits_clients() for node in replicas), 1200)
+    perform(started(cluster_node_timeout=15_000), "kill node0; expect-commits node1 node2 1200")
 
 
 def test_a_manual_failover_answers_every_write_and_needs_no_snapshot() -> None:
     world = started()
-    heir = world.durable_nodes[1]
-    heir.fail_over(FailoverMode.NORMAL)
-    world.run_until(lambda: heir.shard.leads and heir.admits_clients(), 250)
-    world.check_healed()
-    world.history.is_writing = False
-    world.run(100)
-    assert sum(map(len, world.history.writes.values())) == world.clients.issued
-    assert heir.replication.full_sync.count == 0
+    perform(world, "hurry 300 10; wait 20; send node1 CLUSTER FAILOVER; expect-commits node1 250; wait 100")
+    replies = world.judge.replies
+    with world.clients.resting():
+        # Each acknowledged write has appended one word. A write without a reply would have appended another one.
+        assert sum(item.value_on(world.nodes[1]).count(b"<") for item in world.clients.items) == replies.writes
+    world.heal()
+    assert world.nodes[1].replication.full_sync.count == 0
 
 
-@pytest.mark.parametrize("mode", [FailoverMode.NORMAL, FailoverMode.FORCE])
-@pytest.mark.parametrize("replicas", [3, 4])
-def test_the_operator_chooses_the_next_master_of_a_large_shard(replicas: int, mode: FailoverMode) -> None:
-    world = started(replicas=replicas)
-    world.history.is_writing = mode is FailoverMode.NORMAL  # FORCE needs a replica that lacks nothing.
-    for heir in world.durable_nodes[1:4]:
+@pytest.mark.parametrize("is_forced", [False, True])
+@pytest.mark.parametrize("members", ["4", "5"])
+def test_the_operator_chooses_the_next_master_of_a_large_shard(members: str, is_forced: bool) -> None:
+    world = started(members)
+    world.clients.is_writing = not is_forced  # FORCE needs a replica that lacks nothing.
+    for heir in world.nodes[1:4]:
+        world.clients.hurry(2 * PROMISE_MS)
         world.run(PROMISE_MS)  # The master's own promise from its time as a replica would delay its vote.
         term = heir.shard.term
-        heir.fail_over(mode)
-        limit_ms = 250 if mode is FailoverMode.NORMAL else 600
-        world.run_until(lambda heir=heir: heir.shard.leads and heir.admits_clients(), limit_ms)  # type: ignore[misc]
+        heir.command("CLUSTER", "FAILOVER", *["FORCE"] * is_forced)
+        perform(world, f"expect-commits {heir} {600 if is_forced else 250}")
         assert heir.shard.term == term + 1
-        world.run_until(world.is_serving, 5000)
+        world.calm_down(5000)
 
 
 def test_a_candidate_with_only_the_vote_of_its_master_asks_again_once_a_tick() -> None:
     """The master answers each request with its vote. A new request for each vote would flood the bus."""
-    world = started(replicas=4)
-    master, heir, *others = world.durable_nodes
+    world = started("5")
+    master, heir, *others = world.nodes
     world.network.delay_ms = (2, 2)
     world.run(PROMISE_MS)
     term = heir.shard.term
-    heir.fail_over(FailoverMode.NORMAL)
-    for _ in range(1000):
-        if heir.shard.term == term:
-            world.run(1)
+    heir.command("CLUSTER", "FAILOVER")
+    world.scheduler.run_until(world.now_ms + 1000, lambda: heir.shard.term > term)
     for node in others:  # They have supported the candidate, but its requests are still under way.
         node.kill()
     before = master.state.messages_sent[MessageType.MODULE]
@@ -80,72 +72,67 @@ def test_a_candidate_with_only_the_vote_of_its_master_asks_again_once_a_tick() -
 
 @pytest.mark.parametrize(("delay_ms", "marks", "round_trips"), [(1, 2, 2), (20, 10, 1)], ids=["near", "far"])
 def test_concurrent_writes_share_a_mark_if_that_costs_little_time(delay_ms: int, marks: int, round_trips: int) -> None:
-    world = started()
-    world.history.is_writing = False
+    world = World(1, durable_writes="yes")
+    world.start_cluster(1, 2)
     world.network.delay_ms = (delay_ms, delay_ms)
-    master, commits = world.durable_nodes[0], world.durable_nodes[0].durability.commits
+    master, commits = world.nodes[0], world.nodes[0].durability.commits
     world.run(1000)
     world.run_until(lambda: commits.committed == commits.needed_index(), 1000)
-    index, answered = master.shard.position[1], list[int]()
+    index, counts = master.shard.position[1], list[Reply]()
     for _ in range(10):
-        world.clients.write(master, 0, lambda number, _length: answered.append(number))
+        master.request([["INCR", "counter"]], counts.extend)
         master.process.run_now()
     world.run(round_trips * 2 * delay_ms)
-    assert len(answered) == 10 and answered == sorted(answered)
+    assert counts == list(range(1, 11))
     assert master.shard.position[1] == index + marks
 
 
 def test_replicas_do_not_copy_an_empty_server_at_the_address_of_their_master() -> None:
     world = started(cluster_node_timeout=3000)
-    master, *replicas = world.durable_nodes
-    master.kill()
-    master.disk.replace_files(DIR, {})
-    master.start()
-    world.run_until(lambda: any(node.serves(0) for node in replicas), 5000)
-    world.history.check_end()
+    perform(world, "kill node0; erase node0; start node0; expect-commits node1 node2 5000")
+    with world.clients.resting():
+        assert not +world.judge.replies.lost
+    assert all(node.key_count == len(world.clients.items) for node in world.nodes[1:])
 
 
 def test_a_shard_waits_for_an_operator_after_a_majority_has_lost_its_data() -> None:
-    world = started(appendonly=False, save="")
-    *forgetful, survivor = world.durable_nodes
-    world.history.is_writing = False
-    world.run(100)
-    for node in forgetful:
-        node.kill()
-        node.start()
-    world.run_until(lambda: any("CLUSTER FAILOVER TAKEOVER" in line for line in survivor.log), 12_000)
-    assert not any(node.shard.leads for node in world.durable_nodes)
-    survivor.fail_over(FailoverMode.TAKEOVER)
-    world.check_healed()
+    steps = """
+        writes off; wait 100; kill node0 node1; start node0 node1
+        expect-log node2 'CLUSTER FAILOVER TAKEOVER' 12000; expect all not-leading
+        send node2 CLUSTER FAILOVER TAKEOVER; expect-no-loss
+    """
+    perform(started(appendonly=False, save=""), steps)
 
 
 def test_unsynced_files_count_only_when_all_members_are_back() -> None:
-    world = started()
-    for node in world.nodes:
-        node.kill()
-    for node in world.nodes[1:]:
-        node.start()
-    world.run(5000)
-    assert not any(node.shard.leads for node in world.durable_nodes[1:])
-    world.heal()
-    world.check_healed()
+    perform(started(), "kill all; start node1 node2; wait 5000; expect all not-leading; expect-no-loss")
 
 
 def test_a_replica_changes_its_shard() -> None:
-    world = started(masters=2)
-    world.nodes[2].replicate(world.nodes[1])
-    world.check_healed()
-    assert [len(node.shard.charter.members) for node in world.durable_nodes] == [2, 4, 4, 4, 2, 4]
+    world = started("3 3")
+    perform(world, "send node2 CLUSTER REPLICATE id:node1; heal")
+    world.run_until(lambda: [len(node.shard.charter.members) for node in world.nodes] == [2, 4, 4, 4, 2, 4], 2000)
 
 
 def test_a_successor_keeps_the_mode_of_the_shard() -> None:
     world = started()
-    master, *replicas = world.durable_nodes
+    _, *replicas = world.nodes
     for node in replicas:
         node.server.config.note("durable-writes", "no")  # CONFIG SET would refuse it.
-    master.kill()
-    world.run_until(lambda: any(node.leads and node.admits_clients() for node in replicas), 3000)
+    perform(world, "kill node0; expect-commits node1 node2 3000")
     assert [node.shard.charter.mode for node in replicas if node.shard.leads] == ["yes"]
+
+
+def test_a_replica_that_missed_the_end_of_its_shard_joins_the_next_one() -> None:
+    """Both shards are in term 1, and share a stream. So the marks of the second look like those of the first."""
+    world = started(cluster_blacklist_ttl=1)
+    master, _, replica = world.nodes
+    ended_id = master.shard.charter.shard_id
+    perform(world, "writes off; send node0 CLUSTER FORGET id:node2; wait 50; switch node0 no; wait 50")
+    perform(world, "switch node0 yes; wait 100; introduce node2")
+    world.run_until(lambda: replica.shard.my_id in master.shard.charter.members, 5000)
+    world.run_until(lambda: replica.shard.charter == master.shard.charter, 2000)
+    assert master.shard.charter.shard_id != ended_id
 
 
 def test_a_damaged_record_stops_the_start() -> None:
@@ -153,22 +140,15 @@ def test_a_damaged_record_stops_the_start() -> None:
     node.kill()
     node.disk.write(NODES_CONF, node.synced_nodes_conf().replace("/yes/", "/").encode())
     with pytest.raises(AssertionError, match=r"(?s)has exited with 1.*durableShard"):
-        node.start()
-        node.world.run(10)
+        perform(node.world, "start node0; wait 10")
 
 
 def test_a_member_that_is_stopped_during_its_start_ends_in_order_and_keeps_its_position() -> None:
     world = started(appendfsync="always")
-    member = world.durable_nodes[1]
-    member.kill()
-    world.load_ms = 300
-    member.start()
-    world.run(50)
+    member = world.nodes[1]
+    perform(world, "kill node1; load-time node1 300; start node1; wait 50")
     assert member.is_starting
-    member.shut_down()
-    world.run_until(lambda: not member.is_running, 1000)
+    perform(world, "terminate node1; expect node1 not-running 1000")
     assert member.process.exit_code == 0
-    world.partition([member])
-    member.start()
-    world.run_until(lambda: not member.is_starting, 2000)
+    perform(world, "partition node1; start node1; until node1 ready 2000")
     assert member.shard.has_data and member.shard.memory is Memory.INTACT

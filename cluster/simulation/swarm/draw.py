@@ -23,7 +23,7 @@ FAULTS_AT_ONCE: Final = (0, 1, 1, 1, 1, 1, 2, 2)
 """An episode takes one of these numbers of faults, unless its scenario has others."""
 _DURATIONS: Final = "20|20|300|1200|2500"
 """A blow ends before the crash timeout, before the node timeout, or after a failover."""
-_TRIES: Final = 50
+_TRIES: Final = 2000
 _COMMON: Final = "set repl-timeout 7; set repl-ping-replica-period 3"
 """As in Redis, a replica waits for that timeout if its master's machine falls silent during a copy."""
 

@@ -17,9 +17,10 @@ from cluster.durability.shard import MODULE_ID
 from cluster.gossip.messages import Message, MessageType, Module
 from cluster.gossip.wire import decode
 from cluster.persistence.aof_adapter import AofState
-from cluster.simulation.swarm.clients.items import Item, Value
+from cluster.simulation.swarm.clients.items import Item, Value, with_absence
 from cluster.simulation.swarm.judge.rule import Rule
 from cluster.simulation.swarm.machines.node import NODES_CONF, Node
+from cluster.simulation.system.files import OpenFile
 from cluster.simulation.system.network import Endpoint
 
 if TYPE_CHECKING:
@@ -67,7 +68,9 @@ class DurableElections(Rule):
                     self._check_lost_slot(node, slot)
 
     def _check_lost_slot(self, master: Node, slot: int) -> None:
-        has_keys = master.engine.context.facts.keys_in_slot(slot) > 0
+        items = [item for item in self.world.clients.items if item.slot == slot]
+        has_had_items = any(None not in with_absence(self.world.judge.replies.possible(item)) for item in items)
+        has_keys = has_had_items or master.engine.context.facts.keys_in_slot(slot) > 0
         is_deleted_by_order = master.state.owners[slot] is None
         is_moved = master.moves.engine.ledger.slots_in() >> slot & 1
         has_missed_a_move = is_unused(master.shard.charter)  # A taker gives way until it has a replica.
@@ -133,6 +136,8 @@ def _has_saved_vote(node: Node, term: int, chosen: str) -> bool:
 
 def _safety_of_file(node: Node) -> Memory:
     aof = node.server.aof
-    if aof.state is not AofState.ON or not aof.last_write_ok:
+    if aof.state is not AofState.ON or not aof.last_write_ok or aof.buffer_bytes:
         return Memory.LOST
-    return Memory.INTACT if aof.has_synced(aof.position) else Memory.WRITTEN
+    file = node.process.descriptors[aof.descriptor]
+    assert isinstance(file, OpenFile)
+    return Memory.INTACT if len(file.inode.synced_data) == len(file.inode.data) else Memory.WRITTEN

@@ -27,6 +27,7 @@ class Majorities(Rule):
         """A member may have lost a value since the commit, so its present data is not enough."""
         self._promises: dict[Node, str] = {}
         """The nodes that have accepted a mode since the world was last calm."""
+        self._open_orders = 0
 
     # -- replies ----------------------------------------------------------------------------------------
 
@@ -56,11 +57,15 @@ class Majorities(Rule):
 
     def ordered(self, node: Node) -> None:
         """Note that an operator sends a mode to this node. Earlier promises of its shard end."""
+        self._open_orders += 1
         for other in self.world.shard_of(node):
             self._promises.pop(other, None)
 
-    def promised(self, node: Node, mode: str) -> None:
-        """Check the OK to a mode. All nodes of the shard that the master knows have stored it by then."""
+    def answered(self, node: Node, mode: str, *, is_ok: bool) -> None:
+        """Check the reply to a mode. Before an OK, all replicas that the master knows have stored the mode."""
+        self._open_orders -= 1
+        if not is_ok or mode == "no":
+            return
         self._promises[node] = mode
         followers = [other for other in self.world.nodes if other.is_ready and other.master is node is not other]
         replicas = [other for other in followers if other.node_id in node.state.nodes]
@@ -72,6 +77,9 @@ class Majorities(Rule):
         for promiser, mode in self._promises.items():
             if self.world.judge.roles.are_of_one_shard(promiser, node):
                 self._check_mode(node, mode)
+
+    def unrest(self) -> str:
+        return "CONFIG SET durable-writes has no reply" if self._open_orders else ""
 
     def calmed(self) -> None:
         while self._promises:

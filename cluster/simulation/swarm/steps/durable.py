@@ -31,8 +31,7 @@ def switch(node: Node, mode: str) -> None:
 
     def on_replies(replies: list[Reply]) -> None:
         world.trace(node.name, f"answers durable-writes {mode} with {replies[0]}")
-        if replies == [b"OK"] and mode != "no":
-            world.judge.majorities.promised(node, mode)
+        world.judge.majorities.answered(node, mode, is_ok=replies == [b"OK"])
 
     if node.is_ready and node.is_awake:
         world.judge.majorities.ordered(node)
@@ -49,7 +48,7 @@ def introduce(world: World, nodes: list[Node]) -> Iterator[Wait]:
         return [(one, other) for one, other in pairs if other.node_id not in one.state.nodes]
 
     for _ in range(world.patience_ms // REPEAT_MS):
-        if not strangers():
+        if not strangers() and not any(node.is_starting for node in world.present):
             return
         for one, other in strangers():
             one.order("CLUSTER", "MEET", other.ip, PORT)

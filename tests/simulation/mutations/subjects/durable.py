@@ -189,7 +189,8 @@ MUTATIONS = [
         "            shard.confirm_data()\n            self._commits.begin_term()\n"
         "        name, _, last_bookmark =",
         "a master serves after a restart without an election",
-        "durable-blackout",
+        "durable-witness",
+        1,
     ),
     Mutation(
         "durable-acknowledges-before-disk",
@@ -242,6 +243,7 @@ MUTATIONS = [
         "if self._idle_until < 0:",
         "a member names its data by a place before its last write",
         "durable-blackout",
+        2,
     ),
     Mutation(
         "durable-reuses-history",

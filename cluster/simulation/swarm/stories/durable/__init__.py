@@ -17,7 +17,7 @@ SCENARIOS: Final = {
         faults_at_once=(1, 2, 2),
     ),
     "durable-dense": Scenario(
-        "many faults within a second, and an operator's commands", only=_SHAPES, faults_at_once=(3, 4, 5, 6)
+        "many faults within a second, and an operator's commands", only=_SHAPES, faults_at_once=(4, 5, 6)
     ),
     **{
         name: scenario

@@ -37,7 +37,8 @@ _EPOCHS: Final = """# A master keeps its slots against its predecessor's config 
     send node0 CLUSTER BUMPEPOCH; send node0 CLUSTER MEET ip:node1 6379; wait 120
     send node1 CLUSTER BUMPEPOCH; send node1 CLUSTER MEET ip:node0 6379; wait 120
     send node0 CLUSTER BUMPEPOCH; wait 100
-    send node2 CLUSTER FAILOVER FORCE; writes on; expect-commits node2 1000; wait 0..500"""
+    send node2 CLUSTER FAILOVER FORCE; writes on; expect-commits node2 1000; wait 0..500
+    mend; wait 500; expect node2 serving 1000"""
 
 _SILENCE: Final = """# A master whose machine is silent is replaced long before the node timeout, and stops serving.
     name replicas0 =heirs; name {lost} =lost; partition|mute|cut-power lost

@@ -10,8 +10,12 @@ _LAG: Final = "cut node0 node2; hurry 300 40; wait 300"
 _NO_WITNESS: Final = "start node1; wait 1800; expect node1 node2 not-leading"
 """node1 has lost those writes, and the master is cut off. So the two replicas must not elect a master."""
 
-_WITNESS: Final = f"""# A member that starts without its data is no witness.
-    {_LAG}; partition node0; cut-power node1; wait 0..300; {_NO_WITNESS}"""
+_WITNESSES: Final = (
+    f"""# A member that starts without its data is no witness.
+    {_LAG}; partition node0; cut-power node1; wait 0..300; {_NO_WITNESS}""",
+    """# A master that starts without its data does not go on as the master.
+    kill node0; start node0; hurry 300; expect-commits node1 node2 2000""",
+)
 _STORAGE: Final = (
     f"""# A member whose first rewrite has not ended is no witness.
     send node1 CONFIG SET appendonly no; {_LAG}; child-time node1 1000
@@ -20,8 +24,8 @@ _STORAGE: Final = (
     f"""# A member that no longer syncs each write is no witness after a restart.
     send node1 CONFIG SET appendfsync everysec; {_LAG}; partition node0; cut-power node1; {_NO_WITNESS}""",
     """# A member that has failed a command acknowledges nothing until it has a full copy.
-    cut node0 node2; writes off; wait 100; misspell node1 APPEND; writes on; hurry 500; wait 500
-    expect-log node1 'has failed here'; partition node0; cut-power node1; start node1; wait 1500""",
+    cut node0 node2; writes off; wait 100; misspell node1 APPEND; writes on; hurry 500
+    expect-log node1 'has failed here' 500; expect-commits node0 2500; cut-power node0; mend; wait 1000""",
 )
 _FILES: Final = (
     f"""# A member whose files are older than its last shutdown is no witness.
@@ -35,12 +39,15 @@ _FILES: Final = (
     wait 600; cut-power node1 node2; start node1 node2; expect-commits node1 node2 3000""",
 )
 _BLACKOUTS: Final = (
-    """# A majority with synced files serves without the third member, and continues the stream behind its last write.
+    """# A majority with synced files serves without the third member.
     hurry 400 40; wait 200..400; cut-power all; wait 100; name any-node =late
     start all; kill late; expect-commits all 3500""",
     """# A member whose disk fails acknowledges nothing.
     break-disk node1|node0 node2; hurry 400; wait 200..900; cut-power all; repair-disk all; wait 100
     start node1 node2; expect-commits node1 node2 3500""",
+    """# Restarted members continue the stream only from a place that names exactly their data.
+    cut-power all; start all; heal; cut master0 replica0; hurry 300 40; wait 300
+    cut-power all; mend; start all; expect-commits all 3500""",
 )
 _COPIES: Final = (
     """# A snapshot carries its position, so the replicas can elect a master as soon as they have loaded it.
@@ -56,7 +63,7 @@ _DISKS: Final = """# A master whose disk fails resigns, and counts again after t
 
 SCENARIOS: Final = {
     "durable-witness": Scenario(
-        "the only replica with the latest writes loses them", (_WITNESS,), beginning=beginning(IN_MEMORY)
+        "the only replica with the latest writes loses them", _WITNESSES, beginning=beginning(IN_MEMORY)
     ),
     "durable-storage": Scenario("a replica changes its file or fails a command", _STORAGE, beginning=beginning()),
     "durable-files": Scenario(

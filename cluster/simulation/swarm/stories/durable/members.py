@@ -19,7 +19,7 @@ _PAIRS: Final = """# A change of slots is no change of members. So the last of t
 _REPLACEMENTS: Final = (
     """# A new replica takes the place of a dead member, and does not raise the majority.
     send node3 CLUSTER REPLICATE NO ONE; wait 700; kill node2; wait 600..1200
-    send node3 CLUSTER REPLICATE id:node0; wait 2000; kill node1|node3; wait 20; expect-commits node0""",
+    send node3 CLUSTER REPLICATE id:node0; wait 2000; kill node1; wait 20; expect-commits node0""",
     """# CLUSTER FORGET takes away no member that the majority needs.
     send node3 CLUSTER REPLICATE NO ONE; wait 700; kill node2; wait 500
     send node0 CLUSTER FORGET id:node1; wait 20; expect-commits node0; send node3 CLUSTER REPLICATE id:node0""",

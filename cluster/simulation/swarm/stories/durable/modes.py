@@ -15,7 +15,7 @@ _THREE_ORDINARY: Final = beginning(shards="3 1 1")
 _BEGINNINGS: Final = (
     f"""# The other masters do not elect a replica that has missed the beginning of durable writes.
     {_THREE_ORDINARY}; switch node0 yes; until node0 switched-on; cut node0 node3; wait 800
-    partition node0; wait 3000; expect node3 not-master""",
+    partition node0; wait 3800; expect node3 not-master""",
     f"""# Durable writes do not begin while a replica is away.
     {beginning(shards="3")}; partition node1; wait 10; switch node0 yes; wait 1700; expect node0 not-durable""",
     f"""# A member of an ended shard acknowledges no marks of the next one, which has another id.

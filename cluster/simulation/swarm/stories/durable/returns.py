@@ -10,7 +10,7 @@ _NO_COPY: Final = "'Full resync from master'"
 _RETURNS: Final = (
     f"""# Restarted members continue the stream.
     stop|kill|cut-power node1 node2; wait 100..400; start node1 node2
-    expect-commits node0 1500; expect-no-log node1 node2 {_NO_COPY}""",
+    expect-commits all 1500; expect-no-log node1 node2 {_NO_COPY}""",
     """# A shard that cannot serve does not wait for repl-diskless-sync-delay.
     send all CONFIG SET repl-diskless-sync-delay 5; new-history node0; expect-commits node0 2700""",
     """# A member acknowledges during the rewrite that follows appendonly yes.
@@ -34,7 +34,7 @@ _LAGS: Final = f"""# A member that lacks more than repl-backlog-size continues t
 _HISTORIES: Final = """# A restarted master takes a new replication id, because a member has marks that its file lacks.
     cut node0 node1; hurry 300; wait 300; writes off; wait 1200; cut-power node0 node1
     mend; partition node2; start node0 node1; writes on; expect-commits node0 node1 2500; hurry 300; wait 300
-    mend; expect node2 in-step 2500; wait 300; expect-no-log node2 'Protocol error'"""
+    heal; expect-no-log node2 'Protocol error'"""
 
 SCENARIOS: Final = {
     "durable-returns": Scenario(

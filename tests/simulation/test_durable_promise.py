@@ -1,0 +1,89 @@
+"""The judge of the promise of durable shards, and the draw of the scenario ``durable-dense``."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.durability.orders import Orders
+from cluster.simulation.swarm.draw import Wishes
+from cluster.simulation.swarm.scenarios import SCENARIOS
+from cluster.simulation.swarm.story import perform
+from cluster.simulation.swarm.world import World
+
+
+def shard(mode: str = "yes", appendfsync: str = "always") -> World:
+    """Return a shard of three nodes whose clients have written, and now only read."""
+    world = World(1, appendfsync=appendfsync)
+    perform(world, f"cluster 3:{mode}; clients log; hurry 150 30; wait 150; writes off; wait 20")
+    return world
+
+
+def test_each_episode_of_the_dense_scenario_has_many_faults() -> None:
+    for seed in range(20):
+        steps = SCENARIOS["durable-dense"].steps(seed, Wishes(episodes=1))
+        assert any("=x3" in step for step in steps)
+
+
+@pytest.mark.parametrize(
+    ("steps", "appendfsync", "ends"),
+    [
+        ("cut-power all; start all", "always", False),
+        ("cut-power node0; start node0", "everysec", False),
+        ("cut-power node0 node1; start node0 node1", "everysec", True),
+        ("switch node1 no; heal", "always", False),
+        ("switch node0 no; heal", "always", True),
+        ("send node1 CLUSTER FAILOVER TAKEOVER; expect-commits node1", "always", False),
+        ("partition node1; send node1 CLUSTER FAILOVER TAKEOVER; expect node1 leading 2500", "always", True),
+    ],
+)
+def test_the_promise_ends_only_where_the_manual_says(steps: str, appendfsync: str, ends: bool) -> None:
+    world = shard(appendfsync=appendfsync)
+    perform(world, steps)
+    replies, item = world.judge.replies, world.clients.items[0]
+    replies.open_window(item, "the loss of all writes", None, 0)
+    assert (None in replies.possible(item)) == ends
+
+
+@pytest.mark.parametrize("mode", ["yes", "no"])
+def test_a_write_that_a_master_loses_fails_with_and_without_the_promise(mode: str) -> None:
+    world = shard(mode)
+    world.nodes[0].command("DEL", *world.clients.items[0].keys)
+    with pytest.raises(AssertionError, match="as None, but it must be in"):
+        world.check()
+
+
+def test_a_log_with_a_gap_fails() -> None:
+    world = shard()
+    item = world.clients.items[0]
+    world.nodes[0].command("SET", *item.keys, item.history[-1].removeprefix(item.history[1]))
+    with pytest.raises(AssertionError, match="but it must be in"):
+        world.check()
+
+
+def test_keys_that_return_after_flushall_fail() -> None:
+    world = shard()
+    item = world.clients.items[0]
+    last = item.history[-1]
+    perform(world, "flush node0")
+    world.nodes[0].command("SET", *item.keys, last)
+    with pytest.raises(AssertionError, match=r"but it must be in \[None\]"):
+        world.check()
+
+
+def test_an_ok_fails_if_the_shard_does_not_become_durable(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = shard("no")
+    monkeypatch.setattr(Orders, "refusal_of_replica", lambda _self, _mode: "")
+    with pytest.raises(AssertionError, match="although an operator has got an OK"):
+        perform(world, "switch node1 yes; heal")
+
+
+def test_an_endless_loop_fails_at_the_limit_of_events() -> None:
+    world = World(1)
+    world.scheduler.events_max = 1000
+
+    def again() -> None:
+        world.scheduler.after(0, again)
+
+    again()
+    with pytest.raises(AssertionError, match="events"):
+        world.run(1)
