@@ -59,7 +59,7 @@ class AppendOnlyFile:
         self._keyspace = keyspace
         self._settings = settings
         self._host = host
-        self.folder = AofFolder(settings, host.log)
+        self.folder = AofFolder(settings, host.log, self._note_folder_sync)
         self.wants_effects = False
         """True while effects must be collected for the file and :meth:`flush` must be called."""
         self.state = AofState.ON if settings.appendonly else AofState.OFF
@@ -131,6 +131,11 @@ class AppendOnlyFile:
     def last_write_ok(self) -> bool:
         """True if writing works (``aof_last_write_status`` in INFO)."""
         return not self._write_errno and not self._sync_errno
+
+    @property
+    def has_failed_sync(self) -> bool:
+        """True from a failed sync until a rewrite has replaced the file."""
+        return bool(self._sync_errno)
 
     @property
     def is_settled(self) -> bool:
@@ -375,6 +380,11 @@ class AppendOnlyFile:
             self._sync_errno = problem
             self._host.writes_refused_changed()
 
+    def _note_folder_sync(self, problem: int) -> None:
+        """Refuse writes after a failed sync of the folder. The manifest on the disk may not name their file."""
+        if self.state is not AofState.OFF:
+            self._note_sync(self.file_number, problem)
+
     def _repair(self) -> None:
         """Start the rewrite that repairs a file after a failed fsync, if another attempt is due."""
         unix_s = clock.unix_ms() // 1000
@@ -428,6 +438,8 @@ class AppendOnlyFile:
         if not folder.save(manifest):
             raise ConfigError("The manifest of the append only file could not be written")
         self.incr_size = self._synced_size = folder.size(name)
+        if has_incrs:
+            folder.sync()  # A process that was killed may have left the manifest's name unsynced.
         if self.incr_size:
             self.make_durable()  # A process that was killed may have left the end of the file unsynced.
         verb = "Opening" if has_incrs else "Creating"

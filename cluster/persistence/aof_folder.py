@@ -3,12 +3,14 @@
 Role        :class:`AofFolder` finds, reads and replaces the manifest. It also adopts the single file of versions before
             7.0.
 Invariants  ``manifest`` equals the file on the disk. A new manifest is written to a temporary file, synced and renamed.
-            Then the folder is synced, which also makes new files in it durable.
+            Then the folder is synced, which also makes new files in it durable. If that fails, a power cut can
+            bring back the former manifest. So the failure counts as a failed sync of the append-only file.
 Spec        aofLoadManifestFromDisk, persistAofManifest, aofUpgradePrepare in aof.c. Log texts are Redis's.
 """
 
 from __future__ import annotations
 
+import errno
 import os
 from collections.abc import Callable
 
@@ -30,9 +32,10 @@ Log = Callable[[str, str], None]
 class AofFolder:
     """The folder of a server's append-only file."""
 
-    def __init__(self, settings: Settings, log: Log) -> None:
+    def __init__(self, settings: Settings, log: Log, on_failed_sync: Callable[[int], None]) -> None:
         self._settings = settings
         self._log = log
+        self._on_failed_sync = on_failed_sync
         self.manifest = Manifest()
 
     @property
@@ -50,6 +53,13 @@ class AofFolder:
         if not MACHINE.files.isdir(path):
             MACHINE.files.mkdir(path, 0o755)
             sync_folder(self._settings.dir)
+
+    def sync(self) -> None:
+        """Make the names in the folder durable, or report the failure."""
+        try:
+            sync_folder(self.path(""))
+        except OSError as failure:
+            self._on_failed_sync(failure.errno or errno.EIO)
 
     def size(self, name: str) -> int:
         """Return the size of a file. On an error, log it and return 0."""
@@ -121,6 +131,7 @@ class AofFolder:
             if replacement.step != "fsync folder":
                 return False
             # The new manifest is in use nevertheless. Returning False would make the caller remove files that it lists.
+            self._on_failed_sync(failure.errno or errno.EIO)
         self.manifest = manifest
         return True
 

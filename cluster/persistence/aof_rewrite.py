@@ -120,13 +120,7 @@ class AofRewriting:
             self._host.log("warning", text)
             return self._not_started()
         self._aof.forget_selected_database()
-        if self._settings.appendfsync != "always":
-            self._aof.make_durable()  # A power cut must not keep the next file and lose the end of this one.
-        elif self._aof.descriptor >= 0:
-            self._aof.flush(force=True)
-        # The new base and the next file would both get the effects that could not be written.
-        has_rest = self._aof.buffer_bytes and self._aof.state is AofState.ON and self._host.outlives_disk_errors()
-        if has_rest or not self._open_next_incr():
+        if not self._finish_old_incr() or not self._open_next_incr():
             return self._not_started()
         self.count += 1
         child = self._saver.start_child(ChildKind.AOF, self._work(), "redis-aof-rewrite")
@@ -138,6 +132,21 @@ class AofRewriting:
         self._host.watch_child()
         self._host.file_begun()
         return True
+
+    def _finish_old_incr(self) -> bool:
+        """Write and sync the present incr file. Return whether another one may follow it."""
+        aof = self._aof
+        # A repair must not depend on the file that it replaces. A member of a durable shard begins new files instead.
+        is_repair = aof.has_failed_sync and not self._host.outlives_disk_errors()
+        if self._settings.appendfsync != "always":
+            aof.make_durable()  # A power cut must not keep the next file and lose the end of this one.
+        elif aof.descriptor >= 0:
+            aof.flush(force=True)
+        if aof.state is not AofState.ON:
+            return True
+        if aof.buffer_bytes:
+            return False  # The new base and the next file would both get the effects that could not be written.
+        return is_repair or not aof.has_failed_sync
 
     def _work(self) -> Callable[[ChildReporter], bool]:
         """Return the function that the child runs."""

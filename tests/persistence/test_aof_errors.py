@@ -5,12 +5,13 @@ from __future__ import annotations
 import errno
 import itertools
 import os
+import stat
 from pathlib import Path
 
 import pytest
 
 from cluster import system
-from tests.persistence.aof_bench import SELECT_0, Died, opened
+from tests.persistence.aof_bench import SELECT_0, Died, Host, opened
 from tests.support.wire import encode
 
 pytestmark = pytest.mark.usefixtures("now")
@@ -169,3 +170,73 @@ def test_always_ends_the_process_when_it_cannot_sync(tmp_path: Path, monkeypatch
     with pytest.raises(Died):
         bench.aof.flush()
     assert bench.host.said("Can't persist AOF for fsync error")
+
+
+def test_no_rewrite_begins_while_writes_wait_for_the_old_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The new base and the next file would both have them, and a start would run them twice."""
+    bench = opened(tmp_path)
+    left = given_a_full_disk(monkeypatch, 0)
+    bench.feed(("INCR", "a"))
+
+    assert not bench.aof.rewrites.start()
+
+    left[0] = 1 << 20
+    bench.aof.retry_write()
+    assert bench.manifest() == ["appendonly.aof.1.base.rdb b", "appendonly.aof.1.incr.aof i"]
+    assert bench.text() == SELECT_0 + encode("INCR", "a")
+
+
+@pytest.mark.parametrize("is_member", [False, True])
+def test_only_a_repair_begins_a_file_behind_a_failed_sync(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_member: bool
+) -> None:
+    """A power cut could keep the next file, and lose the end of the old one."""
+
+    def refuse(_fd: int) -> None:
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    bench = opened(tmp_path)
+    monkeypatch.setattr(Host, "outlives_disk_errors", lambda _host: is_member)
+    monkeypatch.setattr(system, "sync_data", refuse)
+    bench.feed(("INCR", "a"))
+
+    assert not bench.aof.rewrites.start()
+    assert len(bench.manifest()) == 2
+
+    bench.aof.cron()
+    assert bench.aof.rewrites.is_running is not is_member
+    bench.aof.rewrites.kill()
+
+
+def given_folders_that_fail_to_sync(monkeypatch: pytest.MonkeyPatch) -> None:
+    fsync = os.fsync
+
+    def refuse_folders(fd: int) -> None:
+        if stat.S_ISDIR(os.fstat(fd).st_mode):
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        fsync(fd)
+
+    monkeypatch.setattr(os, "fsync", refuse_folders)
+
+
+def test_a_manifest_whose_name_is_not_synced_promises_nothing(tmp_path: Path) -> None:
+    """After a power cut, the former manifest would not name the file with the later writes."""
+    bench = opened(tmp_path, appendfsync="always")
+    with pytest.MonkeyPatch.context() as patch:
+        given_folders_that_fail_to_sync(patch)
+        bench.aof.folder.save(bench.aof.folder.manifest.with_incr("appendonly.aof"))
+
+    assert bench.aof.write_error == errno.EIO
+    assert not bench.aof.has_synced(bench.aof.position)
+
+    bench.aof.cron()
+    bench.finish_rewrite()
+    assert not bench.aof.write_error
+
+
+def test_a_start_syncs_the_manifest_that_it_has_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The former process may have ended between the rename and the sync."""
+    opened(tmp_path)
+    given_folders_that_fail_to_sync(monkeypatch)
+
+    assert opened(tmp_path).aof.write_error == errno.EIO

@@ -363,8 +363,8 @@ MUTATIONS = [
     Mutation(
         "old-increment-synced-late",
         _REWRITE,
-        "self._aof.make_durable()  # A power",
-        "self._aof.flush(force=True)  # A power",
+        "aof.make_durable()  # A power",
+        "aof.flush(force=True)  # A power",
         "a power cut leaves a gap between two incr files",
         "storage-stories",
         50,
