@@ -357,6 +357,23 @@ def test_wait_resumes_when_enough_replicas_have_it() -> None:
     assert world.sleep() == []
 
 
+def test_wait_counts_no_replica_before_its_first_acknowledgement() -> None:
+    """A write from before the first replica has the offset 0. The replica may never load the copy that has it."""
+    world = World()
+    feed = world.replication.feed
+    world.write(*SET)
+    waiter = AckWaiter("the client", world.replication.state.master_repl_offset, 1)
+    assert waiter.offset == 0
+    replica = world.online_replica()
+    feed.waits.wait_for_acks(waiter)
+
+    assert world.sleep() == []
+    assert feed.waits.replicas_acked(0) == 0
+
+    feed.acknowledge(replica, 0, world.now_ms)
+    assert world.sleep() == [AnswerWait(waiter, 1)]
+
+
 def test_one_getack_serves_everybody_who_waits() -> None:
     world = World()
     replica = world.online_replica()
