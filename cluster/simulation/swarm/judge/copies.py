@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING
 
 from cluster.simulation.swarm.calm import place_of
 from cluster.simulation.swarm.clients.connection import Reply
-from cluster.simulation.swarm.clients.items import Item, Value
+from cluster.simulation.swarm.clients.items import Item
+from cluster.simulation.swarm.judge.diary import State
 from cluster.simulation.swarm.judge.rule import Rule
 from cluster.simulation.swarm.judge.texts import short
 from cluster.simulation.swarm.machines.node import Node
@@ -24,7 +25,7 @@ class Copies(Rule):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self._first: dict[tuple[str, int], tuple[Node, dict[Item, Value]]] = {}
+        self._first: dict[tuple[str, int], tuple[Node, State]] = {}
         self._places: dict[Node, tuple[str, int] | None] = {}
 
     def after_pass(self, node: Node) -> None:
@@ -32,11 +33,15 @@ class Copies(Rule):
         if not node.process.loop.is_idle or node.is_loading or diary.is_replacing or node.expected_errors:
             return
         if (place := place_of(node)) is not None and place != self._places.get(node):
-            first, expected = self._first.setdefault(place, (node, dict(diary.values)))
+            first, expected = self._first.setdefault(place, (node, diary.states[-1]))
             for item in self.world.clients.items:
-                if (theirs := expected.get(item)) != (own := diary.values.get(item)) and self._has_slot(node, item):
+                theirs, own = expected.values.get(item), diary.values.get(item)
+                if theirs != own and self._has_slot(node, item):
                     both = f"{short(theirs)} and {short(own)}"
                     self.world.fail(f"{first} and {node} have {item} as {both} at the offset {place[1]}")
+            is_shared = first.server.sharing is not None or node.server.sharing is not None
+            if expected.libraries != diary.states[-1].libraries and not is_shared:
+                self.world.fail(f"{first} and {node} have different functions at the offset {place[1]}")
         self._places[node] = place
 
     def _has_slot(self, node: Node, item: Item) -> bool:

@@ -1,221 +1,267 @@
-"""The rule about files: a server starts with what its files have promised.
+"""The rule about files: a server starts with a state that it has had, and with none older than its files have promised.
 
-Always      Each item starts with a value that it has had, and with none that is older than its *floor* on that server.
-Floors      A floor is a version. It rises with each promise: a reply under ``appendfsync``, a sync that the server
-            reports or that ``everysec`` demands, a saved or received snapshot, an orderly stop. It falls when the
-            server takes an older value from its master. A power cut lowers the floor ``written`` to ``synced``.
-Edits       Files that an operator has replaced or damaged promise nothing.
+Floors      A *floor* is the page of the oldest such state in the server's diary. It rises with each promise:
+            ``written``   a reply, or the end of a pass whose writes are in the append-only file
+            ``synced``    a sync that the server reports, a reply under ``appendfsync always``, WAITAOF, an orderly stop
+            ``snapshot``  a saved or received snapshot, FLUSHALL with save points, an orderly stop that saves
+            A power cut lowers ``written`` to ``synced``. A hole in the file (syncs.py) keeps ``synced`` from rising.
+Start       With ``appendonly yes`` and a manifest, ``written`` counts. Otherwise the server must load its snapshot.
+Edits       Files that an operator has replaced or damaged promise only values that clients have written.
+Save points A server that counts no change has all acknowledged writes in its snapshot.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING, Final, TypeAlias
+from fnmatch import fnmatch
+from typing import TYPE_CHECKING, Final
 
 from cluster.persistence.aof_adapter import AofState
 from cluster.simulation.swarm.clients.connection import Reply
-from cluster.simulation.swarm.clients.items import Item, Value, with_absence
+from cluster.simulation.swarm.clients.items import Item, with_absence
+from cluster.simulation.swarm.judge.diary import Diary
 from cluster.simulation.swarm.judge.roles import DROPS_DATA, HAS_COPY
 from cluster.simulation.swarm.judge.rule import Rule
+from cluster.simulation.swarm.judge.syncs import MANIFEST, has_hole
 from cluster.simulation.swarm.judge.texts import short
 from cluster.simulation.swarm.machines.node import DIR, NODES_CONF, Node
+from cluster.simulation.system.disk import Inode
 
 if TYPE_CHECKING:
     from cluster.simulation.swarm.world import World
 
-FSYNC_MS: Final = 2000
-"""With ``appendfsync everysec`` a write is on disk after this time at the latest, if the disk is quick."""
-
+NO_PROMISE: Final = -1
+"""The floor of a file whose content the diary lacks."""
+_SAVES: Final = ("Background saving started", "DB saved on disk")
+_FAILS_IN_LOAD: Final = "sending an error to its AOF-loading-client"
 _DROPS_SNAPSHOT: Final = "the data has changed, and saving is off."
 """A cache puts the snapshot of the cluster's stop aside, so that it brings no old data back."""
 
-Versions: TypeAlias = dict[Item, int]
-"""A version of each item. A missing item has the version 0."""
 
+class LogFloors:
+    """The promises of one server's append-only file."""
 
-class Diary:
-    """The data of one server over all its processes, and the promises of its files."""
+    def __init__(self, node: Node, diary: Diary) -> None:
+        self._node, self._diary = node, diary
+        self.written = self.synced = 0
+        self._unsynced: deque[tuple[int, int]] = deque()
+        """The pages that are written, each behind its position in the file."""
+        self._syncing_ms = 0
+        """The last time at which a sync was seen running. With ``everysec``, writes wait for its end."""
 
-    def __init__(self, node: Node) -> None:
-        self._node = node
-        self.values: dict[Item, Value] = {}
-        """The values in memory, at the last look."""
-        self.versions: Versions = {}
-        self.best: Versions = {}
-        """The greatest versions since the server last loaded a data set."""
-        self.floors: dict[str, Versions] = {"written": {}, "synced": {}, "snapshot": {}}
-        self.is_whole = True
-        """False from a start whose files have promised less than the last process had, until a copy or a write."""
-        self.is_edited = False
-        """True from a start with files that an operator has changed, until a copy or a write."""
-        self.is_replacing = False
-        self._changes: object = None
-        self._has_had_log = False
-        self._unsynced: deque[tuple[int, int, Versions]] = deque()
-        """The states in the append-only file, each with its position there and the time at which it must be synced."""
-        self._snapshots: dict[int, Versions] = {}
-        """The state in each snapshot of this process, by its number."""
-
-    def read_memory(self) -> None:
-        """Note the present values, if the data set has changed."""
-        node, keyspace = self._node, self._node.server.keyspace
-        changes = keyspace.dirty, len(keyspace.databases[0]), node.replication.state.master_repl_offset
-        if changes == self._changes:
-            return
-        self._changes = changes
-        for item in node.world.clients.items:
-            if (value := item.value_on(node)) != self.values.get(item):
-                self.values[item], before = value, self.versions.get(item, 0)
-                version = item.version_of(value, before)
-                self.versions = self.versions | {item: version}
-                self.best[item] = max(version, self.best.get(item, 0))
-                if version < before:
-                    self._lower(item, version)
-
-    def _lower(self, item: Item, version: int) -> None:
-        for floor in (*self.floors.values(), *self._snapshots.values(), *(each[2] for each in self._unsynced)):
-            floor[item] = min(floor.get(item, 0), version)
-
-    def promise(self, versions: Versions, *names: str) -> None:
-        """Raise the floors of these names."""
-        for floor in (self.floors[name] for name in names):
-            floor |= {item: version for item, version in versions.items() if version > floor.get(item, 0)}
-
-    def loaded(self) -> None:
-        """Note that the server has another data set, from its files or from its master."""
-        self._changes, self.is_replacing = None, False
-        self.read_memory()
-        self.best = dict(self.versions)
-
-    def take_over(self, items: list[Item]) -> None:
-        """Forget the earlier values of items whose slot comes from another shard, and may have been here before."""
-        self.read_memory()
-        latest = {item: item.version_of(self.values.get(item), len(item.history) - 1) for item in items}
-        self.versions, self.best = self.versions | latest, self.best | latest
-
-    # -- promises ---------------------------------------------------------------------------------------
+    def promise(self, page: int, *, is_synced: bool) -> None:
+        self.written = max(self.written, page)
+        if is_synced and not has_hole(self._node):
+            self.synced = max(self.synced, page)
 
     def look(self) -> None:
-        """Note the data of a running server, and the promises that it has made."""
-        node, saver = self._node, self._node.server.saving.saver
-        if node.is_loading or self.is_replacing or node.server.aof.failed_command:
-            return
-        self.read_memory()
-        if saver.files_begun and saver.files_begun not in self._snapshots:
-            self._snapshots[saver.files_begun] = dict(self.versions)
-        if self._snapshots.get(saver.file_on_disk):
-            self.promise(self._snapshots[saver.file_on_disk], "snapshot")
-            self._snapshots[saver.file_on_disk] = {}
-        if node.process.loop.is_idle:
-            self._look_at_log()
-
-    def _look_at_log(self) -> None:
-        node, aof, now_ms = self._node, self._node.server.aof, self._node.world.now_ms
+        """Note what the server has written and synced, between two passes."""
+        aof, page, unsynced = self._node.server.aof, self._diary.last_page, self._unsynced
+        if aof.sync_in_progress:
+            self._syncing_ms = self._node.world.now_ms
         if aof.state is not AofState.ON:
-            self._unsynced.clear()
+            unsynced.clear()
+        elif not aof.buffer_bytes and page > (unsynced[-1][1] if unsynced else self.synced):
+            self.promise(page, is_synced=False)
+            unsynced.append((aof.position, page))
+        while unsynced and aof.has_synced(unsynced[0][0]):
+            self.promise(unsynced.popleft()[1], is_synced=True)
+
+    def acknowledged(self, page: int, sent_ms: int) -> None:
+        """Note the reply to a write. A durable shard also replies when only other members have the write on disk."""
+        node, aof = self._node, self._node.server.aof
+        if aof.state is not AofState.ON:
             return
-        self._has_had_log = True
-        if aof.position and not aof.buffer_bytes and aof.last_write_ok:
-            if not self._unsynced or self._unsynced[-1][0] != aof.position:
-                self.promise(self.versions, "written")
-                self._unsynced.append((aof.position, now_ms + FSYNC_MS + 4 * node.slowest_sync_ms, dict(self.versions)))
-        for position, due_ms, versions in self._unsynced:
-            is_on_time = node.settings.appendfsync != "no" and due_ms > node.resumed_ms + FSYNC_MS
-            is_due = now_ms >= due_ms and is_on_time and not node.bad_disk_ms
-            if versions and (is_due or aof.has_synced(position)):
-                self.promise(versions, "synced")
-                versions.clear()
-        while len(self._unsynced) > 1 and not self._unsynced[0][2]:
-            self._unsynced.popleft()
+        if node.settings.appendfsync == "always" and not node.settings.no_appendfsync_on_rewrite:
+            if aof.last_write_ok or not node.is_durable:
+                self.promise(page, is_synced=True)
+        elif aof.last_write_ok and not aof.sync_in_progress and self._syncing_ms < sent_ms:
+            self.promise(page, is_synced=False)
 
-    def promise_item(self, item: Item, *names: str) -> None:
-        """Raise these floors of one item to its present version."""
-        self.read_memory()
-        self.promise({item: self.versions.get(item, 0)}, *names)
-
-    def ended(self) -> None:
-        """Note the promises of an orderly stop."""
-        node, server = self._node, self._node.server
-        if node.has_started and not node.is_loading and not self.is_replacing and not server.aof.failed_command:
-            self.read_memory()
-            if node.process.exit_code == 0 and (order := server.stopping.options) is not None:
-                saves = bool(node.settings.save) if order.save is None else order.save
-                if saves and (server.stopping.has_saved or not node.has_bad_disk):
-                    self.promise(self.versions, "snapshot")
-                if server.aof.state is AofState.ON and server.aof.last_write_ok and not node.has_bad_disk:
-                    self.promise(self.versions, "written", "synced")
+    def ended(self, *, is_orderly: bool) -> None:
+        aof = self._node.server.aof
+        if is_orderly and aof.state is AofState.ON and aof.last_write_ok:
+            self.promise(self._diary.last_page, is_synced=True)
         self._unsynced.clear()
-        self._snapshots.clear()
 
-    # -- the check --------------------------------------------------------------------------------------
 
-    def check_start(self) -> None:
-        """Check the data with which a process starts. Without an append-only file, it must load the snapshot."""
+class SnapshotFloor:
+    """The promise of one server's snapshot."""
+
+    def __init__(self, node: Node, diary: Diary) -> None:
+        self._node, self._diary = node, diary
+        self.page = 0
+        self.last_write = NO_PROMISE
+        """The page of the latest write that this process has acknowledged."""
+        self._begun: dict[int, int] = {}
+        """The page of each snapshot of this process, by its number."""
+        self._received: set[Inode] = set()
+        """The files that have arrived from a master since the last complete load of one."""
+        self._loads_file = False
+
+    def promise(self, page: int) -> None:
+        self.page = max(self.page, page)
+
+    def look(self) -> None:
+        """Note the saves that have begun or succeeded."""
+        saver = self._node.server.saving.saver
+        self._begun.setdefault(saver.files_begun, self._diary.last_page)
+        if saver.file_on_disk:
+            self.promise(self._begun.get(saver.file_on_disk, NO_PROMISE))
+            self._begun[saver.file_on_disk] = NO_PROMISE  # The server may remove the file later.
+
+    def check_changes(self) -> None:
+        """Fail if no save point would save a write that the snapshot lacks."""
         node = self._node
-        if any(path.startswith(DIR) and not path.startswith(NODES_CONF) for path in node.disk.edited):
-            self.floors, self.is_edited = {name: {} for name in self.floors}, True
-        node.disk.edited.clear()
-        floor = self.floors["written" if node.settings.appendonly and self._has_had_log else "snapshot"]
-        self.is_whole &= not self.is_edited and all(floor.get(item, 0) >= last for item, last in self.versions.items())
-        for item in node.world.clients.items:
-            value, promised = item.value_on(node), item.history[floor.get(item, 0) :]
-            if value not in with_absence(promised) and not self._may_lack(item, value):
-                known = "is older than its files have promised" if value in item.history else "it has never had"
-                node.world.fail(f"{node} starts with {item} as {short(value)}, which {known}: {short(promised[:3])}")
-        self.versions, self.values = dict(floor), {item: item.history[version] for item, version in floor.items()}
-        self.loaded()
+        if self.page < self.last_write and node.server.saving.saver.file_on_disk and not node.server.keyspace.dirty:
+            node.world.fail(f"{node} counts no change since its last snapshot, which lacks an acknowledged write")
 
-    def _may_lack(self, item: Item, value: Value) -> bool:
-        """Return whether the start may have deleted an item, because its slot belongs to another shard."""
-        node = self._node
-        return value is None and node.in_cluster and node.state.owners[item.slot] is not node.state.myself.shard_master
+    def look_at_transfer(self) -> None:
+        """Note the file that a master has sent. It becomes the snapshot before the server has loaded it."""
+        if (transfer := self._node.replication.state.transfer) is not None:
+            self._loads_file = transfer.is_received
+            if self._loads_file:
+                names = self._node.disk.find(DIR).names
+                self._received.update(names[name] for name in names if fnmatch(name, "temp-*.*.rdb"))
+
+    def copy_loaded(self) -> None:
+        if self._loads_file:
+            self._received.clear()
+            self.page = NO_PROMISE if self._node.settings.rdb_del_sync_files else self._diary.last_page
+
+    def floor_at_start(self) -> int:
+        is_masters = self._node.disk.find(DIR).names.get(self._node.settings.dbfilename) in self._received
+        return NO_PROMISE if is_masters else self.page
+
+    def ended(self, *, is_orderly: bool) -> None:
+        node, stopping = self._node, self._node.server.stopping
+        if is_orderly and stopping.options is not None:
+            saves = bool(node.settings.save) if stopping.options.save is None else stopping.options.save
+            if saves and (stopping.has_saved or not node.has_bad_disk):
+                self.promise(self._diary.last_page)
+        self._begun.clear()
+        self.last_write = NO_PROMISE
 
 
 class Files(Rule):
-    """The diaries of all servers."""
+    """The diaries and the floors of all servers."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._diaries: dict[Node, Diary] = {}
+        self._logs: dict[Node, LogFloors] = {}
+        self._snapshots: dict[Node, SnapshotFloor] = {}
+        self._manifests: dict[Node, bool] = {}
+        """Whether each server has had a manifest before its latest start."""
+        self._confirmable: dict[Item, int | None] = {}
+        """The page of each item's latest acknowledged write."""
 
     def __getitem__(self, node: Node) -> Diary:
-        return self._diaries.get(node) or self._diaries.setdefault(node, Diary(node))
+        if node not in self._diaries:
+            diary = self._diaries[node] = Diary(node)
+            self._logs[node], self._snapshots[node] = LogFloors(node, diary), SnapshotFloor(node, diary)
+        return self._diaries[node]
+
+    def _shows_data(self, node: Node) -> bool:
+        """Return whether the server's memory has a complete data set."""
+        if self[node].is_replacing or not node.has_started:
+            return False
+        return not node.is_loading and not node.server.aof.failed_command
+
+    # -- the start --------------------------------------------------------------------------------------
+
+    def before_start(self, node: Node) -> None:
+        self._manifests[node] = node.disk.read(MANIFEST) is not None
 
     def started(self, node: Node) -> None:
-        self[node].check_start()
+        diary, log, snapshot = self[node], self._logs[node], self._snapshots[node]
+        if any(path.startswith(DIR) and not path.startswith(NODES_CONF) for path in node.disk.edited):
+            log.written = log.synced = snapshot.page = NO_PROMISE
+            diary.is_edited = True
+        node.disk.edited.clear()
+        if node.server.aof.failed_command:
+            return
+        floor = log.written if node.settings.appendonly and self._manifests[node] else snapshot.floor_at_start()
+        diary.is_whole &= floor != NO_PROMISE and diary.is_unchanged_since(floor)
+        diary.loaded(like=diary.states[self._check_start(node, floor)])
+
+    def _check_start(self, node: Node, floor: int) -> int:
+        """Check the data with which a server starts, and return its page, or 0 if that is unknown."""
+        diary, values = self[node], {item: item.value_on(node) for item in self.world.clients.items}
+        if floor == NO_PROMISE:
+            for item, value in values.items():
+                if value not in with_absence(item.history):
+                    self.world.fail(f"{node} starts with {item} as {short(value)}, which no client has written")
+            return 0
+        if (page := diary.find_loaded(range(floor, len(diary.states)))) is None:
+            is_older = diary.find_loaded(range(floor + 1)) is not None
+            what = "is older than its files have promised" if is_older else "it has never had"
+            promised = diary.states[floor].values
+            changed = [item for item in values if values[item] != promised.get(item)]
+            signs = [f"{item} is {short(values[item])}, not {short(promised.get(item))}" for item in changed[:2]]
+            self.world.fail(f"{node} starts with a state that {what}: {'; '.join(signs) or 'its functions differ'}")
+        return page
+
+    # -- the running server -----------------------------------------------------------------------------
 
     def after_pass(self, node: Node) -> None:
-        self[node].look()
+        diary, snapshot, is_idle = self[node], self._snapshots[node], node.process.loop.is_idle
+        snapshot.look_at_transfer()
+        if diary.is_replacing and is_idle and not node.is_loading and not node.server.exit_requested.is_set():
+            diary.is_replacing = False  # The load has failed, and has left no data.
+            diary.read_memory(is_loaded=True)
+        if self._shows_data(node):
+            diary.read_memory()
+            snapshot.look()
+            if is_idle:
+                snapshot.check_changes()
+                self._logs[node].look()
 
     def on_log(self, node: Node, text: str) -> None:
-        diary = self[node]
+        diary, snapshot = self[node], self._snapshots[node]
         if text.startswith(DROPS_DATA):
+            snapshot.look_at_transfer()
             diary.is_replacing = True
         elif text == HAS_COPY:
-            diary.loaded()
+            diary.loaded(like=diary.states[-1])
             diary.is_whole, diary.is_edited = True, False
-            if node.settings.repl_diskless_load == "disabled" and not node.settings.rdb_del_sync_files:
-                diary.promise(diary.versions, "snapshot")
+            snapshot.copy_loaded()
+        elif text.startswith(_SAVES) and self._shows_data(node):
+            diary.read_memory()
+            snapshot.look()
         elif text.endswith(_DROPS_SNAPSHOT):
-            diary.floors["snapshot"] = {}
-        elif node.has_started and text.startswith(("Background saving started", "DB saved on disk")):
-            diary.look()
+            snapshot.page = NO_PROMISE
+        elif _FAILS_IN_LOAD in text and node.settings.databases == 1:
+            node.expected_errors += 1  # The operator has configured fewer databases than the file uses.
 
     def acknowledged(self, item: Item, node: Node, sent_ms: int) -> None:
-        """Note that the write is in the append-only file. With ``everysec``, it may wait there for a sync."""
-        diary, aof, is_synced = self[node], node.server.aof, node.settings.appendfsync == "always"
+        diary = self[node]
         diary.is_whole, diary.is_edited = True, False
-        if node.is_master and aof.state is AofState.ON:
-            if is_synced or (aof.last_write_ok and not aof.sync_in_progress and not node.has_bad_disk):
-                diary.promise_item(item, "written", *["synced"] * is_synced)
+        page = diary.page_of_write(item, sent_ms) if node.is_master and self._shows_data(node) else None
+        self._confirmable[item] = page
+        if page is not None:
+            self._logs[node].acknowledged(page, sent_ms)
+            self._snapshots[node].last_write = max(page, self._snapshots[node].last_write)
 
     def confirmed(self, item: Item, node: Node, reply: Reply) -> None:
-        if isinstance(reply, list) and reply[0] == 1:
-            self[node].promise_item(item, "written", "synced")
+        if isinstance(reply, list) and reply[0] == 1 and (page := self._confirmable[item]) is not None:
+            self._logs[node].promise(page, is_synced=True)
+
+    def flushed(self, node: Node) -> None:
+        """Hear the OK to FLUSHALL. With save points, the server has saved the empty data set."""
+        if node.is_master and node.settings.save and not node.has_bad_disk and not node.key_count:
+            self[node].read_memory()
+            self._snapshots[node].promise(self[node].last_page)
+
+    # -- the end ----------------------------------------------------------------------------------------
 
     def ended(self, node: Node) -> None:
-        self[node].ended()
+        if shows_data := self._shows_data(node):
+            self[node].read_memory()
+        is_orderly = shows_data and node.process.exit_code == 0
+        self._logs[node].ended(is_orderly=is_orderly)
+        self._snapshots[node].ended(is_orderly=is_orderly)
 
     def lost_power(self, node: Node) -> None:
-        floors = self[node].floors
-        floors["written"] = dict(floors["synced"])
+        if log := self._logs.get(node):
+            log.written = log.synced

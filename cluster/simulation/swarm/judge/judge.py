@@ -27,7 +27,10 @@ from cluster.simulation.swarm.judge.service import Service
 from cluster.simulation.swarm.judge.sharing import Sharing
 from cluster.simulation.swarm.judge.slot_tables import SlotTables
 from cluster.simulation.swarm.judge.stand_ins import StandIns
+from cluster.simulation.swarm.judge.streams import Streams
+from cluster.simulation.swarm.judge.syncs import Syncs
 from cluster.simulation.swarm.judge.takeovers import Takeovers
+from cluster.simulation.swarm.judge.trust import Trust
 
 if TYPE_CHECKING:
     from cluster.simulation.swarm.world import World
@@ -47,6 +50,9 @@ class Judge(Rule):
         self.owners = Owners(world)
         self.stand_ins = StandIns(world)
         self.copies = Copies(world)
+        self.streams = Streams(world)
+        self.syncs = Syncs(world)
+        self.trust = Trust(world)
         self.exits = Exits(world)
         self.reach = Reach(world)
         self.service = Service(world)

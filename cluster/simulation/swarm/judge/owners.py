@@ -12,7 +12,7 @@ from collections import defaultdict
 from typing import TYPE_CHECKING, NamedTuple
 
 from cluster.simulation.swarm.clients.items import Item
-from cluster.simulation.swarm.judge.files import Versions
+from cluster.simulation.swarm.judge.diary import Versions
 from cluster.simulation.swarm.judge.rule import Rule
 from cluster.simulation.swarm.judge.windows import Succession, window_of_move, window_of_start, window_of_succession
 from cluster.simulation.swarm.machines.node import Node

@@ -41,6 +41,13 @@ def follow(world: World, nodes: list[Node]) -> None:
     world.names["follower"] = [follower]
 
 
+def unfollow(world: World, nodes: list[Node]) -> None:
+    """End such servers for good."""
+    for follower in nodes:
+        follower.kill()
+        world.followers.remove(follower)
+
+
 def load_time(world: World, nodes: list[Node], duration_ms: int) -> None:
     """Set the time in which these machines, or all, read a data file."""
     world.load_ms = world.load_ms if nodes else duration_ms
@@ -66,6 +73,7 @@ STEPS: Final[Steps] = {
     "servers": servers,
     "watch": watch,
     "follow": follow,
+    "unfollow": unfollow,
     "clients": lambda world, _nodes, *workloads: world.add_clients(*workloads),
     "load-time": load_time,
     "child-time": child_time,

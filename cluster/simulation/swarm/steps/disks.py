@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from cluster.simulation.swarm.judge.syncs import log_paths
 from cluster.simulation.swarm.machines.node import DIR, NODES_CONF, Node
 from cluster.simulation.swarm.steps.flow import Steps
 from cluster.simulation.swarm.steps.processes import for_each
@@ -15,6 +16,14 @@ _COPY: Final = "/copy"
 def fail_call(node: Node, call: Call, outcome: Outcome, after: int = 0, late_ms: int = 400) -> None:
     """Let one ``write``, ``sync``, ``rename`` or ``send`` be an ``error``, ``short`` or ``late``, after some others."""
     node.fail_call(call, outcome if outcome in OUTCOMES[call] else "error", after, late_ms=late_ms)
+
+
+def tear_file(node: Node, size_bytes: int) -> None:
+    """Cut so many bytes off the append-only file, and more until it ends inside a command."""
+    for path in () if node.is_running else log_paths(node)[-1:]:
+        content = node.disk.read(path) or b""
+        if len(content) > 1:
+            node.disk.write(path, content[: max(len(content) - size_bytes, 1)].rstrip(b"\r\n"))
 
 
 def copy_folder(node: Node) -> None:
@@ -51,8 +60,11 @@ STEPS: Final[Steps] = {
     "slow-disk": for_each(lambda node, sync_ms: setattr(node.disk, "sync_ms", sync_ms)),
     # Let a rename reach the disk before the content of its file, as XFS does.
     "strict-disk": for_each(lambda node: setattr(node.disk, "flushes_at_rename", False)),
+    # Let a failed sync lose pages of this size. Small ones leave holes in small files too.
+    "page-size": for_each(lambda node, size_bytes: setattr(node.disk, "page_bytes", size_bytes)),
     "fail-call": for_each(fail_call),
     "repair-disk": for_each(Node.repair_disk),
+    "tear-file": for_each(tear_file),
     "copy-folder": for_each(copy_folder),
     "put-back": for_each(put_back),
     "erase": for_each(erase),

@@ -42,6 +42,7 @@ MOMENTS: Final[dict[str, Callable[[Node], object]]] = {
     "loaded": lambda node: not node.is_loading and not node.server.loader.progress,
     "in-step": lambda node: node.replication.state.link_up,
     "transaction": _is_inside_transaction,
+    "empty": lambda node: not node.key_count,
     "kept-writes": _has_kept_writes,
     "failed-call": lambda node: not node.failing_calls.planned,
     "leading": lambda node: node.leads,
