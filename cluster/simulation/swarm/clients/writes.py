@@ -154,6 +154,12 @@ def session(turn: Turn) -> Write:
     return turn.rng.choice(writes)
 
 
+def travel(turn: Turn) -> Write:
+    """Move a key through two other databases, and back."""
+    away: Commands = [["SET", turn.key, turn.word], ["MOVE", turn.key, 5], ["SWAPDB", 5, 6]]
+    return Write([*away, ["SELECT", 6], ["MOVE", turn.key, 0], ["SELECT", 0]], turn.word)
+
+
 # Two keys ------------------------------------------------------------------------------------------------------------
 
 _SET_BOTH: Final = "redis.call('SET', KEYS[1], ARGV[1]) return redis.call('SET', KEYS[2], ARGV[1])"

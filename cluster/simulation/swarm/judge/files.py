@@ -208,8 +208,7 @@ class Files(Rule):
         diary, snapshot, is_idle = self[node], self._snapshots[node], node.process.loop.is_idle
         snapshot.look_at_transfer()
         if diary.is_replacing and is_idle and not node.is_loading and not node.server.exit_requested.is_set():
-            diary.is_replacing = False  # The load has failed, and has left no data.
-            diary.read_memory(is_loaded=True)
+            diary.loaded(like=diary.states[-1])  # The load has failed, and has left no data.
         if self._shows_data(node):
             diary.read_memory()
             snapshot.look()

@@ -12,8 +12,6 @@ from cluster.simulation.swarm.steps.processes import for_each
 from cluster.simulation.swarm.tables.workloads import Commands
 from cluster.simulation.swarm.world import WAIT_MS_MAX, World
 
-_LIBRARY: Final = "#!lua name=clock\nredis.register_function('loaded_at', function() return %d end)"
-
 
 def new_history(node: Node) -> None:
     """Give the stream of a master a new id, and disconnect its replicas. They load a full copy."""
@@ -65,6 +63,5 @@ STEPS: Final[Steps] = {
     "send": for_each(Node.order),
     "new-history": for_each(new_history),
     "fill-stream": for_each(fill_stream),
-    "load-function": for_each(lambda node: node.order("FUNCTION", "LOAD", "REPLACE", _LIBRARY % node.world.now_ms)),
     "flush": flush,
 }

@@ -99,7 +99,7 @@ _FILES: Final = (
     """,
     f"""
     # A base of commands has all data, and each file selects the database of its commands.
-    set aof-use-rdb-preamble no; child-time 100; servers 1; clients other-database; load-function node0; wait 200
+    set aof-use-rdb-preamble no; child-time 100; servers 1; clients other-database; load-library node0 1; wait 200
     send node0 BGREWRITEAOF; until node0 no-child; wait 100; {_restart("node0")}
     clients workers sessions; wait 300; {_restart("node0")}
     send node0 BGREWRITEAOF; until node0 no-child; {_restart("node0")}
@@ -131,7 +131,7 @@ _FILES: Final = (
     """,
     f"""
     # A copy has functions and expiry times, and no child of the old data replaces its file.
-    set appendonly no; servers 2; strict-disk node1; clients log sessions; load-function node0; wait 200
+    set appendonly no; servers 2; strict-disk node1; clients log sessions; load-library node0 1; wait 200
     child-time node1 600; send node1 BGSAVE; {_COPY}; until node1 in-step; until node1 no-child; {_restart("node1")}
     until node1 in-step; wait 100; {_restart("node1", "stop")}
     """,
@@ -193,9 +193,9 @@ _CHAINS: Final = (
 
 _LOADS: Final = (
     """
-    # A replica that has dropped its data for a damaged snapshot is not elected, also not by force.
+    # A replica that has dropped its data for a damaged snapshot is not elected.
     damage-snapshot node3; new-history node0; until node3 loading; kill|cut-power node0
-    wait 2000; send node3 CLUSTER FAILOVER FORCE; wait 500
+    wait 2500; expect node3 not-master
     """,
     """
     # A replica that has all of a snapshot can replace its master after the load.

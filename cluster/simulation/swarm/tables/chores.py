@@ -49,7 +49,9 @@ CHORES: Final = {
     "replica-migration": Chore(
         "name replicas1 =gone; kill gone; wait 7000; start gone", needs="spare-replica !blow", weight=4
     ),
-    "save": Chore("send masters|nodes BGSAVE; hurry 200; wait 300", moments="until {x} child|child-end 300"),
+    "save": Chore(
+        "send masters|nodes SAVE|BGSAVE|BGSAVE; hurry 200; wait 300", moments="until {x} child|child-end 300"
+    ),
     "rewrite": Chore(
         "wait 20; send masters|nodes BGREWRITEAOF; hurry 200; wait 300",
         needs="aof",
@@ -61,7 +63,6 @@ CHORES: Final = {
         moments="name any-replica =y; until y received|loading|in-step 600; name y|master-of-y ={x}",
         weight=2,
     ),
-    "flush": Chore("flush any-master", needs="!blow", weight=0.7),
     "emptied-master": Chore(
         "name any-ordinary-master =m; name replicas-of-m =stale; lock-out|kill|stop stale; writes off; flush m;"
         "kill|stop|cut-power m; start m; wait 0|300; start stale; let-in stale; wait 1500; writes on",
@@ -116,4 +117,13 @@ CHORES: Final = {
     "move-keys": Chore(
         "hurry 100 20; move-keys", needs="shards aof-always|no-files !blow !away-older-folder !older-folder-at-once"
     ),
+    "flush": Chore("flush any-master|masters; wait 100", moments="until {x} empty 300; wait 0..3"),
+    "first-file": Chore(
+        "set nodes appendonly yes; wait 20; send nodes CONFIG SET appendonly yes; hurry 200; wait 300",
+        needs="snapshots",
+        moments="wait 0..60",
+    ),
+    # As in Redis, a master that reloads drops expired keys, and tells neither its replicas nor its file.
+    "reload": Chore("hurry 200; wait 50; send masters|nodes DEBUG RELOAD; wait 200", needs="!counters", weight=0.4),
+    "follower": Chore("follow any-node; hurry 300; wait 500; heal; unfollow follower", needs="cluster", weight=0.5),
 }

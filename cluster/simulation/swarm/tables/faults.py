@@ -8,6 +8,9 @@ from cluster.simulation.swarm.tables.row import Fault
 
 _STOP: Final = "stop|kill {x}"
 _OUTAGE: Final = "name replica-of-{x} ={x}r; kill|partition|freeze {x}"
+_CRASH: Final = "kill|cut-power {x}; start {x}"
+_AFTER_FAILURE: Final = f"repair-disk {{x}}; hurry 200; wait 20|300; {_CRASH}"
+_ONE_CALL: Final = "fail-call {x} write|sync|sync|rename error 0|0|1|1|2..6"
 _RETURN: Final = "thaw {x}; start {x}"
 _STRONG: Final = "!durable|aof-always"
 _WEAK: Final = "durable !aof-always"
@@ -106,7 +109,42 @@ FAULTS: Final = {
     "failed-call": Fault(
         "fail-call {x} write|sync|rename|send error|error|short|late 0|0|1|2; hurry 300",
         "repair-disk {x}; hurry 200; wait 300; kill|cut-power {x}; start {x}",
-        weight=5,
+        weight=3,
+    ),
+    # Files. These rows order the work that they disturb, so that the fault hits its calls.
+    "failed-sync": Fault(
+        "fail-call {x} sync error; hurry 300; until {x} failed-call 1100", _AFTER_FAILURE, needs="aof", weight=5
+    ),
+    "failed-rewrite": Fault(f"{_ONE_CALL}; send {{x}} BGREWRITEAOF; hurry 200", _AFTER_FAILURE, needs="aof", weight=4),
+    "failed-save": Fault(f"{_ONE_CALL}; send {{x}} SAVE|BGSAVE; hurry 200", _AFTER_FAILURE, needs="snapshots"),
+    "failed-copy": Fault(f"{_ONE_CALL}; new-history master-of-{{x}}", _AFTER_FAILURE, "any-replica", needs="files"),
+    "crash-in-a-save": Fault(
+        "crash-later {x} 0..30 power|process; send {x} SAVE|BGSAVE|BGREWRITEAOF|BGREWRITEAOF; hurry 100",
+        "kill {x}; start {x}",
+        needs="files",
+    ),
+    "torn-file": Fault("kill {x}; tear-file {x} 1..30|1..300", "start {x}", needs="aof", weight=0.7),
+    # WAITAOF is an error without a file.
+    "file-off": Fault(
+        "send {x} CONFIG SET appendonly no; hurry 300",
+        f"send {{x}} CONFIG SET appendonly yes|yes|no; hurry 200; wait 0..40|300; {_CRASH}",
+        needs="aof !waitaof",
+    ),
+    "other-appendfsync": Fault(
+        "send {x} CONFIG SET appendfsync always|everysec|no; hurry 300", _CRASH, needs="aof", weight=0.5
+    ),
+    # The rows for durable shards count on the files of their set-up.
+    "other-appendonly": Fault(
+        f"{_STOP}; set {{x}} appendonly yes|no", "start {x}", needs="files !durable !waitaof", weight=1.5
+    ),
+    # Copies
+    "damaged-copy": Fault("damage-snapshot {x}; new-history master-of-{x}", "mend", "any-replica", weight=0.5),
+    "missed-backlog": Fault(
+        "freeze {x}; reset-links {x} data; hurry 100; fill-stream master-of-{x} 50000",
+        "thaw {x}",
+        "any-replica",
+        needs="small-backlog",
+        weight=3,
     ),
     # Sentinels, each while the master fails
     "lost-sentinel": Fault(

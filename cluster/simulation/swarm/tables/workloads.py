@@ -132,5 +132,6 @@ WORKLOADS: Final = {
     "client-durable": Workload(
         "Clients begin with CLIENT DURABLE ON.", writes.string, asks_for_durability=True, needs="on-request", weight=15
     ),
+    "travels": Workload("Clients move keys between databases, with MOVE and SWAPDB.", writes.travel, needs="!cluster"),
     "other-database": Workload("Clients use database 3.", writes.string, database=3, needs="!cluster", weight=3),
 }

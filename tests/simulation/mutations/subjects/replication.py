@@ -10,7 +10,7 @@ MUTATIONS = [
         "    if not same_history and not (former_history and offset <= state.second_repl_offset):",
         "    if not same_history and not former_history:",
         "a former master continues although it has writes that its successor lacks",
-        "switch-failure",
+        "storage-streams",
     ),
     Mutation(
         "backlog-has-everything",
@@ -18,7 +18,8 @@ MUTATIONS = [
         "    if backlog is None or not backlog.can_continue_from(offset):",
         "    if backlog is None:",
         "a replica continues although the backlog lacks what it needs",
-        "rolling-restart",
+        "storage-files",
+        9,
     ),
     Mutation(
         "second-id-valid-too-long",
@@ -26,7 +27,7 @@ MUTATIONS = [
         "        self.replid2 = self.replid\n        self.second_repl_offset = self.master_repl_offset + 1",
         "        self.replid2 = self.replid\n        self.second_repl_offset = self.master_repl_offset + 1000",
         "a new master accepts offsets that its predecessor reached without it",
-        "switch-failure",
+        "storage-streams",
     ),
     Mutation(
         "same-id-after-promotion",
@@ -34,7 +35,7 @@ MUTATIONS = [
         "        self.second_repl_offset = self.master_repl_offset + 1\n        self.change_replication_id()",
         "        self.second_repl_offset = self.master_repl_offset + 1",
         "a promoted replica goes on under the id of its former master",
-        "switch-failure",
+        "storage-streams",
     ),
     Mutation(
         "replicas-keep-the-old-id",
@@ -44,6 +45,7 @@ MUTATIONS = [
         '            self._log("warning", f"Master replication ID changed to {new_replid}")',
         "chained replicas are not told the new replication id",
         "chained-replicas",
+        1,
     ),
     Mutation(
         "unapplied-bytes-count",
@@ -59,7 +61,7 @@ MUTATIONS = [
         "            master.applied_offset += len(data)",
         "            pass",
         "a replica that reconnects runs commands again",
-        "flapping-link",
+        "storage-torn-stream",
     ),
     Mutation(
         "open-transaction-counts",
@@ -109,6 +111,7 @@ MUTATIONS = [
         "    if False:",
         "a replica that is loading gives its data to other replicas",
         "chained-replicas",
+        2,
     ),
     Mutation(
         "snapshot-offset-not-adopted",
@@ -116,7 +119,8 @@ MUTATIONS = [
         "            self.replid = replid\n            self.master_repl_offset = offset",
         "            self.replid = replid",
         "a replica keeps its old offset after it has loaded a snapshot",
-        "replica-loading",
+        "storage-files",
+        9,
     ),
     Mutation(
         "in-step-with-any-master",
@@ -132,8 +136,8 @@ MUTATIONS = [
         "        db.keyspace.propagate(db.index, taken[1])\n",
         "",
         "replicas keep the elements that a blocked client has taken",
-        "random",
-        500000,
+        "storage-streams",
+        1,
     ),
     Mutation(
         "scan-miscounts-three-words",
