@@ -103,6 +103,17 @@ class Diary:
         state = self.states[page]
         return page if value == item.history[-1] and state.sent is not None and state.at_ms >= sent_ms else None
 
+    def page_of_arrival(self, versions: Versions) -> int:
+        """Return the page from which the present data set has had these versions, or later ones."""
+        self.read_memory()
+        since = {item: with_absence(item.history[version:]) for item, version in versions.items()}
+        page = self.last_page
+        while self.states[page].sent is not None:
+            if any(self.states[page - 1].values.get(item) not in values for item, values in since.items()):
+                break
+            page -= 1
+        return page
+
     def is_unchanged_since(self, page: int) -> bool:
         return all(state.values == self.values for state in self.states[page:])
 

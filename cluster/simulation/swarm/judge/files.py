@@ -4,6 +4,7 @@ Floors      A *floor* is the page of the oldest such state in the server's diary
             ``written``   a reply, or the end of a pass whose writes are in the append-only file
             ``synced``    a sync that the server reports, a reply under ``appendfsync always``, WAITAOF, an orderly stop
             ``snapshot``  a saved or received snapshot, FLUSHALL with save points, an orderly stop that saves
+            The target of a whole move promises the moved items before the source deletes them.
             A power cut lowers ``written`` to ``synced``. A hole in the file (syncs.py) keeps ``synced`` from rising.
 Start       With ``appendonly yes`` and a manifest, ``written`` counts. Otherwise the server must load its snapshot.
 Edits       Files that an operator has replaced or damaged promise only values that clients have written.
@@ -19,7 +20,7 @@ from typing import TYPE_CHECKING, Final
 from cluster.persistence.aof_adapter import AofState
 from cluster.simulation.swarm.clients.connection import Reply
 from cluster.simulation.swarm.clients.items import Item, with_absence
-from cluster.simulation.swarm.judge.diary import Diary
+from cluster.simulation.swarm.judge.diary import Diary, Versions
 from cluster.simulation.swarm.judge.roles import DROPS_DATA, HAS_COPY
 from cluster.simulation.swarm.judge.rule import Rule
 from cluster.simulation.swarm.judge.syncs import MANIFEST, has_hole
@@ -251,6 +252,15 @@ class Files(Rule):
         if node.is_master and node.settings.save and not node.has_bad_disk and not node.key_count:
             self[node].read_memory()
             self._snapshots[node].promise(self[node].last_page)
+
+    def released(self, target: Node, versions: Versions) -> None:
+        """Hear that the target of a whole move has let the source delete these items."""
+        settings, page = target.settings, self[target].page_of_arrival(versions)
+        if target.server.aof.state is AofState.ON:
+            if settings.appendfsync != "no" and not settings.no_appendfsync_on_rewrite:
+                self._logs[target].promise(page, is_synced=True)
+        elif settings.save and not settings.appendonly:
+            self._snapshots[target].promise(page)
 
     # -- the end ----------------------------------------------------------------------------------------
 

@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Final
 
 import attrs
 
-from cluster.persistence.aof_adapter import AofState
 from cluster.simulation.swarm.clients.items import Expiring, Item, Value, with_absence
 from cluster.simulation.swarm.judge.rule import Rule
 from cluster.simulation.swarm.judge.texts import short
@@ -179,9 +178,7 @@ class Moves(Rule):
             for replica in arrival.replicas:
                 if _works_for(replica, owner):
                     self._require_items(replica, grant, event)
-        diary = self.world.judge.files[owner]
-        stored = {item: min(version, diary.versions.get(item, 0)) for item, version in grant.versions.items()}
-        diary.promise(stored, *_floors_of(owner))
+        self.world.judge.files.released(owner, grant.versions)
 
     # -- starts -----------------------------------------------------------------------------------------
 
@@ -201,14 +198,6 @@ def _works_for(replica: Node, master: Node) -> bool:
     peer = master.state.nodes.get(replica.node_id)
     has_link = any(link.announced.node_id == replica.node_id for link in master.replication.feed.replicas)
     return has_link and peer in master.state.myself.replicas and not (peer.is_suspected or peer.refused_since_ms)
-
-
-def _floors_of(master: Node) -> tuple[str, ...]:
-    """Return the floors of the files that a target writes before it lets the source delete the keys."""
-    settings = master.settings
-    if master.server.aof.state is not AofState.ON:
-        return ("snapshot",) if settings.save and not settings.appendonly else ()
-    return () if settings.appendfsync == "no" or settings.no_appendfsync_on_rewrite else ("written", "synced")
 
 
 def _libraries_of(node: Node) -> dict[bytes, bytes]:
