@@ -1,47 +1,75 @@
-"""The real CLI as a simulated process, and the judge of its exit status."""
+"""The real CLI as a simulated process, and the promises to which the operator's jobs hold it."""
 
 from __future__ import annotations
 
 import pytest
 
+from cluster.admin.backups.series import Series
 from cluster.admin.loading.key_loader import KeyLoader
+from cluster.admin.membership import removal
 from cluster.admin.slots import reshard
-from cluster.simulation.faults import Fault
-from cluster.simulation.operators.routines import step, wait
-from cluster.simulation.runs import Run, failure_of, run
-from cluster.simulation.scenarios import Cluster
+from cluster.simulation.swarm.story import Story, steps_in, tell
 
 pytestmark = pytest.mark.slow
 
-FINISH = step("tool-finish")
+TWO_MASTERS = "set appendonly no; cluster 1 1; clients log; hurry 200; wait 200"
+ONE_SERVER = "set appendonly no; servers 1; clients log; hurry 200; wait 200"
 
 
-def with_tool(*steps: Fault) -> Run:
-    return Run(1, Cluster(3, 1), (wait(400), *steps), 0, 0, {"appendonly": False})
-
-
-def statuses(plan: Run) -> list[int]:
-    """Return the exit status of each run of the tool."""
+def statuses(text: str) -> list[int]:
+    """Tell a story, and return the exit status of each run of the tool."""
     lines: list[str] = []
-    run(plan, lines.append)
+    tell(Story(1, steps_in(text)), lines.append)
     return [int(line.split()[-1]) for line in lines if " exit status " in line]
 
 
 def test_fix_and_a_second_run_finish_a_reshard_that_was_killed() -> None:
-    killed = step("tool-reshard-key-by-key", 1), wait(110), step("kill-tool"), Fault(0, "tool-finish", (), 1)
+    killed = "meanwhile until-tool Moving, kill-tool 4; reshard --key-by-key --pipeline 1"
 
-    assert statuses(with_tool(*killed)) == [-9, 0, 0]
+    first, *others = statuses(f"{TWO_MASTERS}; ballast 20; {killed}")
+
+    assert (first, set(others)) == (-9, {0})
+
+
+def test_the_advice_of_doctor_covers_a_slot_without_an_owner() -> None:
+    check, doctor, fix = statuses(f"{TWO_MASTERS}; uncover; take-advice")
+
+    assert (check, doctor, fix) == (1, 1, 0)
 
 
 def test_a_success_without_the_work_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(reshard, "carry_out", lambda *_: True)
 
-    assert "have not moved" in str(failure_of(with_tool(step("tool-reshard", 1), FINISH)))
+    with pytest.raises(AssertionError, match="have not moved"):
+        statuses(f"{TWO_MASTERS}; reshard")
 
 
 def test_a_restore_that_keeps_younger_keys_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(KeyLoader, "flush", lambda _self: None)
 
-    failure = failure_of(with_tool(step("tool-backup"), FINISH, wait(500), step("tool-restore"), FINISH))
+    with pytest.raises(AssertionError, match="keys are lost or too many"):
+        statuses(f"{ONE_SERVER}; backup; ballast 2; restore --replace")
 
-    assert "younger than the backup" in str(failure) or "do not fit its log" in str(failure)
+
+def test_a_restore_that_overwrites_present_keys_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(KeyLoader, "add", lambda self, batch: self.overwrite([batch]))
+
+    with pytest.raises(AssertionError, match=r"the tool has succeeded, but node0 has \S+log as"):
+        statuses(f"{ONE_SERVER}; backup; hurry 200; wait 200; restore --missing")
+
+
+def test_a_rotation_that_deletes_the_backup_of_a_running_restore_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    story = f"{ONE_SERVER}; backup --keep 1; meanwhile cron-backup Keys; restore --replace"
+    assert set(statuses(story)) == {0}
+    monkeypatch.setattr(Series, "_is_in_use", lambda *_: False)
+
+    with pytest.raises(AssertionError, match="which a restore is using"):
+        statuses(story)
+
+
+def test_a_removal_that_erases_the_only_copy_of_writes_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(removal, "_spare_sole_writes", lambda *_: None)
+    away = "stop node1; leave node1; hurry 300; wait 300; lose-peers node1; come-back node1"
+
+    with pytest.raises(AssertionError, match="had the only copy"):
+        statuses(f"cluster 3:yes; clients log; {away}; recover-and-return node1 300")

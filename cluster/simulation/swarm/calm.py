@@ -93,9 +93,10 @@ def _troubles_of_sentinel(world: World, sentinel: Sentinel) -> dict[str, object]
 
 
 def _view_of(node: Node) -> dict[str, object]:
-    """Return the masters with their slots, and the master of each replica. A failed node may have any role."""
+    """Return the masters with their slots, and the master of each replica. A failed or absent one has any role."""
+    absent = [other.ip for other in node.world.away]
     return {
         peer.node_id: (peer.master and peer.master.node_id, peer.is_master and peer.config_epoch, peer.slot_bits)
         for peer in node.state.nodes.values()
-        if peer.slot_count or not (peer.is_fail or peer.is_pfail)
+        if peer.slot_count or not (peer.is_fail or peer.is_pfail or peer.ip in absent)
     }

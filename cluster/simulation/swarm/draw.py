@@ -105,11 +105,11 @@ class _Draw:
         )
 
     def _steps_of(self, chores: list[Chore], faults: list[Fault]) -> list[str]:
-        before, blows, after = ["hurry 200; wait 200..500"], [], []
+        before, blows, after = ["hurry 200; wait 200..500", chores[0].before], [], []
         for number, fault in enumerate(faults):
             name = f"x{number}"
             naming = f"name {fault.victim} ={{x}}"
-            if "blow" in fault.gives.split():
+            if {"blow", "tool-blow"}.intersection(fault.gives.split()):
                 moment = chores[0].moments if self.rng.random() < 0.7 else ""
                 steps = (naming, moment or "wait 0..100|0..600; hurry 30 10; wait 2..20", fault.begin)
                 text = ";".join((*steps, f"wait {_DURATIONS}", fault.end)).format(x=name)
@@ -119,8 +119,8 @@ class _Draw:
                 after.append(fault.end.format(x=name))
         if "durable" in self.given and len(faults) + (CHORES["full-copy"] in chores) > 1:
             before.append("call-operator")  # A majority may lose its data. The shard then waits for a TAKEOVER.
-        first, *others = (chore.steps for chore in chores)
-        return [*before, *blows, first, *(f"heal; {steps}" for steps in others), *after, "heal"]
+        others = (f"heal; {chore.before}; {chore.steps}" for chore in chores[1:])
+        return [*before, *blows, chores[0].steps, *others, *after, "heal"]
 
 
 def draw(

@@ -237,7 +237,7 @@ class Client:
             errors = [reply for reply in replies if isinstance(reply, Exception)]
             if not errors:
                 on_outcome(replies[-1] if is_transaction else replies)
-            elif isinstance(errors[0], ConnectionError) or REFUSALS.intersection(str(errors[0]).split()):
+            elif isinstance(errors[0], ConnectionError) or _is_refusal(node, str(errors[0])):
                 on_outcome(next((error for error in errors if isinstance(error, ConnectionError)), errors[0]))
             else:
                 self._world.fail(f"{node} answers {commands[is_transaction][:2]} with {errors[0]}")
@@ -246,6 +246,12 @@ class Client:
         self._ask_for_durability(connection)
         connection.send(asking + commands, unpack)
         return connection
+
+
+def _is_refusal(node: Node, error: str) -> bool:
+    """Return whether an error is one of the REFUSALS, or that of the plain port of a node that joins or has left."""
+    is_outside = "this node is not in that shard" in error and not node.state.myself.shard_master.slot_count
+    return is_outside or bool(REFUSALS.intersection(error.split()))
 
 
 def _atomic(commands: Commands) -> Commands:

@@ -142,8 +142,12 @@ class Owners(Rule):
 
     def _wins(self, node: Node, owner: Node, slot: int, *, is_new: bool) -> bool:
         theirs = self._claims[owner]
+        roles = self.world.judge.roles
+        # A taker has not heard of the epochs of its lost peers.
+        replaces_lost = roles.is_forced(node) and owner in self.world.away and roles.are_of_one_shard(node, owner)
         has_left = slot not in theirs.slots and (is_new or not theirs.is_master)
-        return has_left or self._claims[node].rank > theirs.rank or (is_new and self._importers.get(slot) is node)
+        is_greater = self._claims[node].rank > theirs.rank
+        return has_left or is_greater or replaces_lost or (is_new and self._importers.get(slot) is node)
 
     def _pass_to_rival(self, slot: int) -> None:
         """Give the slot of a master that has stepped down, or has forgotten it, to another node that claims it."""

@@ -46,7 +46,8 @@ class Sharing(Rule):
                     return f"{node} has not stored the latest shared {kind.name}"
                 states[f"records of {kind.name}"].add(kind.engine.records.digest)
             if node.settings.shares_users:
-                states["users"].add(users_text(node.server.acl.users()))
+                # As in Redis, a start from a rewritten file adds this flag, which changes nothing.
+                states["users"].add(users_text(node.server.acl.users()).replace(b" sanitize-payload", b""))
             if node.master.settings.shares_functions:  # A replica gets the libraries in the stream.
                 states["libraries"].add(frozenset(node.server.scripting.functions.sources()))
         return next((f"the nodes have different {name}" for name, found in states.items() if len(found) > 1), "")

@@ -76,9 +76,8 @@ class Bus:
             self.skew(0)
 
     def _show(self, end: Endpoint, data: bytes) -> None:
-        judge = self._world.judge
         if end.port != BUS_PORT:
-            judge.on_data(end, data)
+            self._world.judge.on_data(end, data)
             return
         if end in self._records or data.startswith(MAGIC):
             data = self._records.setdefault(end, _Records()).contents(data)
@@ -86,7 +85,7 @@ class Bus:
             if kind < 0:
                 self._unfinished[end] = packet
             elif end.peer is not None and isinstance(end.host, Node) and isinstance(end.peer.host, Node):
-                judge.on_packet(end.host, end.peer.host, kind, packet)
+                end.host.judge.on_packet(end.host, end.peer.host, kind, packet)
 
     def _tamper(self, end: Endpoint, data: bytes) -> Iterator[tuple[bytes, int]]:
         if self.damages_snapshot_to and end.peer and end.peer.host.ip in self.damages_snapshot_to and b"-bits" in data:

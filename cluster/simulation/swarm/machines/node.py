@@ -27,6 +27,7 @@ from cluster.simulation.swarm.clients.connection import Connection, Reply, Word
 from cluster.simulation.system.host import Host
 
 if TYPE_CHECKING:
+    from cluster.simulation.swarm.judge.rule import Rule
     from cluster.simulation.swarm.world import World
 
 Configuration: TypeAlias = dict[str, int | bool | str]
@@ -89,13 +90,18 @@ class Node(Host):
         self._idle: dict[int, list[Connection]] = {}
         self.disk.make_folder(DIR)
 
+    @property
+    def judge(self) -> Rule:
+        """The judge that hears of this machine."""
+        return self.world.judge
+
     # -- the process ----------------------------------------------------------------------------------
 
     def start(self) -> None:
         """Start the process."""
         self._write_configuration()
         self.is_starting, self.has_started = True, False
-        self.world.judge.before_start(self)
+        self.judge.before_start(self)
         self.run(lambda: run_process(["redis-cluster-node", CONFIG_PATH, *self.arguments], self._take_server))
 
     def _write_configuration(self) -> None:
@@ -135,24 +141,24 @@ class Node(Host):
             self.world.trace(self.name, text)
         if text == READY:
             self.is_starting, self.has_started = False, True
-            self.world.judge.started(self)
-        self.world.judge.on_log(self, text)
+            self.judge.started(self)
+        self.judge.on_log(self, text)
 
     def process_waits(self) -> None:
         if self.server.statistics.internal_errors > self.expected_errors:
             self.world.fail(f"{self} reports an unexpected exception: {self.log[-1]}")
         if not self.is_starting:
-            self.world.judge.after_pass(self)
+            self.judge.after_pass(self)
         self.world.look_at_waits()
 
     def process_ends(self) -> None:
         super().process_ends()
         self.is_starting = self._owes_shutdown = False
-        self.world.judge.ended(self)
+        self.judge.ended(self)
 
     def cut_power(self) -> None:
         super().cut_power()
-        self.world.judge.lost_power(self)
+        self.judge.lost_power(self)
 
     # -- commands -------------------------------------------------------------------------------------
 

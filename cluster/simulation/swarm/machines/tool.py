@@ -14,6 +14,7 @@ from cluster.admin.cli_context import Context
 from cluster.admin.command_line import parse
 from cluster.admin.commands import runner_of
 from cluster.admin.console import Console
+from cluster.simulation.swarm.clients.items import Item, Value
 from cluster.simulation.swarm.machines.node import PORT
 from cluster.simulation.system.host import Host
 
@@ -21,9 +22,6 @@ if TYPE_CHECKING:
     from cluster.simulation.swarm.world import World
 
 RUN_MS_MAX: Final = 180_000
-BUSY_MS: Final = 600
-"""The time from the start of a command in which the clients make only short pauses."""
-_READING: Final = ("check", "doctor", "info")
 
 
 def contact(server: Host) -> str:
@@ -39,6 +37,10 @@ class Tool(Host):
         self.world = world
         self.lines: list[str] = []
         """The output of the latest command, from both streams."""
+        self.ballast: list[Item] = []
+        """The keys that the operator has written; see operator/job.py."""
+        self.last_backup: tuple[str, dict[Item, Value]] | None = None
+        """The folder of the last backup, and the values in it."""
 
     @property
     def status(self) -> int | None:
@@ -52,8 +54,6 @@ class Tool(Host):
         terminal = cast(TextIO, _Terminal(self))
         console = Console(terminal, terminal, terminal, is_terminal=False, has_colours=False, progress_stream=None)
         self.world.trace(self.name, " ".join(["$", *map(str, words)]))
-        if name not in _READING:
-            self.world.clients.hurry(BUSY_MS)
         self.run(lambda: Context(console).run(runner_of(name), arguments))
 
     def wait(self, limit_ms: int = RUN_MS_MAX) -> int:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.simulation.swarm.operator import advice, chores, commands
+from cluster.simulation.swarm.operator import advice, backups, commands, job, membership, recovery, routines, slots
 from cluster.simulation.swarm.steps import (
     beginnings,
     disks,
@@ -26,7 +26,7 @@ from cluster.simulation.swarm.steps import (
 _MODULES: Final = (
     *(beginnings, flow, processes, network, disks, orders, expectations),
     *(durable, moves, sentinels, members, sharing),
-    *(commands, advice, chores),
+    *(commands, advice, job, slots, membership, routines, backups, recovery),
 )
 STEPS: Final = {name: step for module in _MODULES for name, step in module.STEPS.items()}
 assert len(STEPS) == sum(len(module.STEPS) for module in _MODULES), "two steps have one name"

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from cluster.simulation.swarm.tables.row import Chore
+from cluster.simulation.swarm.tables.tool_chores import TOOL_CHORES
 
 USUAL_STATES: Final = (
     "export:connecting|export:snapshotting|export:replicating|export:waiting-to-pause|export:paused|"
@@ -25,8 +26,9 @@ def _move(steps: str, needs: str = "", weight: float = 1) -> Chore:
 
 
 CHORES: Final = {
+    **TOOL_CHORES,
     "no-chore": Chore("wait 300..800", weight=3),
-    "reshard": _move("reshard", weight=6),
+    "reshard-in-a-state": _move("reshard", weight=3),
     "failover": Chore(
         "hurry 300; wait 20..100; send any-replica CLUSTER FAILOVER; wait 400", needs="cluster", weight=2
     ),

@@ -161,6 +161,17 @@ FAULTS: Final = {
         "sentinels|any-sentinel",
         needs="sentinels",
     ),
+    # The operator's tool
+    "killed-tool": Fault("kill-tool 0..3|0..20", "wait 0", gives="tool-blow", needs="tool", weight=6),
+    "cut-tool": Fault("cut-tool {x}", "mend", gives="tool-blow", needs="tool", weight=1.5),
+    "broken-tool-link": Fault("reset-tool {x}", "wait 0", gives="tool-blow", needs="tool", weight=2.5),
+    "second-operator": Fault(
+        "colleague reshard at:any-node --to id:{x} --ranges slot0|slot1|slot2|slot3",
+        "wait 0",
+        "any-master",
+        needs="tool shards",
+        weight=4,
+    ),
     # Absences
     "away": Fault(f"{_STOP}; leave {{x}}", "come-back {x}", "any-spare-node", "absence", "!blow", weight=2),
     "away-older-folder": Fault(

@@ -29,13 +29,15 @@ class Chore(NamedTuple):
     weight: float = 1
     moments: str = ""
     """Steps that wait for a delicate moment of the chore, and name a node for a fault as ``{x}``."""
+    before: str = ""
+    """Steps that prepare the chore, and precede its faults."""
 
 
 class Fault(NamedTuple):
     """A row that hits the node ``{x}``.
 
     A *blow* comes at a drawn moment of the chores, and ends a drawn time later. An *absence* begins before the chores
-    and ends after them.
+    and ends after them. A *tool-blow* comes as a blow does, and hits only the operator's tool.
     """
 
     begin: str

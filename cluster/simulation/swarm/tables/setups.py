@@ -25,6 +25,8 @@ SHAPES: Final = {
     "mixed-shards": Setup("cluster 2 3:yes|3:on-request 1", f"{_ORDINARY} two-ordinary durable on-request", weight=1.5),
     "listed-durable": Setup("share; form 3 2", "cluster durable listed shared", weight=1.5),
     "listed-ordinary": Setup("share; form 6 1", f"{_ORDINARY} two-ordinary listed shared", weight=1),
+    "created-shards": Setup("create 3 0", "cluster shards ordinary votes two-ordinary", weight=0.3),
+    "created-durable-shard": Setup("create 3 2", "cluster durable", weight=0.3),
     "replication": Setup("servers 2|3", "ordinary", weight=3),
     "chain": Setup("servers 3 chain", "ordinary replication"),
     "watched": Setup("servers 2|3; watch 3", "ordinary sentinels", weight=1.5),
