@@ -33,7 +33,7 @@ class Voter:
     """The record of one Sentinel. It outlasts restarts."""
 
     votes: dict[int, str] = attrs.field(factory=dict)
-    """The votes that have left for candidates, and its own, by epoch."""
+    """The candidate for which it has voted in each epoch."""
     forgotten: set[int] = attrs.field(factory=set)
     """The epochs of votes that were not on disk when a process ended."""
     listens_until_ms: int = 0
@@ -78,7 +78,7 @@ class SentinelElections(Rule):
                 voter.has_order = True
             case [event, *_] if event.startswith(("+switch-master", "-failover-abort")):
                 voter.has_order = False
-            case ["+vote-for-leader", leader, epoch] if leader == sentinel.run_id:
+            case ["+vote-for-leader", leader, epoch]:
                 self._check_vote(sentinel, leader, int(epoch))
             case ["+elected-leader", *_] if not voter.has_order:
                 self._check_leader(sentinel)

@@ -45,10 +45,11 @@ def _is_forced(change: Succession) -> bool:
 
 
 def _is_yield(change: Succession) -> bool:
-    """Return whether a master that has just started gives way to a replica that has all that it has loaded."""
+    """Return whether a master that has just started gives way to a replica with keys that is not behind it."""
     former, heir, judge = change.former, change.heir, change.judge
     loaded = judge.owners.loaded[former]
-    if not change.has_complete_data or not (change.is_offered or judge.files[former].versions == loaded):
+    is_fresh = change.is_offered or judge.files[former].versions == loaded
+    if not (is_fresh and change.has_complete_data and heir.key_count):
         return False
     # The manual names two cases in which a master cannot tell that the replica is behind.
     has_no_offset = heir.settings.appendonly and not judge.roles[heir].was_linked
