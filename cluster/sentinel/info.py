@@ -117,7 +117,8 @@ def _note_source(ctx: Context, instance: DataInstance, fields: dict[str, str]) -
         down_s = leading_integer(fields.get("master_link_down_since_seconds", "0"))
         instance.source_down_ms = max(down_s, 0) * 1000
         has_keys = any(name.startswith("db") and value.startswith("keys=") for name, value in fields.items())
-        instance.is_without_data = (down_s < 0 and not has_keys) or "replica_without_data" in fields
+        has_no_source = down_s < 0 or fields.get("role") == "master"  # A former master can have restarted empty.
+        instance.is_without_data = (has_no_source and not has_keys) or "replica_without_data" in fields
         if down_s < 0 or fields.get("master_link_status") != "down":
             instance.source_lost_ms = None
         else:

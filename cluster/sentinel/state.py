@@ -256,7 +256,7 @@ class Replica(DataInstance):
     source_lost_ms: int | None = None
     """The latest time at which the replica can have lost its link. None: the link is up, or never was."""
     is_without_data: bool = False
-    """True if the replica has no keys, and has had no link to its master since its start. Or if it says so."""
+    """True if the replica has no keys, and is still a master or has had no link since its start. Or if it says so."""
     reconf_sent_ms: int = 0
 
 

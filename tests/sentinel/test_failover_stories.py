@@ -322,6 +322,21 @@ def test_a_master_that_returns_with_its_data_in_time_stays_the_master(away_ms: i
     assert is_settled(world) and is_master(world.nodes[0])
 
 
+def test_a_replaced_master_that_has_restarted_empty_is_not_promoted_in_place_of_its_successor() -> None:
+    """No Sentinel has made it a replica yet, so it reports no link that is down."""
+    world = ready(caches=[0])
+    former, successor = world.nodes
+    former.kill()
+    world.run_until(lambda: "+switch-master" in events(world), LIMIT_MS)
+    successor.kill()
+    former.start()
+
+    world.run(3000)
+
+    assert names(world.sentinels[0]).count("+elected-leader") == 2
+    assert world.sentinels[0].master is successor
+
+
 def test_a_replica_without_data_is_not_promoted_while_another_one_has_data() -> None:
     """The other replica must never be promoted. It would lose its data to an empty master."""
     world = ready(nodes=3, caches=[2], priorities=[0], failover_timeout=1000)

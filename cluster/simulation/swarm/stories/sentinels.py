@@ -97,6 +97,12 @@ _EMPTY_REPLICA: Final = f"""
     kill node1; stop node0; start node1; wait 2000..3000; start node0
     expect-no-loss; expect node0 master
 """
+_EMPTY_FORMER_MASTER: Final = f"""
+    # Neither does a replaced master that has restarted empty, and is no replica yet.
+    servers 2; watch 1; {_WRITES}
+    stop node0; expect-log sentinels +switch-master 2000; erase node0; wait 300
+    stop node1; start node0; wait 2500; start node1; expect-no-loss
+"""
 
 SCENARIOS: Final = {
     "sentinels": Scenario("a master, its replicas and three Sentinels, with all kinds of faults", only="watched"),
@@ -120,6 +126,7 @@ SCENARIOS: Final = {
         (_STALE_REPLICA, _STALE_SIBLING),
     ),
     "sentinel-empty-replicas": Scenario(
-        "a master with Sentinels is restarted while its replicas have no data yet", (_EMPTY_REPLICA,)
+        "a master with Sentinels is restarted while its replicas have no data yet",
+        (_EMPTY_REPLICA, _EMPTY_FORMER_MASTER),
     ),
 }

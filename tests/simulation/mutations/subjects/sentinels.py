@@ -103,6 +103,15 @@ MUTATIONS = [
         "sentinel-empty-replicas",
     ),
     Mutation(
+        "sentinel-promotes-an-empty-master",
+        "cluster/sentinel/info.py",
+        'down_s < 0 or fields.get("role") == "master"',
+        "down_s < 0",
+        "a replaced master that has restarted empty replaces its successor",
+        "sentinel-empty-replicas",
+        1,
+    ),
+    Mutation(
         "sentinel-saves-nothing",
         "cluster/node/sentinel/adapter.py",
         "            if any(isinstance(effect, SaveConfig) for effect in effects):",
