@@ -61,6 +61,10 @@ _EMPTY_AT_ONCE: Final = f"""
     # The same holds before the crash timeout.
     {_CACHE}; {_PAIR}; writes off; wait 50; kill node0; wait 100; start node0; expect-no-loss
 """
+_EMPTIED: Final = f"""
+    # A master whose keys clients have deleted yields to no stale replica.
+    {_PAIR}; lock-out node3; writes off; flush node0; kill node0; start node0; wait 1500; let-in node3
+"""
 _EMPTY_NO_VOTES: Final = f"""
     # A master without keys feeds no replica that has some.
     {_CACHE}; {_PAIR}; writes off; wait 50; cut node3 node1 node2; stop node0 NOW; start node0; wait 1500
@@ -138,6 +142,7 @@ SCENARIOS: Final = {
     "restart-backup": _fixed("a master passes its role on and returns with a backup", _BACKUP),
     "restart-backup-now": _fixed("a master stops without a successor and returns with a backup", _BACKUP_NOW),
     "restart-empty": _fixed("a master returns empty, and its replica may hang for a moment", _EMPTY, _EMPTY_AT_ONCE),
+    "restart-emptied": _fixed("a master returns without keys, because clients have deleted them", _EMPTIED),
     "restart-empty-no-votes": _fixed(
         "a master returns empty, and its replica reaches no other master for a moment", _EMPTY_NO_VOTES
     ),

@@ -71,7 +71,11 @@ CHORES: Final = {
         needs="!blow files ordinary",
         weight=1.5,
     ),
-    "restore-snapshot": Chore("restore-snapshot any-ordinary-master 0|200", needs="!blow !absence files ordinary"),
+    "restore-snapshot": Chore(
+        "restore-snapshot any-ordinary-master 0|200",
+        # As in Redis, a master that was replaced drops its backup. A Sentinel connects only once a second.
+        needs="!blow !absence files ordinary !sentinels|patiently-watched",
+    ),
     # Without cluster mode
     "promote": Chore(
         "hurry 400; wait 20..100; send any-replica REPLICAOF NO ONE; wait 0|300; end-faults; follow-latest",

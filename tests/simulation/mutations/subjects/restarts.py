@@ -84,6 +84,14 @@ MUTATIONS = [
         "restart-empty-no-votes",
     ),
     Mutation(
+        "emptied-master-yields",
+        "cluster/failover/lost_data_wait.py",
+        "        if is_comparable and replica.repl_offset <= self._loaded_offset:",
+        "        if False:",
+        "a stale replica brings back the keys that clients have deleted",
+        "restart-emptied",
+    ),
+    Mutation(
         "lender-is-wiped",
         "cluster/failover/lent_role.py",
         " or node.node_id == state.lender_id]",
