@@ -40,7 +40,6 @@ ROUSING_PAUSE_MS: Final = 60
 KEYS_AT_ONCE: Final = 5
 RETRY_MS: Final = 200
 MIGRATE_MS: Final = 5000
-_LIBRARY: Final = "#!lua name={0}\nredis.register_function('{0}', function() return {1} end)"
 
 
 class Order(NamedTuple):
@@ -152,11 +151,11 @@ def expect_moved(world: World, _nodes: list[Node], within_ms: int = 5000) -> Non
     slot = lowest_slot(order.slots)
 
     def is_missing() -> bool:
-        owner, target = world.owner_of(slot), world.shard_of(order.target)[0]
-        if owner is target:
-            return any(node in (target, world.shard_of(order.source)[0]) for node, _ in _jobs(world))
-        if owner is not None and target.is_master and _has_lost_order(owner, order):
-            _send(world, Order(owner, target, order.slots))
+        owner, targets = world.owner_of(slot), world.shard_of(order.target)
+        if owner in targets:
+            return any(node in (owner, world.shard_of(order.source)[0]) for node, _ in _jobs(world))
+        if owner is not None and targets[0].is_master and _has_lost_order(owner, order):
+            _send(world, Order(owner, targets[0], order.slots))
         return True
 
     world.run_while(is_missing, f"slot {slot} has not moved to the shard of {order.target}", within_ms)
@@ -165,13 +164,6 @@ def expect_moved(world: World, _nodes: list[Node], within_ms: int = 5000) -> Non
 def _has_lost_order(source: Node, order: Order) -> bool:
     entries = source.moves.engine.ledger.open | source.moves.engine.ledger.ended
     return not any(entry.slots == order.slots and entry.phase is not Phase.SUCCESS for entry in entries.values())
-
-
-def load_libraries(_world: World, nodes: list[Node]) -> None:
-    """Give each master a library of its own, and its own version of a common one."""
-    for node in nodes:
-        for name in ("common", node.name):
-            node.order("FUNCTION", "LOAD", "REPLACE", _LIBRARY.format(name, node.index))
 
 
 def evict(_world: World, nodes: list[Node]) -> None:
@@ -267,7 +259,6 @@ STEPS: Final[Steps] = {
     "migrate": migrate,
     "until-move": until_move,
     "expect-moved": expect_moved,
-    "load-libraries": load_libraries,
     "evict": evict,
     "hold-back": hold_back,
     "reset-moves": reset_moves,

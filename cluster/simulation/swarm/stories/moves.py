@@ -97,8 +97,9 @@ _STORIES: Final = (
     {_SAVE_POINTS}; set save ''; set maxmemory 2500kb; set maxmemory-policy volatile-ttl
     cluster 1 1; clients sessions; hurry 100; wait 150; writes off; send node1 EVAL "{_FILL}" 1 {{a}}
     send node0 SETRANGE {{b}}large 200000 x; migrate node1 every-slot; expect-moved""",
-    f"""# The target gets the libraries that it lacks, and the writes during the snapshot.
-    {_SAVED}; load-libraries masters; child-time 200; {_MOVE}; expect-moved""",
+    f"""# The target gets the libraries that it lacks, keeps its own, and gets the writes during the snapshot.
+    {_SAVED}; load-library node0 0; load-library node0 1; wait 5; load-library node1 1; child-time 200
+    {_MOVE}; expect-moved""",
     f"""# A source that returns from a snapshot with its grant ends the move again.
     {_SAVED}; {_MOVE}; until-move export:granted; send source BGSAVE; expect-moved; {_CRASH.format("node0")}""",
     f"""# A rewritten append-only file has the entry of an import beside its keys.
@@ -113,7 +114,7 @@ _STORIES: Final = (
 
 _DURING_FAILOVER: Final = (
     f"""# A target claims an imported slot under a new epoch, and masters with the same epoch take different ones.
-    {_THREE_PAIRS}; kill node2; move-keys node1 slot0; wait 200..900; move-keys node0 slot2; expect-service slot4 5000
+    {_THREE_PAIRS}; kill node2; move-keys node1 slot0; wait 0..300; move-keys node0 slot2; expect-service slot4 5000
     wait 100; send node0 node1 CLUSTER BUMPEPOCH""",
     f"""# A claim from before a move does not undo it, although it arrives later and has the greater epoch.
     {_THREE_PAIRS}; kill node1; stall-links node0 bus 450; send node0 CLUSTER BUMPEPOCH; wait 300

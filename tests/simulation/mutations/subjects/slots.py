@@ -35,6 +35,7 @@ MUTATIONS = [
         "    if True:",
         "an old message makes slots free for any master",
         "old-backups",
+        1,
     ),
     Mutation(
         "collision-stays",
@@ -43,7 +44,6 @@ MUTATIONS = [
         "    if True:",
         "two masters keep the same epoch",
         "reshard-during-failover",
-        4,
     ),
     Mutation(
         "new-epoch-not-greater",
@@ -77,6 +77,7 @@ MUTATIONS = [
         "if False and",
         "a slot goes back to its former owner because of a message from before the move",
         "reshard-during-failover",
+        1,
     ),
     Mutation(
         "overtaken-message-counts",
