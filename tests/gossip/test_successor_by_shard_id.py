@@ -1,4 +1,4 @@
-"""A failover in a shard that has no slots yet."""
+"""A failover that only the id of the shard proves, such as in a shard that has no slots yet."""
 
 from __future__ import annotations
 
@@ -6,13 +6,14 @@ import pytest
 
 from cluster.gossip.messages import Fail, Gossip, MessageType
 from cluster.gossip.nodes import Node, NodeFlags
+from cluster.slots.ranges import BITMAP_BYTES
 from tests.support.engines import EngineHarness, sent
 
 
-def promote(node: EngineHarness, replica: Node, shard_id: str, epoch: int = 9) -> None:
+def promote(node: EngineHarness, replica: Node, shard_id: str, epoch: int = 9, **fields: object) -> None:
     flags = NodeFlags.MASTER | NodeFlags.EXTENSIONS_SUPPORTED
     changes = {"master_id": None, "flags": flags, "config_epoch": epoch, "current_epoch": 9}
-    node.hear(replica, MessageType.PONG, Gossip(shard_id=shard_id), **changes)
+    node.hear(replica, MessageType.PONG, Gossip(shard_id=shard_id), **changes, **fields)
 
 
 @pytest.mark.parametrize("move", ["key by key", "whole", "none"])
@@ -62,3 +63,15 @@ def test_the_source_sends_clients_to_the_successor() -> None:
     promote(node, heir, target.shard_id)
 
     assert node.state.migrating == {0: heir}
+
+
+@pytest.mark.parametrize("is_moving", [True, False])
+def test_a_master_follows_its_successor_if_it_keeps_only_slots_of_a_whole_move(is_moving: bool) -> None:
+    node = EngineHarness(slots=[0, 1], epoch=2)
+    node.state.moves.moving = int(is_moving)
+    heir = node.peer("c", of=node.myself)
+    slots = (0b10).to_bytes(BITMAP_BYTES, "little")
+
+    promote(node, heir, node.myself.shard_id, slots=slots)
+
+    assert node.myself.master is (heir if is_moving else None)

@@ -27,6 +27,8 @@ class SlotTables(Rule):
         super().__init__(world)
         self._versions: dict[Node, tuple[int, int]] = {}
         self._tables: dict[Node, dict[int, Record | None]] = {}
+        self._epochs: dict[Node, dict[Record, int]] = {}
+        """The epochs in each of those tables. One pass can take a slot from a master, and then raise its epoch."""
         self._steady: dict[tuple[str, int], int] = {}
         """The slots that an id has claimed in all its time under a config epoch. A late message can lack the others."""
 
@@ -46,13 +48,14 @@ class SlotTables(Rule):
         for slot, former in before.items():
             if former is not None and former.node_id in state.nodes and state.owners[slot] is not former:
                 self._check_change(node, slot, former, state.owners[slot])
+        self._epochs[node] = {owner: owner.config_epoch for owner in self._tables[node].values() if owner is not None}
 
     def _check_change(self, node: Node, slot: int, former: Record, owner: Record | None) -> None:
         myself = node.state.myself
         if owner is None:
             if former.master is not None and former.master is not myself and self._keeps(former.master, slot):
                 self.world.fail(f"{node} takes slot {slot} from {former.node_id}, and not for its successor")
-        elif owner is not myself.shard_master and owner.config_epoch <= former.config_epoch:
+        elif owner is not myself.shard_master and owner.config_epoch <= self._epochs[node][former]:
             if self._steady.get((former.node_id, former.config_epoch), 0) >> slot & 1 and self._keeps(former, slot):
                 self.world.fail(f"{node} gives slot {slot} of {former.node_id} to {owner.node_id}, at no greater epoch")
 

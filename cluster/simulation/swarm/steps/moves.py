@@ -95,6 +95,12 @@ def migrate(world: World, nodes: list[Node], what: int | str = "") -> None:
         _send(world, order)
 
 
+def migrate_from(world: World, nodes: list[Node]) -> None:
+    """Do the same with any slot in use that this master has."""
+    if slots := list(filter(nodes[0].claims, world.slots)):
+        migrate(world, [], world.rng.choice(slots))
+
+
 def _send(world: World, order: Order) -> None:
     ends = [end for one in bits_to_ranges(order.slots) for end in one]
     if order.source.order("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *ends, "NODE", order.target.node_id):
@@ -257,6 +263,7 @@ def _move_keys(source: Node, target: Node, slot: int) -> Iterator[Wait]:
 
 STEPS: Final[Steps] = {
     "migrate": migrate,
+    "migrate-from": migrate_from,
     "until-move": until_move,
     "expect-moved": expect_moved,
     "evict": evict,

@@ -103,12 +103,19 @@ CHORES: Final = {
         weight=2,
     ),
     # Moves by hand
-    "whole-move": _move(f"migrate; {_MOVED}", weight=3),
-    "long-move": _move(f"migrate; {_SLOWED}; {_MOVED}", weight=3),
+    "whole-move": _move(f"migrate; {_MOVED}", weight=2),
+    "long-move": _move(f"migrate; {_SLOWED}; {_MOVED}", weight=5),
     "evicting-move": _move(f"migrate; {_SLOWED}; wait 100; evict source|target; {_MOVED}", "maxmemory", weight=10),
     "there-and-back": _move(f"migrate; {_MOVED}; hurry 200 60; wait 250; migrate back; {_MOVED}", weight=3),
     "cancelled-move": _move(f"migrate; {_IN_A_MOVE}; send source CLUSTER CANCELSLOTMIGRATIONS; {_MOVED}"),
     "flushed-move": _move(f"migrate; {_IN_A_MOVE}; flush source|target; {_MOVED}", "!blow"),
+    # The source returns with files from before the move. At first it hears only its own shard.
+    "forgotten-move": _move(
+        "name master-of-any-replica =m; copy-folder m; migrate-from m; heal; stop|stop|stop|kill m;"
+        "put-back m folder|folder|folder|data; partition shard-of-m; start m; wait 300; mend; wait 2500; call-operator",
+        "files !durable !absence",
+        weight=6,
+    ),
     # The source stays a shard of its own, because other rows count on the shape.
     "drain": _move(
         f"set {_STAYING}; send nodes CONFIG SET {_STAYING}; migrate every-slot; heal; migrate back; {_MOVED}",

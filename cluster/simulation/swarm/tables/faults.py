@@ -192,8 +192,8 @@ FAULTS: Final = {
         "kill {x}m; send {x} CLUSTER FAILOVER TAKEOVER; wait 100; start {x}m",
         "any-spare-node",
         "absence",
-        "!blow files moving !durable",
-        weight=4,
+        "!blow !absence files moving !durable",
+        weight=12,
     ),
     "older-folder-at-once": Fault(
         "copy-folder {x}",

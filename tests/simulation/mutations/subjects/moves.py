@@ -147,8 +147,7 @@ MUTATIONS = [
         "if master.slot_bits & ~state.moves.moving:",
         "if True:",
         "a former master does not follow a successor that has other slots",
-        "moves-stories",
-        13,
+        test="tests/gossip/test_successor_by_shard_id.py",
     ),
     Mutation(
         "move-leaves-slots-with-former-master",
@@ -156,8 +155,7 @@ MUTATIONS = [
         "self._guesses.has_former_master_taken()",
         "False",
         "a target that was replaced during its claim stays a second master of its shard",
-        "moves-stories",
-        16,
+        test="tests/slots/test_import_steps.py::test_a_successor_claims_the_slots_that_its_former_master_has_taken",
     ),
     Mutation(
         "move-charter-stores-grant",
