@@ -8,7 +8,7 @@ from cluster.causes import CLUSTER_STOPPER
 from cluster.errors import CommandError
 from cluster.hosts import without_colons
 from cluster.node.forming import LOOKUPS_MAX
-from cluster.simulation.swarm.machines.node import DIR, NODES_CONF, PORT, Node
+from cluster.simulation.swarm.machines.node import DIR, NODES_CONF, PLAIN_PORT, PORT, Node
 from cluster.simulation.swarm.steps.members import move
 from cluster.simulation.swarm.story import perform
 from cluster.simulation.swarm.world import World
@@ -36,7 +36,7 @@ def give_list(nodes: list[Node], entries: str) -> None:
 
 
 def field(node: Node, name: str) -> str:
-    lines = node.command("CLUSTER", "INFO", wait_ms=100).decode().splitlines() if node.has_started else ()
+    lines = node.command("CLUSTER", "INFO", wait_ms=2000).decode().splitlines() if node.has_started else ()
     fields = dict(line.split(":") for line in lines if line.startswith("cluster_members_"))  # As redis-py does.
     return fields.get(f"cluster_members_{name}", "")
 
@@ -130,6 +130,18 @@ def test_a_master_without_a_copy_takes_its_slots_again_and_its_former_self_keeps
     assert data_of(former) == data != {}
     assert not any(map(former.serves, world.slots))
     perform(world, "expect-whole 0")
+
+
+def test_a_plain_client_of_a_replica_waits_while_an_empty_node_has_the_address_of_the_master() -> None:
+    world = formed(3, 2, cluster_plain_port=PLAIN_PORT)
+    master, replica, _ = world.nodes
+    replies: list[object] = []
+
+    lose_disks(master)
+    replica.request([["SET", "key", "value"]], replies.extend, PLAIN_PORT)
+
+    world.run_until(lambda: replies, LIMIT_MS)
+    assert replies == [b"OK"]
 
 
 def test_a_node_that_was_reset_stays_outside_until_its_directory_is_empty() -> None:

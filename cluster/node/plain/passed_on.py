@@ -41,6 +41,8 @@ def take_passed_on(plain: PlainPort, client: Client, value: bytes, argv: list[by
     if client.is_plain or client.replica is not None or not may_block(client):
         raise CommandError(b"ERR PASSED-ON is only for a new connection of another node")
     _require_replication(client)
+    if server.cluster is not None and len(server.cluster.nodes) == 1 and not server.cluster.myself.slot_count:
+        return simple(WAIT + b" the node is in no cluster")  # It has the address of a master that has lost its disk.
     if refusal := refusal_for_remote(server, host) or plain.refusal():
         return simple(REFUSED + b" " + refusal)
     if cause := plain.roles.cause_to_wait():
