@@ -34,7 +34,6 @@ REFUSALS: Final = frozenset(
         "MASTERDOWN",
         "OOM",
         "UNBLOCKED",
-        "Function",  # ERR Function not found
     ]
 )
 """The errors that say that a request has had no effect. Any other error is a failure."""
@@ -249,9 +248,10 @@ class Client:
 
 
 def _is_refusal(node: Node, error: str) -> bool:
-    """Return whether an error is one of the REFUSALS, or that of the plain port of a node that joins or has left."""
-    is_outside = "this node is not in that shard" in error and not node.state.myself.shard_master.slot_count
-    return is_outside or bool(REFUSALS.intersection(error.split()))
+    """Return whether an error says that the request has had no effect, and whether this node may give it."""
+    if error.startswith("ERR The plain port needs one shard"):  # Only a node that joins or has left may say so.
+        return not node.in_cluster or not node.state.myself.shard_master.slot_count
+    return error.startswith("ERR Function not found") or bool(REFUSALS.intersection(error.split()))
 
 
 def _atomic(commands: Commands) -> Commands:

@@ -106,7 +106,7 @@ def call(turn: Turn) -> Write:
 
 
 def large(turn: Turn) -> Write:
-    value = turn.word + turn.rng.randbytes(turn.rng.choice((100, 100, 20_000, 70_000)))
+    value = turn.word + turn.rng.randbytes(turn.rng.choice((100, 20_000, 70_000)))
     return Write([["SET", turn.key, value]], value)
 
 
