@@ -137,6 +137,10 @@ CHORES: Final = {
         moments="wait 0..60",
     ),
     # As in Redis, a master that reloads drops expired keys, and tells neither its replicas nor its file.
-    "reload": Chore("hurry 200; wait 50; send masters|nodes DEBUG RELOAD; wait 200", needs="!counters", weight=0.4),
+    "reload": Chore(
+        "hurry 200; wait 50; send masters|nodes DEBUG RELOAD; wait 200",
+        needs="!counters !hashes !indexed-hashes",
+        weight=0.4,
+    ),
     "follower": Chore("follow any-node; hurry 300; wait 500; heal; unfollow follower", needs="cluster", weight=0.5),
 }

@@ -215,11 +215,12 @@ FAULTS: Final = {
     "away-without-disk": Fault(
         f"{_STOP}; leave {{x}}", "erase {x}; come-back {x}", "any-spare-node", "absence", "listed !blow !absence", 3
     ),
-    "new-address": Fault("new-address {x} 0|0|2000", "start {x}", needs="listed", weight=3),
+    # A server outside the cluster does not find its master at another address.
+    "new-address": Fault("new-address {x} 0|0|2000", "start {x}", needs="listed !follower", weight=3),
     "swapped-addresses": Fault(
         "name {x} any-node ={x}; swap-addresses {x} 0|0|2000",
         "start {x}",
-        needs="listed !durable|aof-always",
+        needs=f"listed !follower {_STRONG}",
         weight=3,
     ),
     "late-names": Fault(
