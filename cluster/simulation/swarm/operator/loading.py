@@ -52,6 +52,11 @@ def or_vanished(world: World, values: Iterable[Value]) -> list[Value]:
     return [*values, None] if any(may_vanish(world, value) for value in values) else values
 
 
+def _distinct(values: Iterable[Value]) -> list[Value]:
+    """Drop repeated objects. Equality does not serve, because a value that the server chooses equals many others."""
+    return list({id(value): value for value in values}.values())
+
+
 def content_of(world: World, servers: Iterable[Node]) -> Content:
     """Return the items and the ballast on some masters."""
     content: Content = dict.fromkeys([*world.clients.items, *world.tool.ballast])
@@ -84,15 +89,14 @@ class Load(Job):
         pairs = itertools.product(
             or_vanished(world, world.judge.replies.possible(item)), or_vanished(world, [self.content[item]])[::-1]
         )
-        finals = (together(list(map(rule, keys_of(item, own), keys_of(item, new)))) for own, new in pairs)
-        return list(dict.fromkeys(finals))
+        return _distinct(together(list(map(rule, keys_of(item, own), keys_of(item, new)))) for own, new in pairs)
 
     def _passes(self, item: Item) -> list[Value]:
         """Return the values that an item can have during the command, the final ones last."""
         finals = self._finals(item)
         ends = [*self.world.judge.replies.possible(item), *[None] * (self.rule == "--replace"), *finals]
         choices = zip(*(keys_of(item, value) for value in ends), strict=True)
-        mixes = dict.fromkeys(together(list(keys)) for keys in itertools.product(*choices))
+        mixes = [together(list(keys)) for keys in itertools.product(*map(_distinct, choices))]
         return [value for value in mixes if value not in finals] + finals
 
     def run(self) -> bool:
