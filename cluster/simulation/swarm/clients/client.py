@@ -100,7 +100,8 @@ class Client:
                 return self._retry(LookupError("a replica's answer"))
             self._judge.read(self.item, self._master, value, sent_ms)
             self.read_ms, self.last_error = sent_ms, ""
-            return self._write(value) if self._world.clients.is_writing else self._pause()
+            # A slow reader can get its reply after the end of the process.
+            return self._write(value) if self._world.clients.is_writing and self._node.is_ready else self._pause()
 
         def give_up() -> None:
             if not is_answered and turn == self._turns:

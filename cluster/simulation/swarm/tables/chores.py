@@ -18,6 +18,8 @@ _IN_A_MOVE: Final = f"until-move {USUAL_STATES}|import:requested|export:granted|
 _MOVED: Final = "until-move end 3000"
 _SLOWED: Final = "until-move export:snapshotting; hold-back source moves 200..600"
 _STAYING: Final = "cluster-allow-replica-migration no"
+_MODE: Final = "yes|yes|on-request"
+_TAKEOVER: Final = "send taker CLUSTER FAILOVER TAKEOVER; until taker leading 2300"
 
 
 def _move(steps: str, needs: str = "", weight: float = 1) -> Chore:
@@ -75,6 +77,57 @@ CHORES: Final = {
         "restore-snapshot any-ordinary-master 0|200",
         # As in Redis, a master that was replaced drops its backup. A Sentinel connects only once a second.
         needs="!blow !absence files ordinary !sentinels|patiently-watched",
+    ),
+    # Durable shards
+    "isolated-master": Chore(
+        "name any-leader =old; name replica-of-old =heir; writes off|on; hurry 100; wait 100; partition old;"
+        "send heir CLUSTER FAILOVER FORCE; until heir leading 700; writes on; wait 1; look old; hurry 200; wait 200;"
+        "mend",
+        needs="durable",
+        weight=2,
+    ),
+    "takeover-beside-members": Chore(
+        "name any-leader =old; name replica-of-old =taker; cut taker taker|old|replicas-of-old|shard-of-old;"
+        f"hurry 300; wait 0..300; {_TAKEOVER}; mend; call-operator",
+        needs="durable !absence",
+        weight=1.5,
+    ),
+    "takeover-before-crash": Chore(
+        "name any-leader =old; name replica-of-old =taker; partition taker; hurry 300; wait 0..300;"
+        f"{_TAKEOVER}; name shard-of-old =all-of-shard; kill all-of-shard; mend; start taker old|taker; wait 0|700;"
+        "start all-of-shard; call-operator",
+        needs="durable aof !absence",
+        weight=0.7,
+    ),
+    "pause-durable-writes": Chore(
+        "name any-leader =m; hurry 500; wait 0..100; switch m|m|replica-of-m no; wait 20..500;"
+        f"hurry 400; switch master-of-m|master-of-m|replica-of-m {_MODE}; wait 400; call-operator; heal;"
+        f"switch master-of-m {_MODE}; heal; expect master-of-m durable",
+        needs="durable !absence",
+        weight=2,
+        moments="until {x} switched-off 150",
+    ),
+    # A master without a replica would refuse all queries.
+    "try-durable-writes": Chore(
+        f"name master-of-any-replica =m; hurry 600; wait 0..100; switch m|m|replica-of-m {_MODE}; wait 600;"
+        "call-operator; heal; switch master-of-m no; heal; expect master-of-m not-durable",
+        needs="cluster !durable !absence",
+        weight=1.5,
+        moments="until {x} switched-on 500",
+    ),
+    # Only Valkey's dialect can shorten the minute for which the other nodes ban a forgotten id.
+    "forget-member": Chore(
+        "send all CONFIG SET cluster-blacklist-ttl 1; name any-member =f; hurry 400; wait 0..100;"
+        "send master-of-f|shard-of-f CLUSTER FORGET id:f; wait 100..1100; end-faults; introduce f; wait 1000;"
+        "introduce f; send all CONFIG SET cluster-blacklist-ttl 60; call-operator",
+        needs="durable !absence redis-7.0|valkey-9.1",
+        weight=2,
+    ),
+    "reset-member": Chore(
+        "name any-leader =m; name replica-of-m =r; hurry 400; wait 0..100; send r CLUSTER RESET SOFT; wait 100..600;"
+        "end-faults; introduce r; rejoin r m; hurry 300",
+        needs="durable aof-always !absence !loses-files !listed",
+        weight=2,
     ),
     # Without cluster mode
     "promote": Chore(

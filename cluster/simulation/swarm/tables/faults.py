@@ -16,6 +16,16 @@ _STRONG: Final = "!durable|aof-always"
 _WEAK: Final = "durable !aof-always"
 """A durable shard with such files can need an operator after most of its nodes have crashed."""
 
+
+def _witness(before: str, restart: str, needs: str = "", weight: float = 1) -> Fault:
+    """Return the fault in which only the member ``{x}w`` gets some writes. It restarts while its master is cut off."""
+    lag = "partition {x} {x}w; hurry 200 60; wait 200; mend; partition {x}"
+    steps = (
+        f"name any-leader ={{x}}; name replica-of-{{x}} ={{x}}w; {before}; {lag}; {restart}; start {{x}}w; wait 1300"
+    )
+    return Fault(steps, "mend", gives="blow loses-files", needs=f"durable {needs}", weight=weight)
+
+
 FAULTS: Final = {
     # Processes and machines
     "kill": Fault("kill {x}", "start {x}", weight=3),
@@ -102,6 +112,23 @@ FAULTS: Final = {
     "save-in-a-move": Fault(
         "send {x} BGSAVE|BGREWRITEAOF; wait 0|250; kill {x}", "start {x}", "any-master", needs="moving files"
     ),
+    # Durable shards
+    "forced-election": Fault(
+        "send replica-of-{x}|replicas-of-{x} CLUSTER FAILOVER FORCE", "wait 0", "any-leader", needs="durable", weight=2
+    ),
+    "deaf-master": Fault("close-port {x}; reset-links {x} data", "mend", "any-leader", needs="durable", weight=0.5),
+    "failed-command": Fault(
+        "misspell replica-of-{x} SET|APPEND; hurry 200", "wait 0", "any-leader", needs="durable", weight=0.7
+    ),
+    "restarted-witness": _witness("wait 0", "stop|kill|cut-power {x}w", weight=2),
+    "witness-with-other-sync": _witness("send {x}w CONFIG SET appendfsync everysec|no|always", "cut-power {x}w", "aof"),
+    "witness-without-file": _witness(
+        "send {x}w CONFIG SET appendonly no",
+        "send {x}w CONFIG SET appendonly yes|yes|no; wait 0..40; stop|kill|cut-power {x}w",
+        "aof",
+    ),
+    # The manual allows older files only after a regular shutdown, and beside the latest nodes.conf.
+    "witness-with-older-files": _witness("copy-folder {x}w", "stop {x}w; put-back {x}w data", "files", 0.5),
     # Disks
     "full-disk": Fault("fill-disk {x} 0|30|2000", "repair-disk {x}; wait 0|1200; kill {x}; start {x}", needs="files"),
     "broken-disk": Fault("break-disk {x}", "repair-disk {x}", needs="files", weight=0.5),
@@ -203,7 +230,7 @@ FAULTS: Final = {
         "!blow files ordinary",
         weight=2,
     ),
-    "lost-data": Fault(f"{_STOP}; erase {{x}} data", "start {x}", needs="files"),
+    "lost-data": Fault(f"{_STOP}; erase {{x}} data", "start {x}", gives="blow loses-files", needs="files"),
     # Lists of members, and shared records
     # A shard needs TAKEOVER if it loses two disks or, if it is durable and does not sync, one disk beside a crash.
     "lost-disk": Fault(
