@@ -162,10 +162,10 @@ CHORES: Final = {
     "there-and-back": _move(f"migrate; {_MOVED}; hurry 200 60; wait 250; migrate back; {_MOVED}", weight=3),
     "cancelled-move": _move(f"migrate; {_IN_A_MOVE}; send source CLUSTER CANCELSLOTMIGRATIONS; {_MOVED}"),
     "flushed-move": _move(f"migrate; {_IN_A_MOVE}; flush source|target; {_MOVED}", "!blow"),
-    # The source returns with files from before the move. At first it hears only its own shard.
+    # The source returns with its folder from before the move. At first it hears only its own shard.
     "forgotten-move": _move(
-        "name master-of-any-replica =m; copy-folder m; migrate-from m; heal; stop|stop|stop|kill m;"
-        "put-back m folder|folder|folder|data; partition shard-of-m; start m; wait 300; mend; wait 2500; call-operator",
+        "name master-of-any-replica =m; copy-folder m; migrate-from m; heal; stop m; put-back m;"
+        "partition shard-of-m; start m; until m ready; wait 200; mend; call-operator",
         "files !durable !absence",
         weight=6,
     ),
@@ -181,7 +181,8 @@ CHORES: Final = {
     ),
     # As in Redis, a fault can leave a key at both masters or at none, and older files keep moved keys for `fix`.
     "move-keys": Chore(
-        "hurry 100 20; move-keys", needs="shards aof-always|no-files !blow !away-older-folder !older-folder-at-once"
+        "hurry 100 20; move-keys",
+        needs="shards !durable aof-always|no-files !blow !away-older-folder !older-folder-at-once",
     ),
     "flush": Chore("flush any-master|masters; wait 100", moments="until {x} empty 300; wait 0..3"),
     "first-file": Chore(

@@ -79,7 +79,7 @@ WORKLOADS: Final = {
     ),
     "pipelines": Workload("Clients send up to 30 writes at once.", writes.pipeline),
     "watch": Workload("Clients change a key that they watch.", writes.watch),
-    "counters": Workload("Clients increment counters that expire.", writes.counter, _with_time, _with_expiry, weight=2),
+    "counters": Workload("Clients increment counters that expire.", writes.counter, _with_time, _with_expiry, weight=3),
     "sessions": Workload("Clients set and extend late expiry times.", writes.session, _with_time, _with_expiry),
     "pairs": Workload(
         "Clients change two keys at once: in transactions and scripts, with RENAME and COPY.",
