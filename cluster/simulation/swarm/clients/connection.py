@@ -28,6 +28,8 @@ class Connection:
         self._waiting: deque[tuple[int, Callable[[list[Reply]], None]]] = deque()
         self._replies: list[Reply] = []
         host.network.connect(self._end, LOOPBACK, port)
+        if self._end.is_connecting:  # The machine has no power.
+            self._end.close()
         self._end.watchers[self] = lambda: self._scheduler.guarded(self._read)
 
     @property
