@@ -260,9 +260,10 @@ def fields(turn: Turn) -> Write:
         return _lease(turn)
     key, name, text = turn.key, turn.rng.choice((b"a", b"b")), b"%d" % turn.number
     rows = {row[0]: row for row in turn.value or ()}
+    name = name if rows else b"a"  # An expired lease can still be in memory. The first write replaces it.
     if len(rows) > _SIZE_MAX and turn.chance(0.3):
         return _delete(turn)
-    if len(rows) <= _SIZE_MAX and turn.chance(_MANY_SHARE):
+    if 0 < len(rows) <= _SIZE_MAX and turn.chance(_MANY_SHARE):
         new = [(other, text, -1) for other in turn.many_words()]
         return Write([["HSET", key, *(part for row in new for part in row[:2])]], hash_value([*rows.values(), *new]))
     _, old_text, old_ms = rows.pop(name, (name, b"0", -1))
