@@ -9,7 +9,7 @@ from cluster.simulation.swarm.scenario import Scenario
 
 CLIENTS: Final = "clients log; hurry 200; wait 300"
 ONE_REPLICA: Final = f"cluster 2 1 1; {CLIENTS}"
-TWO_REPLICAS: Final = f"cluster 3 1 1; {CLIENTS}"
+TWO_REPLICAS: Final = f"set cluster-allow-replica-migration no; cluster 3 1 1; {CLIENTS}"
 _CACHE: Final = "set appendonly no; set save ''"
 
 _SWITCH_FAILURE: Final = """

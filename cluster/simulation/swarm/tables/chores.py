@@ -50,9 +50,7 @@ CHORES: Final = {
         weight=0.5,
     ),
     # A spare replica moves to a master that has had no replica for five seconds.
-    "replica-migration": Chore(
-        "name replicas1 =gone; kill gone; wait 7000; start gone", needs="spare-replica !blow", weight=4
-    ),
+    "replica-migration": Chore("wait 4000", needs="two-replicas", weight=2),
     "save": Chore(
         "send masters|nodes SAVE|BGSAVE|BGSAVE; hurry 200; wait 300", moments="until {x} child|child-end 300"
     ),

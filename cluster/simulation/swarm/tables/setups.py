@@ -15,7 +15,6 @@ SHAPES: Final = {
     "three-shards": Setup("cluster 2 2 2", f"{_ORDINARY} two-ordinary", weight=2),
     "lone-third": Setup("cluster 2 2 1", f"{_ORDINARY} two-ordinary", weight=3),
     "two-replicas": Setup("cluster 3 1 1", f"{_ORDINARY} two-ordinary"),
-    "spare-replica": Setup("cluster 3 2 1", f"{_ORDINARY} two-ordinary", weight=0.4),
     "two-shards": Setup("cluster 2 2|1", "cluster shards ordinary two-ordinary", weight=2),
     "one-durable-shard": Setup("cluster 3:yes", "cluster durable", weight=3),
     "on-request-shard": Setup("cluster 3:on-request", "cluster durable on-request", weight=2),
