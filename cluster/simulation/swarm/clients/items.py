@@ -15,6 +15,7 @@ from cluster.keyspace import strings
 from cluster.keyspace.packed import unpack
 from cluster.native.kernel import id_text
 from cluster.native.table import PackedValue
+from cluster.simulation.system.host import UNIX_OFFSET_MS
 
 if TYPE_CHECKING:
     from cluster.keyspace.database import Database
@@ -121,8 +122,11 @@ def _stream(stream: Any) -> Value:
 
 
 def _hash(value: Any) -> Value:
+    """Return the fields that clients see. A field that expires soon is alone, so beside later fields it has expired."""
     times = getattr(value, "times", {})
-    return hash_value((name, text, int(times[name]) if name in times else -1) for name, text in value.fields.items())
+    rows = [(name, text, int(times[name]) if name in times else -1) for name, text in value.fields.items()]
+    lasting = [row for row in rows if not 0 <= row[2] < UNIX_OFFSET_MS + 2 * _HOUR_MS]
+    return hash_value(lasting or sorted(rows, key=lambda row: row[2])[-1:])
 
 
 _CONTENTS: Final[dict[bytes, Callable[[Any], Value]]] = {
