@@ -6,6 +6,11 @@ from cluster.simulation.swarm.scenario import Scenario
 from cluster.simulation.swarm.stories.durable import elections, files, members, modes, returns, takeovers
 
 _SHAPES: Final = "one-durable-shard on-request-shard five-members two-durable-shards"
+_DENSE: Final = (
+    "one-durable-shard on-request-shard strings log pairs client-durable no-chore failover rewrite full-copy "
+    "isolated-master takeover-beside-members pause-durable-writes forget-member reset-member"
+)
+"""Many faults take long to heal. So the clusters and the values are small."""
 
 SCENARIOS: Final = {
     "durable": Scenario("random faults in durable shards with appendfsync always", only=f"{_SHAPES} aof-always"),
@@ -17,7 +22,7 @@ SCENARIOS: Final = {
         faults_at_once=(1, 2, 2),
     ),
     "durable-dense": Scenario(
-        "many faults within a second, and an operator's commands", only=_SHAPES, faults_at_once=(4, 5, 6)
+        "many faults within a second, and an operator's commands", only=_DENSE, faults_at_once=(4, 5, 6)
     ),
     **{
         name: scenario
