@@ -6,30 +6,30 @@ import pytest
 
 from cluster.errors import CommandError
 from cluster.persistence.aof import SYNC_AHEAD_BYTES
-from cluster.simulation.clients.connection import Reply, Word
-from cluster.simulation.machines.server import SimulatedServer
-from cluster.simulation.storage.world import ChainWorld
+from cluster.simulation.swarm.clients.connection import Reply, Word
+from cluster.simulation.swarm.machines.node import Node
+from cluster.simulation.swarm.world import World
 
 STARTED = b"Background append only file rewriting started"
 SCHEDULED = b"Background append only file rewriting scheduled"
 
 
 @pytest.fixture
-def node() -> SimulatedServer:
-    world = ChainWorld(0, appendonly=True, appendfsync="no", save="", auto_aof_rewrite_percentage=0)
-    world.start_cluster(1, 0)
+def node() -> Node:
+    world = World(0, appendonly=True, appendfsync="no", save="", auto_aof_rewrite_percentage=0)
+    world.start_servers(1)
     (node,) = world.nodes
     node.disk.sync_ms_per_mb = 125
     write_much(node)
     return node
 
 
-def write_much(node: SimulatedServer) -> None:
+def write_much(node: Node) -> None:
     node.command("SET", "large", bytes(SYNC_AHEAD_BYTES), wait_ms=1000)
     node.command("DEL", "large")
 
 
-def rewrite_state(node: SimulatedServer) -> tuple[int, ...]:
+def rewrite_state(node: Node) -> tuple[int, ...]:
     """Return whether a rewrite is in progress or scheduled, and the number of forks. Fails if the node stalls."""
     info = node.command("INFO", "persistence")
     assert info is not None, "the node does not answer at once"
@@ -37,7 +37,7 @@ def rewrite_state(node: SimulatedServer) -> tuple[int, ...]:
     return tuple(int(fields[name]) for name in ("aof_rewrite_in_progress", "aof_rewrite_scheduled", "aof_rewrites"))
 
 
-def count_until(node: SimulatedServer, state: tuple[int, ...]) -> None:
+def count_until(node: Node, state: tuple[int, ...]) -> None:
     """Increment a counter every 20 ms, until the rewrite is in this state. Each reply must come at once."""
     for _ in range(100):
         assert node.command("INCR", "counter") is not None, "the node does not answer at once"
@@ -47,7 +47,7 @@ def count_until(node: SimulatedServer, state: tuple[int, ...]) -> None:
     raise AssertionError(f"the rewrite stays in the state {rewrite_state(node)}")
 
 
-def test_no_client_waits_and_all_see_a_rewrite_in_progress(node: SimulatedServer) -> None:
+def test_no_client_waits_and_all_see_a_rewrite_in_progress(node: Node) -> None:
     assert node.command("BGREWRITEAOF") == STARTED
     assert rewrite_state(node) == (1, 0, 0)
     with pytest.raises(CommandError, match="already in progress"):
@@ -58,7 +58,7 @@ def test_no_client_waits_and_all_see_a_rewrite_in_progress(node: SimulatedServer
     assert node.server.aof.current_size < SYNC_AHEAD_BYTES
 
 
-def test_a_transaction_schedules_the_rewrite_and_no_client_waits(node: SimulatedServer) -> None:
+def test_a_transaction_schedules_the_rewrite_and_no_client_waits(node: Node) -> None:
     replies: list[Reply] = []
     requests: list[list[Word]] = [["MULTI"], ["BGREWRITEAOF"], ["EXEC"]]
     node.request(requests, replies.extend)
@@ -68,7 +68,7 @@ def test_a_transaction_schedules_the_rewrite_and_no_client_waits(node: Simulated
     count_until(node, (0, 0, 1))
 
 
-def test_an_idle_node_forks_when_the_sync_ends(node: SimulatedServer) -> None:
+def test_an_idle_node_forks_when_the_sync_ends(node: Node) -> None:
     node.world.run(3000)
     node.command("BGREWRITEAOF")
     node.world.run(900)
@@ -76,7 +76,7 @@ def test_an_idle_node_forks_when_the_sync_ends(node: SimulatedServer) -> None:
     assert rewrite_state(node) == (0, 0, 1)
 
 
-def test_no_client_waits_if_a_snapshot_comes_between(node: SimulatedServer) -> None:
+def test_no_client_waits_if_a_snapshot_comes_between(node: Node) -> None:
     node.child_ms = 1500
     node.command("BGREWRITEAOF")
     node.world.run(200)
@@ -86,7 +86,7 @@ def test_no_client_waits_if_a_snapshot_comes_between(node: SimulatedServer) -> N
     count_until(node, (1, 0, 1))
 
 
-def test_a_failure_after_the_reply_shows_when_the_rewrite_is_no_longer_in_progress(node: SimulatedServer) -> None:
+def test_a_failure_after_the_reply_shows_when_the_rewrite_is_no_longer_in_progress(node: Node) -> None:
     node.command("BGREWRITEAOF")
     node.disk.free_bytes = 0
 
@@ -95,7 +95,7 @@ def test_a_failure_after_the_reply_shows_when_the_rewrite_is_no_longer_in_progre
     assert b"aof_last_bgrewrite_status:err" in node.command("INFO", "persistence")
 
 
-def test_appendonly_no_ends_the_rewrite(node: SimulatedServer) -> None:
+def test_appendonly_no_ends_the_rewrite(node: Node) -> None:
     node.command("BGREWRITEAOF")
     node.command("CONFIG", "SET", "appendonly", "no", wait_ms=1000)
     node.world.run(1000)
@@ -103,7 +103,7 @@ def test_appendonly_no_ends_the_rewrite(node: SimulatedServer) -> None:
     assert rewrite_state(node) == (0, 0, 0)
 
 
-def test_the_old_file_is_on_disk_when_the_next_one_begins(node: SimulatedServer) -> None:
+def test_the_old_file_is_on_disk_when_the_next_one_begins(node: Node) -> None:
     node.child_ms = 1000
     path = node.server.aof.folder.path("appendonly.aof.1.incr.aof")
     node.command("BGREWRITEAOF")
@@ -115,7 +115,7 @@ def test_the_old_file_is_on_disk_when_the_next_one_begins(node: SimulatedServer)
     assert len(synced) == len(written)
 
 
-def test_no_client_waits_for_the_rewrite_after_one_that_was_ended(node: SimulatedServer) -> None:
+def test_no_client_waits_for_the_rewrite_after_one_that_was_ended(node: Node) -> None:
     node.command("BGREWRITEAOF")
     node.world.run(200)
     node.command("CONFIG", "SET", "appendonly", "no", wait_ms=1000)

@@ -1,38 +1,76 @@
-"""Servers start with what their files have promised, whenever a fault has hit them."""
+"""Servers start with what their files have promised, and the judge notices a disk that lacks it."""
 
 from __future__ import annotations
 
 import pytest
 
-from cluster.simulation.runs import Run, plan_run, run
-from cluster.simulation.scenarios import Cluster
-from cluster.simulation.storage.plans import STORIES, Plan
+from cluster.simulation.swarm.judge.syncs import log_paths
+from cluster.simulation.swarm.story import perform
+from cluster.simulation.swarm.world import World
 
 
-@pytest.mark.parametrize("seed", [1, 4, 9])
-def test_a_seed_of_the_search_passes(seed: int) -> None:
-    assert run(plan_run("storage", seed)).writes
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", range(len(STORIES)), ids=list(STORIES))
-def test_a_story_passes(seed: int) -> None:
-    assert run(plan_run("storage-stories", seed)).writes
-
-
-def test_a_power_cut_at_the_start_of_a_rewrite_leaves_no_gap_between_the_files() -> None:
-    run(plan_run("storage-stories", 50))
-
-
-def test_a_power_cut_brings_back_no_write_of_a_rewrite_that_was_given_up() -> None:
-    run(plan_run("storage-stories", 25))
+def world_after(steps: str, **settings: int | bool | str) -> World:
+    world = World(0, **settings)
+    perform(world, f"pace 60; {steps}")
+    return world
 
 
 def test_a_flushall_in_the_append_only_file_does_not_replace_a_later_snapshot() -> None:
-    words = "flush-all@0 pass=400 save-now@0 kill-all@0 start@0 until-loaded@0 kill-all@0 edit-appendonly@0=0"
-    run(Run(0, Cluster(1, 1), Plan("chain", 2, {}, words).faults, 0, storage_world="chain"))
+    world = world_after("servers 1; clients log; flush node0; wait 200; writes off; wait 100; send node0 SAVE")
+
+    perform(world, "kill node0; start node0; until node0 ready; kill node0; set appendonly no; heal")
+
+    assert world.nodes[0].key_count == 2
 
 
 def test_a_replica_that_has_missed_a_flushall_does_not_continue_with_the_empty_snapshot() -> None:
-    plan = Plan("chain", 2, {"appendonly": False}, "pass=210 flush-all@0 cut-power@0")
-    run(Run(0, Cluster(1, 1), plan.faults, 0, settings=plan.settings, storage_world="chain"))
+    world = world_after("servers 2; clients log; wait 200; writes off; cut node0 node1", appendonly=False)
+
+    perform(world, "flush node0; cut-power node0; heal")
+
+    assert not world.nodes[1].has_logged("Successful partial resynchronization")
+    assert world.nodes[0].key_count == world.nodes[1].key_count
+
+
+def test_a_file_that_is_cut_at_its_hole_has_all_that_was_synced_before() -> None:
+    world = world_after("servers 1; page-size node0 16; clients log; wait 200", appendfsync="always")
+    (node,) = world.nodes
+    perform(world, "fail-call node0 sync error; until node0 exit")
+    synced = node.disk.read(log_paths(node)[-1], is_synced=True)
+
+    perform(world, "wait 600; writes off; wait 100; cut-power node0; heal")
+
+    assert node.has_logged("is damaged")
+    assert node.disk.read(log_paths(node)[-1]) == synced
+
+
+def test_the_judge_notices_a_start_without_a_promised_write() -> None:
+    world = world_after("servers 1; clients log; wait 100")
+    file = world.nodes[0].disk.find(log_paths(world.nodes[0])[-1])
+    size = len(file.data)
+    perform(world, "wait 100; kill node0")
+    del file.data[size:]
+
+    with pytest.raises(AssertionError, match="starts with a state that is older than its files have promised"):
+        perform(world, "heal")
+
+
+def test_the_judge_notices_a_gap_between_writes() -> None:
+    world = world_after("servers 1; clients log; wait 100")
+    file = world.nodes[0].disk.find(log_paths(world.nodes[0])[-1])
+    begin = len(file.data)
+    world.run(100)
+    end = len(file.data)
+    perform(world, "wait 100; kill node0")
+    del file.data[begin:end]
+
+    with pytest.raises(AssertionError, match="starts with a state that it has never had"):
+        perform(world, "heal")
+
+
+def test_the_judge_notices_at_once_a_sync_that_saves_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = world_after("servers 1; clients log")
+    monkeypatch.setattr(world.nodes[0].disk, "sync", lambda _inode: None)
+
+    with pytest.raises(AssertionError, match="takes its append-only file for synced, but a power cut can lose"):
+        world.run(1500)
