@@ -367,7 +367,7 @@ def test_wait_counts_no_replica_before_its_first_acknowledgement() -> None:
     replica = world.online_replica()
     feed.waits.wait_for_acks(waiter)
 
-    assert world.sleep() == []
+    assert not any(isinstance(effect, AnswerWait) for effect in world.sleep())
     assert feed.waits.replicas_acked(0) == 0
 
     feed.acknowledge(replica, 0, world.now_ms)

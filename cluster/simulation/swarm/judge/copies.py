@@ -59,6 +59,10 @@ class Copies(Rule):
                 self.world.fail(f"WAIT on {node} counts {reply} replicas, but only {holders} have the write of {item}")
 
     def at_rest(self) -> None:
+        self._places.clear()  # A server may have changed its data without a word in the stream.
+        for node in self.world.servers:
+            if node.is_ready:
+                self.after_pass(node)
         for node in self.world.present:
             if node.in_cluster and node.state.myself.slot_count:
                 for item in self.world.clients.items:

@@ -4,6 +4,7 @@ In step     A server that is not in step with its own master accepts no replica.
             whatever the age of the data.
 Histories   A server that gets a new replication id or another data set disconnects its replicas. Only the answer to
             their next PSYNC tells them of the change.
+Syntax      A replica can parse its stream. Otherwise it takes a full copy, which would hide the gap.
 """
 
 from __future__ import annotations
@@ -29,6 +30,10 @@ class Streams(Rule):
 
     def started(self, node: Node) -> None:
         self._told[node], self._was_in_step[node] = {}, node.replication.state.serves_fresh_data
+
+    def on_log(self, node: Node, text: str) -> None:
+        if text.startswith("Protocol error") and " flags=M" in text:
+            self.world.fail(f"{node} has continued its master's stream in the middle of a command")
 
     def after_pass(self, node: Node) -> None:
         if not node.has_started or not node.process.loop.is_idle:

@@ -2,7 +2,7 @@
 
 Manifest    The manifest names only files that exist, and last the file to which the server appends. Earlier files are
             synced, so that a power cut leaves no gap.
-Claims      All these files and their names are synced while the server says so, and after an orderly stop. So is the
+Claims      All these files and their names are synced as far as the server says, and after an orderly stop. So is the
             snapshot after a save or a copy.
 Replies     No write waits in the buffer when a reply leaves, except for a running sync or a failing disk. Under
             ``appendfsync always`` it is synced. WAITAOF counts the file only after the server's claim.
@@ -14,8 +14,8 @@ Holes       A failed sync leaves a *hole*: pages that readers see and the disk l
 from __future__ import annotations
 
 import functools
-from collections import defaultdict
-from typing import TYPE_CHECKING, Final
+from collections import defaultdict, deque
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import attrs
 
@@ -55,10 +55,18 @@ def _log_files(node: Node) -> list[Inode]:
     return [node.disk.find(path) for path in log_paths(node) if node.disk.read(path) is not None]
 
 
-def _is_synced(node: Node, path: str) -> bool:
-    """Return whether a power cut leaves all of a file. A start may have cut off an end that the disk still has."""
+def _is_synced(node: Node, path: str, size_bytes: int | None = None) -> bool:
+    """Return whether a power cut leaves so many bytes of a file, or all. The disk may still have an end that is cut."""
     content, synced = node.disk.read(path), node.disk.read(path, is_synced=True)
-    return content is not None and synced is not None and synced.startswith(content)
+    return content is not None and synced is not None and synced.startswith(content[:size_bytes])
+
+
+class End(NamedTuple):
+    """The end of the append-only file at one of its positions."""
+
+    position: int
+    file: Inode
+    size_bytes: int
 
 
 @attrs.define
@@ -68,6 +76,7 @@ class Watch:
     has_old_hole: bool = False
     checked: object = None
     """The facts about the append-only file at its last check."""
+    unsynced: deque[End] = attrs.field(factory=deque)
     snapshot: int = 0
     """The number of the last snapshot that was checked."""
     position: int = 0
@@ -100,9 +109,11 @@ class Syncs(Rule):
             if self._keeps_log(node):
                 self._check_names(node)
             return
-        facts = aof.position, aof.file_number, aof.folder.manifest, aof.state, aof.has_synced(aof.position)
-        if facts != watch.checked and self._keeps_log(node):
-            self._check_log(node)
+        facts = aof.position, aof.buffer_bytes, aof.folder.manifest, aof.state
+        if not self._keeps_log(node):
+            watch.unsynced.clear()
+        elif facts != watch.checked or (watch.unsynced and aof.has_synced(watch.unsynced[0].position)):
+            self._check_log(node, watch.unsynced)
         if watch.snapshot != saver.file_on_disk == saver.files_begun and node.replication.state.transfer is None:
             self._check_snapshot(node)
         self._check_time(node, watch)
@@ -123,23 +134,29 @@ class Syncs(Rule):
             if node.disk.read(path) is None:
                 self.world.fail(f"the manifest of {node} names {path}, which is missing")
 
-    def _check_log(self, node: Node) -> None:
+    def _check_log(self, node: Node, unsynced: deque[End]) -> None:
         aof, paths = node.server.aof, log_paths(node)
+        file = node.process.files.file(aof.descriptor).inode
         self._check_names(node)
-        if not paths or node.disk.find(paths[-1]) is not node.process.files.file(aof.descriptor).inode:
+        if not paths or node.disk.find(paths[-1]) is not file:
             self.world.fail(f"{node} appends to another file than the last one of its manifest: {paths}")
-        if aof.has_synced(aof.position):
-            self._require_synced(node, "takes its append-only file for synced")
-        elif aof.last_write_ok:
-            self._require_synced(node, "has begun its next file", slice(-1))
+        if not aof.buffer_bytes:
+            unsynced.append(End(aof.position, file, len(file.data)))
+        synced_bytes = 0
+        while unsynced and aof.has_synced(unsynced[0].position):
+            end = unsynced.popleft()
+            synced_bytes = end.size_bytes if end.file is file else 0
+        if aof.last_write_ok:
+            self._require_synced(node, "takes its append-only file for synced", synced_bytes)
 
-    def _require_synced(self, node: Node, claim: str, part: slice = slice(None)) -> None:
+    def _require_synced(self, node: Node, claim: str, last_bytes: int | None = None) -> None:
+        """Fail unless a power cut leaves the manifest and its files. Of the last file it must leave so many bytes."""
         if self._watches[node].has_old_hole and has_hole(node):
             return
-        if log_paths(node, is_synced=True) != log_paths(node):
+        if log_paths(node, is_synced=True) != (paths := log_paths(node)):
             self.world.fail(f"{node} {claim}, but a power cut can bring back an older manifest")
-        for path in log_paths(node)[part]:
-            if not _is_synced(node, path):
+        for path in paths:
+            if not _is_synced(node, path, last_bytes if path == paths[-1] else None):
                 self.world.fail(f"{node} {claim}, but a power cut can lose a part of {path}")
 
     def _check_snapshot(self, node: Node) -> None:

@@ -18,6 +18,13 @@ def fail_call(node: Node, call: Call, outcome: Outcome, after: int = 0, late_ms:
     node.fail_call(call, outcome if outcome in OUTCOMES[call] else "error", after, late_ms=late_ms)
 
 
+def lose_unsynced(node: Node) -> None:
+    """End the process, and cut the power so that nothing remains that was not synced."""
+    node.kill()
+    node.disk.lose_power()
+    node.cut_power()
+
+
 def tear_file(node: Node, size_bytes: int) -> None:
     """Cut so many bytes off the append-only file, and more until it ends inside a command."""
     for path in () if node.is_running else log_paths(node)[-1:]:
@@ -64,6 +71,7 @@ STEPS: Final[Steps] = {
     "page-size": for_each(lambda node, size_bytes: setattr(node.disk, "page_bytes", size_bytes)),
     "fail-call": for_each(fail_call),
     "repair-disk": for_each(Node.repair_disk),
+    "lose-unsynced": for_each(lose_unsynced),
     "tear-file": for_each(tear_file),
     "copy-folder": for_each(copy_folder),
     "put-back": for_each(put_back),

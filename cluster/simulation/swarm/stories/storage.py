@@ -8,7 +8,8 @@ _BEGINNING: Final = """
     set repl-backlog-size 16kb; set loading-process-events-interval-bytes 1024; set shutdown-timeout 1
     set repl-timeout 3; set repl-ping-replica-period 1; pace 80
 """
-_COPY: Final = "freeze node1; reset-links node1 data; fill-stream node0 50000; wait 150; thaw node1"
+_FILL: Final = "fill-stream node0 30000; wait 75"
+_COPY: Final = f"freeze node1; send node0 CLIENT KILL TYPE replica; {_FILL}; {_FILL}; thaw node1"
 """node1 misses more than the backlog holds, and so loads a full copy."""
 _MEMBERS: Final = "cluster 3:yes; clients log; name master0 =master; name replica0 =member; wait 200"
 
@@ -42,11 +43,11 @@ _RARE_MOMENTS: Final = (
     {_COPY}; until node1 loading 3000; until node1 loaded 3000; wait 400; {_restart("node1")}
     """,
     """
-    # A replica that is promoted while it keeps its lost writes begins no load.
-    set repl-diskless-load swapdb; set appendonly no; servers 2; clients log; wait 1100
-    send node1 REPLICAOF NO ONE; freeze node0; wait 1000; thaw node0; wait 100; slow-disk node1 200
-    send node1 REPLICAOF ip:node0 6379; until node1 kept-writes; send node1 REPLICAOF NO ONE; wait 600
-    expect node1 serving; send node0 REPLICAOF ip:node1 6379
+    # A former master that is promoted while it keeps its lost writes begins no load.
+    set repl-diskless-load swapdb; set appendonly no; servers 2; clients log; wait 200
+    send node1 REPLICAOF NO ONE; wait 200; slow-disk node0 200
+    send node0 REPLICAOF ip:node1 6379; until node0 kept-writes; send node0 REPLICAOF NO ONE; wait 600
+    expect node0 serving; send node1 REPLICAOF ip:node0 6379
     """,
     f"""
     # The empty snapshot of FLUSHALL names no place in the stream, which may never get the command.
@@ -69,12 +70,12 @@ _RARE_MOMENTS: Final = (
     f"""
     # nodes.conf promises a synced file only after the sync.
     set appendfsync always; {_MEMBERS}; send replicas0 CONFIG SET appendfsync everysec; name replicas0 =both; wait 200
-    slow-disk both 20; send both CONFIG SET appendfsync always; wait 50; cut-power both
+    slow-disk both 20; send both CONFIG SET appendfsync always; wait 50; lose-unsynced both
     """,
     f"""
     # A start syncs its bookmark, so that a power cut brings back none of an outdated file.
     {_MEMBERS}; send member CONFIG SET appendonly no; wait 200; partition member
-    {_restart("member")}; wait 50; {_restart("member", "cut-power")}
+    {_restart("member")}; wait 50; {_restart("member", "lose-unsynced")}
     """,
     """
     # A rewrite syncs the old file before the next one begins, and deletes it after the manifest has dropped it.
@@ -84,7 +85,7 @@ _RARE_MOMENTS: Final = (
     f"""
     # A second first rewrite does not use the temporary file of one that was given up.
     servers 2; clients log; child-time node1 800; {_COPY}; until node1 in-step; wait 200
-    child-time node1 50; {_COPY}; until node1 in-step; until node1 no-child; cut-power node1
+    child-time node1 50; {_COPY}; until node1 in-step; until node1 no-child; lose-unsynced node1
     """,
 )
 
@@ -126,14 +127,14 @@ _FILES: Final = (
     f"""
     # A stop saves every acknowledged write, and no child replaces that snapshot. Save points count later writes.
     set appendonly no; child-time 200; servers 1; clients log; wait 100; send node0 BGSAVE; until node0 no-child
-    child-time 500; send node0 BGSAVE; wait 100; stop node0; wait 500; start node0; until node0 ready
+    child-time 2000; send node0 BGSAVE; wait 100; stop node0; wait 2000; start node0; until node0 ready
     slow-disk node0 10; {f"hurry 100 2; wait 20; {_restart('node0', 'stop')}; " * 3}
     """,
     f"""
     # A copy has functions and expiry times, and no child of the old data replaces its file.
     set appendonly no; servers 2; strict-disk node1; clients log sessions; load-library node0 1; wait 200
-    child-time node1 600; send node1 BGSAVE; {_COPY}; until node1 in-step; until node1 no-child; {_restart("node1")}
-    until node1 in-step; wait 100; {_restart("node1", "stop")}
+    {_restart("node1", "stop")}; until node1 in-step; wait 100; child-time node1 2000; send node1 BGSAVE
+    {_COPY}; until node1 in-step; until node1 no-child 2000; kill node1
     """,
     f"""
     # After a copy, a replica begins a new append-only file.
@@ -181,9 +182,9 @@ _CHAINS: Final = (
     # A replica that gets another data set disconnects its own replicas.
     {_COPY}; until node1 in-step
     """,
-    f"""
+    """
     # So does a replica that gets a new replication id.
-    {_restart("node0", "stop")}; until node1 in-step 3000
+    send node0 REPLICAOF 127.0.0.1 1; send node0 REPLICAOF NO ONE; wait 100
     """,
     """
     # A replica without a link to its master accepts no replica.
@@ -238,7 +239,7 @@ SCENARIOS: Final = {
         f"""
         # A master that starts from a snapshot takes a new replication id.
         set appendonly no; servers 2; clients log; wait 200; send node0 SAVE; wait 100
-        freeze node1 900; {_restart("node0")}; wait 1000; expect-no-log node1 "Protocol error"
+        freeze node1 900; {_restart("node0")}; wait 1000
         """,
     ),
     "storage-torn-stream": _fixed(
@@ -247,7 +248,6 @@ SCENARIOS: Final = {
         # A replica continues the stream behind the last transaction that it has run.
         set repl-backlog-size 1mb; buffers 8192; servers 2; clients log pairs; wait 200
         fill-stream node0 50000; until node1 transaction; send node1 CLIENT KILL TYPE master; until node1 in-step
-        wait 200; expect-no-log node1 "Protocol error"
         """,
     ),
     "replica-loading": _fixed(
