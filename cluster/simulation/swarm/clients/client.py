@@ -130,11 +130,16 @@ class Client:
             self._judge.unanswered(attempt) if is_undecided else self._judge.refused(attempt)
             return self._retry(errors[0])
 
+        def send() -> None:
+            connection = self._send(write.commands if write.passes else _atomic(write.commands), on_outcome)
+            if self._rng.random() < PINGS:
+                connection.send([["PING"]], lambda _replies: None)
+
         if write.waiter:
             self._send([list(write.waiter)], on_outcome, self._connect(self._node, self._port))
-        connection = self._send(write.commands if write.passes else _atomic(write.commands), on_outcome)
-        if self._rng.random() < PINGS:
-            connection.send([["PING"]], lambda _replies: None)
+            self._world.scheduler.after(0, send)  # The node must accept that connection first, or nothing waits.
+        else:
+            send()
         if self._rng.random() < ONLOOKERS:
             self._world.scheduler.after(self._rng.randrange(5), lambda: self._look_on(master))
 

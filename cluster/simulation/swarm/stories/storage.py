@@ -9,7 +9,7 @@ _BEGINNING: Final = """
     set repl-timeout 3; set repl-ping-replica-period 1; pace 80
 """
 _FILL: Final = "fill-stream node0 30000; wait 75"
-_COPY: Final = f"freeze node1; send node0 CLIENT KILL TYPE replica; {_FILL}; {_FILL}; thaw node1"
+_COPY: Final = f"freeze node1; send node0 CLIENT KILL TYPE replica; {_FILL}; {_FILL}; thaw node1; wait 1"
 """node1 misses more than the backlog holds, and so loads a full copy."""
 _MEMBERS: Final = "cluster 3:yes; clients log; name master0 =master; name replica0 =member; wait 200"
 
@@ -70,12 +70,12 @@ _RARE_MOMENTS: Final = (
     f"""
     # nodes.conf promises a synced file only after the sync.
     set appendfsync always; {_MEMBERS}; send replicas0 CONFIG SET appendfsync everysec; name replicas0 =both; wait 200
-    slow-disk both 20; send both CONFIG SET appendfsync always; wait 50; lose-unsynced both
+    slow-disk both 20; send both CONFIG SET appendfsync always; wait 30; lose-unsynced both
     """,
     f"""
     # A start syncs its bookmark, so that a power cut brings back none of an outdated file.
     {_MEMBERS}; send member CONFIG SET appendonly no; wait 200; partition member
-    {_restart("member")}; wait 50; {_restart("member", "lose-unsynced")}
+    {_restart("member")}; wait 150; {_restart("member", "lose-unsynced")}
     """,
     """
     # A rewrite syncs the old file before the next one begins, and deletes it after the manifest has dropped it.
@@ -85,7 +85,7 @@ _RARE_MOMENTS: Final = (
     f"""
     # A second first rewrite does not use the temporary file of one that was given up.
     servers 2; clients log; child-time node1 800; {_COPY}; until node1 in-step; wait 200
-    child-time node1 50; {_COPY}; until node1 in-step; until node1 no-child; lose-unsynced node1
+    child-time node1 50; {_COPY}; until node1 in-step; until node1 child; until node1 no-child; lose-unsynced node1
     """,
 )
 
@@ -138,7 +138,7 @@ _FILES: Final = (
     """,
     f"""
     # After a copy, a replica begins a new append-only file.
-    servers 2; clients log; wait 200; {_COPY}; until node1 in-step; until node1 no-child; wait 100; kill node1
+    servers 2; clients log; wait 200; {_COPY}; until node1 in-step; wait 150; kill node1
     """,
     f"""
     # A copy beside the old data also replaces the databases that the master has emptied.

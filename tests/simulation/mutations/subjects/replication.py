@@ -19,7 +19,7 @@ MUTATIONS = [
         "    if backlog is None:",
         "a replica continues although the backlog lacks what it needs",
         "storage-files",
-        9,
+        10,
     ),
     Mutation(
         "second-id-valid-too-long",

@@ -97,7 +97,7 @@ MUTATIONS = [
         "pass  # The link can close",
         "a promoted replica begins a load, and answers LOADING for ever",
         "storage-stories",
-        4,
+        30,
     ),
     Mutation(
         "flushall-snapshot-has-place",
