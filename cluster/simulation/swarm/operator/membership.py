@@ -148,12 +148,13 @@ class HandOver(Removal):
 
     def __init__(self, world: World, old: Node, new: Node) -> None:
         super().__init__(world, old, new)
-        self._new, self._was_master = new, old.is_master
+        self._new = new
 
     def words(self) -> Words:
         is_begun = self._old in self.world.nodes and _knowers(self.world.present, self._old_id)
         pair = f"{contact(self._old)}={contact(self._new)}"
-        return ("hand-over", self.contact(self._old, self._new), pair) if is_begun else self._removal()
+        options = ["--allow-differences"] * bool(self._old.settings.shares_users)  # They come when the node joins.
+        return ("hand-over", self.contact(self._old, self._new), pair, *options) if is_begun else self._removal()
 
     def ended(self, *, has_succeeded: bool) -> None:
         if has_succeeded and not self.world.judge.roles.are_of_one_shard(self._old, self._new):
