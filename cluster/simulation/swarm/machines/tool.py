@@ -3,6 +3,7 @@
 Use         ``world.tool.call("fix", contact(node))`` returns the exit status. Or
             ``tool.start(…)`` and later ``tool.wait()``. ``kill``, ``crash_later`` and the disk work as elsewhere.
 Limits      Partitions of a simulation leave this machine out; :meth:`Tool.cut_off` cuts its links. It gets no Ctrl-C.
+            No story may name a kept ``.aof`` folder to a command, because the tool reads that with a real server.
 """
 
 from __future__ import annotations

@@ -22,13 +22,13 @@ SOON_MS: Final = 2500
 
 
 def field_of(node: Node, name: str) -> str:
-    """Return a field of CLUSTER INFO or of INFO replication, as an operator reads it; or nothing."""
+    """Return a field of CLUSTER INFO or of INFO, as an operator reads it; or nothing."""
     text = node.command("CLUSTER", "INFO") if name.startswith(("cluster", "durable")) else node.command("INFO")
     found = re.search(rf"^{name}:(\S*)", (text or b"").decode(), re.MULTILINE)
     return found[1] if found else ""
 
 
-def furthest(members: list[Node]) -> Node:
+def _furthest(members: list[Node]) -> Node:
     """Return the member with the greatest ``durable_position``. A member without data shows ``none``."""
     return max(members, key=lambda node: list(map(int, re.findall(r"\d+", field_of(node, "durable_position")))))
 
@@ -44,7 +44,7 @@ def _run(world: World, words: str) -> None:
 def _take_over_in_shard(world: World, address: str) -> None:
     members = [node for node in world.shard_of(_node(world, address)) if node.is_ready and not node.is_loading]
     unstopped = [node for node in members if not field_of(node, "durable_stopped")]
-    furthest(unstopped or members).order("CLUSTER", "FAILOVER", "TAKEOVER")
+    _furthest(unstopped or members).order("CLUSTER", "FAILOVER", "TAKEOVER")
 
 
 def _take_over(world: World, address: str) -> None:
@@ -119,7 +119,7 @@ def call_operator(world: World, _nodes: list[Node]) -> None:
 def examine(world: World, _nodes: list[Node]) -> None:
     """Heal the world, and follow all advice although the world is calm. ``check`` must then find no error."""
     take_advice(world, [])
-    if not any(not follow_advice(world) for _ in range(ROUNDS)):
+    if all(follow_advice(world) for _ in range(ROUNDS)):
         world.fail(f"the advice does not help: {world.tool.lines[-3:]}")
     if world.tool.call("check", contact(world.rng.choice(world.present))):
         world.fail(f"check fails in a calm cluster: {world.tool.lines[-3:]}")

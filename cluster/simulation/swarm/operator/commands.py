@@ -6,25 +6,26 @@ from collections.abc import Iterator
 from typing import Final
 
 from cluster.simulation.swarm.machines.node import Node
-from cluster.simulation.swarm.machines.tool import RUN_MS_MAX
+from cluster.simulation.swarm.machines.tool import RUN_MS_MAX, Tool
 from cluster.simulation.swarm.steps.flow import PATIENCE_MS, Steps, Wait
 from cluster.simulation.swarm.world import World
 
 
-def tool(world: World, _nodes: list[Node], *words: int | str) -> Iterator[Wait]:
-    """Run a command to its end, whatever its exit status is. Name nodes as ``at:node1`` or ``id:node1``."""
-    machine = world.tool.beside() if world.tool.is_running else world.tool
+def _run(machine: Tool, words: tuple[int | str, ...]) -> Iterator[Wait]:
     machine.start(*words)
     yield Wait(RUN_MS_MAX, lambda: not machine.is_running)
     if machine.is_running:
-        world.fail(f"{machine} still runs: {machine.lines[-3:]}")
+        machine.world.fail(f"{machine} still runs: {machine.lines[-3:]}")
+
+
+def tool(world: World, _nodes: list[Node], *words: int | str) -> Iterator[Wait]:
+    """Run a command to its end, whatever its exit status is. Name nodes as ``at:node1`` or ``id:node1``."""
+    return _run(world.tool.beside() if world.tool.is_running else world.tool, words)
 
 
 def colleague(world: World, _nodes: list[Node], *words: int | str) -> Iterator[Wait]:
     """Do the same as a second operator, so that a chore can use the tool meanwhile."""
-    machine = world.tool.beside()
-    machine.start(*words)
-    yield Wait(RUN_MS_MAX, lambda: not machine.is_running)
+    return _run(world.tool.beside(), words)
 
 
 def expect_status(world: World, _nodes: list[Node], status: int, text: str = "") -> None:

@@ -65,6 +65,7 @@ class Job:
         self.world.heal()
 
     def expected_ballast(self, before: set[Item]) -> set[Item]:
+        """Return the ballast that must be there after a success."""
         return before
 
     # -- the course of a job ----------------------------------------------------------------------------

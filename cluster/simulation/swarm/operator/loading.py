@@ -71,7 +71,7 @@ def changes_in(world: World) -> object:
 
 
 class Load(Job):
-    """A command that writes ``content`` by one of the RULES. A subclass sets both in :meth:`words`."""
+    """A command that writes ``content`` by one of the RULES. Its :meth:`words` calls :meth:`begin`."""
 
     first_write = ""
     """A text that the command prints before it writes the new values."""
@@ -108,7 +108,7 @@ class Load(Job):
         return has_succeeded
 
     def begin(self) -> None:
-        """Note the values that nodes can have from now on. :meth:`words` calls this last."""
+        """Note the values that nodes can have from now on."""
         chosen = [item for item in self.world.clients.items if item in self.content]
         self._on_the_way, self.arrived = {item: self._passes(item) for item in chosen}, set()
         for item, values in self._on_the_way.items():

@@ -1,5 +1,6 @@
-"""The jobs that change the nodes of a cluster: ``create``, ``add-node``, ``meet``, ``replicate``, ``del-node`` and
-``hand-over``. The steps give the name ``newcomer`` to the node that they add.
+"""The jobs that form a cluster, and that add, move, remove or replace its nodes.
+
+Names       A step gives the name ``newcomer`` to the node that it adds.
 """
 
 from __future__ import annotations

@@ -47,6 +47,10 @@ def restart_in_turn(world: World, nodes: list[Node]) -> None:
 class Shutdown(Job):
     """``shutdown``, and a start of all nodes in any order."""
 
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._roles = self._present_roles()
+
     def words(self) -> Words:
         self._roles = self._present_roles()
         return "shutdown", self.contact(), "--wait", 3, "--allow-unsaved"

@@ -8,7 +8,7 @@ from cluster.simulation.swarm.tables.tool_chores import TOOL_CHORES
 _CACHE: Final = """
     # A cache puts the snapshot of a shutdown aside, within a second of its start.
     set appendonly no; set save ''; cluster 2 1; clients log; hurry 300; wait 300
-    shutdown; expect-no-loss; wait 1000
+    shutdown; tool check at:node0; expect-status 0; expect-no-loss; wait 1000
     kill shard0; start node0; expect node0 empty
 """
 _FAR_BACKUP: Final = """
