@@ -114,7 +114,8 @@ TOOL_CHORES: Final = {
     "bring-back": Chore(
         "name any-master =m; copy-folder m; hurry 300; wait 400; kill m; put-back m; start m; wait 300;"
         "bring-back --missing|--overwrite",
-        needs=f"replication files {_ALONE}",
+        # On the replica of a replica, lost-writes ends with "is not a master". It does not go up the chain.
+        needs=f"replication !chain files {_ALONE}",
         weight=5,
     ),
 }
