@@ -63,7 +63,8 @@ _EMPTY_AT_ONCE: Final = f"""
 """
 _EMPTIED: Final = f"""
     # A master whose keys clients have deleted yields to no stale replica.
-    {_PAIR}; lock-out node3; writes off; flush node0; kill node0; start node0; wait 1500; let-in node3
+    {_PAIR}; lock-out node3; writes off; flush node0; wait 20
+    kill node0; start node0; wait 1500; let-in node3
 """
 _EMPTY_NO_VOTES: Final = f"""
     # A master without keys feeds no replica that has some.

@@ -67,14 +67,15 @@ CHORES: Final = {
     ),
     "emptied-master": Chore(
         "name any-ordinary-master =m; name replicas-of-m =stale; lock-out|kill|stop stale; writes off; flush m;"
-        "kill|stop|cut-power m; start m; wait 0|300; start stale; let-in stale; wait 1500; writes on",
+        "wait 20; kill|stop|cut-power m; start m; wait 0|300; start stale; let-in stale; wait 1500; writes on",
         needs="!blow files ordinary",
-        weight=1.5,
+        weight=5,
     ),
     "restore-snapshot": Chore(
         "restore-snapshot any-ordinary-master 0|200",
         # As in Redis, a master that was replaced drops its backup. A Sentinel connects only once a second.
         needs="!blow !absence files ordinary !sentinels|patiently-watched",
+        weight=4,
     ),
     # Durable shards
     "isolated-master": Chore(
