@@ -143,7 +143,7 @@ _FILES: Final = (
     f"""
     # A copy beside the old data also replaces the databases that the master has emptied.
     set repl-diskless-load swapdb; servers 2; clients log other-database; wait 200
-    writes off; freeze node1; flush node0; {_COPY}
+    writes off; freeze node1; flush node0; {_COPY}; expect-log node0 "lack of backlog" 500
     """,
     f"""
     # A server promises nothing after a failed sync of its folder, and a start syncs that folder.
@@ -213,7 +213,7 @@ _SEARCH: Final = """
     replication chain one-durable-shard save rewrite full-copy flush reload first-file
     kill sigterm power-cut crash-in-a-call blackout full-disk broken-disk slow-disk failed-sync failed-rewrite
     failed-save failed-copy crash-in-a-save torn-file damaged-copy missed-backlog file-off other-appendfsync
-    other-appendonly
+    other-appendonly failed-background-sync
 """
 
 

@@ -10,7 +10,7 @@ _STOP: Final = "stop|kill {x}"
 _OUTAGE: Final = "name replica-of-{x} ={x}r; kill|partition|freeze {x}"
 _CRASH: Final = "kill|cut-power {x}; start {x}"
 _AFTER_FAILURE: Final = f"repair-disk {{x}}; hurry 200; wait 20|300; {_CRASH}"
-_ONE_CALL: Final = "fail-call {x} write|sync|sync|rename error 0|0|1|1|2..6"
+_ONE_CALL: Final = "fail-call {x} write|sync|sync|rename error 0|0|0|1|1|2..6"
 _RETURN: Final = "thaw {x}; start {x}"
 _STRONG: Final = "!durable|aof-always"
 _WEAK: Final = "durable !aof-always"
@@ -140,9 +140,15 @@ FAULTS: Final = {
     ),
     # Files. These rows order the work that they disturb, so that the fault hits its calls.
     "failed-sync": Fault(
-        "fail-call {x} sync error; hurry 300; until {x} failed-call 1100", _AFTER_FAILURE, needs="aof", weight=5
+        "fail-call {x} sync error; hurry 300; until {x} failed-call 1100", _AFTER_FAILURE, needs="aof", weight=2
     ),
-    "failed-rewrite": Fault(f"{_ONE_CALL}; send {{x}} BGREWRITEAOF; hurry 200", _AFTER_FAILURE, needs="aof", weight=4),
+    "failed-background-sync": Fault(
+        "hurry 300; until {x} sync 1200; fail-call {x} sync error; hurry 100; until {x} failed-call 1200",
+        _AFTER_FAILURE,
+        needs="aof-everysec",
+        weight=8,
+    ),
+    "failed-rewrite": Fault(f"{_ONE_CALL}; send {{x}} BGREWRITEAOF; hurry 200", _AFTER_FAILURE, needs="aof", weight=8),
     "failed-save": Fault(f"{_ONE_CALL}; send {{x}} SAVE|BGSAVE; hurry 200", _AFTER_FAILURE, needs="snapshots"),
     "failed-copy": Fault(f"{_ONE_CALL}; new-history master-of-{{x}}", _AFTER_FAILURE, "any-replica", needs="files"),
     "crash-in-a-save": Fault(
