@@ -231,7 +231,5 @@ def uninterrupted() -> Iterator[None]:
 def _no_simulation_stays() -> Iterator[None]:
     """End the threads of a test's simulated processes."""
     yield
-    if (base := sys.modules.get("cluster.simulation.base")) is not None:
-        base.close_simulation()
-    if (world := sys.modules.get("cluster.simulation.swarm.world")) is not None:
+    if (world := sys.modules.get("cluster.simulation.world")) is not None:
         world.close_worlds()

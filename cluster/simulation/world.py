@@ -1,213 +1,301 @@
-"""One simulation: nodes, their network, replication of a small data set, and faults, all from one seed.
+"""The world: the machines of one simulation, their network, their clients, the judge, and the passing of time.
 
-Use         ``world = World(seed=7)``, ``world.create_cluster(3, 1)``, ``world.run(10_000)``, ``world.check_healed()``.
-            A failed check names the seed, which repeats the run exactly.
+Use         ``story.py`` runs lists of steps in it. A test can also drive it directly::
+
+                world = World(seed=7)
+                world.start_cluster(masters=3, replicas_each=1)
+                world.add_clients("strings")
+                world.nodes[0].kill()
+                world.run(3000)
+                world.heal()
 """
 
 from __future__ import annotations
 
+import itertools
 import re
-from typing import Final
+from collections.abc import Callable, Iterable, Sequence
+from random import Random
+from typing import TYPE_CHECKING, Final, NoReturn
 
-from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags, new_node_id
-from cluster.gossip.nodes_conf import format_nodes_conf
-from cluster.gossip.state import new_state
-from cluster.simulation.base import Simulation
-from cluster.simulation.machines.node import BUS_PORT, NODES_CONF, SimulatedNode
-from cluster.simulation.machines.server import PORT, Configuration, SimulatedServer, address_of
-from cluster.slots.hashing import SLOT_COUNT
+from cluster.simulation import calm
+from cluster.simulation.clients.applications import Applications
+from cluster.simulation.judge.judge import Judge
+from cluster.simulation.machines import founding
+from cluster.simulation.machines.bus import Bus
+from cluster.simulation.machines.node import DIR, NODES_CONF, Configuration, Node
+from cluster.simulation.machines.sentinel import Sentinel
+from cluster.simulation.machines.tool import Tool
+from cluster.simulation.system.loop import seed_trio
+from cluster.simulation.system.network import Network
+from cluster.simulation.system.scheduler import EPOCH_MS, Scheduler
 
-_FIRST_FOLLOWER: Final = 5000
-_NODE_ID: Final = re.compile(r"\b[0-9a-f]{40}\b")
+if TYPE_CHECKING:
+    from cluster.simulation.steps.moves import Order
+
+WAIT_MS_MAX: Final = 60_000
+"""The time within which a node answers, or stops."""
+POLL_MS: Final = 20
+USUAL_DELAY_MS: Final = (0, 3)
+DEFAULTS: Final[Configuration] = {
+    "dir": DIR,
+    "protected_mode": False,
+    "enable_debug_command": True,
+    "loglevel": "warning",
+    "appendonly": True,
+    "cluster_node_timeout": 1000,
+    "repl_diskless_sync_delay": 0,
+}
+_ID: Final = re.compile(r"\b[0-9a-f]{40}\b")
+_OPEN: Final[list[World]] = []
 
 
-class World(Simulation[SimulatedNode]):
-    """The simulation of a cluster."""
+class World:
+    """One simulation. All that happens in it follows from the seed."""
 
-    masters_ask_first = True
-    node_class: type[SimulatedNode] = SimulatedNode
+    node_class: type[Node] = Node
 
-    def __init__(self, seed: int, nodes: int = 6, **settings: int | bool | str) -> None:
-        super().__init__(seed, {"cluster_enabled": True, "cluster_node_timeout": 1000} | settings)
-        self.moving_slots: set[int] = set()
-        """The slots that an operator moves key by key."""
-        for _ in range(nodes):
-            self.add_node()
-        self.observe()
+    def __init__(self, seed: int, **settings: int | bool | str) -> None:
+        close_worlds()
+        _OPEN.append(self)
+        seed_trio(seed)
+        self.seed, self.rng = seed, Random(seed)
+        self.settings: Configuration = DEFAULTS | settings
+        """The directives of all nodes. The next start of a node reads changes."""
+        self.on_trace: Callable[[str], None] | None = None
+        """Called with each line of the trace."""
+        self.scheduler = Scheduler()
+        self.network = Network(self.scheduler, Random(self.rng.getrandbits(64)))
+        self.nodes: list[Node] = []
+        """The servers that belong to the cluster, or to the master without cluster mode."""
+        self.followers: list[Node] = []
+        """The servers without cluster mode that replicate a node of the cluster."""
+        self.sentinels: list[Sentinel] = []
+        self.away: list[Node] = []
+        """The nodes that stay down while the others count as calm."""
+        self.slots: list[int] = [0, 1]
+        """The slots in which the clients have their keys. Each shard begins with two."""
+        self.names: dict[str, list[Node]] = {}
+        """The names that a story has given to machines."""
+        self.last_order: Order | None = None
+        """The last move of slots that a story has ordered by hand."""
+        self.load_ms = 0
+        """The time that a new machine takes to read a data file."""
+        self.child_ms = 20
+        """The time for which a forked child runs on a new machine."""
+        self.scripts = 0
+        """The number of lists of steps that run in the background."""
+        self.remedy: Callable[[], None] | None = None
+        """The work of an operator who was called. It precedes the next wait for a calm world."""
+        self.bus = Bus(self)
+        self.clients = Applications(self)
+        self.judge = Judge(self)
+        self.tool = Tool(self)
+        self._waits: dict[Callable[[], None], Callable[[], object]] = {}
+        self._names_of_ids: dict[str, str] = {}
+        self._indexes = itertools.count()
+
+    # -- machines ---------------------------------------------------------------------------------------
+
+    def new_node(self, **directives: int | bool | str) -> Node:
+        """Add a machine, whose process does not run yet."""
+        node = self.node_class(self, next(self._indexes))
+        node.directives |= directives
+        node.disk.load_ms, node.child_ms = self.load_ms, self.child_ms
+        self.nodes.append(node)
+        return node
+
+    def add_node(self, nodes_conf: str = "") -> Node:
+        """Start a new node in cluster mode. It knows no other node, or those of ``nodes_conf``."""
+        node = self.new_node(cluster_enabled=True)
+        if nodes_conf:
+            node.disk.write(NODES_CONF, nodes_conf.encode())
+        node.start()
+        return node
+
+    def start_cluster(self, masters: int, replicas_each: int) -> None:
+        """Start equal shards, and wait until they serve. The masters come first, then their replicas in turn."""
+        founding.start_cluster(self, [founding.Shape(1 + replicas_each)] * masters)
+
+    def start_servers(self, count: int) -> None:
+        """Start a master without cluster mode and its replicas, and wait until they are in step."""
+        founding.start_servers(self, count)
+
+    def add_clients(self, *workloads: str) -> None:
+        """Start a client of each workload for each slot in use."""
+        self.clients.add(workloads)
+
+    def retire(self, node: Node) -> None:
+        """Switch off a machine that has left the cluster for good. No step and no rule finds it afterwards."""
+        node.kill()
+        for group in (self.nodes, self.away, *self.names.values()):
+            if node in group:
+                group.remove(node)
 
     @property
-    def node_timeout_ms(self) -> int:
-        timeout_ms = self.settings["cluster_node_timeout"]
-        assert isinstance(timeout_ms, int)
-        return timeout_ms
+    def servers(self) -> list[Node]:
+        """All machines that hold data."""
+        return self.nodes + self.followers
 
-    def write_limit_ms(self, server: SimulatedNode) -> int:
-        """Return one and a half node timeouts: a ping leaves within half of one, and is unanswered for a whole one."""
-        return self.node_timeout_ms * 3 // 2 + self.slack_ms
+    @property
+    def machines(self) -> list[Node]:
+        """All machines that a fault can hit."""
+        return [*self.nodes, *self.followers, *self.sentinels]
 
-    def check_old_master(self, server: SimulatedNode, successor: SimulatedServer, replaced_ms: int) -> None:
-        """Fail if ``server`` was replaced because it refused connections, and has had the time to notice that.
+    @property
+    def present(self) -> list[Node]:
+        return [node for node in self.nodes if node not in self.away]
 
-        Such an election comes sooner than a node timeout after the server was cut off. So can one that an operator
-        orders, or one that began before the cut. Only ``write_limit_ms`` holds for those.
-        """
-        isolated_ms = self.isolated_ms(server)
-        if isolated_ms is None or self.checker.had_takeover or self.history.is_forced(successor):
-            return
-        if self.checker.crashed_ms.get(server, 0) <= server.started_ms + self.news_ms:
-            return  # No node has taken this process for crashed.
-        late_ms = self.now_ms - max(replaced_ms, server.resumed_ms)
-        if replaced_ms - (self.now_ms - isolated_ms) < self.node_timeout_ms // 2 and late_ms > self.slack_ms:
-            self.checker.fail(f"{server} refuses connections, was replaced, and accepts a write {late_ms} ms later")
+    def node_at(self, ip: str | None) -> Node | None:
+        """Return the machine with this address."""
+        host = self.network.hosts.get(ip or "")
+        return host if isinstance(host, Node) else None
 
-    def data_age_ms_max(self, server: SimulatedServer) -> int:
-        factor = server.settings.cluster_replica_validity_factor
-        ping_ms = server.settings.repl_ping_replica_period * 1000
-        return factor and ping_ms + (factor + 1) * self.node_timeout_ms + self.load_ms + self.slack_ms
+    def by_id(self, node_id: str) -> Node:
+        """Return the node whose latest process has this id."""
+        return next(node for node in self.nodes if node.in_cluster and node.node_id == node_id)
 
-    def observe(self) -> None:
-        self.checker.note_working_masters(self.nodes)
-        super().observe()
+    def owner_of(self, slot: int) -> Node | None:
+        """Return the node that accepts writes to a slot, or None if there is none or more than one."""
+        serving = [node for node in self.nodes if node.serves(slot)]
+        return serving[0] if len(serving) == 1 else None
 
-    def hears_majority(self, server: SimulatedNode) -> bool:
-        by_id = {node.state.myself.node_id: node for node in self.nodes}
-        heard = 0
-        for peer in server.state.nodes.values():
-            if peer.is_master and peer.slot_count:
-                other = by_id.get(peer.node_id)
-                heard += other is server or (
-                    other is not None and other.is_awake and self.network.passes(other, server)
-                )
-        return heard >= server.state.quorum
+    def shard_of(self, node: Node) -> list[Node]:
+        """Return the nodes that last have replicated the same master as ``node``. Running masters come first."""
+        shard = [other for other in self.nodes if self.judge.roles.are_of_one_shard(node, other)]
+        return sorted(shard, key=lambda other: not other.is_master)
+
+    # -- time -------------------------------------------------------------------------------------------
+
+    @property
+    def now_ms(self) -> int:
+        return self.scheduler.now_ms
+
+    def run(self, duration_ms: int) -> None:
+        """Let time pass."""
+        self.scheduler.run_until(self.now_ms + duration_ms)
+
+    @property
+    def patience_ms(self) -> int:
+        """The usual limit of a wait. It allows for some failed elections, and for some loads."""
+        timeout_ms = 3000 if self.sentinels else int(self.settings["cluster_node_timeout"])
+        return 12_000 + 5 * timeout_ms + 4 * self.load_ms
+
+    def run_until(self, condition: Callable[[], object], limit_ms: int | None = None) -> int:
+        """Let time pass until ``condition`` is true, and return the milliseconds. Fail after ``limit_ms``."""
+        return self.run_while(lambda: not condition(), f"{condition.__name__} is still false", limit_ms)
+
+    def run_while(self, obstacle: Callable[[], object], text: str = "", limit_ms: int | None = None) -> int:
+        """Let time pass while ``obstacle`` returns something. After ``limit_ms``, fail with that or with ``text``."""
+        begin_ms, limit_ms = self.now_ms, self.patience_ms if limit_ms is None else limit_ms
+        while found := obstacle():
+            if self.now_ms - begin_ms >= limit_ms:
+                self.fail(f"after {limit_ms} ms, {text or found}")
+            self.run(POLL_MS)
+        return self.now_ms - begin_ms
+
+    def when(self, condition: Callable[[], object], limit_ms: int, action: Callable[[], None]) -> None:
+        """Run ``action`` after the pass of a node that makes ``condition`` true, or after ``limit_ms``."""
+
+        def end() -> None:
+            if self._waits.pop(end, None) is not None:
+                action()
+
+        self._waits[end] = condition
+        self.scheduler.after(limit_ms, end)
+        self.look_at_waits()
+
+    def look_at_waits(self) -> None:
+        """Plan the actions of :meth:`when` whose conditions are true."""
+        for end, condition in self._waits.items():
+            if condition():
+                self.scheduler.after(0, end)
+
+    # -- faults and their end ---------------------------------------------------------------------------
+
+    def partition(self, side: Iterable[Node], *, one_way: bool = False) -> None:
+        """Cut ``side`` off from all other servers and Sentinels. With ``one_way`` it can still receive."""
+        for one, other in self.pairs_across(list(side)):
+            self.network.cut |= {(one, other)} if one_way else {(one, other), (other, one)}
+
+    def pairs_across(self, side: Sequence[Node]) -> list[tuple[str, str]]:
+        """Return the address of each machine of ``side`` with that of each other machine."""
+        return [(one.ip, other.ip) for one in side for other in self.machines if other not in side]
+
+    def mend_network(self) -> None:
+        """End all partitions, firewalls, delays and losses."""
+        self.judge.poll()
+        network = self.network
+        for barriers in (network.cut, network.rejected, network.closed_ports):
+            barriers.clear()
+        network.delay_ms, network.lost_percent, network.lookup_ms = USUAL_DELAY_MS, 0, 0
+        self.bus.mend()
+        for machine in self.machines:
+            machine.has_lost_proxy = False
+
+    def end_faults(self) -> None:
+        """Mend the network and the disks, and let every process run that is not away."""
+        self.run_while(lambda: self.scripts, "steps in the background go on", 2 * WAIT_MS_MAX)
+        self.mend_network()
+        for machine in self.machines:
+            machine.process.calls_until_crash = None
+            machine.repair_disk()
+            if machine not in self.away:
+                if machine.is_stopped:
+                    self.scheduler.after(10, machine.start_when_down)  # A SIGTERM may wait for the process.
+                machine.resume()
+                machine.start_when_down()
+
+    def is_calm(self) -> bool:
+        """Return whether all present machines run, serve, and agree."""
+        return not calm.unrest(self)
+
+    def calm_down(self, limit_ms: int | None = None) -> int:
+        """Wait until the world is calm, and return the milliseconds."""
+        if remedy := self.remedy:
+            self.remedy = None
+            remedy()
+        return self.run_while(lambda: calm.unrest(self), limit_ms=limit_ms)
+
+    def check(self) -> None:
+        """Require a calm world that shows every item to its client. All windows of loss close then."""
+        self.calm_down()
+        self.judge.calmed()
+        with self.clients.resting():
+            self.run_while(lambda: calm.unrest(self) or calm.lag(self))
+            self.judge.at_rest()
+
+    def heal(self) -> None:
+        """End all faults, and :meth:`check` the world."""
+        self.end_faults()
+        self.check()
+
+    # -- the trace --------------------------------------------------------------------------------------
+
+    def trace(self, who: str, text: str) -> None:
+        """Add a line to the trace."""
+        if self.on_trace is not None:
+            self.on_trace(f"{(self.now_ms - EPOCH_MS) / 1000:9.3f} {who:9} {self.with_names(text)}")
 
     def with_names(self, text: str) -> str:
         """Return ``text`` with ``node3`` in place of the id of that node."""
-        names = {node.node_id: node.name for node in self.nodes if node.server.engine is not None}
-        return _NODE_ID.sub(lambda match: names.get(match[0], match[0]), text)
+        return _ID.sub(self._name_of, text)
 
-    # -- building -----------------------------------------------------------------------------------
+    def _name_of(self, found: re.Match[str]) -> str:
+        if found[0] not in self._names_of_ids:
+            self._names_of_ids |= {node.node_id: node.name for node in self.nodes if node.in_cluster}
+            self._names_of_ids |= {sentinel.run_id: sentinel.name for sentinel in self.sentinels}
+        return self._names_of_ids.get(found[0], found[0])
 
-    def add_node(self, nodes_conf: str = "") -> SimulatedNode:
-        """Add a running node that knows no other node, or those of its ``nodes_conf``."""
-        node = self.node_class(self, len(self.nodes))
-        if nodes_conf:
-            node.disk.write(NODES_CONF, nodes_conf.encode())
-        return self.add(node)
+    def fail(self, text: str) -> NoReturn:
+        """Raise AssertionError with the seed and the time."""
+        self.trace("world", f"FAILURE {text}")
+        raise AssertionError(f"seed {self.seed}, at {(self.now_ms - EPOCH_MS) / 1000:.3f} s: {self.with_names(text)}")
 
-    def add_follower(self, master: SimulatedNode) -> SimulatedServer:
-        """Add a server without cluster mode that replicates ``master``, whatever role that node has later."""
-        index = _FIRST_FOLLOWER + len(self.followers)
-        follower = SimulatedServer(self, index, f"follower{len(self.followers)}")
-        own: Configuration = {"cluster_enabled": False, "cluster_plain_port": 0, "durable_writes": "no"}
-        self.own_settings[index] = own | {"replicaof": f"{master.ip} {PORT}"}
-        self.followers.append(follower)
-        follower.start()
-        return follower
 
-    def create_cluster(self, masters: int, replicas_each: int) -> None:
-        """Make a cluster of all nodes: the first ``masters`` share the slots, the others replicate them in turn."""
-        assert masters * (1 + replicas_each) == len(self.nodes)
-        for index, node in enumerate(self.nodes):
-            node.command("CLUSTER", "SET-CONFIG-EPOCH", index + 1)
-            if index < masters:
-                first, last = index * SLOT_COUNT // masters, (index + 1) * SLOT_COUNT // masters - 1
-                node.command("CLUSTER", "ADDSLOTSRANGE", first, last)
-        for node in self.nodes[1:]:
-            self.meet(node, self.nodes[0])
-        self.run_until(self._all_know_each_other, 20_000)
-        for index, node in enumerate(self.nodes[masters:]):
-            node.replicate(self.nodes[index % masters])
-        self.run_until(self.is_healed, 30_000)
-        self.run_until(self.history.copies_are_equal, 30_000)
-        self.history.run_clients()
-
-    def start_cluster(self, masters: int, replicas_each: int) -> None:
-        """Start nodes whose nodes.conf names them all. This is quicker to simulate than :meth:`create_cluster`."""
-        regular = masters * (1 + replicas_each)
-        nodes = regular + self.spare_replicas
-        state = new_state(new_node_id(self.rng), self.now_ms)
-        everything = [state.myself]
-        for _ in range(nodes - 1):
-            everything.append(Node(new_node_id(self.rng), NodeFlags.MASTER, created_ms=self.now_ms))
-            state.add_node(everything[-1])
-        for index, node in enumerate(everything):
-            node.ip, node.port, node.bus_port = address_of(index), PORT, BUS_PORT
-            if index < masters:
-                node.config_epoch = index + 1
-                first, end = index * SLOT_COUNT // masters, (index + 1) * SLOT_COUNT // masters
-                state.assign_free_range(first, end - 1, node)
-            else:
-                state.turn_into_replica(node)
-                state.set_replica_of(node, everything[index % masters if index < regular else 0])
-        state.current_epoch = masters
-        lines = format_nodes_conf(state).splitlines(keepends=True)
-        lines[0] = lines[0].replace("myself,", "")
-        for index in range(nodes):
-            role = "master" if index < masters else "slave"
-            mine = lines[index].replace(f" {role} ", f" myself,{role} ", 1)
-            self.add_node("".join([*lines[:index], mine, *lines[index + 1 :]]))
-        for _ in range(self.follower_count):
-            self.add_follower(self.nodes[0])
-        self.run_until(self.is_serving, 120_000)
-        self.run_until(self.history.copies_are_equal, 30_000)
-
-    def meet(self, node: SimulatedNode, other: SimulatedNode) -> None:
-        """Send CLUSTER MEET to ``node``."""
-        node.order("CLUSTER", "MEET", other.ip, PORT)
-
-    # -- faults ---------------------------------------------------------------------------------------
-
-    def heal(self) -> None:
-        """End all faults: repair network and disks, and resume or restart every node."""
-        self.mend_network()
-        self.bus.damages_snapshot_to.clear()
-        for node in self.copies():
-            node.process.calls_until_crash = None
-            node.repair_disk()
-            if node.is_stopped:
-                self.scheduler.after(10, node.start_when_down)  # A SIGTERM may wait for it.
-            node.resume()
-            node.start_when_down()
-
-    # -- checks -----------------------------------------------------------------------------------------
-
-    def is_serving(self) -> bool:
-        """Return whether every running node reports ok."""
-        return all(node.state.health is ClusterHealth.OK for node in self.nodes if node.is_running)
-
-    def is_healed(self) -> bool:
-        """Return whether all running nodes report ok, agree on owners, roles and epochs, and await no failover."""
-        running = [node for node in self.nodes if node.is_running]
-        if self.moving_slots or any(node.is_starting or node.server.stopping.is_requested for node in running):
-            return False
-        if any(node.state.manual.end_ms for node in running):
-            return False
-        views = [self._view(node) for node in running]
-        return all(view == views[0] for view in views) and self.is_serving()
-
-    def check_healed(self, limit_ms: int = 60_000) -> int:
-        """Wait until all nodes agree, then check the cluster. Return the milliseconds until they agreed."""
-        took_ms = self.run_until(self.is_healed, limit_ms)
-        self.checker.check_agreement()
-        self.history.is_writing = False
-        # A master whose disk has just been repaired may still resign meanwhile.
-        self.run_until(lambda: self.history.copies_are_equal() and self.is_healed(), limit_ms)
-        self.history.check_copies()
-        self.history.check_end()
-        self.history.is_writing = True
-        return took_ms
-
-    def _all_know_each_other(self) -> bool:
-        ids = {node.state.myself.node_id for node in self.nodes}
-        return all(
-            set(node.state.nodes) == ids and all(peer.is_myself or peer.link for peer in node.state.nodes.values())
-            for node in self.nodes
-        )
-
-    def _view(self, node: SimulatedNode) -> dict[str, object]:
-        return {peer_id: self._view_of(peer) for peer_id, peer in node.state.nodes.items()}
-
-    @staticmethod
-    def _view_of(peer: Node) -> tuple[object, ...]:
-        epoch = peer.config_epoch if peer.is_master else 0
-        return (peer.is_master, peer.master and peer.master.node_id, epoch, bytes(peer.slots), peer.is_fail)
+def close_worlds() -> None:
+    """End the processes of the last world, and so their threads. A new world does that too."""
+    while _OPEN:
+        for host in _OPEN.pop().network.hosts.values():
+            host.process.on_end = lambda: None
+            host.kill()

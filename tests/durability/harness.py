@@ -31,10 +31,10 @@ from cluster.gossip.effects import Send
 from cluster.gossip.messages import Message, MessageType, Module
 from cluster.node.cluster_mode import ClusterAdapter
 from cluster.node.durable.adapter import DurableMode
-from cluster.simulation.swarm.clients.connection import Word
-from cluster.simulation.swarm.machines.node import DIR, PORT, Node
-from cluster.simulation.swarm.world import World
+from cluster.simulation.clients.connection import Word
+from cluster.simulation.machines.node import DIR, PORT, Node
 from cluster.simulation.system.network import Endpoint
+from cluster.simulation.world import World
 from tests.support.simulated import entry, log_key, numbers_on
 from tests.support.wire import encode
 

@@ -9,7 +9,7 @@ import pytest
 
 from cluster.durability.copies import StreamCopies
 from cluster.replication.replica import Announcement, Replica, ReplicaState
-from cluster.simulation.swarm.world import World
+from cluster.simulation.world import World
 
 TIMEOUT_MS = 1000
 

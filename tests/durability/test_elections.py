@@ -8,8 +8,8 @@ from cluster.causes import CLUSTER_STOPPER
 from cluster.durability.records import Kind
 from cluster.gossip import outgoing
 from cluster.gossip.messages import EMPTY, Message, MessageFlags, MessageType
-from cluster.simulation.swarm.machines.node import PORT, Node
-from cluster.simulation.swarm.world import World
+from cluster.simulation.machines.node import PORT, Node
+from cluster.simulation.world import World
 from tests.durability.harness import (
     IN_MEMORY,
     TIMEOUT_MS,

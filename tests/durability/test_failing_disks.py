@@ -13,7 +13,7 @@ from cluster.errors import CommandError
 from cluster.node.durable import disk_watch
 from cluster.persistence import aof_rewrite
 from cluster.persistence.aof_adapter import AofState
-from cluster.simulation.swarm.machines.node import Node
+from cluster.simulation.machines.node import Node
 from cluster.simulation.system.files import SimulatedFiles
 from tests.durability.harness import ShardHarness, adapter_of, force_copies
 from tests.support.simulated import fail_over

@@ -7,7 +7,7 @@ import pytest
 
 from cluster.durability.identities import Identities
 from cluster.replication.replica import Announcement, Replica
-from cluster.simulation.swarm.machines.node import Node
+from cluster.simulation.machines.node import Node
 from tests.durability.harness import ShardHarness, finish_pass
 
 

@@ -12,7 +12,7 @@ import pytest
 from cluster.durability.charters import Charters
 from cluster.durability.engine import HALTED
 from cluster.durability.records import Kind, Memory
-from cluster.simulation.swarm.machines.node import Node
+from cluster.simulation.machines.node import Node
 from tests.durability.harness import ShardHarness, finish_pass
 
 DEFECTS: dict[str, Callable[[Node], None]] = {

@@ -9,7 +9,7 @@ import pytest
 from cluster.durability.election import COMPLAIN_MS
 from cluster.durability.records import Kind, Slots
 from cluster.errors import CommandError
-from cluster.simulation.swarm.machines.node import Node
+from cluster.simulation.machines.node import Node
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import SlotRange
 from tests.durability.harness import TIMEOUT_MS, ShardHarness, replicate_no_one

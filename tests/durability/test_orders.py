@@ -6,7 +6,7 @@ import pytest
 
 from cluster.durability.records import Exile, format_charter
 from cluster.errors import CommandError
-from cluster.simulation.swarm.machines.node import Node
+from cluster.simulation.machines.node import Node
 from tests.durability.harness import TIMEOUT_MS, ShardHarness, set_mode
 from tests.support.simulated import accepts_queries, fail_over
 

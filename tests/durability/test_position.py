@@ -8,7 +8,7 @@ import pytest
 
 from cluster.durability.records import Memory
 from cluster.replication.places import WITHOUT_WRITES, Place
-from cluster.simulation.swarm.machines.node import DIR, NODES_CONF, Node
+from cluster.simulation.machines.node import DIR, NODES_CONF, Node
 from tests.durability.harness import ShardHarness, edit_log, force_copies, set_mode
 from tests.support.wire import encode
 

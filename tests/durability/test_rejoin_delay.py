@@ -6,7 +6,7 @@ import pytest
 
 from cluster.gossip.health import REJOIN_DELAY_MS_MAX, REJOIN_DELAY_MS_MIN
 from cluster.gossip.nodes import ClusterHealth
-from cluster.simulation.swarm.machines.node import Node
+from cluster.simulation.machines.node import Node
 from tests.durability.harness import TIMEOUT_MS, ShardHarness
 from tests.support.simulated import fail_over
 

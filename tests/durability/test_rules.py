@@ -8,8 +8,8 @@ from cluster.durability.held import HeldMessages, Publication
 from cluster.durability.records import Kind, Memory, Slots, format_charter, parse_charter
 from cluster.durability.shard import LEASE_MS, PROMISE_MS
 from cluster.gossip.messages import MessageType
-from cluster.simulation.swarm.machines.node import DIR, Node
-from cluster.simulation.swarm.world import World
+from cluster.simulation.machines.node import DIR, Node
+from cluster.simulation.world import World
 from cluster.slots.ranges import SlotRange
 from tests.durability.harness import IN_MEMORY, SLOT, TIMEOUT_MS, ShardHarness
 from tests.support.simulated import entry, fail_over, meet, replicate

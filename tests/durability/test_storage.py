@@ -9,7 +9,7 @@ import pytest
 
 from cluster.durability.records import Memory
 from cluster.node.durable.adapter import DurableMode
-from cluster.simulation.swarm.machines.node import Node
+from cluster.simulation.machines.node import Node
 from cluster.simulation.system.network import Endpoint
 from tests.durability.harness import Reply, ShardHarness, adapter_of, edit_log
 

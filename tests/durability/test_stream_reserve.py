@@ -6,7 +6,7 @@ import pytest
 
 from cluster.replication import feed
 from cluster.replication.backlog import CHUNK_BYTES, MIN_SIZE_BYTES
-from cluster.simulation.swarm.machines.node import Node
+from cluster.simulation.machines.node import Node
 from tests.durability.harness import ShardHarness
 
 USUAL_BYTES = MIN_SIZE_BYTES + 2 * CHUNK_BYTES

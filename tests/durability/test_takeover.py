@@ -8,7 +8,7 @@ from cluster.durability.lineage import POLL_MS
 from cluster.durability.records import Exile
 from cluster.durability.takeover import HEARING_MS
 from cluster.errors import CommandError
-from cluster.simulation.swarm.machines.node import Node
+from cluster.simulation.machines.node import Node
 from tests.durability.harness import SLOT, TIMEOUT_MS, ShardHarness, force_copies, set_mode
 from tests.durability.test_elections import in_memory, restart, take_epoch
 from tests.support.simulated import entry, fail_over, log_key, meet, numbers_on, replicate

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.gossip.effects import SaveConfig
 from cluster.gossip.messages import MessageType
-from cluster.simulation.swarm.world import World
+from cluster.simulation.world import World
 from tests.support.engines import EngineHarness, logged, node_id, of_kind
 from tests.support.simulated_clusters import given_strangers
 

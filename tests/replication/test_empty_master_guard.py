@@ -10,8 +10,8 @@ import pytest
 
 from cluster.errors import CommandError
 from cluster.replication.empty_master_guard import OFFER_MS, PROTECTION_MS, YIELD_MS, YOUNG_MS
-from cluster.simulation.swarm.machines.node import DIR, PORT, Node
-from cluster.simulation.swarm.world import World
+from cluster.simulation.machines.node import DIR, PORT, Node
+from cluster.simulation.world import World
 from tests.sentinel.stories import (
     CACHE,
     HOST,

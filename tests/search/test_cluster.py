@@ -11,10 +11,10 @@ import pytest
 from cluster.gossip.messages import MessageType
 from cluster.search.cluster import shard
 from cluster.search.cluster.messages import Question
-from cluster.simulation.swarm.clients.connection import Connection, Reply, Word
-from cluster.simulation.swarm.machines.node import PORT, Node
-from cluster.simulation.swarm.story import perform
-from cluster.simulation.swarm.world import World
+from cluster.simulation.clients.connection import Connection, Reply, Word
+from cluster.simulation.machines.node import PORT, Node
+from cluster.simulation.story import perform
+from cluster.simulation.world import World
 from cluster.slots.hashing import key_slot
 
 CREATE: list[Word] = ["FT.CREATE", "i", "PREFIX", 1, "d", "SCHEMA", "n", "NUMERIC", "SORTABLE"]

@@ -11,13 +11,13 @@ from cluster.sentinel import directives
 from cluster.sentinel.effects import Open
 from cluster.sentinel.engine import SentinelEngine
 from cluster.sentinel.state import SentinelState, Timings
-from cluster.simulation.swarm import calm
-from cluster.simulation.swarm.machines import founding
-from cluster.simulation.swarm.machines.node import PORT, Configuration, Node, address_of
-from cluster.simulation.swarm.machines.sentinel import MASTER, Sentinel
-from cluster.simulation.swarm.world import World
+from cluster.simulation import calm
+from cluster.simulation.machines import founding
+from cluster.simulation.machines.node import PORT, Configuration, Node, address_of
+from cluster.simulation.machines.sentinel import MASTER, Sentinel
 from cluster.simulation.system.host import Host
 from cluster.simulation.system.network import Endpoint
+from cluster.simulation.world import World
 
 HOST = address_of(0)
 """The address of the first master."""

@@ -8,9 +8,9 @@ import pytest
 
 from cluster.errors import ConfigError
 from cluster.sentinel import directives
-from cluster.simulation.swarm.machines.sentinel import MASTER
-from cluster.simulation.swarm.story import perform
-from cluster.simulation.swarm.world import World
+from cluster.simulation.machines.sentinel import MASTER
+from cluster.simulation.story import perform
+from cluster.simulation.world import World
 from tests.sentinel.stories import break_link, connections, events, has_new_master, is_master, refresh, started, write
 
 DOWN_AFTER_MS = 4000

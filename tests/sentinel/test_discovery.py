@@ -11,8 +11,8 @@ from cluster.sentinel import directives
 from cluster.sentinel.effects import Close, Event, Request, RequestKind, SaveConfig
 from cluster.sentinel.engine import SentinelEngine
 from cluster.sentinel.state import Connection
-from cluster.simulation.swarm.machines.node import PORT
-from cluster.simulation.swarm.machines.sentinel import MASTER
+from cluster.simulation.machines.node import PORT
+from cluster.simulation.machines.sentinel import MASTER
 from tests.sentinel.stories import HOST, NOW_MS, alone
 
 

@@ -9,10 +9,10 @@ import pytest
 from cluster.errors import CommandError
 from cluster.sentinel.effects import Request, RequestKind, Send
 from cluster.sentinel.state import FailoverState, Flag
-from cluster.simulation.swarm.machines.node import PORT
-from cluster.simulation.swarm.machines.sentinel import MASTER, Sentinel
-from cluster.simulation.swarm.story import perform
-from cluster.simulation.swarm.world import World
+from cluster.simulation.machines.node import PORT
+from cluster.simulation.machines.sentinel import MASTER, Sentinel
+from cluster.simulation.story import perform
+from cluster.simulation.world import World
 from tests.sentinel.stories import (
     HOST,
     LIMIT_MS,

@@ -7,10 +7,10 @@ import functools
 import pytest
 
 from cluster.sentinel import directives
-from cluster.simulation.swarm.machines.node import PORT
-from cluster.simulation.swarm.machines.sentinel import MASTER, SENTINEL_PORT
-from cluster.simulation.swarm.world import World
+from cluster.simulation.machines.node import PORT
+from cluster.simulation.machines.sentinel import MASTER, SENTINEL_PORT
 from cluster.simulation.system.host import Host
+from cluster.simulation.world import World
 from tests.sentinel.stories import LIMIT_MS, SHORT_PERIODS, is_master, names, record_requests, settle, started
 
 ALIAS = "10.9.9.9"

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.simulation.swarm.machines.node import DIR, PORT, Configuration, Node
-from cluster.simulation.swarm.story import perform
-from cluster.simulation.swarm.world import World
+from cluster.simulation.machines.node import DIR, PORT, Configuration, Node
+from cluster.simulation.story import perform
+from cluster.simulation.world import World
 
 pytestmark = pytest.mark.slow
 

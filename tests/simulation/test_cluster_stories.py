@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.simulation.swarm.clients.keys import tag_of
-from cluster.simulation.swarm.machines.node import Node
-from cluster.simulation.swarm.story import perform
-from cluster.simulation.swarm.world import World
+from cluster.simulation.clients.keys import tag_of
+from cluster.simulation.machines.node import Node
+from cluster.simulation.story import perform
 from cluster.simulation.system.scheduler import EPOCH_MS
+from cluster.simulation.world import World
 from cluster.slots.hashing import SLOT_COUNT
 from tests.support.simulated_clusters import (
     TIMEOUT_MS,

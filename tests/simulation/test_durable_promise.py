@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from cluster.durability.orders import Orders
-from cluster.simulation.swarm.draw import Wishes
-from cluster.simulation.swarm.scenarios import SCENARIOS
-from cluster.simulation.swarm.story import perform
-from cluster.simulation.swarm.world import World
+from cluster.simulation.draw import Wishes
+from cluster.simulation.scenarios import SCENARIOS
+from cluster.simulation.story import perform
+from cluster.simulation.world import World
 
 
 def shard(mode: str = "yes", appendfsync: str = "always") -> World:

@@ -8,10 +8,10 @@ from cluster.durability.election import REPEAT_MS
 from cluster.durability.records import Memory
 from cluster.durability.shard import PROMISE_MS
 from cluster.gossip.messages import MessageType
-from cluster.simulation.swarm.clients.connection import Reply
-from cluster.simulation.swarm.machines.node import NODES_CONF
-from cluster.simulation.swarm.story import perform
-from cluster.simulation.swarm.world import World
+from cluster.simulation.clients.connection import Reply
+from cluster.simulation.machines.node import NODES_CONF
+from cluster.simulation.story import perform
+from cluster.simulation.world import World
 
 pytestmark = pytest.mark.slow
 

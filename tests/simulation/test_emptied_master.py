@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from cluster.simulation.swarm.machines.node import DIR, Configuration, Node
-from cluster.simulation.swarm.story import perform
-from cluster.simulation.swarm.world import World
+from cluster.simulation.machines.node import DIR, Configuration, Node
+from cluster.simulation.story import perform
+from cluster.simulation.world import World
 from tests.sentinel.stories import started
 
 pytestmark = pytest.mark.slow

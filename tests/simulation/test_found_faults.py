@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.simulation.swarm.machines.node import NODES_CONF
-from cluster.simulation.swarm.story import Story, steps_in, tell
+from cluster.simulation.machines.node import NODES_CONF
+from cluster.simulation.story import Story, steps_in, tell
 from tests.support.simulated_clusters import given_cluster
 
 pytestmark = pytest.mark.slow

@@ -10,9 +10,9 @@ from cluster.admin.inspection import history_merge
 from cluster.causes import Cause, Loss
 from cluster.history.events import Event, Kind, decode_all
 from cluster.history.observer import party_of
-from cluster.simulation.swarm import calm
-from cluster.simulation.swarm.machines.node import PORT, Node
-from cluster.simulation.swarm.world import World
+from cluster.simulation import calm
+from cluster.simulation.machines.node import PORT, Node
+from cluster.simulation.world import World
 
 pytestmark = pytest.mark.slow
 

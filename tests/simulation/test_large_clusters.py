@@ -13,9 +13,9 @@ from cluster.gossip.nodes import ClusterHealth
 from cluster.gossip.outgoing import PONG_TABLE_NODES_MIN, REPORT_TARGETS
 from cluster.gossip.wire import decode, encode
 from cluster.simulation import scale
+from cluster.simulation.judge.records import inconsistency
 from cluster.simulation.large.node import ThinNode
 from cluster.simulation.large.world import LargeWorld
-from cluster.simulation.swarm.judge.records import inconsistency
 
 NODES = PONG_TABLE_NODES_MIN
 TIMEOUT_MS = 5000

@@ -8,10 +8,10 @@ from cluster.causes import CLUSTER_STOPPER
 from cluster.errors import CommandError
 from cluster.hosts import without_colons
 from cluster.node.forming import LOOKUPS_MAX
-from cluster.simulation.swarm.machines.node import DIR, NODES_CONF, PLAIN_PORT, PORT, Node
-from cluster.simulation.swarm.steps.members import move
-from cluster.simulation.swarm.story import perform
-from cluster.simulation.swarm.world import World
+from cluster.simulation.machines.node import DIR, NODES_CONF, PLAIN_PORT, PORT, Node
+from cluster.simulation.steps.members import move
+from cluster.simulation.story import perform
+from cluster.simulation.world import World
 
 LIMIT_MS = 10_000
 WHOLE = f"expect-whole {LIMIT_MS}; check"

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import attrs
 import pytest
 
-from cluster.simulation.runs import ALL_SCENARIOS
+from cluster.simulation.scenarios import SCENARIOS
 from tests.simulation.mutations import MUTATIONS, ROOT, Mutation
 from tests.simulation.mutations import __main__ as command
 
@@ -26,7 +26,7 @@ def test_the_mutation_changes_one_place_and_leaves_valid_code(mutation: Mutation
 
 
 def test_the_rows_name_scenarios_and_tests_that_exist() -> None:
-    assert {mutation.scenario for mutation in MUTATIONS} <= set(ALL_SCENARIOS)
+    assert {mutation.scenario for mutation in MUTATIONS} <= set(SCENARIOS)
     for file, _, name in (mutation.test.partition("::") for mutation in MUTATIONS if mutation.test):
         assert f"\ndef {name}(" in (ROOT / file).read_text()
 
@@ -49,7 +49,7 @@ def test_a_seed_that_meets_an_undefined_name_has_found_nothing() -> None:
 
 
 def test_a_seed_that_fails_without_the_mutation_has_found_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.simulation.__main__.run", Mock(side_effect=AssertionError))
+    monkeypatch.setattr("cluster.simulation.__main__.tell", Mock(side_effect=AssertionError))
     failure = "seed 987654, scenario random: AssertionError: a write is lost"
 
     assert command.objection(MUTATIONS[0], failure) == "this run fails without the mutation too"

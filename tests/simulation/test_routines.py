@@ -8,8 +8,8 @@ from cluster.failover.lost_data_wait import LostDataWait
 from cluster.gossip.nodes import Condition, Node
 from cluster.node.persistence.snapshots import Snapshots
 from cluster.replication.empty_master_guard import EmptyMasterGuard
-from cluster.simulation.swarm.story import Story, perform, steps_in, tell
-from cluster.simulation.swarm.world import World
+from cluster.simulation.story import Story, perform, steps_in, tell
+from cluster.simulation.world import World
 
 pytestmark = pytest.mark.slow
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.simulation.swarm.clients.connection import Connection, Reply, Word
-from cluster.simulation.swarm.machines.node import PLAIN_PORT, PORT, Node
-from cluster.simulation.swarm.stories.crashes import OUTAGE_MS
-from cluster.simulation.swarm.world import World
+from cluster.simulation.clients.connection import Connection, Reply, Word
+from cluster.simulation.machines.node import PLAIN_PORT, PORT, Node
+from cluster.simulation.stories.crashes import OUTAGE_MS
 from cluster.simulation.system.sockets import SimulatedNetwork
+from cluster.simulation.world import World
 from tests.support.simulated_clusters import given_cluster
 
 pytestmark = pytest.mark.slow

@@ -6,9 +6,9 @@ import pytest
 
 from cluster.errors import CommandError
 from cluster.persistence.aof import SYNC_AHEAD_BYTES
-from cluster.simulation.swarm.clients.connection import Reply, Word
-from cluster.simulation.swarm.machines.node import Node
-from cluster.simulation.swarm.world import World
+from cluster.simulation.clients.connection import Reply, Word
+from cluster.simulation.machines.node import Node
+from cluster.simulation.world import World
 
 STARTED = b"Background append only file rewriting started"
 SCHEDULED = b"Background append only file rewriting scheduled"

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.simulation.swarm.judge.syncs import log_paths
-from cluster.simulation.swarm.story import perform
-from cluster.simulation.swarm.world import World
+from cluster.simulation.judge.syncs import log_paths
+from cluster.simulation.story import perform
+from cluster.simulation.world import World
 
 
 def world_after(steps: str, **settings: int | bool | str) -> World:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.simulation.swarm.machines.node import PORT, Node
-from cluster.simulation.swarm.story import perform
-from cluster.simulation.swarm.world import World
+from cluster.simulation.machines.node import PORT, Node
+from cluster.simulation.story import perform
+from cluster.simulation.world import World
 from tests.support.simulated_clusters import create_cluster
 
 pytestmark = pytest.mark.slow

@@ -8,7 +8,7 @@ from cluster.admin.backups.series import Series
 from cluster.admin.loading.key_loader import KeyLoader
 from cluster.admin.membership import removal
 from cluster.admin.slots import reshard
-from cluster.simulation.swarm.story import Story, steps_in, tell
+from cluster.simulation.story import Story, steps_in, tell
 
 pytestmark = pytest.mark.slow
 

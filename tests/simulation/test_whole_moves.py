@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.simulation.swarm.story import perform
-from cluster.simulation.swarm.world import World
+from cluster.simulation.story import perform
+from cluster.simulation.world import World
 
 pytestmark = pytest.mark.slow
 

@@ -6,8 +6,8 @@ Such a test writes to a *log*: a string to which each write appends its number. 
 from __future__ import annotations
 
 from cluster.gossip.nodes import ClusterHealth
-from cluster.simulation.swarm.clients.keys import tag_of
-from cluster.simulation.swarm.machines.node import PORT, Node
+from cluster.simulation.clients.keys import tag_of
+from cluster.simulation.machines.node import PORT, Node
 
 
 def log_key(slot: int) -> bytes:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from cluster.simulation.swarm.machines.node import PORT, Node
-from cluster.simulation.swarm.world import World
+from cluster.simulation.machines.node import PORT, Node
+from cluster.simulation.world import World
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import lowest_slot
 

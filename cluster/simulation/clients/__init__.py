@@ -1,1 +1,1 @@
-"""The clients of a simulation: their connections, their keys and their requests."""
+"""The simulated applications: their connections, their keys and their requests."""

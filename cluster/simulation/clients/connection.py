@@ -19,13 +19,17 @@ Reply: TypeAlias = Any
 class Connection:
     """A connection to a port of a server, from the server's own machine. No fault of the network can hit it."""
 
-    def __init__(self, host: Host, port: int) -> None:
+    def __init__(self, host: Host, port: int, bytes_per_ms: int = 0) -> None:
+        """Connect. With ``bytes_per_ms``, the client reads slowly."""
+        self._bytes_per_ms, self._is_pausing = bytes_per_ms, False
         self._scheduler = host.scheduler
         self._end = Endpoint(host)
         self._reader = hiredis.Reader()
         self._waiting: deque[tuple[int, Callable[[list[Reply]], None]]] = deque()
         self._replies: list[Reply] = []
         host.network.connect(self._end, LOOPBACK, port)
+        if self._end.is_connecting:  # The machine has no power.
+            self._end.close()
         self._end.watchers[self] = lambda: self._scheduler.guarded(self._read)
 
     @property
@@ -37,7 +41,7 @@ class Connection:
         self._waiting.append((len(requests), on_replies))
         if self.is_open:
             packed = [hiredis.pack_command(tuple(words)) for words in requests]  # type: ignore[arg-type]
-            self._end.write(b"".join(packed))
+            self._end.host.network.send(self._end, b"".join(packed))  # The client has room for all.
         else:
             self._read()
 
@@ -47,13 +51,21 @@ class Connection:
         self._end.close()
 
     def _read(self) -> None:
-        if self._end.received:
-            self._reader.feed(self._end.read(len(self._end.received)))
+        if self._end.received and not self._is_pausing:
+            data = self._end.read(len(self._end.received))
+            self._reader.feed(data)
+            if self._bytes_per_ms:
+                self._is_pausing = True
+                self._scheduler.after(len(data) // self._bytes_per_ms, self._end_pause)
         while self._waiting:
             reply = self._reader.gets()
-            if reply is False and self.is_open:
+            if reply is False and (self.is_open or self._end.received):
                 return
             self._replies.append(ConnectionError("the connection is closed") if reply is False else reply)
             if len(self._replies) == self._waiting[0][0]:
                 replies, self._replies = self._replies, []
                 self._waiting.popleft()[1](replies)
+
+    def _end_pause(self) -> None:
+        self._is_pausing = False
+        self._read()

@@ -18,7 +18,7 @@ from cluster.gossip.risks import my_risk
 from cluster.gossip.state import ClusterState
 from cluster.settings import Settings
 from cluster.simulation.large.node import ThinNode
-from cluster.simulation.swarm.machines.node import BUS_PORT, PORT, address_of
+from cluster.simulation.machines.node import BUS_PORT, PORT, address_of
 from cluster.simulation.system.host import UNIX_OFFSET_MS
 from cluster.simulation.system.scheduler import Scheduler
 from cluster.slots.hashing import SLOT_COUNT

@@ -1,1 +1,1 @@
-"""The simulated network and machines, and the servers that run on them."""
+"""The machines of a simulation: nodes, Sentinels, the tool, and the bus between the nodes."""

@@ -1,4 +1,4 @@
-"""The cluster bus on the simulated network: shows its messages to the checker, and delays or doubles some of them."""
+"""The cluster bus on the simulated network: shows its messages to the judge, and delays or doubles some of them."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from cluster.gossip.handshake import GREETING_BYTES, MAGIC, PROOFS_BYTES
-from cluster.gossip.messages import Message, MessageType
+from cluster.gossip.messages import MessageType
 from cluster.gossip.seal import LENGTH, MAC_BYTES
-from cluster.gossip.wire import FRAME_HEAD, FRAME_TYPE, HEADER_BYTES, SIGNATURE, decode
-from cluster.simulation.machines.node import BUS_PORT, SimulatedNode
+from cluster.gossip.wire import FRAME_HEAD, FRAME_TYPE, HEADER_BYTES, SIGNATURE
+from cluster.simulation.machines.node import BUS_PORT, Node
 from cluster.simulation.system.network import Endpoint
 
 if TYPE_CHECKING:
-    from cluster.simulation.base import AnySimulation
+    from cluster.simulation.world import World
 
 
 class _Records:
@@ -40,7 +40,7 @@ class _Records:
 class Bus:
     """The bus messages of one simulation."""
 
-    def __init__(self, world: AnySimulation) -> None:
+    def __init__(self, world: World) -> None:
         self._world = world
         self.duplicated_percent = 0
         """The share of messages that arrive twice."""
@@ -63,24 +63,29 @@ class Bus:
         Two nodes have two links, one made by each of them. So later messages on one overtake earlier ones on the other.
         """
         self.uneven_ms = late_ms_max
-        for host in self._world.hosts():
+        for host in self._world.nodes:
             for end in host.endpoints:
                 if end.port == BUS_PORT:
                     end.late_ms = self._world.rng.randint(0, late_ms_max)
 
+    def mend(self) -> None:
+        """End all delays, doubles and damages."""
+        self.duplicated_percent, self.late_ms = 0, {}
+        self.damages_snapshot_to.clear()
+        if self.uneven_ms:
+            self.skew(0)
+
     def _show(self, end: Endpoint, data: bytes) -> None:
-        checker = self._world.checker
-        if end.port == BUS_PORT and (end in self._records or data.startswith(MAGIC)):
+        if end.port != BUS_PORT:
+            self._world.judge.on_data(end, data)
+            return
+        if end in self._records or data.startswith(MAGIC):
             data = self._records.setdefault(end, _Records()).contents(data)
         for kind, packet in _packets(end, self._unfinished.pop(end, b"") + data):
-            if kind < 0 and end.port == BUS_PORT:
+            if kind < 0:
                 self._unfinished[end] = packet
-            if kind < 0 or end.peer is None or not isinstance(end.host, SimulatedNode):
-                continue
-            checker.on_packet(end.host, packet)
-            if kind in checker.watched_types and isinstance(message := decode(packet), Message):
-                assert isinstance(end.peer.host, SimulatedNode)
-                checker.on_send(end.host, end.peer.host, message)
+            elif end.peer is not None and isinstance(end.host, Node) and isinstance(end.peer.host, Node):
+                end.host.judge.on_packet(end.host, end.peer.host, kind, packet)
 
     def _tamper(self, end: Endpoint, data: bytes) -> Iterator[tuple[bytes, int]]:
         if self.damages_snapshot_to and end.peer and end.peer.host.ip in self.damages_snapshot_to and b"-bits" in data:

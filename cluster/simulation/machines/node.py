@@ -1,22 +1,318 @@
-"""A simulated server in cluster mode."""
+"""A machine that runs the real node, from its command line to its exit.
+
+Role        Writes the node's configuration, sends it commands, and shows its state and its log to the judge.
+Invariants  No step of the node stands here. The judge may read the node's objects at any time, and changes none.
+"""
 
 from __future__ import annotations
 
-from typing import Final
+import signal
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar, cast
 
+from cluster.durability.engine import Durability
+from cluster.durability.shard import Shard
+from cluster.errors import CommandError
 from cluster.failover.engine import ClusterEngine
-from cluster.failover.operations import FailoverMode
 from cluster.gossip.nodes import BUS_PORT_INCREMENT, ClusterHealth
 from cluster.gossip.state import ClusterState
-from cluster.simulation.machines.server import DIR, PORT, SimulatedServer
+from cluster.node.cluster_mode import ClusterAdapter
+from cluster.node.monitoring.log import NOTICE
+from cluster.node.moves.adapter import MoveAdapter
+from cluster.node.process.start import run_process
+from cluster.node.server import Server
+from cluster.replication.manager import Replication
+from cluster.settings import Settings
+from cluster.simulation.clients.connection import Connection, Reply, Word
+from cluster.simulation.system.host import Host
 
+if TYPE_CHECKING:
+    from cluster.simulation.judge.rule import Rule
+    from cluster.simulation.world import World
+
+Configuration: TypeAlias = dict[str, int | bool | str]
+"""Directives, with ``_`` for ``-`` in their names."""
+
+PORT: Final = 6379
+PLAIN_PORT: Final = 6380
 BUS_PORT: Final = PORT + BUS_PORT_INCREMENT
+DIR: Final = "/data"
 NODES_CONF: Final = f"{DIR}/nodes.conf"
-_OPTIONS: Final = {FailoverMode.NORMAL: (), FailoverMode.FORCE: ("FORCE",), FailoverMode.TAKEOVER: ("TAKEOVER",)}
+CONFIG_PATH: Final = "/etc/redis.conf"
+READY: Final = "Ready to accept connections"
+_RETRY_MS: Final = 1500
+"""A node repeats a failed write to its disk within this time."""
+_Result = TypeVar("_Result")
 
 
-class SimulatedNode(SimulatedServer):
-    """A node of a simulated cluster."""
+def address_of(index: int) -> str:
+    """Return the address of the node with this index."""
+    return f"10.0.{index // 250}.{index % 250 + 1}"
+
+
+def config_text(configuration: Configuration) -> str:
+    """Return the lines of a redis.conf."""
+    words = {True: "yes", False: "no", "": '""'}
+    return "".join(
+        f"{name.replace('_', '-')} {value if type(value) is int else words.get(value, value)}\n"
+        for name, value in configuration.items()
+    )
+
+
+class Node(Host):
+    """A machine with a server, in cluster mode or without it."""
+
+    arguments: tuple[str, ...] = ()
+    """The words of the command line behind the configuration file."""
+
+    def __init__(self, world: World, index: int, name: str = "", ip: str = "") -> None:
+        super().__init__(world.network, name or f"node{index}", ip or address_of(index))
+        self.world, self.index = world, index
+        self.directives: Configuration = {}
+        """The directives in which this machine differs from ``world.settings``. The next start reads changes."""
+        self.server: Server
+        """The server of the latest process, also after its end."""
+        self.log: list[str] = []
+        """The lines of all processes, each behind the world's time."""
+        self.is_starting = False
+        """True while the process loads its own data."""
+        self.has_started = False
+        """True if the latest process has loaded its own data, also after its end."""
+        self.bad_disk_ms = 0
+        """The last time at which the disk was seen full or failing; 0: never."""
+        self.expected_errors = 0
+        """The number of internal errors that faults have caused in the latest process on purpose."""
+        self.has_lost_proxy = False
+        """True while a proxy that all connections pass has ended."""
+        self._slowest_sync_ms = 0
+        self._owes_shutdown = False
+        self._written: Configuration = {}
+        self._idle: dict[int, list[Connection]] = {}
+        self.disk.make_folder(DIR)
+
+    @property
+    def judge(self) -> Rule:
+        """The judge that hears of this machine."""
+        return self.world.judge
+
+    # -- the process ----------------------------------------------------------------------------------
+
+    def start(self) -> None:
+        """Start the process."""
+        self._write_configuration()
+        self.is_starting, self.has_started = True, False
+        self.judge.before_start(self)
+        self.run(lambda: run_process(["redis-cluster-node", CONFIG_PATH, *self.arguments], self._take_server))
+
+    def _write_configuration(self) -> None:
+        """Append the operator's changes to the file, which the node may have rewritten. The last line counts."""
+        wanted = self.world.settings | self.directives
+        if changed := {name: value for name, value in wanted.items() if self._written.get(name) != value}:
+            text = config_text({"save": ""}) * ("save" in changed) + config_text(changed)  # Save points add up.
+            self.disk.write(CONFIG_PATH, (self.disk.read(CONFIG_PATH) or b"") + text.encode())
+            self._written = wanted
+
+    def start_when_down(self) -> None:
+        """Start the process if it is down, or as soon as the shutdown that it has begun is over."""
+        if not self.is_running:
+            self.start()
+        elif self.is_stopping:
+            self.scheduler.after(10, self.start_when_down)
+
+    def shut_down(self) -> None:
+        """Send SIGTERM. The process ends some time later, or refuses."""
+        if self.is_running:
+            self._owes_shutdown = self.is_loading
+            self.process.send_signal(signal.SIGTERM)
+            self.process.run_now()
+
+    def _take_server(self, server: Server) -> None:
+        self.server, self.expected_errors, process = server, 0, self.process
+
+        def on_line(level: int, text: str) -> None:
+            if process.is_alive:
+                self.scheduler.guarded(self._note, level, text)
+
+        server.log.on_line = on_line
+
+    def _note(self, level: int, text: str) -> None:
+        if level >= NOTICE:
+            self.log.append(f"{self.world.now_ms} {text}")
+            self.world.trace(self.name, text)
+        if text == READY:
+            self.is_starting, self.has_started = False, True
+            self.judge.started(self)
+        self.judge.on_log(self, text)
+
+    def process_waits(self) -> None:
+        if self.server.statistics.internal_errors > self.expected_errors:
+            self.world.fail(f"{self} reports an unexpected exception: {self.log[-1]}")
+        if not self.is_starting:
+            self.judge.after_pass(self)
+        self.world.look_at_waits()
+
+    def process_ends(self) -> None:
+        super().process_ends()
+        self.is_starting = self._owes_shutdown = False
+        self.judge.ended(self)
+
+    def cut_power(self) -> None:
+        super().cut_power()
+        self.judge.lost_power(self)
+
+    # -- commands -------------------------------------------------------------------------------------
+
+    def request(self, requests: list[list[Word]], on_replies: Callable[[list[Reply]], None], port: int = 0) -> None:
+        """Send a pipeline from the node's own machine, on a connection that has nothing else to do.
+
+        ``on_replies`` runs at the moment at which the node sends the last reply, or closes the connection.
+        ``port`` is the plain port, or 0 for the usual one.
+        """
+        port = port or self.settings.port
+        idle = self._idle[port] = [connection for connection in self._idle.get(port, ()) if connection.is_open]
+        connection = idle.pop() if idle else Connection(self, port)
+
+        def answered(replies: list[Reply]) -> None:
+            self._idle[port].append(connection)
+            on_replies(replies)
+
+        connection.send(requests, answered)
+
+    def command(self, *words: Word, wait_ms: int = 0) -> Any:
+        """Run a command now. Return its reply, or None if that takes longer than ``wait_ms``. Raises CommandError."""
+        replies: list[Reply] = []
+        self.request([list(words)], replies.extend)
+        self.process.run_now()
+        self.scheduler.raise_failure()
+        if wait_ms and not replies:
+            self.scheduler.run_until(self.world.now_ms + wait_ms, lambda: replies)
+        if replies and isinstance(replies[0], Exception):
+            raise CommandError(str(replies[0]).encode())
+        return replies[0] if replies else None
+
+    def order(self, *words: Word) -> bool:
+        """Run an operator's command if the process listens. Return False if it refuses, which the trace shows."""
+        if not self.is_awake or self.is_starting:
+            return False
+        try:
+            self.command(*words)
+        except CommandError as refusal:
+            self.world.trace(self.name, f"refused: {refusal.message.decode()}")
+            return False
+        return True
+
+    def inside(self, call: Callable[[], _Result]) -> _Result:
+        """Call a function in the event loop of the process, which must be awake. For tests of single rules."""
+        results: list[_Result] = []
+
+        def run() -> None:
+            self.scheduler.guarded(lambda: results.append(call()))
+            self.server.reactor.request_flush()
+
+        self.process.loop.call_soon(run)
+        self.process.run_now()
+        self.scheduler.raise_failure()
+        return results[0]
+
+    # -- the disk -------------------------------------------------------------------------------------
+
+    def repair_disk(self) -> None:
+        """End a failure of the disk, its lack of room and its slowness."""
+        if self.has_bad_disk:
+            self._save_again()
+        self.disk.is_failing, self.disk.free_bytes, self.disk.sync_ms = False, None, 0
+        self.failing_calls.planned.clear()
+
+    def _save_again(self) -> None:
+        """Order BGSAVE soon if the last one has failed. As in Redis, MISCONF lasts until a snapshot succeeds."""
+
+        def look() -> None:
+            is_sound = not self.disk.is_failing and self.disk.free_bytes is None
+            if is_sound and self.is_ready and not self.server.saving.saver.last_bgsave_ok:
+                self.request([["BGSAVE"]], lambda _replies: self._save_again())
+
+        self.scheduler.after(self.child_ms + 100, look)
+
+    @property
+    def has_bad_disk(self) -> bool:
+        """True if the disk is full, fails or is about to fail, or has been so a moment ago."""
+        if self.disk.is_failing or self.disk.free_bytes is not None or self.failing_calls.planned:
+            self.bad_disk_ms = self.world.now_ms
+        self.bad_disk_ms = max(self.bad_disk_ms, self.failing_calls.last_ms)
+        return self.world.now_ms - self.bad_disk_ms <= _RETRY_MS
+
+    @property
+    def slowest_sync_ms(self) -> int:
+        """The longest time that a sync of the disk has been set to take."""
+        self._slowest_sync_ms = max(self._slowest_sync_ms, self.disk.sync_ms)
+        return self._slowest_sync_ms
+
+    def synced_nodes_conf(self) -> str:
+        """Return the content of nodes.conf that surely outlasts a power cut."""
+        return (self.disk.read(NODES_CONF, is_synced=True) or b"").decode()
+
+    # -- the state of any server ----------------------------------------------------------------------
+
+    @property
+    def settings(self) -> Settings:
+        return self.server.settings
+
+    @property
+    def replication(self) -> Replication:
+        return self.server.replication.engine
+
+    @property
+    def is_ready(self) -> bool:
+        """True from the end of the start until the end of the process."""
+        return self.has_started and self.is_running
+
+    @property
+    def is_loading(self) -> bool:
+        """True while clients get LOADING, or no answer yet."""
+        return self.is_starting or self.server.loader.is_loading
+
+    @property
+    def is_stopping(self) -> bool:
+        return self._owes_shutdown or self.server.stopping.is_requested or self.server.stopping.in_progress
+
+    @property
+    def in_cluster(self) -> bool:
+        """True if the latest process has started in cluster mode."""
+        return self.has_started and self.server.engine is not None
+
+    @property
+    def is_master(self) -> bool:
+        if not self.is_ready or self.replication.state.is_replica:
+            return False
+        return not self.in_cluster or self.state.myself.is_master
+
+    @property
+    def master(self) -> Node:
+        """The node that this one replicates, or last has replicated. A master is its own."""
+        return (self.world.node_at(self.replication.state.master_host) if self.has_started else None) or self
+
+    @property
+    def saves_nothing(self) -> bool:
+        """True for a cache: neither an append-only file nor snapshots are configured."""
+        return not self.settings.appendonly and not self.settings.save
+
+    @property
+    def key_count(self) -> int:
+        return sum(map(len, self.server.keyspace.databases))
+
+    def claims(self, slot: int) -> bool:
+        """Return whether this node takes itself for the master of a slot."""
+        return self.is_master and (not self.in_cluster or self.state.owners[slot] is self.state.myself)
+
+    def serves(self, slot: int) -> bool:
+        """Return whether it also accepts requests for that slot."""
+        is_up = not self.in_cluster or self.state.health is ClusterHealth.OK
+        return self.claims(slot) and self.is_awake and not self.is_loading and is_up
+
+    def has_logged(self, text: str) -> bool:
+        return any(text in line for line in self.log)
+
+    # -- the state of a node of a cluster -------------------------------------------------------------
 
     @property
     def engine(self) -> ClusterEngine:
@@ -31,28 +327,32 @@ class SimulatedNode(SimulatedServer):
     def node_id(self) -> str:
         return self.state.myself.node_id
 
-    def process_waits(self) -> None:
-        self.world.clients.split_slots.update(self.state.migrating)
-        super().process_waits()
+    @property
+    def moves(self) -> MoveAdapter:
+        assert self.server.moves is not None
+        return self.server.moves
 
-    def synced_nodes_conf(self) -> str:
-        """Return the content of nodes.conf that surely outlasts a power cut."""
-        return (self.disk.read(NODES_CONF, is_synced=True) or b"").decode()
+    @property
+    def durability(self) -> Durability:
+        """The engine for durable writes, also while they are off."""
+        adapter = cast(ClusterAdapter, self.engine.context.facts).durable
+        assert adapter is not None
+        return adapter.engine
 
-    def serves(self, slot: int) -> bool:
-        return self.is_awake and self.state.owners[slot] is self.state.myself and self.accepts_queries()
+    @property
+    def shard(self) -> Shard:
+        return self.durability.shard
 
-    def accepts_queries(self) -> bool:
-        """Return whether this node is a master that serves its slots."""
-        return self.state.myself.is_master and self.state.health is ClusterHealth.OK and not self.is_loading
+    @property
+    def is_durable(self) -> bool:
+        """True if the latest process takes its shard for durable."""
+        return self.in_cluster and self.shard.is_active
 
-    def fail_over(self, mode: FailoverMode) -> None:
-        self.command("CLUSTER", "FAILOVER", *_OPTIONS[mode])
-        master = self.state.myself.master
-        if not self.has_complete_data and self.state.manual.end_ms and master is not None and not master.is_fail:
-            if any(write.keeper.ip == master.ip for writes in self.world.history.writes.values() for write in writes):
-                self.world.checker.fail(f"{self} accepts the order to replace its master without a complete data set")
+    @property
+    def leads(self) -> bool:
+        """True while the process runs, and is the elected master of its durable shard."""
+        return self.is_running and self.in_cluster and self.shard.leads
 
-    def replicate(self, master: SimulatedServer) -> None:
-        assert isinstance(master, SimulatedNode)
-        self.command("CLUSTER", "REPLICATE", master.node_id)
+    def admits_clients(self) -> bool:
+        """Return whether a durable shard lets a command use data on this node now."""
+        return self.is_awake and not self.is_loading and not self.durability.refusal(self.now_ms)

@@ -7,8 +7,8 @@ from collections.abc import Callable
 
 from cluster.kept_files import KeptFile, State, listed_in
 from cluster.persistence.rdb_entries import EntryParser
-from cluster.simulation.swarm.machines.node import DIR, Configuration, Node
-from cluster.simulation.swarm.world import World
+from cluster.simulation.machines.node import DIR, Configuration, Node
+from cluster.simulation.world import World
 
 LIMIT_MS = 30_000
 SLOT = 3300

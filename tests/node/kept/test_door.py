@@ -7,8 +7,8 @@ import pytest
 from cluster.kept_files import KeptFile, Reason, State
 from cluster.node.kept import folder
 from cluster.node.kept.folder import MARGIN_BYTES, remove
-from cluster.simulation.swarm.machines.node import DIR, PORT, Node
-from cluster.simulation.swarm.machines.tool import contact
+from cluster.simulation.machines.node import DIR, PORT, Node
+from cluster.simulation.machines.tool import contact
 from tests.node.kept.scenes import FILES, FULL_SYNC, SLOT, Scene, kept_by, keys_in, logged, names
 
 both_files = pytest.mark.parametrize("files", FILES)

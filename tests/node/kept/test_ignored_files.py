@@ -23,8 +23,8 @@ from cluster.node.kept.ignored_files import (
     evidence_for_aof,
     evidence_for_snapshot,
 )
-from cluster.simulation.swarm.machines.node import DIR, Node
-from cluster.simulation.swarm.world import World
+from cluster.simulation.machines.node import DIR, Node
+from cluster.simulation.world import World
 from tests.durability.harness import ShardHarness
 from tests.support.servers import OurNode, RealRedis, StartFailure
 

@@ -6,8 +6,8 @@ import pytest
 
 from cluster.kept_files import State
 from cluster.node.kept.origins import RECORD_SUFFIX
-from cluster.simulation.swarm.machines.node import DIR, PORT
-from cluster.simulation.swarm.machines.tool import contact
+from cluster.simulation.machines.node import DIR, PORT
+from cluster.simulation.machines.tool import contact
 from tests.node.kept.scenes import FILES, FULL_SYNC, SLOT, Scene, logged
 from tests.support.simulated import replicate
 

@@ -15,10 +15,10 @@ from cluster.durability.taker_slots import TakerSlots
 from cluster.gossip import outdated_keys
 from cluster.gossip.effects import DeleteKeysInSlots
 from cluster.kept_files import State
-from cluster.simulation.swarm.machines.node import DIR, Node
-from cluster.simulation.swarm.machines.tool import contact
-from cluster.simulation.swarm.story import perform
-from cluster.simulation.swarm.world import World
+from cluster.simulation.machines.node import DIR, Node
+from cluster.simulation.machines.tool import contact
+from cluster.simulation.story import perform
+from cluster.simulation.world import World
 from tests.durability import test_spared_members, test_taker_slots
 from tests.node.kept.scenes import LIMIT_MS, SLOT, Scene, kept_by
 from tests.support.simulated import accepts_queries

@@ -11,12 +11,12 @@ import pytest
 
 from cluster.acl.passwords import hash_password
 from cluster.gossip.messages import MessageType
-from cluster.simulation.swarm.clients.connection import Connection, Reply, Word
-from cluster.simulation.swarm.judge.sharing import USERS_FILE
-from cluster.simulation.swarm.machines.node import NODES_CONF, PLAIN_PORT, PORT, Node
-from cluster.simulation.swarm.steps.sharing import library
-from cluster.simulation.swarm.story import perform
-from cluster.simulation.swarm.world import World
+from cluster.simulation.clients.connection import Connection, Reply, Word
+from cluster.simulation.judge.sharing import USERS_FILE
+from cluster.simulation.machines.node import NODES_CONF, PLAIN_PORT, PORT, Node
+from cluster.simulation.steps.sharing import library
+from cluster.simulation.story import perform
+from cluster.simulation.world import World
 
 FORMER = ["AUTH", "former", "one"]
 

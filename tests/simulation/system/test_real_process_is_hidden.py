@@ -18,8 +18,8 @@ from cluster.machine import MACHINE
 from cluster.machine.process import Platform
 from cluster.node.config import apply_changes
 from cluster.node.metrics.answers import answer
-from cluster.simulation.swarm.machines.node import DIR, PLAIN_PORT
-from cluster.simulation.swarm.world import World
+from cluster.simulation.machines.node import DIR, PLAIN_PORT
+from cluster.simulation.world import World
 
 REPORTS = (
     "INFO everything",

@@ -1,0 +1,102 @@
+"""A calm world: all present machines run, serve, and agree. Each function returns what is still in the way."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from cluster.gossip.nodes import ClusterHealth
+from cluster.simulation.machines.node import Node
+from cluster.simulation.machines.sentinel import Sentinel
+
+if TYPE_CHECKING:
+    from cluster.simulation.world import World
+
+
+def unrest(world: World) -> str:
+    """Return why the world is not calm, or nothing."""
+    if world.scripts:
+        return "steps in the background go on"
+    machines = [machine for machine in world.machines if machine not in world.away]
+    for machine in machines:
+        if not machine.is_ready or machine.is_stopped or machine.is_loading or machine.is_stopping:
+            return f"{machine} does not run"
+    for machine in machines:
+        if reasons := [reason for reason, applies in _troubles_of(world, machine).items() if applies]:
+            return f"{machine} {reasons[0]}"
+    for slot in world.slots:
+        if len(masters := [node for node in world.present if node.claims(slot)]) != 1:
+            return f"slot {slot} has the masters {masters}"
+    views = [_view_of(node) for node in world.present if node.in_cluster]
+    if any(view != views[0] for view in views):
+        return "the nodes disagree about roles or slots"
+    return world.judge.unrest()
+
+
+def lag(world: World) -> str:
+    """Return a replica that is not at its master's place in the stream, or nothing."""
+    replicas = [node for node in world.servers if node not in world.away and node.master not in world.away]
+    return next((f"{node} lags" for node in replicas if place_of(node) != place_of(node.master)), "")
+
+
+def place_of(node: Node) -> tuple[str, int] | None:
+    """Return the replication id and offset, or None while they do not describe the data."""
+    stream = node.replication
+    counts = stream.feed.backlog is not None and (stream.state.link_up or not stream.state.is_replica)
+    return (stream.state.replid, stream.state.master_repl_offset) if counts else None
+
+
+def _troubles_of(world: World, machine: Node) -> dict[str, object]:
+    if isinstance(machine, Sentinel):
+        return _troubles_of_sentinel(world, machine)
+    stream = machine.replication.state
+    is_linked = machine.is_master or (stream.link_up and stream.replid == machine.master.replication.state.replid)
+    is_orphan = machine in world.followers and machine.master in world.away
+    troubles: dict[str, object] = {"has no link to its master": not is_linked and not is_orphan}
+    if machine.in_cluster:
+        troubles |= _troubles_in_cluster(world, machine)
+    if machine.is_durable:
+        troubles |= _troubles_of_member(world, machine)
+    return troubles
+
+
+def _troubles_in_cluster(world: World, node: Node) -> dict[str, object]:
+    state = node.state
+    peers = [state.nodes.get(other.node_id) for other in world.present]
+    wants_durability = state.myself.slot_count and node.settings.durable_writes != "no"
+    return {
+        "is down": state.health is not ClusterHealth.OK,
+        "misses a node": any(peer is None or peer.is_fail or peer.is_pfail for peer in peers),
+        "waits for a failover": state.manual.end_ms,
+        "has an open move": state.moves.moving or node.moves.engine.is_busy,
+        "has not begun durable writes": wants_durability and not node.is_durable,
+    }
+
+
+def _troubles_of_member(world: World, node: Node) -> dict[str, object]:
+    shard = node.shard
+    ids = {other.node_id for other in world.present if other.master is node.master}
+    return {
+        "refuses clients": not node.admits_clients(),
+        "is no full member of its shard": not shard.is_welcome or not shard.has_data,
+        "does not know all members of its shard": not ids <= set(shard.charter.members),
+    }
+
+
+def _troubles_of_sentinel(world: World, sentinel: Sentinel) -> dict[str, object]:
+    watched = sentinel.watched
+    replicas = {replica.address.ip for replica in watched.replicas.values() if replica.is_identified}
+    return {
+        "names a master that is down": watched.is_down or not sentinel.master.is_master,
+        "has not ended a failover": watched.promoted is not None,
+        "misses a replica": any(node.ip not in replicas and node.master is not node for node in world.present),
+    }
+
+
+def _view_of(node: Node) -> dict[str, object]:
+    """Return the masters with their slots, and the master of each replica. A failed or absent one has any role."""
+    absent = [other.ip for other in node.world.away]
+    return {
+        peer.node_id: (peer.master and peer.master.node_id, peer.is_master and peer.config_epoch, peer.slot_bits)
+        for peer in node.state.nodes.values()
+        if peer.slot_count or not (peer.is_fail or peer.is_pfail or peer.ip in absent)
+    }

@@ -1,0 +1,266 @@
+"""The client of one item. In each turn it reads, writes on the same connection, and tells the judge every reply.
+
+Nodes       A client follows redirections, and asks Sentinels. Sometimes it goes to any node that takes itself for the
+            master, so that it also uses a master that is cut off or was replaced.
+Timeouts    A client gives up a read that takes long. It waits for the reply to a write until the connection closes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from random import Random
+from typing import TYPE_CHECKING, Final, TypeAlias
+
+from cluster.simulation.clients.connection import Connection, Reply, Word
+from cluster.simulation.clients.items import Item, Value
+from cluster.simulation.clients.writes import Commands, Turn
+from cluster.simulation.machines.node import PORT, Node
+from cluster.simulation.system.host import UNIX_OFFSET_MS
+from cluster.simulation.tables.workloads import Workload
+
+if TYPE_CHECKING:
+    from cluster.simulation.world import World
+
+REFUSALS: Final = frozenset(
+    [
+        "MOVED",
+        "ASK",
+        "TRYAGAIN",
+        "CLUSTERDOWN",
+        "LOADING",
+        "MISCONF",
+        "NOREPLICAS",
+        "READONLY",
+        "MASTERDOWN",
+        "OOM",
+        "UNBLOCKED",
+    ]
+)
+"""The errors that say that a request has had no effect. Any other error is a failure."""
+RETRY_MS: Final = 250
+READ_TIMEOUT_MS: Final = 600
+WANDERING: Final = 0.3
+"""The share of turns in which a client chooses its node anew."""
+ONLOOKERS: Final = 0.15
+"""The share of writes during which a second client reads the item, from the master or a replica."""
+PINGS: Final = 0.1
+"""The share of writes that a PING follows at once. Its reply needs no majority, and must not release the write's."""
+
+Outcome: TypeAlias = list[Reply] | Exception
+"""The replies to the commands of a request, or its first error."""
+
+
+class Client:
+    """The only writer of one item."""
+
+    def __init__(self, world: World, workload: Workload, item: Item) -> None:
+        self._world, self._judge, self._workload, self.item = world, world.judge.replies, workload, item
+        self._rng = Random(world.rng.getrandbits(64))
+        self.read_ms = 0
+        """The time at which the last successful read was sent."""
+        self.is_busy = False
+        self.last_error = ""
+        self._node, self._port = world.nodes[0], PORT
+        self._connections: dict[tuple[Node, int], Connection] = {}
+        self._durable: set[Connection] = set()
+        """The connections on which a node has accepted CLIENT DURABLE ON."""
+        self._is_asking = False
+        self._turns = self._plans = 0
+        self._wander()
+
+    def wake(self, pause_ms: int = 0) -> None:
+        """Begin the next turn after this pause instead of the planned one, unless a turn is under way."""
+        self._plans += 1
+        plan = self._plans
+
+        def begin() -> None:
+            if plan == self._plans and self._world.clients.is_reading and not self.is_busy:
+                self._read()
+
+        self._world.scheduler.after(pause_ms, begin)
+
+    # -- one turn ---------------------------------------------------------------------------------------
+
+    def _read(self) -> None:
+        if not self._node.is_ready:
+            self._retry(ConnectionError("no connection"))
+            return
+        self._turns += 1
+        turn, sent_ms, was_master = self._turns, self._world.now_ms, self._node.is_master
+        self.is_busy, is_answered = True, False
+
+        def on_outcome(outcome: Outcome) -> None:
+            nonlocal is_answered
+            is_answered = True
+            if isinstance(outcome, Exception):
+                return self._retry(outcome)
+            value = self._workload.value_of(outcome)
+            if not self._node.in_cluster and not (was_master and self._node.is_master):
+                self._judge.shown(self.item, self._node, value, sent_ms)
+                return self._retry(LookupError("a replica's answer"))
+            self._judge.read(self.item, self._master, value, sent_ms)
+            self.read_ms, self.last_error = sent_ms, ""
+            # A slow reader can get its reply after the end of the process.
+            return self._write(value) if self._world.clients.is_writing and self._node.is_ready else self._pause()
+
+        def give_up() -> None:
+            if not is_answered and turn == self._turns:
+                self._connections.pop((self._node, self._port)).close()
+                self._retry(TimeoutError("no answer"))
+
+        self._world.scheduler.after(READ_TIMEOUT_MS + 4 * self._world.network.delay_ms[1], give_up)
+        self._send(_atomic(self._workload.read(self.item.keys[0])), on_outcome)
+
+    def _write(self, value: Value) -> None:
+        master, sent_ms = self._master, self._world.now_ms
+        write = self._workload.write(Turn(self.item.keys[0], value, self._turns, sent_ms + UNIX_OFFSET_MS, self._rng))
+        attempt = self._judge.sent(self.item, master, [*write.passes, write.value], write.on_nothing)
+        outcomes: list[Outcome] = []
+
+        def on_outcome(outcome: Outcome) -> None:
+            outcomes.append(outcome)
+            if write.waiter and len(outcomes) < 2:
+                return None
+            errors = [each for each in outcomes if isinstance(each, Exception)]
+            if not errors:
+                is_left = bool(write.waiter) and [None] in outcomes
+                self._judge.acknowledged_write(attempt, write.passes[-1] if is_left else write.value)
+                return self._confirm() if self._workload.confirmation else self._pause()
+            is_undecided = write.passes or any(isinstance(error, ConnectionError) for error in errors)
+            self._judge.unanswered(attempt) if is_undecided else self._judge.refused(attempt)
+            return self._retry(errors[0])
+
+        def send() -> None:
+            connection = self._send(write.commands if write.passes else _atomic(write.commands), on_outcome)
+            if self._rng.random() < PINGS:
+                connection.send([["PING"]], lambda _replies: None)
+
+        if write.waiter:
+            self._send([list(write.waiter)], on_outcome, self._connect(self._node, self._port))
+            self._world.scheduler.after(0, send)  # The node must accept that connection first, or nothing waits.
+        else:
+            send()
+        if self._rng.random() < ONLOOKERS:
+            self._world.scheduler.after(self._rng.randrange(5), lambda: self._look_on(master))
+
+    def _confirm(self) -> None:
+        master = self._master
+
+        def on_outcome(outcome: Outcome) -> None:
+            if isinstance(outcome, list):
+                self._world.judge.confirmed(self.item, master, outcome[0])
+            self._pause()
+
+        self._send([list(self._workload.confirmation)], on_outcome, self._connections[self._node, self._port])
+
+    def _look_on(self, master: Node) -> None:
+        self.look_at(self._rng.choice([node for node in self._world.nodes if node.master is master] or [master]))
+
+    def look_at(self, node: Node) -> None:
+        """Read the item from any node, as a second client."""
+        if node.is_ready and node.is_awake:
+            connection, sent_ms = self._connect(node, PORT), self._world.now_ms
+
+            def on_outcome(outcome: Outcome) -> None:
+                connection.close()
+                if isinstance(outcome, list):
+                    self._judge.shown(self.item, node, self._workload.value_of(outcome), sent_ms)
+
+            connection.send([["READONLY"]], lambda _replies: None)
+            self._send(_atomic(self._workload.read(self.item.keys[0])), on_outcome, connection)
+
+    def _pause(self) -> None:
+        self.is_busy = self._is_asking = False
+        if self._rng.random() < WANDERING:
+            self._wander()
+        self.wake(self._rng.randint(1, self._world.clients.pause_ms_max))
+
+    # -- nodes and connections --------------------------------------------------------------------------
+
+    @property
+    def _master(self) -> Node:
+        """The node that answers. A plain port passes requests on to the master."""
+        return self._node if self._port == PORT else self._node.master
+
+    def _wander(self) -> None:
+        """Choose a node: one with a plain port, one that a Sentinel names, or one that claims the slot."""
+        world = self._world
+        nodes = [node for node in world.nodes if node.is_ready]
+        plain = [node for node in nodes if node.settings.cluster_plain_port]
+        if plain and self._rng.random() < 0.6:
+            self._node = self._rng.choice(plain)
+            self._port = self._node.settings.cluster_plain_port
+            return
+        if world.sentinels:
+            nodes = [sentinel.master for sentinel in world.sentinels if sentinel.is_awake]
+        else:
+            nodes = [node for node in nodes if node.claims(self.item.slot)]
+        self._node, self._port = self._rng.choice(nodes or [self._node]), PORT
+
+    def _retry(self, error: Exception) -> None:
+        """Follow a redirection at once, or try again later."""
+        kind, *words = str(error).split()
+        named = self._world.node_at(words[-1].partition(":")[0]) if kind in ("MOVED", "ASK") else None
+        is_repeated = self.last_error.startswith(("MOVED", "ASK"))
+        self.is_busy, self._is_asking, self.last_error = False, kind == "ASK", str(error)
+        if named is None or (is_repeated and kind == "MOVED"):
+            self._is_asking = False
+            self._wander()
+            self.wake(RETRY_MS)
+        else:
+            self._node, self._port = named, PORT
+            self.wake(5)
+
+    def _connect(self, node: Node, port: int) -> Connection:
+        connection = Connection(node, port, self._workload.bytes_per_ms)
+        if self.item.database:
+            connection.send([["SELECT", self.item.database]], lambda _replies: None)
+        return connection
+
+    def _ask_for_durability(self, connection: Connection) -> None:
+        """Send CLIENT DURABLE ON before each request until the node accepts it. An ordinary shard refuses."""
+
+        def on_replies(replies: list[Reply]) -> None:
+            if replies == [b"OK"]:
+                self._durable.add(connection)
+
+        if self.item.asks_for_durability and connection not in self._durable:
+            connection.send([["CLIENT", "DURABLE", "ON"]], on_replies)
+
+    def _send(
+        self, commands: Commands, on_outcome: Callable[[Outcome], None], own: Connection | None = None
+    ) -> Connection:
+        """Send a request, on the client's usual connection or on ``own``. Return that connection."""
+        node, key = self._node, (self._node, self._port)
+        if own is None and (key not in self._connections or not self._connections[key].is_open):
+            self._connections[key] = self._connect(*key)
+        is_transaction = commands[0] == ["MULTI"]
+        asking: Commands = [["ASKING"]] * self._is_asking
+
+        def unpack(replies: list[Reply]) -> None:
+            replies = replies[len(asking) :]
+            errors = [reply for reply in replies if isinstance(reply, Exception)]
+            if not errors:
+                on_outcome(replies[-1] if is_transaction else replies)
+            elif isinstance(errors[0], ConnectionError) or _is_refusal(node, str(errors[0])):
+                on_outcome(next((error for error in errors if isinstance(error, ConnectionError)), errors[0]))
+            else:
+                self._world.fail(f"{node} answers {commands[is_transaction][:2]} with {errors[0]}")
+
+        connection = own or self._connections[key]
+        self._ask_for_durability(connection)
+        connection.send(asking + commands, unpack)
+        return connection
+
+
+def _is_refusal(node: Node, error: str) -> bool:
+    """Return whether an error says that the request has had no effect, and whether this node may give it."""
+    if error.startswith("ERR The plain port needs one shard"):  # Only a node that joins or has left may say so.
+        return not node.in_cluster or not node.state.myself.shard_master.slot_count
+    return error.startswith("ERR Function not found") or bool(REFUSALS.intersection(error.split()))
+
+
+def _atomic(commands: Commands) -> Commands:
+    """Return one command as it is, and several as a transaction."""
+    multi: list[Word] = ["MULTI"]
+    return commands if len(commands) == 1 else [multi, *commands, ["EXEC"]]

@@ -1,1 +1,0 @@
-"""The simulation of durable shards: nodes, clients, faults and scenarios."""

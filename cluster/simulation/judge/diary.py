@@ -1,0 +1,152 @@
+"""The states that the data of one server has had, over all its processes.
+
+States      The judge looks after each pass, and one pass can run several writes. So the server may also have had a
+            state *on the way* between two that the diary lists. No state lies on the way to a loaded one.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple, TypeAlias
+
+from cluster.simulation.clients.items import Expiring, Item, Value, with_absence
+from cluster.simulation.machines.node import Node
+
+Versions: TypeAlias = dict[Item, int]
+"""A version of each item. A missing item has the version 0."""
+
+
+class State(NamedTuple):
+    """The data of a server at one moment. A missing item has the value None."""
+
+    values: dict[Item, Value]
+    versions: Versions
+    libraries: frozenset[bytes] = frozenset()
+    sent: Versions | None = None
+    """The latest version of each item that its client had sent by then. None for a state that a load has made."""
+    at_ms: int = 0
+
+
+def libraries_of(node: Node) -> frozenset[bytes]:
+    """Return the sources of the function libraries that come with the data. Shared ones also come over the bus."""
+    return frozenset(node.server.scripting.functions.sources() if node.server.sharing is None else ())
+
+
+class Diary:
+    """The states of one server. The index of a state is its *page*."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self.states = [State({}, {})]
+        self.versions: Versions = {}
+        self.best: Versions = {}
+        """The greatest versions since the server last loaded a data set."""
+        self.is_whole = True
+        """False from a start whose files have promised less than the last process had, until a copy or a write."""
+        self.is_edited = False
+        """True from a start with files that an operator has changed, until a copy or a write."""
+        self.is_replacing = False
+        """True while the server drops its data and loads that of its master."""
+        self._changes: object = None
+
+    @property
+    def last_page(self) -> int:
+        return len(self.states) - 1
+
+    @property
+    def values(self) -> dict[Item, Value]:
+        """The values in memory, at the last look."""
+        return self.states[-1].values
+
+    # -- writing ----------------------------------------------------------------------------------------
+
+    def read_memory(self, *, is_loaded: bool = False) -> None:
+        """Note the present state, if the data may have changed."""
+        node, server = self._node, self._node.server
+        count = server.keyspace.dirty + server.saving.saver.saved_changes
+        changes = count, node.key_count, node.replication.state.master_repl_offset
+        if changes == self._changes and not is_loaded:
+            return
+        self._changes, before, items = changes, self.states[-1], node.world.clients.items
+        values = {item: value for item in items if (value := item.value_on(node)) is not None}
+        for item in items:
+            if (value := values.get(item)) != before.values.get(item):
+                version = item.version_of(value, self.versions.get(item, 0))
+                self.versions = self.versions | {item: version}
+                self.best[item] = max(version, self.best.get(item, 0))
+        sent = None if is_loaded else {item: len(item.history) - 1 for item in items}
+        state = State(values, self.versions, libraries_of(node), sent, node.world.now_ms)
+        if is_loaded or (values, state.libraries, sent) != (before.values, before.libraries, before.sent):
+            self.states.append(state)
+
+    def loaded(self, like: State) -> None:
+        """Note that the server has another data set. A value that has come twice gets its version in ``like``."""
+        self.read_memory(is_loaded=True)
+        items = self._node.world.clients.items
+        self.versions = {item: item.version_of(self.values.get(item), like.versions.get(item, 0)) for item in items}
+        self.states[-1] = self.states[-1]._replace(versions=self.versions)
+        self.best, self.is_replacing = dict(self.versions), False
+
+    def take_over(self, items: list[Item]) -> None:
+        """Forget the earlier values of items whose slot comes from another shard, and may have been here before."""
+        self.read_memory()
+        latest = {item: item.version_of(self.values.get(item), len(item.history) - 1) for item in items}
+        self.versions, self.best = self.versions | latest, self.best | latest
+
+    # -- reading ----------------------------------------------------------------------------------------
+
+    def page_of_write(self, item: Item, sent_ms: int) -> int | None:
+        """Return the page at which the latest write has changed an item, or None if the item shows no such change."""
+        self.read_memory()
+        page, value = self.last_page, self.values.get(item)
+        while self.states[page].sent is not None and self.states[page - 1].values.get(item) == value:
+            page -= 1
+        state = self.states[page]
+        return page if value == item.history[-1] and state.sent is not None and state.at_ms >= sent_ms else None
+
+    def page_of_arrival(self, versions: Versions) -> int:
+        """Return the page from which the present data set has had these versions, or later ones."""
+        self.read_memory()
+        since = {item: with_absence(item.history[version:]) for item, version in versions.items()}
+        page = self.last_page
+        while self.states[page].sent is not None:
+            if any(self.states[page - 1].values.get(item) not in values for item, values in since.items()):
+                break
+            page -= 1
+        return page
+
+    def is_unchanged_since(self, page: int) -> bool:
+        return all(state.values == self.values for state in self.states[page:])
+
+    def find_loaded(self, pages: range) -> int | None:
+        """Return the first of these pages that has the data which a start has loaded, or has it on the way.
+
+        A start deletes the items of other shards, and may drop expired ones.
+        """
+        node, libraries = self._node, libraries_of(self._node)
+        values = {item: item.value_on(node) for item in node.world.clients.items if _is_own(node, item.slot)}
+        unix_ms = node.unix_ns() // 1_000_000
+
+        def is_among(value: Value, known: list[Value]) -> bool:
+            has_expired = any(type(each) is Expiring and each.unix_ms <= unix_ms for each in known)
+            return value in known or (value is None and has_expired)
+
+        for page in pages:
+            after = self.states[page]
+            before = after if page == pages[0] or after.sent is None else self.states[page - 1]
+            has_libraries = node.server.sharing is not None or libraries in (before.libraries, after.libraries)
+            if has_libraries and all(is_among(values[item], _on_the_way(item, before, after)) for item in values):
+                return page
+        return None
+
+
+def _is_own(node: Node, slot: int) -> bool:
+    return not node.in_cluster or node.state.owners[slot] is node.state.myself.shard_master
+
+
+def _on_the_way(item: Item, before: State, after: State) -> list[Value]:
+    """Return the values that an item can have had from one state to the next."""
+    if before is after or after.sent is None:
+        return [after.values.get(item)]
+    first = min(before.versions.get(item, 0), after.versions.get(item, 0))
+    written = item.history[first + 1 : after.sent.get(item, 0) + 1]
+    return with_absence([before.values.get(item), *written, after.values.get(item)])

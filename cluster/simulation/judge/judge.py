@@ -1,0 +1,90 @@
+"""The judge: the list of the rules. It passes each event of rule.py on to the rules that hear it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+from cluster.simulation.judge.copies import Copies
+from cluster.simulation.judge.durable import DurableElections
+from cluster.simulation.judge.elections import Elections
+from cluster.simulation.judge.exits import Exits
+from cluster.simulation.judge.failures import Failures
+from cluster.simulation.judge.files import Files
+from cluster.simulation.judge.indexes import Indexes
+from cluster.simulation.judge.libraries import Libraries
+from cluster.simulation.judge.majorities import Majorities
+from cluster.simulation.judge.members import Members
+from cluster.simulation.judge.moves import Moves
+from cluster.simulation.judge.owners import Owners
+from cluster.simulation.judge.reach import Reach
+from cluster.simulation.judge.records import Records
+from cluster.simulation.judge.replies import Replies
+from cluster.simulation.judge.roles import Roles
+from cluster.simulation.judge.rule import Rule
+from cluster.simulation.judge.sentinels import SentinelElections
+from cluster.simulation.judge.service import Service
+from cluster.simulation.judge.sharing import Sharing
+from cluster.simulation.judge.slot_tables import SlotTables
+from cluster.simulation.judge.stand_ins import StandIns
+from cluster.simulation.judge.streams import Streams
+from cluster.simulation.judge.syncs import Syncs
+from cluster.simulation.judge.takeovers import Takeovers
+from cluster.simulation.judge.trust import Trust
+
+if TYPE_CHECKING:
+    from cluster.simulation.world import World
+
+POLL_MS: Final = 50
+_EVENTS: Final = [name for name in vars(Rule) if not name.startswith("_") and name != "unrest"]
+
+
+class Judge(Rule):
+    """The judge of one world. The rules hear each event in the order in which they stand here."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self.roles = Roles(world)
+        self.files = Files(world)
+        self.replies = Replies(world)
+        self.owners = Owners(world)
+        self.stand_ins = StandIns(world)
+        self.copies = Copies(world)
+        self.streams = Streams(world)
+        self.syncs = Syncs(world)
+        self.trust = Trust(world)
+        self.exits = Exits(world)
+        self.reach = Reach(world)
+        self.service = Service(world)
+        self.failures = Failures(world)
+        self.elections = Elections(world)
+        self.slot_tables = SlotTables(world)
+        self.records = Records(world)
+        self.durable = DurableElections(world)
+        self.majorities = Majorities(world)
+        self.takeovers = Takeovers(world)
+        self.sentinels = SentinelElections(world)
+        self.moves = Moves(world)
+        self.members = Members(world)
+        self.sharing = Sharing(world)
+        self.libraries = Libraries(world)
+        self.indexes = Indexes(world)
+        self._rules = [rule for rule in vars(self).values() if isinstance(rule, Rule)]
+        for event in _EVENTS:
+            setattr(self, event, _to_all([getattr(rule, event) for rule in self._rules if event in vars(type(rule))]))
+        world.scheduler.after(POLL_MS, self._poll_again)
+
+    def unrest(self) -> str:
+        return next(filter(None, (rule.unrest() for rule in self._rules)), "")
+
+    def _poll_again(self) -> None:
+        self.poll()
+        self.world.scheduler.after(POLL_MS, self._poll_again)
+
+
+def _to_all(listeners: list[Callable[..., None]]) -> Callable[..., None]:
+    def tell(*arguments: object) -> None:
+        for listener in listeners:
+            listener(*arguments)
+
+    return tell

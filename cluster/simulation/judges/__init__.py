@@ -1,1 +1,0 @@
-"""The conditions that a run must meet: of the cluster, of its clients' writes and of its replication streams."""

@@ -1,1 +1,0 @@
-"""Clusters that form themselves from ``cluster-members``, while machines fail, lose their disks and move."""

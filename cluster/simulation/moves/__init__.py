@@ -1,1 +1,0 @@
-"""The simulation of whole moves of slots: their adapter, faults and scenarios."""

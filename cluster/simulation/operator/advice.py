@@ -1,0 +1,128 @@
+"""An operator who reads what ``check`` and ``doctor`` print, and does what they advise.
+
+Promise     The advice can be followed, and ends in a calm world. The judge checks that it loses nothing unannounced.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Callable
+from typing import Final
+
+from cluster.simulation import calm
+from cluster.simulation.machines.node import Node
+from cluster.simulation.machines.tool import contact
+from cluster.simulation.steps.flow import Steps
+from cluster.simulation.world import POLL_MS, World
+
+ROUNDS: Final = 5
+SOON_MS: Final = 2500
+"""Beyond two node timeouts, the operator waits so long before each look. A master that has started needs 2 s."""
+
+
+def field_of(node: Node, name: str) -> str:
+    """Return a field of CLUSTER INFO or of INFO, as an operator reads it; or nothing."""
+    text = node.command("CLUSTER", "INFO") if name.startswith(("cluster", "durable")) else node.command("INFO")
+    found = re.search(rf"^{name}:(\S*)", (text or b"").decode(), re.MULTILINE)
+    return found[1] if found else ""
+
+
+def _furthest(members: list[Node]) -> Node:
+    """Return the member with the greatest ``durable_position``. A member without data shows ``none``."""
+    return max(members, key=lambda node: list(map(int, re.findall(r"\d+", field_of(node, "durable_position")))))
+
+
+def _node(world: World, address: str) -> Node:
+    return world.node_at(address.partition(":")[0]) or world.fail(f"the advice names {address}, which is no node")
+
+
+def _run(world: World, words: str) -> None:
+    world.tool.call(*shlex.split(words))
+
+
+def _take_over_in_shard(world: World, address: str) -> None:
+    members = [node for node in world.shard_of(_node(world, address)) if node.is_ready and not node.is_loading]
+    unstopped = [node for node in members if not field_of(node, "durable_stopped")]
+    _furthest(unstopped or members).order("CLUSTER", "FAILOVER", "TAKEOVER")
+
+
+def _take_over(world: World, address: str) -> None:
+    _node(world, address).order("CLUSTER", "FAILOVER", "TAKEOVER")
+
+
+def _replicate(world: World, address: str) -> None:
+    node = _node(world, address)
+    node.order("CLUSTER", "REPLICATE", world.shard_of(node)[0].node_id)
+
+
+def _add_again(world: World, address: str) -> None:
+    node = _node(world, address)
+    master = world.shard_of(node)[0]
+    node.order("CLUSTER", "RESET")
+    world.tool.call("add-node", address, contact(master), "--master-id", master.node_id)
+
+
+_ADVICE: Final[dict[str, Callable[[World, str], None]]] = {
+    # The shards come first, because `fix` refuses while one lacks its majority.
+    r"(\S+) has more data than .*\n.* TAKEOVER to this node": _take_over,
+    r"shard of (\S+) has no majority.*\n.* TAKEOVER to the member with the greatest": _take_over_in_shard,
+    r"(\S+) has stopped after a takeover.*\n.* send it CLUSTER REPLICATE": _replicate,
+    r"(\S+) was removed from .*\n.* send it CLUSTER RESET and add it": _add_again,
+    r"-> redis-cluster-cli (fix .*)": _run,
+    r"-> redis-cluster-cli (copy-config .*)": _run,
+}
+"""The lines of a finding and its advice, and the operator's reaction to the part in brackets."""
+
+
+def follow_advice(world: World) -> bool:
+    """Run ``check`` and ``doctor`` on any node, and follow the first kind of advice. Return False if there is none."""
+    nodes, lines = [node for node in world.present if node.is_ready and node.in_cluster], []
+    for name in ("check", "doctor") if nodes else ():
+        world.tool.call(name, contact(world.rng.choice(nodes)))
+        lines += world.tool.lines
+    for pattern, react in _ADVICE.items():
+        if subjects := dict.fromkeys(re.findall(pattern, "\n".join(lines))):
+            for subject in subjects:
+                react(world, subject)
+            return True
+    return False
+
+
+def _calms_down_soon(world: World) -> bool:
+    end_ms = world.now_ms + SOON_MS + 2 * int(world.settings["cluster_node_timeout"]) + 2 * world.load_ms
+    while calm.unrest(world) and world.now_ms < end_ms:
+        world.run(POLL_MS)
+    return world.is_calm()
+
+
+def repair(world: World) -> None:
+    """End the faults, and follow advice until the world is calm."""
+    world.end_faults()
+    for _ in range(ROUNDS):
+        if _calms_down_soon(world):
+            return
+        follow_advice(world)
+
+
+def take_advice(world: World, _nodes: list[Node]) -> None:
+    """Heal the world. If it does not calm down soon, do what ``check`` and ``doctor`` advise."""
+    repair(world)
+    world.check()
+
+
+def call_operator(world: World, _nodes: list[Node]) -> None:
+    """Let the next wait for a calm world begin with that advice. A blow can take this step in the background."""
+    world.remedy = lambda: repair(world)
+
+
+def examine(world: World, _nodes: list[Node]) -> None:
+    """Heal the world, and follow all advice although the world is calm. ``check`` must then find no error."""
+    take_advice(world, [])
+    if all(follow_advice(world) for _ in range(ROUNDS)):
+        world.fail(f"the advice does not help: {world.tool.lines[-3:]}")
+    if world.tool.call("check", contact(world.rng.choice(world.present))):
+        world.fail(f"check fails in a calm cluster: {world.tool.lines[-3:]}")
+
+
+STEPS: Final[Steps] = {"take-advice": take_advice, "call-operator": call_operator, "examine": examine}

@@ -1,0 +1,221 @@
+"""The jobs ``backup``, ``restore`` and ``import``. A restore and an import use the last backup of the story."""
+
+from __future__ import annotations
+
+import fnmatch
+from collections.abc import Iterator
+from typing import Final
+
+from cluster.admin.loading.restore_plan import UNCHANGED
+from cluster.simulation.clients.items import Item, Value, together
+from cluster.simulation.judge.texts import short
+from cluster.simulation.machines.node import Node
+from cluster.simulation.machines.outsider import Outsider
+from cluster.simulation.machines.tool import RUN_MS_MAX, contact
+from cluster.simulation.operator.job import Job, Words, ballast_in, importers_of, owner_of
+from cluster.simulation.operator.loading import (
+    Content,
+    Load,
+    changes_in,
+    content_of,
+    keys_of,
+    may_vanish,
+    or_vanished,
+)
+from cluster.simulation.steps.flow import PATIENCE_MS, Steps, Wait
+from cluster.simulation.world import World
+
+SERIES: Final = "/backups"
+"""The folder of ``backup --keep``."""
+
+
+def _exists(world: World, folder: str) -> bool:
+    return world.tool.disk.read(f"{folder}/manifest.json") is not None
+
+
+def _servers_with(world: World, folder: str, count: int) -> list[Outsider]:
+    """Restore a backup into a new single server, or into a new cluster of ``count`` masters."""
+    servers, tool = [Outsider(world, in_cluster=count > 1) for _ in range(count)], world.tool.beside()
+    if count > 1 and tool.call("create", *map(contact, servers)):
+        world.fail(f"create fails: {tool.lines[-3:]}")
+    if tool.call("restore", contact(servers[0]), folder):
+        world.fail(f"the backup {folder} cannot be restored: {tool.lines[-3:]}")
+    return servers
+
+
+class Backup(Job):
+    """``backup``. The folder must outlast a power cut, and must hold one moment of the run."""
+
+    busy_ms, pause_ms_max = 100, 20
+    """Clients write very often, so that snapshots of different moments show."""
+
+    def __init__(self, world: World, options: Words) -> None:
+        super().__init__(world)
+        self._options, self._folder = options, ""
+        self._moments: list[dict[Item, list[Value]]] = []
+        self._changes: object = None
+        self._ballast: set[Item] | None = None
+
+    def words(self) -> Words:
+        self._folder = SERIES if "--keep" in self._options else f"/backup-{self.world.now_ms}"
+        self._moments, self._changes = [], None
+        return "backup", self.contact(), self._folder, *self._options
+
+    def watch(self) -> None:
+        if (changes := changes_in(self.world)) != self._changes:
+            self._changes = changes
+            self._moments.append({item: self._present_values(item) for item in self.world.clients.items})
+
+    def _present_values(self, item: Item) -> list[Value]:
+        """Return the item's value on its rightful master, and on others that take themselves for that."""
+        world, files = self.world, self.world.judge.files
+        holders = [owner_of(world, item.slot), *importers_of(world, item.slot)]
+        copies = zip(*(keys_of(item, files[node].values.get(item)) for node in holders), strict=True)
+        whole = together([next((value for value in values if value is not None), None) for values in copies])
+        return [whole, *(files[node].values.get(item) for node in world.nodes if node.claims(item.slot))]
+
+    def has_succeeded(self) -> bool:
+        """Count a backup that has only spared fuller ones."""
+        return self.tool.status == 0 or (self.tool.status == 1 and self.tool.has_printed("The new backup is saved"))
+
+    def ended(self, *, has_succeeded: bool) -> None:
+        world, disk = self.world, self.tool.disk
+        if not has_succeeded:
+            if self.tool.status == 1 and _exists(world, self._folder) and not self.tool.has_printed("not all users"):
+                world.fail(f"backup has failed, and has left {self._folder}")
+            return
+        disk.lose_power()
+        if self._folder == SERIES:
+            self._folder += "/" + max((name for name in disk.find(SERIES).names if name.endswith("Z")), default="")
+        if not _exists(world, self._folder):
+            world.fail(f"{self._folder} is gone after a power cut")
+        self._ballast = ballast_in(world) if self.is_undisturbed() else None
+
+    def carry_out(self) -> None:
+        super().carry_out()
+        (server,) = _servers_with(self.world, self._folder, 1)
+        content = content_of(self.world, [server])
+        server.kill()
+        if misfit := min((self._misfits(content, moment) for moment in self._moments), key=len):
+            self.world.fail(f"the backup holds no moment of its run. At the nearest one, {misfit[0]}")
+        if self._ballast is not None and self._ballast != {item for item in self.tool.ballast if content[item]}:
+            self.world.fail("the backup has other ballast than the masters")
+        self.tool.last_backup = self._folder, content
+
+    def _misfits(self, content: Content, moment: dict[Item, list[Value]]) -> list[str]:
+        return [
+            f"{item} was {short(values[0])}, and not {short(content[item])}"
+            for item, values in moment.items()
+            if content[item] not in or_vanished(self.world, values)
+        ]
+
+
+class Restore(Load):
+    """``restore`` of a folder or a file, with ``--replace``, ``--overwrite``, ``--missing`` or none of them."""
+
+    first_write = ">>> Restoring to"
+
+    def __init__(self, world: World, path: str, content: Content, options: Words) -> None:
+        super().__init__(world, content, str(options[0]) if options else "--replace")
+        self._path, self._options = path, options
+
+    def words(self) -> Words:
+        self.begin()
+        return "restore", self.contact(), self._path, *self._options
+
+    def has_succeeded(self) -> bool:
+        """Count a restore that has only left out the check of absent nodes."""
+        left_out = [line for line in self.tool.lines if "Left out:" in line]
+        is_absent = [any(f"node {contact(node)}:" in line for node in self.world.away) for line in left_out]
+        return self.tool.status == 0 or (self.tool.has_printed("[ERR] Restored") and all(is_absent))
+
+    def is_rightly_refused(self) -> bool:
+        is_empty = all(value is None or may_vanish(self.world, value) for value in self.content.values())
+        has_reason = not self._options or is_empty or self.tool.has_printed("maxmemory")
+        return has_reason and self.tool.has_printed(UNCHANGED)
+
+
+def restore(world: World, _nodes: list[Node], rule: str = "", part: str = "all") -> None:
+    """Restore ``all`` keys of the last backup, those that ``--match`` a pattern, or those of some ``--slots``."""
+    if world.tool.last_backup is None:
+        return
+    folder, saved = world.tool.last_backup
+    content: Content = {item: saved.get(item) for item in (*world.clients.items, *world.tool.ballast)}
+    options: list[str | int] = [rule] if rule else []
+    sample = world.rng.choice(world.clients.items)
+    if part == "--match":
+        tag, _, name = str(sample).partition("}")
+        pattern = world.rng.choice((f"{tag}}}*", f"*}}{name}*", f"{sample}*"))
+        options += [part, pattern]
+        content = {item: value for item, value in content.items() if fnmatch.fnmatchcase(str(item), pattern)}
+    elif part == "--slots":
+        options += [part, sample.slot]
+        content = {item: value for item, value in content.items() if item.slot == sample.slot}
+    Restore(world, folder, content, options).carry_out()
+
+
+def cron_backup(world: World, _nodes: list[Node], text: str) -> Iterator[Wait]:
+    """Let a restore stand still after it has printed a text, while cron runs ``backup --keep 1`` on its machine."""
+    tool = world.tool
+    yield Wait(PATIENCE_MS, lambda: tool.is_running and tool.has_printed("Keys: ") and tool.has_printed(text))
+    if tool.is_running and tool.has_printed("Keys: ") and tool.last_backup is not None:
+        tool.stop()
+        cron = tool.beside()
+        cron.start("backup", contact(owner_of(world, world.slots[0])), SERIES, "--keep", 1)
+        yield Wait(RUN_MS_MAX, lambda: not cron.is_running)
+        tool.resume()
+        if not _exists(world, tool.last_backup[0]):
+            world.fail(f"backup --keep has deleted {tool.last_backup[0]}, which a restore is using")
+
+
+class Import(Load):
+    """``import`` from other servers. Without ``--copy``, a key leaves its source only after it has arrived."""
+
+    def __init__(self, world: World, sources: list[Outsider], options: Words) -> None:
+        super().__init__(world, {}, "--overwrite" if "--replace" in options else "--missing")
+        self._sources, self._options = sources, options
+
+    def words(self) -> Words:
+        self.content = content_of(self.world, self._sources)
+        self.begin()
+        databases = ["--all-databases"] * any(item.database for item in self.content)
+        return "import", self.contact(), "--from", contact(self._sources[0]), *databases, *self._options
+
+    def is_rightly_refused(self) -> bool:
+        return "--replace" not in self._options and self.tool.has_printed("The target has another value")
+
+    def ended(self, *, has_succeeded: bool) -> None:
+        left = content_of(self.world, self._sources)
+        for item, value in self.content.items():
+            if not may_vanish(self.world, value):
+                self._check_source(item, value, left[item])
+        super().ended(has_succeeded=has_succeeded)
+
+    def _check_source(self, item: Item, before: Value, left: Value) -> None:
+        world, copies = self.world, "--copy" in self._options
+        if left != before and copies:
+            world.fail(f"import --copy has changed {item} at the source")
+        if left is not None and not copies and self.tool.status == 0:
+            world.fail(f"import has succeeded, but {item} is still at the source")
+        if left != before and self.is_undisturbed():
+            there = keys_of(item, item.value_on(owner_of(world, item.slot)))
+            for old, kept, new in zip(keys_of(item, before), keys_of(item, left), there, strict=True):
+                if old not in (kept, new):
+                    world.fail(f"import has deleted {item} at the source, and the target has {short(new)}")
+
+
+def import_backup(world: World, _nodes: list[Node], count: int, *options: str) -> None:
+    """Import the data of the last backup from a single server, or from a cluster of ``count`` masters."""
+    if world.tool.last_backup is not None:
+        sources = _servers_with(world, world.tool.last_backup[0], count)
+        Import(world, sources, [option for option in options if option]).carry_out()
+        for server in sources:
+            server.kill()
+
+
+STEPS: Final[Steps] = {
+    "backup": lambda world, _nodes, *options: Backup(world, options).carry_out(),
+    "restore": restore,
+    "cron-backup": cron_backup,
+    "import": import_backup,
+}

@@ -1,0 +1,155 @@
+"""The base of the jobs that write keys: a restore, an import, and the writing back of lost writes.
+
+Clients     They rest during a run, as the pages say. Afterwards they read every item.
+Success     Each chosen item has exactly the value that the command's rule gives it. It has *arrived* as soon as its
+            master and the linked replicas have that value. Only a window that opens later can take it away.
+Failure     Each key of a chosen item has its own value or the new one, or is deleted if the command deletes. After
+            "Nothing was changed", it has its own. The judge lets no other item change in any case.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Iterable
+from typing import Final, TypeAlias
+
+from cluster.admin.loading.restore_plan import UNCHANGED
+from cluster.simulation.clients.items import Expiring, Item, Value, together
+from cluster.simulation.judge.texts import short
+from cluster.simulation.machines.node import Node
+from cluster.simulation.operator.job import Job, owner_of
+from cluster.simulation.system.host import UNIX_OFFSET_MS
+from cluster.simulation.world import World
+
+Content: TypeAlias = dict[Item, Value]
+"""The values in a file or on another server, those of the ballast included."""
+KeyRule: TypeAlias = Callable[[Value, Value], Value]
+
+RULES: Final[dict[str, KeyRule]] = {
+    "--replace": lambda _own, new: new,
+    "--overwrite": lambda own, new: own if new is None else new,
+    "--missing": lambda own, new: new if own is None else own,
+}
+"""The value of a key after a restore, from the target's own value and the new one."""
+_SOON_MS: Final = 60_000
+"""An expiry time within this time may have come on some clock."""
+
+
+def keys_of(item: Item, value: Value) -> tuple[Value, ...]:
+    """Return the value of each key of an item."""
+    return (value,) * len(item.keys) if value is None or len(item.keys) == 1 else tuple(value)
+
+
+def may_vanish(world: World, value: Value) -> bool:
+    """Return whether a value can expire soon, or be evicted."""
+    is_soon = type(value) is Expiring and value.unix_ms < UNIX_OFFSET_MS + world.now_ms + _SOON_MS
+    return is_soon or (type(value) is Expiring and "maxmemory" in world.settings)
+
+
+def or_vanished(world: World, values: Iterable[Value]) -> list[Value]:
+    """Return the values, and None if one of them may vanish."""
+    values = list(values)
+    return [*values, None] if any(may_vanish(world, value) for value in values) else values
+
+
+def _distinct(values: Iterable[Value]) -> list[Value]:
+    """Drop repeated objects. Equality does not serve, because a value that the server chooses equals many others."""
+    return list({id(value): value for value in values}.values())
+
+
+def content_of(world: World, servers: Iterable[Node]) -> Content:
+    """Return the items and the ballast on some masters."""
+    content: Content = dict.fromkeys([*world.clients.items, *world.tool.ballast])
+    for server in servers:
+        content |= {item: value for item in content if (value := item.value_on(server)) is not None}
+    return content
+
+
+def changes_in(world: World) -> object:
+    """Return something cheap that differs after each change of an item or of an owner."""
+    return [world.judge.files[node].versions for node in world.nodes], dict(world.judge.owners.of)
+
+
+class Load(Job):
+    """A command that writes ``content`` by one of the RULES. Its :meth:`words` calls :meth:`begin`."""
+
+    first_write = ""
+    """A text that the command prints before it writes the new values."""
+
+    def __init__(self, world: World, content: Content, rule: str) -> None:
+        super().__init__(world)
+        self.content, self.rule = content, rule
+        self.arrived: set[Item] = set()
+        self._on_the_way: dict[Item, list[Value]] = {}
+        self._changes: object = None
+
+    def _finals(self, item: Item) -> list[Value]:
+        """Return the values that the command may give an item."""
+        world, rule = self.world, RULES[self.rule]
+        pairs = itertools.product(
+            or_vanished(world, world.judge.replies.possible(item)), or_vanished(world, [self.content[item]])[::-1]
+        )
+        return _distinct(together(list(map(rule, keys_of(item, own), keys_of(item, new)))) for own, new in pairs)
+
+    def _passes(self, item: Item) -> list[Value]:
+        """Return the values that an item can have during the command, the final ones last."""
+        finals = self._finals(item)
+        ends = [*self.world.judge.replies.possible(item), *[None] * (self.rule == "--replace"), *finals]
+        choices = zip(*(keys_of(item, value) for value in ends), strict=True)
+        mixes = [together(list(keys)) for keys in itertools.product(*map(_distinct, choices))]
+        return [value for value in mixes if value not in finals] + finals
+
+    def run(self) -> bool:
+        with self.world.clients.stopped():
+            has_succeeded = super().run()
+            if self.is_troubled:
+                self.world.end_faults()
+                self.world.calm_down()
+        return has_succeeded
+
+    def begin(self) -> None:
+        """Note the values that nodes can have from now on."""
+        chosen = [item for item in self.world.clients.items if item in self.content]
+        self._on_the_way, self.arrived = {item: self._passes(item) for item in chosen}, set()
+        for item, values in self._on_the_way.items():
+            for value in values:
+                item.note(value)
+
+    def watch(self) -> None:
+        changes = changes_in(self.world), len(self.tool.lines)
+        if changes != self._changes and self.tool.has_printed(self.first_write):
+            self._changes = changes
+            for item in self._on_the_way:
+                if item not in self.arrived and self._has_arrived(item):
+                    self._expect(item)
+
+    def _has_arrived(self, item: Item) -> bool:
+        world, master = self.world, owner_of(self.world, item.slot)
+        replicas = [node for node in world.nodes if node.is_ready and node.master is master is not node]
+        linked = [node for node in replicas if node.is_awake and node.replication.state.link_up]
+        finals = self._finals(item)
+        lasting = [value for value in finals if value is not None] or finals
+        return master.is_master and all(
+            world.judge.files[node].values.get(item) in lasting for node in (master, *linked)
+        )
+
+    def _expect(self, item: Item) -> None:
+        self.arrived.add(item)
+        self.world.judge.replies.expect(item, self._finals(item))
+
+    def ended(self, *, has_succeeded: bool) -> None:
+        world, replies = self.world, self.world.judge.replies
+        for item, values in self._on_the_way.items():
+            if has_succeeded:
+                if item not in self.arrived:
+                    self._expect(item)
+                master, wanted = owner_of(world, item.slot), or_vanished(world, replies.possible(item))
+                if self.has_stayed_up(master) and master.claims(item.slot) and item.value_on(master) not in wanted:
+                    found = short(item.value_on(master))
+                    world.fail(f"the tool has succeeded, but {master} has {item} as {found}, not in {short(wanted)}")
+            elif not self.tool.has_printed(UNCHANGED) and (item not in self.arrived or self.rule == "--replace"):
+                replies.allow(item, values)
+
+    def expected_ballast(self, before: set[Item]) -> set[Item]:
+        rule, chosen = RULES[self.rule], self.content.keys() & self.world.tool.ballast
+        return before - chosen | {item for item in chosen if rule(item in before or None, self.content[item])}

@@ -1,0 +1,195 @@
+"""The jobs that form a cluster, and that add, move, remove or replace its nodes.
+
+Names       A step gives the name ``newcomer`` to the node that it adds.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.placement import master_count
+from cluster.simulation import calm
+from cluster.simulation.machines.node import Node
+from cluster.simulation.machines.tool import contact
+from cluster.simulation.operator.job import Job, Words, master_of
+from cluster.simulation.steps.flow import Steps
+from cluster.simulation.world import POLL_MS, World
+from cluster.slots.hashing import SLOT_COUNT
+
+
+def _start_empty(world: World, **directives: int | bool | str) -> Node:
+    node = world.new_node(**{"cluster_enabled": True, **directives})
+    node.start()
+    world.run_until(lambda: node.has_started or not node.is_running)
+    world.names["newcomer"] = [node]
+    return node
+
+
+def _has_slots(node: Node) -> bool:
+    return node.is_master and node.state.myself.slot_count > 0
+
+
+def _knowers(nodes: list[Node], node_id: str) -> list[Node]:
+    return [node for node in nodes if node.in_cluster and node.node_id != node_id and node_id in node.state.nodes]
+
+
+class Change(Job):
+    """A job with *guests*: nodes that join or leave. A failed run leaves them halfway, and no calm world needs them."""
+
+    def __init__(self, world: World, *guests: Node) -> None:
+        super().__init__(world)
+        self._guests = [node for node in guests if node not in world.away]
+        self._is_recovering = False
+
+    def recover(self) -> None:
+        self.world.end_faults()
+        self._is_recovering = True
+        self._sort_guests()
+        self.world.heal()
+        self._is_recovering = False
+        self._sort_guests()
+
+    def _sort_guests(self) -> None:
+        """Count the guests without slots as away, for as long as the cluster recovers."""
+        world = self.world
+        halfway = [node for node in self._guests if self._is_recovering and node in world.nodes]
+        world.away[:] = [node for node in world.away if node not in self._guests]
+        world.away += [node for node in halfway if not _has_slots(node)]
+        if self._is_recovering:
+            world.scheduler.after(POLL_MS, lambda: self._is_recovering and self._sort_guests())
+
+
+class Join(Change):
+    """``add-node`` or ``meet`` for an empty node, or ``replicate``. With ``peer``, the node joins that one's shard."""
+
+    def __init__(self, world: World, node: Node, peer: Node | None, command: str) -> None:
+        super().__init__(world, node)
+        self._node, self._peer, self._command = node, peer, command
+
+    def words(self) -> Words:
+        """Return the command. As redis-cli, ``add-node`` adds no node twice, so another command does the rest."""
+        node, other = self._node, self.contact(self._node)
+        role = ("--master-id", master_of(self.world, self._peer).node_id) if self._peer else ()
+        if self._command == "add-node" and not (node.has_started and len(node.state.nodes) > 1):
+            return "add-node", contact(node), other, *role
+        return ("replicate", contact(node), role[1]) if role else ("meet", other, contact(node))
+
+    def is_rightly_refused(self) -> bool:
+        return _has_slots(self._node)  # A failover has come between.
+
+    def missing(self, nodes: list[Node]) -> str:
+        node = self._node
+        if node not in nodes or not self.is_undisturbed():
+            return ""
+        if not _knowers(nodes, node.node_id):
+            return f"no node knows {node}"
+        is_elsewhere = self._peer is not None and node not in self.world.shard_of(self._peer)
+        return f"{node} is not in the shard of {self._peer}" if is_elsewhere else ""
+
+
+def add_node(world: World, nodes: list[Node], command: str = "add-node") -> None:
+    """Add a replica to the shard of a node, or without a node an empty master. ``meet`` does that in two commands."""
+    peer = nodes[0] if nodes else None
+    node = _start_empty(world, **peer.directives if peer else {"durable_writes": "no"})
+    if command == "meet":
+        Join(world, node, None, command).carry_out()
+    if command != "meet" or peer is not None:
+        Join(world, node, peer, command).carry_out()
+
+
+def replicate(world: World, nodes: list[Node]) -> None:
+    """Make the first node a replica in the shard of the second one, unless it has become a master."""
+    if len(nodes) == 2:
+        Join(world, nodes[0], nodes[1], "replicate").carry_out()
+
+
+class Removal(Change):
+    """A job after which no node knows ``old``. The operator then switches that machine off."""
+
+    def __init__(self, world: World, old: Node, *others: Node) -> None:
+        super().__init__(world, old, *others)
+        self._old, self._old_id = old, old.node_id
+
+    def ended(self, *, has_succeeded: bool) -> None:
+        if has_succeeded:
+            self.world.retire(self._old)
+
+    def missing(self, nodes: list[Node]) -> str:
+        """Name the nodes that know the old one. The tool may warn that it has not told a failed node."""
+        told = [node for node in nodes if not self.tool.has_printed(f"Node {contact(node)} has failed")]
+        knowers = _knowers(told if self.is_troubled else nodes, self._old_id)
+        return f"{knowers} still know {self._old}" if knowers else ""
+
+    def _removal(self, *options: int | str) -> Words:
+        """Return the words of ``del-node``, or nothing if no node knows the old one."""
+        if knowers := _knowers(self.world.present, self._old_id):
+            return "del-node", contact(self.world.rng.choice(knowers)), self._old_id, *options
+        self.world.retire(self._old)
+        return ()
+
+
+class DelNode(Removal):
+    """``del-node``, as the page "Remove a node" has it."""
+
+    def __init__(self, world: World, old: Node, options: Words) -> None:
+        super().__init__(world, old)
+        self._options = options
+
+    def words(self) -> Words:
+        world, old = self.world, self._old
+        heirs = [node for node in world.present if node.master is old is not node]
+        if _has_slots(old) and heirs and "--move-slots" not in self._options:
+            heirs[0].order("CLUSTER", "FAILOVER")
+            world.run_while(lambda: _has_slots(old) or calm.unrest(world), f"{old} is no replica")
+        return self._removal(*self._options)
+
+
+class HandOver(Removal):
+    """``hand-over`` of one node."""
+
+    def __init__(self, world: World, old: Node, new: Node) -> None:
+        super().__init__(world, old, new)
+        self._new = new
+
+    def words(self) -> Words:
+        is_begun = self._old in self.world.nodes and _knowers(self.world.present, self._old_id)
+        pair = f"{contact(self._old)}={contact(self._new)}"
+        options = ["--allow-differences"] * bool(self._old.settings.shares_users)  # They come when the node joins.
+        return ("hand-over", self.contact(self._old, self._new), pair, *options) if is_begun else self._removal()
+
+    def ended(self, *, has_succeeded: bool) -> None:
+        if has_succeeded and not self.world.judge.roles.are_of_one_shard(self._old, self._new):
+            self.world.fail(f"hand-over has succeeded, but {self._new} is not in the shard of {self._old}")
+        super().ended(has_succeeded=has_succeeded)
+
+
+def del_node(world: World, nodes: list[Node], *options: int | str) -> None:
+    """Remove nodes, whether they run or are away."""
+    for node in nodes:
+        DelNode(world, node, options).carry_out()
+
+
+def hand_over(world: World, nodes: list[Node]) -> None:
+    """Replace a node by a new one."""
+    HandOver(world, nodes[0], _start_empty(world, **nodes[0].directives)).carry_out()
+
+
+def create(world: World, _nodes: list[Node], count: int, replicas: int) -> None:
+    """Begin the world with ``create``, for so many nodes and so many replicas of each master."""
+    masters = master_count(count, replicas)
+    world.slots = [number * SLOT_COUNT // masters + offset for number in range(masters) for offset in (2, 100)]
+    nodes = [_start_empty(world) for _ in range(count)]
+    if world.tool.call("create", *map(contact, nodes), "--replicas", replicas):
+        world.fail(f"create fails: {world.tool.lines[-3:]}")
+    if unserved := [slot for slot in world.slots if world.owner_of(slot) is None]:
+        world.fail(f"create has succeeded, but no master serves the slots {unserved}")
+    world.run_while(lambda: calm.unrest(world) or calm.lag(world))
+
+
+STEPS: Final[Steps] = {
+    "create": create,
+    "add-node": add_node,
+    "replicate": replicate,
+    "del-node": del_node,
+    "hand-over": hand_over,
+}

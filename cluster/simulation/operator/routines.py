@@ -1,0 +1,135 @@
+"""The page "Stop and start nodes", and the jobs that change settings: ``set-timeout`` and ``copy-config``."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.simulation.machines.node import CONFIG_PATH, Node
+from cluster.simulation.machines.tool import contact
+from cluster.simulation.operator.advice import field_of
+from cluster.simulation.operator.job import Job, Words, master_of
+from cluster.simulation.steps.flow import Steps
+from cluster.simulation.world import World
+
+_LOOK_MS: Final = 200
+_EXIT_MS: Final = 100
+"""A process ends within this time after it has closed its connections."""
+
+
+def _is_back(world: World, node: Node) -> bool:
+    """Return whether the page lets the operator go on with the next node."""
+    if not node.is_ready or not node.is_awake:
+        return False
+    is_linked = node.is_master or field_of(node, "master_link_status") == "up"
+    if not is_linked or (node.in_cluster and field_of(node, "cluster_state") != "ok"):
+        return False
+    master = master_of(world, node)
+    if not node.is_durable or not master.is_ready:
+        return not node.is_durable
+    return field_of(node, "durable_state") == "ok" and not field_of(master, "durable_silent_members")
+
+
+def restart_in_turn(world: World, nodes: list[Node]) -> None:
+    """Restart nodes one after another, in any order."""
+    for node in world.rng.sample(nodes, len(nodes)):
+        world.clients.hurry(200)
+        process = node.process
+        node.shut_down()
+        world.scheduler.run_until(world.now_ms + world.patience_ms, lambda: not process.is_alive)  # noqa: B023
+        node.start_when_down()
+        end_ms = world.now_ms + world.patience_ms
+        while not _is_back(world, node):
+            if world.now_ms > end_ms:
+                world.fail(f"{node} does not come back")
+            world.run(_LOOK_MS)
+
+
+class Shutdown(Job):
+    """``shutdown``, and a start of all nodes in any order."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._roles = self._present_roles()
+
+    def words(self) -> Words:
+        self._roles = self._present_roles()
+        return "shutdown", self.contact(), "--wait", 3, "--allow-unsaved"
+
+    def _present_roles(self) -> dict[Node, tuple[Node, int]]:
+        return {node: (node.master, node.state.myself.slot_count) for node in self.world.present if node.is_ready}
+
+    def is_rightly_refused(self) -> bool:
+        return bool(self.world.away) and self.tool.has_printed("No node was stopped")
+
+    def ended(self, *, has_succeeded: bool) -> None:
+        world = self.world
+        world.run(_EXIT_MS)
+        running = [node for node in world.present if self.has_stayed_up(node)]
+        if has_succeeded and running:
+            world.fail(f"shutdown has succeeded, but {running} still run")
+        if not self.is_troubled and self.tool.has_printed("No node was stopped") and running != world.present:
+            world.fail(f"shutdown has refused, but only {running} still run")
+        for node in running if self.tool.status != 1 else ():
+            node.order("CLIENT", "UNPAUSE")  # The pause of a killed tool would last for 30 seconds.
+        for node in world.rng.sample(world.present, len(world.present)):
+            node.start_when_down()
+            world.run(world.rng.choice((0, 100)))
+        if not self.is_troubled:
+            world.calm_down()
+            if self._present_roles() != self._roles:
+                world.fail(f"the roles were {self._roles} before shutdown, and are {self._present_roles()}")
+
+
+class Setting(Job):
+    """A job that gives all nodes a setting, at once and in their files."""
+
+    def __init__(self, world: World, name: str, value: int) -> None:
+        super().__init__(world)
+        self._name, self._value = name, value
+
+    def missing(self, nodes: list[Node]) -> str:
+        for node in nodes:
+            lines = (node.disk.read(CONFIG_PATH) or b"").decode().splitlines()
+            saved = [line.split()[1] for line in lines if line.startswith(f"{self._name} ")]
+            if getattr(node.settings, self._name.replace("-", "_")) != self._value or saved[-1:] != [str(self._value)]:
+                return f"{node} or its file lacks {self._name} {self._value}"
+        return ""
+
+    def carry_out(self) -> None:
+        super().carry_out()
+        self.world.settings[self._name.replace("-", "_")] = self._value
+
+
+class SetTimeout(Setting):
+    """``set-timeout``, to a slightly longer time."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world, "cluster-node-timeout", int(world.settings["cluster_node_timeout"]) + 100)
+
+    def words(self) -> Words:
+        return "set-timeout", self.contact(), self._value
+
+
+class CopyConfig(Setting):
+    """``copy-config`` of a setting that an operator has changed on ``source``."""
+
+    def __init__(self, world: World, source: Node) -> None:
+        super().__init__(world, "slowlog-max-len", world.rng.randrange(200, 10_000))
+        self._source = source
+
+    def words(self) -> Words:
+        self._source.order("CONFIG", "SET", self._name, self._value)
+        self._source.order("CONFIG", "REWRITE")
+        targets = [contact(node) for node in self.world.present if node is not self._source]
+        return "copy-config", contact(self._source), *targets, "--setting", self._name
+
+    def missing(self, nodes: list[Node]) -> str:
+        return super().missing(nodes) if not self.is_troubled or self.has_stayed_up(self._source) else ""
+
+
+STEPS: Final[Steps] = {
+    "restart-in-turn": restart_in_turn,
+    "shutdown": lambda world, _nodes: Shutdown(world).carry_out(),
+    "set-timeout": lambda world, _nodes: SetTimeout(world).carry_out(),
+    "copy-config": lambda world, nodes: CopyConfig(world, nodes[0]).carry_out(),
+}

@@ -1,1 +1,0 @@
-"""An operator's routines: their steps, and the writes that must survive them."""

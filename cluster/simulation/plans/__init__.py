@@ -1,1 +1,0 @@
-"""The faults of the scenarios for clusters without durable shards."""

@@ -1,0 +1,29 @@
+"""A scenario: a name for fixed stories, or for a part of the tables."""
+
+from __future__ import annotations
+
+import attrs
+
+from cluster.simulation.draw import FAULTS_AT_ONCE, Wishes, draw
+from cluster.simulation.story import steps_in
+
+
+@attrs.frozen
+class Scenario:
+    """A row of the table for ``--scenario``."""
+
+    text: str
+    stories: tuple[str, ...] = ()
+    """Fixed stories, which the seeds take in turn. Each begins with a comment that names the rule that it needs."""
+    only: str = ""
+    """Without fixed stories: the rows from which a seed draws, as in draw.py."""
+    beginning: str = ""
+    """The steps before each story."""
+    faults_at_once: tuple[int, ...] = FAULTS_AT_ONCE
+    """Without fixed stories: the numbers of faults that an episode can have."""
+
+    def steps(self, seed: int, wishes: Wishes) -> tuple[str, ...]:
+        """Return the steps of a seed. A fixed story has its own length and its own nodes."""
+        if self.stories:
+            return steps_in(f"{self.beginning}\n{self.stories[seed % len(self.stories)]}")
+        return steps_in(self.beginning) + draw(seed, self.only.split(), wishes, self.faults_at_once)

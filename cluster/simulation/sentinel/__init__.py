@@ -1,1 +1,0 @@
-"""The simulation of Sentinels, and its faults."""

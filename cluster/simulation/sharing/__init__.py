@@ -1,1 +1,0 @@
-"""The scenarios of shared users and functions."""

@@ -1,0 +1,99 @@
+"""The steps for clusters that form themselves from ``cluster-members``, and for the names and addresses of machines."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.placement import MINIMUM_MASTERS, master_count
+from cluster.simulation import calm
+from cluster.simulation.machines.node import PORT, Node, address_of
+from cluster.simulation.steps.flow import Steps
+from cluster.simulation.system.host import Host
+from cluster.simulation.world import World
+from cluster.slots.hashing import SLOT_COUNT
+
+_FIRST_NEW_ADDRESS: Final = 2000
+
+
+def list_members(world: World, _nodes: list[Node], count: int, replicas: int) -> None:
+    """Add machines until there are so many, and put all their names into the list of each. No process starts."""
+    if not world.nodes:
+        masters = master_count(count, replicas)
+        world.slots = [number * SLOT_COUNT // masters + offset for number in range(masters) for offset in (1, 100)]
+    while len(world.nodes) < count:
+        world.new_node(cluster_enabled=True)
+    world.network.names |= {node.name: node.ip for node in world.nodes}
+    entries = " ".join(f"{node.name}:{PORT}" for node in world.nodes)
+    for node in world.nodes:
+        node.directives |= {"cluster_members": entries, "cluster_replicas": replicas}
+
+
+def form(world: World, _nodes: list[Node], count: int, replicas: int) -> None:
+    """Start so many nodes with a list and with ``cluster-replicas``, and wait until their cluster serves."""
+    list_members(world, [], count, replicas)
+    for node in world.nodes:
+        node.start_when_down()
+    world.run_while(lambda: calm.unrest(world) or calm.lag(world))
+
+
+def expect_whole(world: World, _nodes: list[Node], within_ms: int | None = None) -> None:
+    """Fail unless the world becomes calm with complete shards, which are durable if ``create`` would make them so."""
+
+    def gap() -> str:
+        size = world.nodes[0].settings.cluster_replicas + 1
+        must_elect = sum(node.state.myself.slot_count > 0 for node in world.nodes) < MINIMUM_MASTERS
+        for node in world.nodes:
+            shard = [other for other in world.nodes if other.master is node.master]
+            if len(shard) != size or len(node.state.durable_members) != (size if must_elect else 0):
+                return f"{node} is in the shard {shard}, with {len(node.state.durable_members)} durable members"
+        return ""
+
+    world.run_while(lambda: calm.unrest(world) or gap(), limit_ms=within_ms)
+
+
+def new_address(world: World, nodes: list[Node], stale_ms: int = 0) -> None:
+    """Switch machines off, and give them new addresses. Each name keeps its old one for up to ``stale_ms``."""
+    for node in nodes:
+        move(world, {node: address_of(_FIRST_NEW_ADDRESS + len(world.network.hosts))}, stale_ms)
+
+
+def swap_addresses(world: World, nodes: list[Node], stale_ms: int = 0) -> None:
+    """Do the same, but give each machine the address of the one before it."""
+    move(world, {node: nodes[place - 1].ip for place, node in enumerate(nodes)}, stale_ms)
+
+
+def move(world: World, addresses: dict[Node, str], stale_ms: int) -> None:
+    """Switch machines off, and give them these addresses. An address without a machine answers nothing."""
+    for node in addresses:
+        node.cut_power()
+        Host(world.network, "nobody", node.ip).is_powered = False
+    for node, ip in addresses.items():
+        node.ip, world.network.hosts[ip] = ip, node
+        _publish_name(node, world.rng.randint(0, stale_ms))
+
+
+def hide_name(world: World, nodes: list[Node], duration_ms: int) -> None:
+    """Let the names of these machines have no address for a while."""
+    for node in nodes:
+        world.network.names.pop(node.name, None)
+        _publish_name(node, duration_ms)
+
+
+def _publish_name(node: Node, after_ms: int) -> None:
+    node.scheduler.after(after_ms, lambda: node.network.names.update({node.name: node.ip}))
+
+
+def slow_names(world: World, _nodes: list[Node], lookup_ms: int) -> None:
+    """Let each lookup of a name take so long, until ``mend``."""
+    world.network.lookup_ms = lookup_ms
+
+
+STEPS: Final[Steps] = {
+    "list-members": list_members,
+    "form": form,
+    "expect-whole": expect_whole,
+    "new-address": new_address,
+    "swap-addresses": swap_addresses,
+    "hide-name": hide_name,
+    "slow-names": slow_names,
+}

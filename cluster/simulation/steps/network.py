@@ -1,0 +1,91 @@
+"""The faults of the network. ``mend`` ends them all."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.gossip.messages import MessageType
+from cluster.simulation.machines.node import BUS_PORT, PORT, Node
+from cluster.simulation.steps.flow import Steps
+from cluster.simulation.system.network import Endpoint
+from cluster.simulation.world import World
+
+_PORTS: Final = {"bus": BUS_PORT, "data": PORT}
+
+
+def cut(world: World, nodes: list[Node]) -> None:
+    """Cut the first machine off from the others of the step."""
+    for other in nodes[1:]:
+        world.network.cut |= {(nodes[0].ip, other.ip), (other.ip, nodes[0].ip)}
+
+
+def reject(world: World, nodes: list[Node], *options: str) -> None:
+    """Put machines behind a firewall that refuses connections.
+
+    With ``inbound``, their own packets pass. With ``drop``, the firewall does not reset existing connections.
+    """
+    for inside, outside in world.pairs_across(nodes):
+        world.network.rejected[outside, inside] = "drop" not in options
+        if "inbound" not in options:
+            world.network.rejected[inside, outside] = "drop" not in options
+
+
+def end_proxy(world: World, nodes: list[Node]) -> None:
+    """End the proxy that all connections of these machines pass. They close in order, and new ones are refused."""
+    for node in nodes:
+        node.has_lost_proxy = True
+        for end in list(node.endpoints):
+            world.network.end_proxy(end)
+    reject(world, nodes)
+
+
+def slow_down(world: World, _nodes: list[Node], delay_ms_max: int, lost_percent: int = 0) -> None:
+    """Delay all data by up to this time, and lose a share of the packets."""
+    world.network.delay_ms, world.network.lost_percent = (0, delay_ms_max), lost_percent
+
+
+def delay(world: World, _nodes: list[Node], kind: str, late_ms: int) -> None:
+    """Delay all bus messages of one type, such as ``FAILOVER_AUTH_ACK``."""
+    world.bus.late_ms[MessageType[kind]] = late_ms
+
+
+def duplicate(world: World, _nodes: list[Node], percent: int) -> None:
+    """Deliver a share of the bus messages twice."""
+    world.bus.duplicated_percent = percent
+
+
+def _ends(nodes: list[Node], links: str) -> list[Endpoint]:
+    return [end for node in nodes for end in node.endpoints if links == "every" or end.port == _PORTS[links]]
+
+
+def reset_links(world: World, nodes: list[Node], links: str = "every", percent: int = 100) -> None:
+    """Break a share of the connections of these machines: at the port ``bus``, ``data``, or at ``every`` one."""
+    for end in _ends(nodes, links):
+        if world.rng.randrange(100) < percent:
+            world.network.reset(end)
+
+
+def stall_links(world: World, nodes: list[Node], links: str, duration_ms: int) -> None:
+    """Hold back all data of these connections for a while, as TCP does. New connections work."""
+    for end in _ends(nodes, links):
+        assert end.peer is not None
+        end.stalled_until_ms = end.peer.stalled_until_ms = world.now_ms + duration_ms
+
+
+STEPS: Final[Steps] = {
+    "partition": lambda world, nodes: world.partition(nodes),
+    # Drop what these machines send. They still receive.
+    "mute": lambda world, nodes: world.partition(nodes, one_way=True),
+    "cut": cut,
+    "reject": reject,
+    "end-proxy": end_proxy,
+    "slow-down": slow_down,
+    "skew-links": lambda world, _nodes, late_ms_max: world.bus.skew(late_ms_max),
+    "delay": delay,
+    "duplicate": duplicate,
+    "reset-links": reset_links,
+    "stall-links": stall_links,
+    # Change a byte of the next snapshot on its way to these replicas. The load fails at its end.
+    "damage-snapshot": lambda world, nodes: world.bus.damages_snapshot_to.update(node.ip for node in nodes),
+    "mend": lambda world, _nodes: world.mend_network(),
+}

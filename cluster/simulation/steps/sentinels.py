@@ -1,0 +1,89 @@
+"""The steps of an operator who looks after masters and their replicas by hand, with or without Sentinels."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from cluster.replication.state import FailoverState
+from cluster.simulation.clients.items import with_absence
+from cluster.simulation.machines.node import DIR, PORT, Node
+from cluster.simulation.steps.flow import Steps, Wait
+from cluster.simulation.steps.processes import stop
+from cluster.simulation.world import WAIT_MS_MAX, World
+
+_REPEAT_MS: Final = 100
+_SNAPSHOT: Final = f"{DIR}/dump.rdb"
+_LOG_FOLDER: Final = f"{DIR}/appendonlydir"
+_BASE: Final = "appendonly.aof.1.base.rdb"
+
+
+def _insist(node: Node, *words: str | int) -> None:
+    """Send a command and CONFIG REWRITE, and repeat that in the background until the node accepts both."""
+    if not (node.order(*words) and node.order("CONFIG", "REWRITE")):
+        node.scheduler.after(_REPEAT_MS, lambda: _insist(node, *words))
+
+
+def lock_out(_world: World, replicas: list[Node]) -> None:
+    """Give replicas a wrong ``masterauth``, and disconnect them. Unlike a partition, that leaves the bus alone."""
+    for replica in replicas:
+        replica.order("CONFIG", "SET", "masterauth", "wrong")
+        replica.order("CLIENT", "KILL", "TYPE", "master")
+
+
+def let_in(world: World, replicas: list[Node]) -> None:
+    """Give replicas their right ``masterauth`` again."""
+    for replica in replicas:
+        password = (world.settings | replica.directives).get("masterauth", "")
+        _insist(replica, "CONFIG", "SET", "masterauth", password)
+
+
+def follow_latest(world: World, _nodes: list[Node]) -> Iterator[Wait]:
+    """Make all servers without cluster mode follow the one that was promoted last, also after a restart."""
+    yield Wait(
+        WAIT_MS_MAX, lambda: all(node.replication.state.failover is FailoverState.NONE for node in world.present)
+    )
+    master = world.judge.owners.of[world.slots[0]].node
+    _insist(master, "REPLICAOF", "NO", "ONE")
+    for node in world.present:
+        if node is not master:
+            _insist(node, "REPLICAOF", master.ip, PORT)
+
+
+def restore_snapshot(world: World, masters: list[Node], pause_ms: int, *options: str) -> Iterator[Wait]:
+    """Copy a master's dump.rdb, stop the master later, and start it from the copy. Expect the content of the copy.
+
+    The options are those of SHUTDOWN. A data set without keys is never a backup, so the step ends early then.
+    """
+    master = masters[0]
+    world.run_until(lambda: master.order("SAVE"))
+    backup = master.disk.read(_SNAPSHOT)
+    values = {item: item.value_on(master) for item in world.clients.items if master.claims(item.slot)}
+    if backup is None or all(None in with_absence([value]) for value in values.values()):
+        return
+    world.clients.hurry(300)
+    yield Wait(400)
+    with world.clients.stopped():
+        yield from stop(world, [master], *options)
+        _put_in_place(master, backup)
+        yield Wait(pause_ms)
+        master.start()
+        world.calm_down()
+        for item, value in values.items():
+            world.judge.replies.expect(item, [value])
+
+
+def _put_in_place(node: Node, snapshot: bytes) -> None:
+    """Make a snapshot the node's dump.rdb, and its whole append-only file."""
+    node.disk.write(_SNAPSHOT, snapshot)
+    if node.settings.appendonly:
+        files = {_BASE: snapshot, "appendonly.aof.manifest": f"file {_BASE} seq 1 type b\n".encode()}
+        node.disk.replace_files(_LOG_FOLDER, {f"{_LOG_FOLDER}/{name}": content for name, content in files.items()})
+
+
+STEPS: Final[Steps] = {
+    "lock-out": lock_out,
+    "let-in": let_in,
+    "follow-latest": follow_latest,
+    "restore-snapshot": restore_snapshot,
+}

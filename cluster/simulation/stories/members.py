@@ -1,0 +1,108 @@
+"""The scenarios of clusters that form themselves, and of shared users and functions."""
+
+from typing import Final
+
+from cluster.simulation.scenario import Scenario
+
+_STARTS: Final = """clients strings; pace 200; meanwhile change-shared 1500
+    meanwhile wait 0..300, start node0; meanwhile wait 0..300, start node1; meanwhile wait 0..400, start nodes"""
+
+_FOUNDING: Final = tuple(
+    story
+    for members in ("3 2", "6 1", "3 0")
+    for story in (
+        f""" # A founding outlasts crashes.
+        list-members {members}; {_STARTS}
+        meanwhile wait 0..600, crash-later node0|any-node 1..40 power|process, wait 200..800, start nodes
+        wait 200..900; kill|cut-power node0|any-node; wait 200..800; end-faults; expect-whole
+        """,
+        f""" # A founding begins anew, or goes on, when a member loses its disk.
+        list-members {members}; {_STARTS}
+        wait 400..1100; name node0|any-node =emptied; kill|cut-power emptied; erase emptied
+        wait 20|1000; end-faults; expect-whole
+        """,
+        f""" # Members find each other in spite of partitions, late names and other addresses.
+        list-members {members}; hide-name any-node 0..1000; slow-names 0|700; {_STARTS}
+        meanwhile wait 0..600, partition|mute any-node, slow-down 3|50|300 0|0|10, wait 200..1500, mend
+        wait 400..1300; new-address|swap-addresses node0 any-node 0|2000; end-faults; expect-whole
+        """,
+    )
+)
+
+_HEALING: Final = (
+    """ # An empty master waits for its replica, which is away. It takes no slots, and founds no cluster.
+    form 6 1; clients log; hurry 200; wait 300; check
+    name master0 =emptied; name replica0 =heir; stop heir; kill emptied; erase emptied; start emptied
+    expect-log emptied "Cluster members: waiting for" 5000; wait 1500
+    start heir; expect-whole
+    """,
+    """ # A durable shard replaces a member that has lost its disk, also at another address and beside a crash.
+    form 3 2; clients strings; meanwhile change-shared 1500; hurry 300; wait 100..400
+    name any-node =emptied; new-address emptied 0|2000; erase emptied; wait 20|1000; start emptied
+    wait 0..600; kill|cut-power any-node; end-faults; expect-whole; expect-no-loss
+    """,
+    """ # An empty master without a copy takes its slots again, in spite of a partition.
+    form 3 0; clients strings; meanwhile change-shared 1000; hurry 300; wait 100..400
+    meanwhile wait 0..500, partition|mute any-node, wait 200..1500, mend
+    name any-node =emptied; kill|cut-power emptied; erase emptied; start emptied; expect-whole
+    """,
+    """ # The members of a longer list form a further shard, while the others swap their addresses.
+    form 3 2; clients strings; list-members 6 2; start nodes
+    wait 0..800; swap-addresses node0 any-node 0|2000; start nodes; expect-whole; expect-no-loss
+    """,
+)
+
+_IN_TIME: Final = tuple(
+    f""" # The founder waits for the last member. No repair waits for the node timeout.
+    list-members {count} {replicas}; start {" ".join(f"node{index}" for index in range(count - 1))}
+    wait 1000..1500; start nodes; expect-whole 5000; clients strings; hurry 200; wait 300
+    new-address nodes; start nodes; expect-whole 5000
+    name any-node =emptied; kill|cut-power emptied; erase emptied; wait 20|1000; start emptied; expect-whole 5000
+    """
+    for count, replicas in ((6, 1), (3, 2), (3, 0))
+)
+
+_SHARED: Final = (
+    """ # No start brings a deleted user back, and a library reaches the replicas of all shards.
+    delete-user any-node 1; load-library master0 1; check
+    name any-node =restarted; kill restarted; start restarted
+    """,
+    """ # Concurrent changes end the same on all nodes, among partitions and crashes.
+    meanwhile change-shared 2500
+    meanwhile wait 0..1000, partition any-node, wait 100..1500, mend
+    meanwhile wait 0..1500, send any-replica CLUSTER FAILOVER, reset-links any-node
+    wait 0..1500; name any-node =victim; crash-later victim 1..20; wait 100..1000; kill victim; start victim
+    """,
+    """ # A node that has lost its records, or cannot save them, gets those of the others.
+    load-library masters 1; delete-user any-node 1; check; load-time 0|300; meanwhile change-shared 2500
+    meanwhile wait 0..1000, name any-node =sick, break-disk sick, wait 100..1000, repair-disk sick
+    meanwhile wait 0..1500, freeze any-node 1..1500
+    wait 0..1500; name any-node =victim; kill victim; lose-records victim; wait 100..1000; start victim
+    """,
+)
+
+SCENARIOS: Final = {
+    "members-founding": Scenario(
+        "nodes found a cluster from their list, among crashes, lost disks, new addresses and partitions",
+        _FOUNDING,
+        beginning="set appendfsync always; share",
+    ),
+    "members-healing": Scenario(
+        "the same faults, and a longer list, after the founding", _HEALING, beginning="set appendfsync always; share"
+    ),
+    "members-in-time": Scenario(
+        "a cluster is whole within five seconds of its last start, of new addresses and of a lost disk",
+        _IN_TIME,
+        beginning="set appendfsync always; set cluster-node-timeout 15000",
+    ),
+    "shared-users": Scenario(
+        "users and libraries change on several nodes, which crash, are cut off or lose their records",
+        _SHARED,
+        beginning="share; cluster 2 2 1; clients strings",
+    ),
+    "shared-users-durable": Scenario(
+        "the same in a durable shard",
+        _SHARED,
+        beginning="set appendfsync always; share; cluster 3:yes; clients strings",
+    ),
+}

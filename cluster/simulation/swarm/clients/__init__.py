@@ -1,1 +1,0 @@
-"""The simulated applications: their connections, their keys and their requests."""

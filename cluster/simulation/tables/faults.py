@@ -1,0 +1,264 @@
+"""The table of faults. In each episode a seed draws none, one or two."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.simulation.tables.row import Fault
+
+_STOP: Final = "stop|kill {x}"
+_OUTAGE: Final = "name replica-of-{x} ={x}r; kill|partition|freeze {x}"
+_CRASH: Final = "kill|cut-power {x}; start {x}"
+_AFTER_FAILURE: Final = f"repair-disk {{x}}; hurry 200; wait 20|300; {_CRASH}"
+_ONE_CALL: Final = "fail-call {x} write|sync|sync|rename error 0|0|0|1|1|2..6"
+_RETURN: Final = "thaw {x}; start {x}"
+_STRONG: Final = "!durable|aof-always"
+_WEAK: Final = "durable !aof-always"
+"""A durable shard with such files can need an operator after most of its nodes have crashed."""
+
+
+def _witness(before: str, restart: str, needs: str = "", weight: float = 1) -> Fault:
+    """Return the fault in which only the member ``{x}w`` gets some writes. It restarts while its master is cut off."""
+    lag = "partition {x} {x}w; hurry 200 60; wait 200; mend; partition {x}"
+    steps = (
+        f"name any-leader ={{x}}; name replica-of-{{x}} ={{x}}w; {before}; {lag}; {restart}; start {{x}}w; wait 1300"
+    )
+    return Fault(steps, "mend", gives="blow loses-files", needs=f"durable {needs}", weight=weight)
+
+
+FAULTS: Final = {
+    # Processes and machines
+    "kill": Fault("kill {x}", "start {x}", weight=3),
+    "sigterm": Fault("terminate {x}", "until {x} exit 12000; start {x}", weight=2),
+    "shutdown": Fault("stop {x} SAVE|NOSAVE|FORCE NOW|FORCE", "start {x}", weight=1.5),
+    "aborted-shutdown": Fault("terminate {x}; wait 0..15; send {x} SHUTDOWN ABORT", "start {x}", weight=0.7),
+    "one-after-the-other": Fault(
+        "name replicas-of-{x} ={x}r; stop|kill {x}; wait 0|200|700; stop|kill {x}r",
+        "start {x}|{x}r; wait 0|200|700; start {x} {x}r",
+        "any-ordinary-master",
+        needs="ordinary",
+        weight=1.5,
+    ),
+    "locked-out-replica": Fault(
+        "name replica-of-{x} ={x}r; lock-out {x}r; hurry 300; wait 400; kill|kill|stop {x}; wait 700",
+        "start {x}; let-in {x}r",
+        "any-ordinary-master",
+        needs="ordinary votes|sentinels",
+        weight=4,
+    ),
+    "power-cut": Fault("cut-power {x}", "start {x}", weight=2),
+    "crash-in-a-call": Fault("crash-later {x} 0..12 power|process", "kill {x}; start {x}", weight=2),
+    "shard-crash": Fault("name shard-of-{x} ={x}; kill|cut-power|terminate {x}", "start {x}", needs=_STRONG, weight=2),
+    "blackout": Fault("kill|cut-power|cut-power all", "start all", needs=_STRONG),
+    "weak-shard-crash": Fault(
+        "name shard-of-{x} ={x}; kill|cut-power|terminate {x}", "start {x}; call-operator", needs=_WEAK, weight=2
+    ),
+    "weak-blackout": Fault("kill|cut-power|cut-power all", "start all; call-operator", needs=_WEAK),
+    "freeze": Fault("freeze {x}", "thaw {x}"),
+    "lagging-replica": Fault(
+        "name replica-of-{x} ={x}r; cut {x} {x}r; hurry 300; wait 300; kill|stop {x}; mend",
+        "start {x}",
+        "any-master",
+        weight=2,
+    ),
+    "clocks": Fault("shift-clock {x} -3000..3000; speed-clock {x} 0..60", "speed-clock {x} 0", weight=0.4),
+    # The network
+    "partition": Fault("partition {x}", "mend", weight=3),
+    "one-way": Fault("mute {x}", "mend", weight=0.5),
+    "cut-link": Fault("cut {x} replica-of-{x}|any-node", "mend"),
+    "firewall": Fault("reject {x} inbound|drop|both", "mend", weight=0.5),
+    "broken-links": Fault("reset-links {x} data|every 60|100", "reset-links {x} data", weight=2),
+    "stalled-links": Fault("stall-links {x} data|every 100..1500", "wait 0"),
+    "slow-network": Fault("slow-down 20|150 0|0|3; duplicate 0|10", "mend", weight=0.7),
+    "uneven-links": Fault("skew-links 50|200", "mend", needs="cluster", weight=0.5),
+    "ended-proxy": Fault("end-proxy {x}", "mend", needs="cluster", weight=0.4),
+    # Elections of ordinary shards
+    "rack-loss": Fault(
+        "name {x} any-replica ={x}; cut-power {x}", "start {x}", "any-master", needs=f"votes {_STRONG}", weight=0.5
+    ),
+    "late-votes": Fault(
+        f"delay FAILOVER_AUTH_REQUEST|FAILOVER_AUTH_ACK 200..900; {_OUTAGE}; wait 700",
+        f"mend; {_RETURN}",
+        "any-ordinary-master",
+        needs="votes",
+    ),
+    "uninformed-master": Fault(
+        f"{_OUTAGE}; until {{x}}r master 2500; hurry 200; wait 200",
+        f"mend; cut {{x}} {{x}}r; {_RETURN}; hurry 1200 200; wait 1200; mend",
+        "any-ordinary-master",
+        needs="votes",
+    ),
+    "impatient-operator": Fault(
+        f"{_OUTAGE}; wait 0..300; send {{x}}r CLUSTER FAILOVER FORCE|TAKEOVER; hurry 200",
+        f"mend; {_RETURN}",
+        "any-ordinary-master",
+        needs="cluster ordinary",
+    ),
+    "foreign-replica": Fault(
+        "send replica-of-any-ordinary-master CLUSTER REPLICATE id:{x}; wait 0..30; kill {x}; wait 1500",
+        "start {x}",
+        "any-ordinary-master",
+        needs="votes",
+        weight=0.7,
+    ),
+    # Whole moves
+    "held-back-link": Fault("hold-back {x} moves|stream 100..1500", "wait 0", "any-master", needs="moving", weight=3),
+    "lagging-successor": Fault(
+        "hold-back {x} stream 1500; wait 5|50|200; kill {x}", "start {x}", "any-master", needs="moving", weight=2
+    ),
+    "failover-in-a-move": Fault("send replica-of-{x} CLUSTER FAILOVER", "wait 0", needs="moving", weight=2),
+    "bumped-epoch": Fault("send {x} CLUSTER BUMPEPOCH", "wait 0", "any-master", needs="moving"),
+    "copy-in-a-move": Fault("new-history {x}", "kill {x}; start {x}", "any-master", needs="moving"),
+    "save-in-a-move": Fault(
+        "send {x} BGSAVE|BGREWRITEAOF; wait 0|250; kill {x}", "start {x}", "any-master", needs="moving files"
+    ),
+    # Durable shards
+    "forced-election": Fault(
+        "send replica-of-{x}|replicas-of-{x} CLUSTER FAILOVER FORCE", "wait 0", "any-leader", needs="durable", weight=2
+    ),
+    "deaf-master": Fault("close-port {x}; reset-links {x} data", "mend", "any-leader", needs="durable", weight=0.5),
+    "failed-command": Fault(
+        "misspell replica-of-{x} SET|APPEND; hurry 200", "wait 0", "any-leader", needs="durable", weight=0.7
+    ),
+    "restarted-witness": _witness("wait 0", "stop|kill|cut-power {x}w", weight=2),
+    "witness-with-other-sync": _witness("send {x}w CONFIG SET appendfsync everysec|no|always", "cut-power {x}w", "aof"),
+    "witness-without-file": _witness(
+        "send {x}w CONFIG SET appendonly no",
+        "send {x}w CONFIG SET appendonly yes|yes|no; wait 0..40; stop|kill|cut-power {x}w",
+        "aof",
+    ),
+    # The manual allows older files only after a regular shutdown, and beside the latest nodes.conf.
+    "witness-with-older-files": _witness("copy-folder {x}w", "stop {x}w; put-back {x}w data", "files", 0.5),
+    # Disks
+    "full-disk": Fault("fill-disk {x} 0|30|2000", "repair-disk {x}; wait 0|1200; kill {x}; start {x}", needs="files"),
+    "broken-disk": Fault("break-disk {x}", "repair-disk {x}", needs="files", weight=0.5),
+    "slow-disk": Fault("slow-disk {x} 50|300", "cut-power {x}; repair-disk {x}; start {x}", needs="files", weight=0.7),
+    "failed-call": Fault(
+        "fail-call {x} write|sync|rename|send error|error|short|late 0|0|1|2; hurry 300",
+        "repair-disk {x}; hurry 200; wait 300; kill|cut-power {x}; start {x}",
+        weight=3,
+    ),
+    # Files. These rows order the work that they disturb, so that the fault hits its calls.
+    "failed-sync": Fault(
+        "fail-call {x} sync error; hurry 300; until {x} failed-call 1100", _AFTER_FAILURE, needs="aof", weight=2
+    ),
+    "failed-background-sync": Fault(
+        "hurry 300; until {x} sync 1200; fail-call {x} sync error; hurry 100; until {x} failed-call 1200",
+        _AFTER_FAILURE,
+        needs="aof-everysec",
+        weight=8,
+    ),
+    "failed-rewrite": Fault(f"{_ONE_CALL}; send {{x}} BGREWRITEAOF; hurry 200", _AFTER_FAILURE, needs="aof", weight=8),
+    "failed-save": Fault(f"{_ONE_CALL}; send {{x}} SAVE|BGSAVE; hurry 200", _AFTER_FAILURE, needs="snapshots"),
+    "failed-copy": Fault(f"{_ONE_CALL}; new-history master-of-{{x}}", _AFTER_FAILURE, "any-replica", needs="files"),
+    "crash-in-a-save": Fault(
+        "crash-later {x} 0..30 power|process; send {x} SAVE|BGSAVE|BGREWRITEAOF|BGREWRITEAOF; hurry 100",
+        "kill {x}; start {x}",
+        needs="files",
+    ),
+    "torn-file": Fault("kill {x}; tear-file {x} 1..30|1..300", "start {x}", needs="aof", weight=0.7),
+    # WAITAOF is an error without a file.
+    "file-off": Fault(
+        "send {x} CONFIG SET appendonly no; hurry 300",
+        f"send {{x}} CONFIG SET appendonly yes|yes|no; hurry 200; wait 0..40|300; {_CRASH}",
+        needs="aof !waitaof",
+    ),
+    "other-appendfsync": Fault(
+        "send {x} CONFIG SET appendfsync always|everysec|no; hurry 300", _CRASH, needs="aof", weight=0.5
+    ),
+    # The rows for durable shards count on the files of their set-up.
+    "other-appendonly": Fault(
+        f"{_STOP}; set {{x}} appendonly yes|no", "start {x}", needs="files !durable !waitaof", weight=1.5
+    ),
+    # Copies
+    "damaged-copy": Fault("damage-snapshot {x}; new-history master-of-{x}", "mend", "any-replica", weight=0.5),
+    "missed-backlog": Fault(
+        "freeze {x}; reset-links {x} data; hurry 100; fill-stream master-of-{x} 50000",
+        "thaw {x}",
+        "any-replica",
+        needs="small-backlog",
+        weight=3,
+    ),
+    # Sentinels, each while the master fails
+    "lost-sentinel": Fault(
+        "name masters ={x}m; kill {x}m; wait 0|900..1100; kill|cut-power|freeze {x}",
+        "thaw {x}; start {x} {x}m",
+        "any-sentinel",
+        needs="sentinels",
+        weight=8,
+    ),
+    "sentinel-beside-master": Fault("partition {x} masters", "mend", "any-sentinel", needs="sentinels", weight=8),
+    "sentinel-disks": Fault(
+        "name masters ={x}m; break-disk|fill-disk {x}; kill {x}m",
+        "repair-disk {x}; start {x}m",
+        "sentinels|any-sentinel",
+        needs="sentinels",
+        weight=4,
+    ),
+    # The operator's tool
+    "killed-tool": Fault("kill-tool 0..3|0..20", "wait 0", gives="tool-blow", needs="tool", weight=6),
+    "cut-tool": Fault("cut-tool {x}", "mend", gives="tool-blow", needs="tool", weight=1.5),
+    "broken-tool-link": Fault("reset-tool {x}", "wait 0", gives="tool-blow", needs="tool", weight=2.5),
+    "second-operator": Fault(
+        "colleague reshard at:any-node --to id:{x} --ranges slot0|slot1|slot2|slot3",
+        "wait 0",
+        "any-master",
+        needs="tool shards",
+        weight=4,
+    ),
+    # Absences
+    "away": Fault(f"{_STOP}; leave {{x}}", "come-back {x}", "any-spare-node", "absence", "!blow", weight=2),
+    "away-older-folder": Fault(
+        f"copy-folder {{x}}; hurry 300; wait 400; {_STOP}; leave {{x}}",
+        "put-back {x} folder|folder|data; come-back {x}",
+        "any-spare-node",
+        "absence",
+        "!blow files",
+        weight=2,
+    ),
+    "away-without-data": Fault(
+        f"{_STOP}; leave {{x}}", "erase {x} data; come-back {x}", "any-spare-node", "absence", "!blow files"
+    ),
+    # The node learns the present slots of its master, and takes over before it has any of that master's writes.
+    "away-then-promoted": Fault(
+        f"{_STOP}; leave {{x}}",
+        "name master-of-{x} ={x}m; send {x}m CLIENT PAUSE 3000; come-back {x}; until {x} ready; wait 300;"
+        "kill {x}m; send {x} CLUSTER FAILOVER TAKEOVER; wait 100; start {x}m",
+        "any-spare-node",
+        "absence",
+        "!blow !absence files moving !durable",
+        weight=12,
+    ),
+    "older-folder-at-once": Fault(
+        "copy-folder {x}",
+        f"{_STOP}; put-back {{x}} folder|folder|data; start {{x}}; wait 2500; call-operator",
+        "any-ordinary-master",
+        "absence",
+        "!blow files ordinary",
+        weight=2,
+    ),
+    "lost-data": Fault(f"{_STOP}; erase {{x}} data", "start {x}", gives="blow loses-files", needs="files"),
+    # Lists of members, and shared records
+    # A shard needs TAKEOVER if it loses two disks or, if it is durable and does not sync, one disk beside a crash.
+    "lost-disk": Fault(
+        "kill|cut-power {x}; erase {x}",
+        "start {x}",
+        needs="listed !lost-disk !lost-data !durable|aof-always|!blow",
+        weight=10,
+    ),
+    "away-without-disk": Fault(
+        f"{_STOP}; leave {{x}}", "erase {x}; come-back {x}", "any-spare-node", "absence", "listed !blow !absence", 3
+    ),
+    # A server outside the cluster does not find its master at another address.
+    "new-address": Fault("new-address {x} 0|0|2000", "start {x}", needs="listed !follower", weight=3),
+    "swapped-addresses": Fault(
+        "name {x} any-node ={x}; swap-addresses {x} 0|0|2000",
+        "start {x}",
+        needs=f"listed !follower {_STRONG}",
+        weight=3,
+    ),
+    "late-names": Fault(
+        "hide-name {x} 0..2000; slow-names 0|700; kill {x}", "start {x}; mend", needs="listed", weight=2
+    ),
+    "lost-records": Fault("kill {x}; lose-records {x}", "start {x}", needs="shared", weight=3),
+}
