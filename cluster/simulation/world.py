@@ -26,6 +26,7 @@ from cluster.simulation.machines.bus import Bus
 from cluster.simulation.machines.node import DIR, NODES_CONF, Configuration, Node
 from cluster.simulation.machines.sentinel import Sentinel
 from cluster.simulation.machines.tool import Tool
+from cluster.simulation.system.cores import stay_on_one_core
 from cluster.simulation.system.loop import seed_trio
 from cluster.simulation.system.network import Network
 from cluster.simulation.system.scheduler import EPOCH_MS, Scheduler
@@ -47,7 +48,8 @@ DEFAULTS: Final[Configuration] = {
     "repl_diskless_sync_delay": 0,
 }
 _ID: Final = re.compile(r"\b[0-9a-f]{40}\b")
-_OPEN: Final[list[World]] = []
+_OPEN: Final[list[tuple[World, Callable[[], None]]]] = []
+"""The world whose threads live, and the function that frees its core."""
 
 
 class World:
@@ -57,7 +59,7 @@ class World:
 
     def __init__(self, seed: int, **settings: int | bool | str) -> None:
         close_worlds()
-        _OPEN.append(self)
+        _OPEN.append((self, stay_on_one_core()))
         seed_trio(seed)
         self.seed, self.rng = seed, Random(seed)
         self.settings: Configuration = DEFAULTS | settings
@@ -296,6 +298,8 @@ class World:
 def close_worlds() -> None:
     """End the processes of the last world, and so their threads. A new world does that too."""
     while _OPEN:
-        for host in _OPEN.pop().network.hosts.values():
+        world, free_core = _OPEN.pop()
+        free_core()
+        for host in world.network.hosts.values():
             host.process.on_end = lambda: None
             host.kill()

@@ -30,7 +30,7 @@ class Exits(Rule):
         has_met_damage = not node.has_started and (self._removes_snapshot(node, output) or _closes_hole(node, output))
         if node.is_durable or not (has_met_damage or _has_met_bad_disk(node, output)):
             self.world.fail(f"{node} has exited with {node.process.exit_code}: {output[-300:]}")
-        self.world.scheduler.after(RESTART_MS, lambda: node in self.world.away or node.start_when_down())
+        self.world.scheduler.after(RESTART_MS, lambda: None if node in self.world.away else node.start_when_down())
 
     def _removes_snapshot(self, node: Node, output: str) -> bool:
         """Delete a snapshot that was damaged on its way. As in Redis, it gets its name before it is loaded."""

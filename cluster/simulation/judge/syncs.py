@@ -52,13 +52,16 @@ def has_hole(node: Node) -> bool:
 
 
 def _log_files(node: Node) -> list[Inode]:
-    return [node.disk.find(path) for path in log_paths(node) if node.disk.read(path) is not None]
+    return [node.disk.find(path) for path in log_paths(node) if node.disk.inode_at(path) is not None]
 
 
 def _is_synced(node: Node, path: str, size_bytes: int | None = None) -> bool:
     """Return whether a power cut leaves so many bytes of a file, or all. The disk may still have an end that is cut."""
-    content, synced = node.disk.read(path), node.disk.read(path, is_synced=True)
-    return content is not None and synced is not None and synced.startswith(content[:size_bytes])
+    file, synced = node.disk.inode_at(path), node.disk.read(path, is_synced=True)
+    if file is None or synced is None:
+        return False
+    with memoryview(file.data)[:size_bytes] as content:
+        return synced.startswith(content)
 
 
 class End(NamedTuple):
@@ -131,7 +134,7 @@ class Syncs(Rule):
 
     def _check_names(self, node: Node) -> None:
         for path in log_paths(node):
-            if node.disk.read(path) is None:
+            if node.disk.inode_at(path) is None:
                 self.world.fail(f"the manifest of {node} names {path}, which is missing")
 
     def _check_log(self, node: Node, unsynced: deque[End]) -> None:
@@ -161,7 +164,7 @@ class Syncs(Rule):
 
     def _check_snapshot(self, node: Node) -> None:
         path = node.server.saving.path()
-        if node.disk.read(path) is not None and not _is_synced(node, path):
+        if node.disk.inode_at(path) is not None and not _is_synced(node, path):
             self.world.fail(f"{node} takes its snapshot for saved, but a power cut can lose it")
 
     def _check_time(self, node: Node, watch: Watch) -> None:

@@ -88,13 +88,18 @@ class Disk:
 
     def read(self, path: str, *, is_synced: bool = False) -> bytes | None:
         """Return a file's content, or None if it is missing. ``is_synced``: only what surely outlasts a power cut."""
+        inode = self.inode_at(path, is_synced=is_synced)
+        return inode and (inode.synced_data if is_synced else bytes(inode.data))
+
+    def inode_at(self, path: str, *, is_synced: bool = False) -> Inode | None:
+        """Return a file, or None if it is missing. ``is_synced``: the file that has this name after a power cut."""
         inode = self._root
         for name in filter(None, path.split("/")):
             names = inode.synced_names if is_synced else inode.names
             if name not in names:
                 return None
             inode = names[name]
-        return inode.synced_data if is_synced else bytes(inode.data)
+        return inode
 
     def write(self, path: str, content: bytes | None) -> None:
         """Put a new file in place, with its folders. None removes the file."""
