@@ -19,6 +19,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # How long to simulate or to fuzz, and with which seed the simulation begins, e.g.  make simulate MINUTES=1 SEED=1000
 MINUTES ?= 5
 SEED ?= 0
+SEEDS ?= 3000
 # The mutations to try, e.g.  make mutations ONLY="vote-before-disk second-vote"
 ONLY ?=
 mutations chaos: MINUTES = 10
@@ -32,7 +33,7 @@ install-wheel = $(BIN)/python -m pip install --quiet --disable-pip-version-check
 	--no-index --find-links dist hashslot && touch $(1)/.done
 
 .DEFAULT_GOAL := help
-.PHONY: help docs reference setup simulate mutations conditions chaos six-node six-node-status six-node-stop sentinel sentinel-status sentinel-stop plain-port plain-port-status plain-port-stop test test-all test-build release release-tests release-computing fuzz-wheel quick test-compiled test-python-build test-plain test-upgrade test-packaging test-clients test-pythons test-platforms test-sanitizer explore fuzz compat check format compiled wheels bench clean distclean redis
+.PHONY: help docs reference setup simulate branches mutations conditions chaos six-node six-node-status six-node-stop sentinel sentinel-status sentinel-stop plain-port plain-port-status plain-port-stop test test-all test-build release release-tests release-computing fuzz-wheel quick test-compiled test-python-build test-plain test-upgrade test-packaging test-clients test-pythons test-platforms test-sanitizer explore fuzz compat check format compiled wheels bench clean distclean redis
 
 help:  ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -135,7 +136,10 @@ explore: $(VENV)/.development redis  ## all tests with random examples that no r
 simulate: $(VENV)/.development  ## simulated clusters with faults, for MINUTES=5; docs/reference/simulator.md explains the output
 	$(BIN)/python -m cluster.simulation --for $(MINUTES) --seed $(SEED)
 
-mutations: $(VENV)/.development  ## put small errors into the engines, and look whether the simulator finds each in MINUTES=10
+branches: $(VENV)/.development  ## run SEEDS=3000 seeds of the simulator, and list the branches about data that none takes
+	$(BIN)/python -m checks.branches $(SEED) $$(($(SEED) + $(SEEDS))) $(addprefix --jobs ,$(filter-out auto,$(JOBS)))
+
+mutations: $(VENV)/.development  ## the simulator's regression suite: it must find each of some known errors, in MINUTES=10
 	nice $(BIN)/python -m tests.simulation.mutations --minutes $(MINUTES) $(addprefix --only ,$(ONLY)) \
 		$(addprefix --jobs ,$(filter-out auto,$(JOBS)))
 

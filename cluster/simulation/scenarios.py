@@ -21,6 +21,6 @@ _SUBJECTS: Final = (failovers, elections, crashes, restarts, sentinels, durable,
 
 SCENARIOS: Final = {
     DEFAULT: Scenario("any set-ups, workloads, chores and faults"),
-    "swarm": Scenario("the same"),
+    "swarm": Scenario("another name of the default"),
     **{name: scenario for subject in _SUBJECTS for name, scenario in subject.SCENARIOS.items()},
 }

@@ -20,7 +20,7 @@ LONG_FILES: Final = (
     "tests/persistence/test_hostile_bytes.py",
     "tests/sentinel/test_failover_stories.py",
     "tests/simulation/test_cluster_stories.py",
-    "tests/simulation/test_whole_moves.py",
+    "tests/simulation/test_scenarios.py",
 )
 """The files that take half a minute or more, and that the alphabet puts near the end."""
 _SHARE_OF_LONG: Final = 0.4

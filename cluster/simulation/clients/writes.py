@@ -199,7 +199,8 @@ def job(turn: Turn) -> Write:
 
 
 def queue(turn: Turn) -> Write:
-    key, word, jobs = turn.key, turn.word, turn.value or ()
+    key, word = turn.key, turn.word
+    jobs: tuple[bytes, ...] = turn.value or ()
     if len(jobs) <= turn.rng.randrange(_SIZE_MAX):
         words = turn.many_words() if turn.chance(_MANY_SHARE) else [word]
         return Write([["RPUSH", key, *words]], (*jobs, *words))
@@ -219,7 +220,8 @@ def members(turn: Turn) -> Write:
     key, present = turn.key, turn.value or frozenset()
     if len(present) <= turn.rng.randrange(_SIZE_MAX):
         new = turn.many_words() if turn.chance(_MANY_SHARE) else [turn.rng.choice((turn.word, b"%d" % turn.number))]
-        return Write([["SADD", key, *new], *[["SUNIONSTORE", key, key]] * turn.chance(0.2)], present.union(new))
+        commands: Commands = [["SADD", key, *new], ["SUNIONSTORE", key, key]]
+        return Write(commands if turn.chance(0.2) else commands[:1], present.union(new))
 
     def after_pop(count: int) -> Value:
         size = len(present) - count

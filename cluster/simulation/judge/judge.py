@@ -45,7 +45,7 @@ class Judge(Rule):
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self.roles = Roles(world)
-        self.files = Files(world)
+        self.files: Files = Files(world)
         self.replies = Replies(world)
         self.owners = Owners(world)
         self.stand_ins = StandIns(world)
@@ -63,7 +63,7 @@ class Judge(Rule):
         self.durable = DurableElections(world)
         self.majorities = Majorities(world)
         self.takeovers = Takeovers(world)
-        self.sentinels = SentinelElections(world)
+        self.sentinels: SentinelElections = SentinelElections(world)
         self.moves = Moves(world)
         self.members = Members(world)
         self.sharing = Sharing(world)

@@ -56,7 +56,7 @@ class Change(Job):
         world.away[:] = [node for node in world.away if node not in self._guests]
         world.away += [node for node in halfway if not _has_slots(node)]
         if self._is_recovering:
-            world.scheduler.after(POLL_MS, lambda: self._is_recovering and self._sort_guests())
+            world.scheduler.after(POLL_MS, lambda: self._sort_guests() if self._is_recovering else None)
 
 
 class Join(Change):

@@ -141,7 +141,7 @@ def until_move(world: World, _nodes: list[Node], name: str, limit_ms: int = PATI
         for node, job in _jobs(world):
             if job.state in wanted:
                 peer = node.state.nodes.get(job.entry.peer.node_id)
-                other = world.node_at(peer and peer.ip)
+                other = world.node_at(peer.ip) if peer else None
                 near, far = ("source", "target") if job.entry.is_export else ("target", "source")
                 world.names |= {near: [node], far: world.shard_of(other)[:1] if other else []}
                 return True

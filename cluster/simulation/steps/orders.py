@@ -6,10 +6,10 @@ from typing import Final
 
 from cluster.simulation.clients.connection import Connection, Reply
 from cluster.simulation.clients.keys import tag_of
+from cluster.simulation.clients.writes import Commands
 from cluster.simulation.machines.node import Node
 from cluster.simulation.steps.flow import Steps
 from cluster.simulation.steps.processes import for_each
-from cluster.simulation.tables.workloads import Commands
 from cluster.simulation.world import WAIT_MS_MAX, World
 
 

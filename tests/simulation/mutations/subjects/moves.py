@@ -147,7 +147,8 @@ MUTATIONS = [
         "if master.slot_bits & ~state.moves.moving:",
         "if True:",
         "a former master does not follow a successor that has other slots",
-        test="tests/gossip/test_successor_by_shard_id.py",
+        test="tests/gossip/test_successor_by_shard_id.py"
+        "::test_a_master_follows_its_successor_if_it_keeps_only_slots_of_a_whole_move",
     ),
     Mutation(
         "move-leaves-slots-with-former-master",

@@ -1,0 +1,63 @@
+"""The tables fit each other, and seeds reach all their rows. No test here runs a story."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.dialects.table import IN_ALL
+from cluster.simulation.draw import Wishes, draw
+from cluster.simulation.scenarios import SCENARIOS
+from cluster.simulation.steps.table import STEPS
+from cluster.simulation.story import steps_in
+from cluster.simulation.tables.chores import CHORES
+from cluster.simulation.tables.faults import FAULTS
+from cluster.simulation.tables.row import is_met
+from cluster.simulation.tables.setups import FILES, OPTIONS, SHAPES
+from cluster.simulation.tables.workloads import WORKLOADS
+
+TABLES = (SHAPES, FILES, OPTIONS, WORKLOADS, CHORES, FAULTS)
+ROWS = [(name, row) for table in TABLES for name, row in table.items()]
+
+
+def test_rows_need_only_words_that_a_row_gives() -> None:
+    given = {word for name, row in ROWS for word in (name, *getattr(row, "gives", "").split())}
+    needed = {word.lstrip("!") for _, row in ROWS for word in row.needs.replace("|", " ").split()}
+
+    assert needed - given <= set(IN_ALL)
+
+
+def test_scenarios_name_only_rows_that_exist() -> None:
+    assert {name for scenario in SCENARIOS.values() for name in scenario.only.split()} <= {name for name, _ in ROWS}
+
+
+def test_rows_and_stories_have_only_steps_that_exist() -> None:
+    fields = ("steps", "then", "before", "moments", "begin", "end")
+    texts = [getattr(row, field, "") for _, row in ROWS for field in fields]
+    texts += [text for scenario in SCENARIOS.values() for text in (scenario.beginning, *scenario.stories)]
+    steps = [part for text in texts for step in steps_in(text) for part in _parts_of(step)]
+
+    assert {name for step in steps for name in step.split()[0].split("|")} <= set(STEPS)
+
+
+def _parts_of(step: str) -> list[str]:
+    return step.removeprefix("meanwhile ").split(", ") if step.startswith("meanwhile ") else [step]
+
+
+@pytest.mark.parametrize(
+    ("needs", "is_drawn"), [("", True), ("a", True), ("a c", False), ("c|b", True), ("!a", False), ("!a|b !c", True)]
+)
+def test_a_row_needs_all_its_words_and_one_of_each_choice(needs: str, is_drawn: bool) -> None:
+    assert is_met(needs, {"a", "b"}) == is_drawn
+
+
+def test_a_scenario_draws_only_its_rows_from_the_tables_that_it_names() -> None:
+    stories = [draw(seed, ["replication", "log", "no-chore", "kill"], Wishes()) for seed in range(20)]
+
+    assert all("servers 2|3" in steps and "clients log" in steps for steps in stories)
+    assert all("kill x" in step for steps in stories for step in steps if step.startswith("meanwhile name any-master"))
+    assert len(set(stories)) > 10
+
+
+def test_a_wish_replaces_the_size_of_a_drawn_cluster() -> None:
+    assert "cluster 2 2 2 2" in draw(1, ["three-shards"], Wishes(nodes=8))
+    assert "cluster 3:yes 3:yes 3:yes" in draw(1, ["one-durable-shard"], Wishes(nodes=9))

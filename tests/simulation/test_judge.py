@@ -1,0 +1,83 @@
+"""The judge objects to data that changes behind the clients' backs, and allows a loss only in its window."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.simulation.machines.node import DIR
+from cluster.simulation.story import Story, perform, steps_in, tell
+from cluster.simulation.world import World
+
+WRITES = "clients log; hurry 300 20; wait 300"
+
+
+def resting(beginning: str) -> World:
+    """Return a world whose clients have written, and only read from now on."""
+    world = World(1)
+    perform(world, f"{beginning}; {WRITES}; writes off; check")
+    return world
+
+
+@pytest.mark.parametrize(
+    ("files", "end", "windows"),
+    [
+        ("set appendfsync always", "cut-power", []),
+        ("set appendfsync everysec", "kill", []),
+        ("set appendfsync no", "cut-power", ["unsynced"]),
+        ("set appendonly no", "stop", []),
+        ("set appendonly no", "kill", ["unsaved"]),
+        ("set appendfsync always", "stop node0; erase", ["other files"]),
+    ],
+)
+def test_an_end_loses_writes_only_in_the_window_of_its_files(files: str, end: str, windows: list[str]) -> None:
+    """A power cut sometimes spares what was not synced, so the test tries some seeds."""
+    steps = steps_in(f"{files}; servers 1; {WRITES}; {end} node0")
+
+    assert {window for seed in range(4) for window in tell(Story(seed, steps)).lost} == set(windows)
+
+
+@pytest.mark.parametrize("words", [("DEL",), ("APPEND", "<1>"), ("SET", "<1>")], ids=["lost", "doubled", "older"])
+def test_a_reply_without_the_last_write_is_found(words: tuple[str, ...]) -> None:
+    world = resting("servers 1")
+    world.nodes[0].command(words[0], world.clients.items[0].keys[0], *words[1:])
+
+    with pytest.raises(AssertionError, match=r"node0 shows .* but it must be in"):
+        world.check()
+
+
+def test_a_start_without_what_the_files_have_promised_is_found() -> None:
+    world = resting("set appendfsync always; servers 1")
+    (node,) = world.nodes
+    node.kill()
+    node.disk.write(next(path for path in node.disk.files(DIR) if path.endswith(".incr.aof")), b"")
+    node.disk.edited.clear()  # No operator has done it.
+
+    with pytest.raises(AssertionError, match="node0 starts with"):
+        world.heal()
+
+
+def test_other_data_at_the_same_offset_is_found() -> None:
+    world = resting("set replica-read-only no; servers 2")
+    master, replica = world.nodes
+    replica.command("DEL", world.clients.items[0].keys[0])
+
+    with pytest.raises(AssertionError, match="at the offset"):
+        master.command("SET", "other", "write")
+        world.run(50)
+
+
+def test_healing_restarts_a_frozen_node_that_ends_by_a_waiting_signal() -> None:
+    world = resting("servers 1")
+
+    perform(world, "freeze node0; terminate node0; heal; wait 1000")
+
+    assert world.nodes[0].is_running
+
+
+def test_the_judge_sees_bus_messages_that_leave_in_pieces() -> None:
+    """No connection has room for a whole packet. The judge would object to a winner whose votes it has missed."""
+    world = World(1)
+
+    perform(world, "buffers 2000; cluster 2 1 1; kill node0; expect node3 serving 5000")
+
+    assert world.nodes[3].has_logged("Failover election won")

@@ -1,0 +1,37 @@
+"""Every fixed story, and some drawn ones. A failure names its seed, which this command repeats:
+
+python -m cluster.simulation --scenario NAME --seed SEED
+"""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.simulation.__main__ import parser, story_of
+from cluster.simulation.scenarios import DEFAULT, SCENARIOS
+from cluster.simulation.story import tell
+
+FIXED = [(name, seed) for name, scenario in SCENARIOS.items() for seed in range(len(scenario.stories))]
+DRAWN = [name for name, scenario in SCENARIOS.items() if not scenario.stories]
+
+
+def run(scenario: str, seed: int) -> int:
+    """Run a seed as the command does, and return its virtual time."""
+    return tell(story_of(scenario, seed, parser().parse_args([]))).duration_ms
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 10))])
+def test_the_judge_accepts_a_drawn_story(seed: int) -> None:
+    assert run(DEFAULT, seed) > 1000
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("scenario", "seed"), FIXED)
+def test_the_judge_accepts_the_fixed_story(scenario: str, seed: int) -> None:
+    assert run(scenario, seed) > 0
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("scenario", DRAWN)
+def test_the_judge_accepts_a_story_from_a_part_of_the_tables(scenario: str) -> None:
+    assert run(scenario, 0) > 0
