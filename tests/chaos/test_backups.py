@@ -16,6 +16,8 @@ from tests.support.clusters import ClusterFixture, key_slot
 from tests.support.servers import hashslot_cli
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.release  # In CI, the simulator checks this.
+
 PATIENT = ("--pause", "20000")  # For a busy machine.
 
 

@@ -12,6 +12,8 @@ from tests.support.servers import Server
 from tests.support.waiting import eventually
 from tests.support.wire import ReplyError, encode
 
+pytestmark = pytest.mark.release  # In CI, the simulator checks this.
+
 HIDE = "redis.set_repl(redis.REPL_NONE) redis.call('SET', KEYS[1], 'hidden')"
 
 

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.support.clusters import ClusterFixture, key_slot
 from tests.support.servers import Kind, Server
 from tests.support.waiting import PATIENCE, eventually
 from tests.support.wire import encode
+
+pytestmark = pytest.mark.release  # In CI, the simulator checks this.
 
 KEYS = 1500
 LOAD_DELAY_US = 4000

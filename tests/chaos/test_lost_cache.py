@@ -10,6 +10,8 @@ from tests.support.clusters import ClusterFixture
 from tests.support.history import assert_failover
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.release  # In CI, the simulator checks this.
+
 
 @pytest.fixture
 def cluster() -> Iterator[ClusterFixture]:

@@ -10,6 +10,8 @@ import pytest
 from tests.support.servers import OurNode
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.release  # In CI, the simulator checks this.
+
 CHANGES = 120
 # The duration of a role. It ends during the handshake, during the transfer, or after the replica is in sync.
 PAUSES_SECONDS = (0.0, 0.003, 0.01, 0.1)
