@@ -4,6 +4,8 @@ Role        The router follows MOVED and ASK, repeats a command after TRYAGAIN, 
             new master after a failover. It gives up after ``PATIENCE_MS``, with the last cause.
 Invariants  A command runs twice only if its connection was lost, which ``losses`` counts.
             A failover can lose acknowledged writes. :meth:`KeyRouter.settle` tells whether that is possible.
+One process A single server that has restarted may have lost keys, or Sentinels may have replaced it. It takes writes
+            nevertheless, and loses them as a replica. So :meth:`KeyRouter.stay_with_process` refuses another process.
 """
 
 from __future__ import annotations
@@ -67,6 +69,7 @@ class KeyRouter:
         self._settled_losses = 0
         self._owners: list[Address | None] = [contact] * SLOT_COUNT
         self._contact_id = ""
+        self._required_run_id: str | None = None
         self._turns = itertools.count()
         try:
             self.contact_info = self.info(contact)
@@ -120,7 +123,29 @@ class KeyRouter:
 
     def new_link(self, address: Address) -> Link:
         """Return a further connection to a node, which the caller closes."""
-        return self.context.open_link(address, self._credentials)
+        link = self.context.open_link(address, self._credentials)
+        if address == self.contact and self._required_run_id is not None:
+            try:
+                self._require_same_process(link)
+            except BaseException:
+                link.close()
+                raise
+        return link
+
+    def stay_with_process(self) -> None:
+        """Let each later connection to the contact raise Refused if another process answers there."""
+        self._required_run_id = self.contact_info.get("run_id")
+
+    def _require_same_process(self, link: Link) -> None:
+        try:
+            run_id = info_fields(call_text(link, "INFO", "server")).get("run_id")
+        except ReplyError as error:  # A server that is busy with a script answers later.
+            raise CannotConnect(link.address, error.text) from None
+        if run_id != self._required_run_id:
+            raise Refused(
+                f"[ERR] The target {link.address} has restarted, or another server has its address. It may lack keys.",
+                hint="Sentinels may have replaced it, so name the present master when you repeat the command.",
+            )
 
     def info(self, address: Address, *sections: str) -> dict[str, str]:
         return info_fields(call_text(self.link(address), "INFO", *sections))

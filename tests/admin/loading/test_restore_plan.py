@@ -390,6 +390,27 @@ def test_import_names_a_source_that_has_restarted(singles: list[Server], words: 
             tool("import", singles[1].address, "--from", source.address, *words, before=Before(b"DUMP", b"a", crash))
 
 
+@pytest.mark.parametrize("command", ["restore", "import"])
+def test_a_single_target_must_keep_its_process(singles: list[Server], tmp_path: Path, command: str) -> None:
+    """Sentinels may have replaced a master that has restarted, although it takes writes."""
+    source = singles[0]
+    source.call("SET", "a", 1)
+    origin = ("--from", source.address) if command == "import" else (saved(source, tmp_path / "dump.rdb"),)
+    with OurNode(save="") as target:
+
+        def crash() -> None:
+            target.kill9()
+            target.start()
+
+        with pytest.raises(Refused, match=f"The target {target.address} has restarted"):
+            tool(command, target.address, *origin, before=Before(b"RESTORE", b"a", crash))
+        assert (source.call("GET", "a"), target.call("GET", "a")) == (b"1", None)
+
+        cut = Before(b"RESTORE", b"a", lambda: target.call("CLIENT", "KILL", "TYPE", "normal"))
+        tool(command, target.address, *origin, before=cut)
+        assert target.call("GET", "a") == b"1"
+
+
 def test_import_refuses_a_source_that_is_loading(singles: list[Server]) -> None:
     with OurNode() as source:
         run(source, [*(("SET", key, bytes(2000)) for key in KEYS), ("SAVE",)])
