@@ -86,6 +86,21 @@ def test_lost_writes_are_saved_and_can_be_written_back(pair: tuple[OurNode, Serv
 
 
 @pytest.mark.parametrize("pair", ["ours"], indirect=True)
+def test_the_replica_of_a_replica_leads_to_the_master(pair: tuple[OurNode, Server]) -> None:
+    master, replica = pair
+    replica.call("REPLICAOF", "NO", "ONE")
+    master.call("INCR", "kept")
+    replace(master, replica)
+
+    with OurNode(replicaof=f"127.0.0.1 {master.port}") as last:
+        assert "1 writes written back" in write_back(last)
+        assert replica.call("GET", "kept") == b"1"
+
+        replica.call("REPLICAOF", "127.0.0.1", master.port)
+        refused = hashslot_cli("lost-writes", last.address)
+        assert refused.returncode == 1 and "in a circle" in refused.stdout + refused.stderr
+
+
 def test_a_second_run_after_a_complete_one_leaves_nothing_out(pair: tuple[OurNode, Server]) -> None:
     master, replica = pair
     replica.call("REPLICAOF", "NO", "ONE")

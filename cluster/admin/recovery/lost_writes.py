@@ -131,10 +131,9 @@ def _find_servers(context: Context, contact: Address, *, needs_all: bool) -> Ser
         report_absent(context, view, masters=needs_all, replicas=needs_all)
         masters = {slot: node.link for node in view.masters for slot in node.slots}
         return Servers([node.link for node in (*view.nodes, *view.failed_nodes)], masters)
-    info = call_text(link, "INFO", "replication")
-    host, port = info_field(info, "master_host"), info_field(info, "master_port")
-    master = context.connect(Address(host, int(port))) if host and port else link
-    links = [master]
+    chain = _chain_to_master(context, link)
+    master = chain[-1]
+    links = [master, *chain[:-2]]  # The master names the last replica of the chain itself.
     info = call_text(master, "INFO", "replication")
     for number in range(int(info_field(info, "connected_slaves") or 0)):
         fields = replica_fields(info_field(info, f"slave{number}") or "")
@@ -146,6 +145,20 @@ def _find_servers(context: Context, contact: Address, *, needs_all: bool) -> Ser
             if needs_all and fields["port"] != "0":  # A follower of the stream without a port is no server.
                 context.console.left_out("node", f"{fields['ip']}:{fields['port']}", _reason(error))
     return Servers(links, master=master)
+
+
+def _chain_to_master(context: Context, link: Link) -> list[Link]:
+    """Return the connections to a server, to its master, to the master of that, and so on."""
+    chain = [link]
+    while True:
+        info = call_text(chain[-1], "INFO", "replication")
+        host, port = info_field(info, "master_host"), info_field(info, "master_port")
+        if not (host and port):
+            return chain
+        address = Address(host, int(port))
+        if any(address == earlier.address for earlier in chain):
+            raise Refused(f"[ERR] {link.address} has no master: the replicas follow each other in a circle.")
+        chain.append(context.connect(address))
 
 
 def _find_files(context: Context, servers: Servers) -> list[str]:
