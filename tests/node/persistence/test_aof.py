@@ -162,6 +162,27 @@ def test_a_full_disk_refuses_writes_and_recovers(node: OurNode) -> None:
 
 
 @pytest.mark.linux
+def test_switching_off_and_on_replaces_a_file_at_its_size_limit(node: OurNode) -> None:
+    for _ in range(10):
+        node.call("SET", "a", "x" * 10_000)
+    limit_files(node, len(written(node)) + 10)
+    node.call("INCR", "count")
+    eventually(lambda: info(node)["aof_last_write_status"] == "err")
+    with pytest.raises(ReplyError, match="Can't execute an AOF background rewriting"):
+        node.call("BGREWRITEAOF")
+
+    node.call("CONFIG", "SET", "appendonly", "no")
+    node.call("CONFIG", "SET", "appendonly", "yes")
+
+    assert node.call("INCR", "count") == 2
+    eventually(lambda: info(node)["aof_last_bgrewrite_status"] == "ok")
+    settle(node)
+    node.kill9()
+    node.start()
+    assert node.call("GET", "count") == b"2"
+
+
+@pytest.mark.linux
 def test_always_keeps_its_word_on_a_full_disk() -> None:
     with OurNode(appendonly="yes", appendfsync="always") as node:
         node.call("SET", "a", "x" * 100_000)
