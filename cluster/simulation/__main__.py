@@ -4,6 +4,7 @@
     python -m cluster.simulation --seed 7 --scenario rack-loss --trace -
     python -m cluster.simulation --for 5                         new seeds, for five minutes
     python -m cluster.simulation 0 5000 --jobs 2                 name all seeds that fail
+    python -m cluster.simulation 0 10 --story crash.txt          the steps in a file
 
 docs/reference/simulator.md describes the options and the trace.
 """
@@ -15,37 +16,58 @@ import contextlib
 import fnmatch
 import gc
 import itertools
+import math
 import re
 import sys
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 from random import Random
+from typing import NamedTuple
 
 from cluster import clock
 from cluster.dialects.table import IN_ALL
 from cluster.simulation.draw import Wishes
 from cluster.simulation.scenarios import DEFAULT, SCENARIOS
 from cluster.simulation.shortening import as_test, failure_of, shorten
-from cluster.simulation.story import Story, steps_in, tell
+from cluster.simulation.steps.table import StoryError, unknown
+from cluster.simulation.story import Story, read_steps, tell
 from cluster.simulation.system.hashes import fix_hashes
 
 LAST_LINES = 40
 EPISODES_PER_MINUTE = 20
 
 
+class StoryFile(NamedTuple):
+    """The value of ``--story``."""
+
+    path: str
+    steps: tuple[str, ...]
+
+
 def main(arguments: list[str]) -> int:
-    """Run the simulations that the arguments name. Return the exit code."""
-    options = parser().parse_args(arguments)
-    names = fnmatch.filter(SCENARIOS, options.scenario)
-    if not names:
+    """Run the simulations that the arguments name. Return 1 if one fails, and 2 for a mistake of the user."""
+    try:
+        return _run(parser().parse_args(arguments))
+    except StoryError as mistake:
+        print(f"error: {mistake}", file=sys.stderr)
+        return 2
+
+
+def _run(options: argparse.Namespace) -> int:
+    if options.scenario == "list":
         width = max(map(len, SCENARIOS))
         print(*(f"{name:{width}}  {row.text}" for name, row in SCENARIOS.items()), sep="\n")
-        return 0 if options.scenario == "list" else 2
+        return 0
+    names = [options.story.path] if options.story else fnmatch.filter(SCENARIOS, options.scenario)
+    if not names:
+        raise StoryError(f"{unknown('scenario', options.scenario, SCENARIOS)}\n`--scenario list` prints all.")
     named = ((names[seed % len(names)], seed) for seed in _seeds(options))
     stories = ((name, story_of(name, seed, options)) for name, seed in named)
     if options.jobs:
+        if options.trace is not None:
+            print("--jobs writes no trace. Run a seed that fails again, with --seed.", file=sys.stderr)
         return _survey(list(stories), options.jobs)
     count = 0
     for count, (scenario, story) in enumerate(stories, 1):  # noqa: B007  # The last count is printed.
@@ -63,21 +85,43 @@ def parser() -> argparse.ArgumentParser:
     add("last", type=int, nargs="?", metavar="LAST", help="the end of the seeds; it is not run itself")
     add("--seed", type=int, help="run this seed alone, or begin with it (--for)")
     add("--scenario", default=DEFAULT, help="a part of the tables or a fixed story, or a pattern; `list` prints all")
-    add("--story", type=Path, metavar="FILE", help="run the steps in this file instead")
+    add("--story", type=_story_file, metavar="FILE", help="run the steps in this file instead")
     add("--nodes", type=_size, help="the size of a drawn cluster; without it, each seed takes another one")
     add("--sentinels", type=int, choices=range(3, 10), metavar="N", help="the number of Sentinels (3 to 9)")
     add("--compatible-with", choices=IN_ALL, help="the dialect; without it, each seed draws one")
-    add("--minutes", type=float, help="virtual minutes of a drawn story, roughly (default: a tenth)")
+    add("--minutes", type=_minutes, help="virtual minutes of a drawn story, roughly (default: a tenth)")
     add("--trace", metavar="FILE", help="write all events of the run to this file, or to - (the screen)")
-    add("--runs-to-shorten", type=int, default=60, metavar="N", help="simulations that a failure may cost")
+    add("--runs-to-shorten", type=_count, default=60, metavar="N", help="simulations that a failure may cost")
     series = words.add_mutually_exclusive_group()
-    series.add_argument("--for", dest="for_minutes", type=float, metavar="MINUTES", help="run seeds for so long")
-    series.add_argument("--jobs", type=int, metavar="N", help="run all seeds in N processes, and name those that fail")
+    series.add_argument("--for", dest="for_minutes", type=_minutes, metavar="MINUTES", help="run seeds for so long")
+    series.add_argument(
+        "--jobs", type=_count, metavar="N", help="run the seeds in N processes, and name those that fail"
+    )
     return words
 
 
+def _story_file(path: str) -> StoryFile:
+    try:
+        return StoryFile(path, read_steps(Path(path)))
+    except StoryError as mistake:
+        raise StoryError(f"{path}: {mistake}") from None
+
+
+def _count(text: str) -> int:
+    if not text.isdecimal():
+        raise argparse.ArgumentTypeError(f"{text!r} is not a whole number from 0 on")
+    return int(text)
+
+
+def _minutes(text: str) -> float:
+    with contextlib.suppress(ValueError):
+        if 0 <= float(text) < math.inf:
+            return float(text)
+    raise argparse.ArgumentTypeError(f"{text!r} is not a number of minutes, such as 5 or 0.5")
+
+
 def _size(text: str) -> int:
-    if int(text) < 6 or (int(text) % 2 and int(text) % 3):
+    if _count(text) < 6 or (int(text) % 2 and int(text) % 3):
         raise argparse.ArgumentTypeError("the number of nodes must be even or a multiple of three, and at least 6")
     return int(text)
 
@@ -86,7 +130,11 @@ def _seeds(options: argparse.Namespace) -> Iterable[int]:
     first = options.seed if options.seed is not None else options.first or 0
     if options.for_minutes is not None:
         return _until(clock.monotonic_ms() + round(options.for_minutes * 60_000), first)
-    return range(first, first + 1 if options.last is None or options.seed is not None else options.last)
+    if options.last is None or options.seed is not None:
+        return [first]
+    if options.last <= first:
+        raise StoryError(f"no seed lies from {first} to {options.last} - 1. LAST must be greater than FIRST")
+    return range(first, options.last)
 
 
 def _until(end_ms: int, first: int) -> Iterator[int]:
@@ -98,10 +146,10 @@ def story_of(name: str, seed: int, options: argparse.Namespace) -> Story:
     wishes = Wishes(options.compatible_with or Random(f"dialect {seed}").choice(IN_ALL), nodes=options.nodes)
     if options.minutes is not None:
         wishes = wishes._replace(episodes=max(1, round(options.minutes * EPISODES_PER_MINUTE)))
-    steps = steps_in(options.story.read_text("utf-8-sig")) if options.story else SCENARIOS[name].steps(seed, wishes)
+    steps = options.story.steps if options.story else SCENARIOS[name].steps(seed, wishes)
     if options.sentinels:
         steps = tuple(re.sub(r"^watch \d+", f"watch {options.sentinels}", step) for step in steps)
-    return Story(seed, steps, {"compatible_with": wishes.dialect})
+    return Story(seed, steps, {"compatible_with": wishes.dialect}, is_strict=options.story is not None)
 
 
 def _survey(stories: list[tuple[str, Story]], jobs: int) -> int:
@@ -120,23 +168,44 @@ def _survey(stories: list[tuple[str, Story]], jobs: int) -> int:
 def _try(scenario: str, story: Story, options: argparse.Namespace) -> bool:
     """Run one story and print the outcome. Return False if it has failed."""
     lines: deque[str] = deque(maxlen=LAST_LINES)
-    with contextlib.ExitStack() as files:
-        is_file = options.trace not in (None, "-")
-        file = files.enter_context(open(options.trace, "w", encoding="utf-8")) if is_file else sys.stdout
+    with _tracer(options.trace, lines) as on_trace:
         try:
-            outcome = tell(story, lines.append if options.trace is None else lambda line: print(line, file=file))
+            outcome = tell(story, on_trace)
+        except StoryError:
+            raise
         except Exception as error:
             failure = f"{type(error).__name__}: {error}"
         else:
             print(f"seed {story.seed}, {scenario}: {outcome}", flush=True)
             return True
-    print(f"seed {story.seed}, scenario {scenario}: {failure}\n\nThe end of its trace:\n", *lines, sep="\n")
+    print(f"seed {story.seed}, scenario {scenario}: {failure}")
+    if lines:
+        print("\nThe end of its trace:\n", *lines, sep="\n")
     if options.runs_to_shorten:
         print("\nLooking for the steps that are needed …", flush=True)
         short = shorten(story, failure, options.runs_to_shorten)
         print(f"{len(short.steps)} of {len(story.steps)} steps are needed. With them: {failure_of(short)}\n")
         print(f"As a test, for tests/simulation/test_found_faults.py:\n\n{as_test(short)}")
     return False
+
+
+@contextlib.contextmanager
+def _tracer(target: str | None, last_lines: deque[str]) -> Iterator[Callable[[str], None]]:
+    """Yield the function that takes each line of a trace. It keeps the last lines unless the screen shows all."""
+    if target in (None, "-"):
+        yield print if target else last_lines.append
+        return
+    try:
+        file = Path(str(target)).open("w", encoding="utf-8")  # noqa: SIM115  # The block below closes it.
+    except OSError as error:
+        raise StoryError(f"--trace {target}: {error.strerror}") from None
+
+    def write(line: str) -> None:
+        last_lines.append(line)
+        print(line, file=file)
+
+    with file:
+        yield write
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The shortest list of steps that still fails."""
+"""The search for the steps that a failure needs."""
 
 from __future__ import annotations
 
@@ -6,13 +6,16 @@ import re
 
 import attrs
 
+from cluster.simulation.steps.table import StoryError
 from cluster.simulation.story import Story, tell
 
 
 def failure_of(story: Story) -> str | None:
-    """Run a story, and return the text of its failure, or None."""
+    """Run a story, and return the text of its failure, or None. Raises StoryError."""
     try:
         tell(story)
+    except StoryError:
+        raise
     except Exception as failure:
         return f"{type(failure).__name__}: {failure}"
     return None
@@ -22,25 +25,27 @@ def shorten(story: Story, failure: str, runs_max: int = 200) -> Story:
     """Return the story with as few steps as still give a failure of the same kind.
 
     This is delta debugging: leave out one part after the other, first large ones, then single steps.
+    The result is not strict, because a step may name a machine whose start was left out.
     """
     steps, size = story.steps, len(story.steps) // 2
     while size and runs_max > 0:
         start = 0
         while start < len(steps) and runs_max > 0:
             rest, runs_max = steps[:start] + steps[start + size :], runs_max - 1
-            if rest and _kind_of(failure_of(attrs.evolve(story, steps=rest))) == _kind_of(failure):
+            if rest and _kind_of(failure_of(attrs.evolve(story, steps=rest, is_strict=False))) == _kind_of(failure):
                 steps = rest
             else:
                 start += size
         size //= 2
-    return attrs.evolve(story, steps=steps)
+    return attrs.evolve(story, steps=steps, is_strict=False)
 
 
 def as_test(story: Story) -> str:
     """Return the source of a test that repeats a story."""
     lines = "".join(f"        {step}\n" for step in story.steps)
     call = f"tell(Story({story.seed}, steps_in(steps), {story.settings}))".replace("'", '"')
-    return f'def test_seed_{story.seed}() -> None:\n    steps = """\n{lines}    """\n    {call}\n'
+    prefix = "r" * ("\\" in lines)
+    return f'def test_seed_{story.seed}() -> None:\n    steps = {prefix}"""\n{lines}    """\n    {call}\n'
 
 
 def _kind_of(failure: str | None) -> list[str]:

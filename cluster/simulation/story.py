@@ -11,21 +11,26 @@ Machines    steps/machine_names.py lists their names. A step does nothing if a n
             expectation fails then.
 Values      ``100..500`` is a number that the seed draws, and ``a|b`` one of the words. ``slot2`` is the third slot in
             use. ``id:node1``, ``ip:node1`` and ``at:node1`` are the id, the address, and both address and port.
+Mistakes    :func:`proofread` finds most mistakes before a story runs. A *strict* story also stops at the others.
 """
 
 from __future__ import annotations
 
+import codecs
 import re
 import shlex
-from collections.abc import Callable, Iterable, Iterator
-from typing import Final, NamedTuple
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from pathlib import Path
+from typing import Final, NamedTuple, TypeAlias
 
 import attrs
 
+from cluster.admin.command_line import CommandLineError
 from cluster.simulation.machines.node import PORT, Configuration, Node
+from cluster.simulation.steps import table
 from cluster.simulation.steps.flow import Wait
-from cluster.simulation.steps.machine_names import machines_named
-from cluster.simulation.steps.table import STEPS
+from cluster.simulation.steps.machine_names import FIXED_NAMES, is_name, machines_named, unknown_machine_in
+from cluster.simulation.steps.table import STEPS, StoryError
 from cluster.simulation.system.scheduler import EPOCH_MS
 from cluster.simulation.world import World, close_worlds
 
@@ -36,12 +41,22 @@ _FACTS: Final[dict[str, Callable[[Node], str]]] = {
     "ip": lambda node: node.ip,
     "at": lambda node: f"{node.ip}:{PORT}",
 }
+_NAME_NODES: Final = ("CLUSTER", "SENTINEL", "REPLICAOF", "SLAVEOF", "FAILOVER", "MIGRATE")
+"""The commands whose arguments name nodes."""
+_BAD_COMMAND: Final = re.compile(r" refused: (ERR (?:unknown (?:sub)?command|Unknown option|wrong number of arg).*)")
+_OnSkip: TypeAlias = Callable[[str, list[str]], None]
+"""A function that gets a step which does nothing, and its words."""
 
 
 def steps_in(text: str) -> tuple[str, ...]:
     """Return the steps of a text."""
-    steps = (step.strip() for line in text.splitlines() for step in f" {line}".partition(" # ")[0].split(";"))
-    return tuple(filter(None, steps))
+    lines = (re.sub(r"^\s*#.*|\s#(\s.*|$)", "", line) for line in text.splitlines())
+    return tuple(filter(None, (step.strip() for line in lines for step in line.split(";"))))
+
+
+def _background_steps(step: str) -> list[str]:
+    """Return the steps behind ``meanwhile``, or none for any other step."""
+    return step.removeprefix("meanwhile ").split(", ") if step.startswith("meanwhile ") else []
 
 
 @attrs.frozen
@@ -52,6 +67,8 @@ class Story:
     steps: tuple[str, ...]
     settings: Configuration = attrs.field(factory=dict)
     """Directives for all nodes. The steps can replace them."""
+    is_strict: bool = False
+    """True if a machine that has never existed, an unknown command or a refused directive is a StoryError."""
 
 
 class Outcome(NamedTuple):
@@ -61,34 +78,66 @@ class Outcome(NamedTuple):
     writes: int
     lost: dict[str, int]
     """The number of times that an item has lost writes in each window."""
+    skipped: tuple[str, ...] = ()
+    """The steps of a strict story that have done nothing, because a name has stood for no machine."""
 
     def __str__(self) -> str:
         lost = ", ".join(f"{count} in the window {name!r}" for name, count in self.lost.items()) or "none"
-        return f"{self.duration_ms / 1000:.1f} virtual seconds, {self.writes} writes acknowledged, lost: {lost}"
+        text = f"{self.duration_ms / 1000:.1f} virtual seconds, {self.writes} writes acknowledged, lost: {lost}"
+        return text + "".join(f"\n  {step!r} has found no machine, and has done nothing" for step in self.skipped)
+
+
+# -- running --------------------------------------------------------------------------------------------
 
 
 def tell(story: Story, on_trace: Callable[[str], None] | None = None) -> Outcome:
     """Run a story in a new world, and heal that at the end. Raises AssertionError if the judge objects."""
     world = World(story.seed, **story.settings)
-    world.on_trace, world.scheduler.events_max = on_trace, EVENTS_MAX
+    skipped: dict[str, None] = {}
+
+    def on_skip(step: str, words: list[str]) -> None:
+        if name := next(filter(None, (unknown_machine_in(world, word.rpartition(":")[2]) for word in words)), None):
+            raise StoryError(f"in {step!r}: no machine has the name {name}")
+        skipped[step] = None
+
+    def on_strict_trace(line: str) -> None:
+        if on_trace is not None:
+            on_trace(line)
+        if found := _BAD_COMMAND.search(line):
+            raise StoryError(f"{line.split()[1]} does not understand a command: {found[1].strip()}")
+
+    world.on_trace, world.scheduler.events_max = on_strict_trace if story.is_strict else on_trace, EVENTS_MAX
     try:
-        for step in story.steps if story.steps[-1] == "heal" else (*story.steps, "heal"):
-            perform(world, step)
+        for step in story.steps if story.steps[-1:] == ("heal",) else (*story.steps, "heal"):
+            perform(world, step, on_skip if story.is_strict else None)
+    except Exception as failure:
+        if story.is_strict and (cause := _mistake_behind(failure, world)):
+            raise StoryError(cause) from failure
+        raise
     finally:
         close_worlds()
     replies = world.judge.replies
-    return Outcome(world.now_ms - EPOCH_MS, replies.writes, dict(sorted((+replies.lost).items())))
+    return Outcome(world.now_ms - EPOCH_MS, replies.writes, dict(sorted((+replies.lost).items())), tuple(skipped))
 
 
-def perform(world: World, text: str) -> None:
+def _mistake_behind(failure: Exception, world: World) -> str:
+    """Return the mistake in a story that has caused a failure, or nothing."""
+    if isinstance(failure, CommandLineError):
+        return f"the tool refuses its command line: {failure}"
+    # A process builds its server directly after it has read its configuration, and itself prints what it refuses.
+    refusers = [node for node in world.machines if node.process.exit_code == 1 and not hasattr(node, "server")]
+    return f"{refusers[0]} refuses its configuration" if refusers else ""
+
+
+def perform(world: World, text: str, on_skip: _OnSkip | None = None) -> None:
     """Run steps in a world, one after the other."""
     for step in steps_in(text):
-        for wait in _begin(world, step):
+        for wait in _begin(world, step, on_skip):
             world.scheduler.run_until(world.now_ms + wait.limit_ms, wait.until or bool)
 
 
-def _in_background(world: World, steps: Iterable[str]) -> None:
-    waits = (wait for step in steps for wait in _begin(world, step))
+def _in_background(world: World, steps: Iterable[str], on_skip: _OnSkip | None) -> None:
+    waits = (wait for step in steps for wait in _begin(world, step, on_skip))
 
     def advance() -> None:
         if (wait := next(waits, None)) is None:
@@ -102,21 +151,23 @@ def _in_background(world: World, steps: Iterable[str]) -> None:
     advance()
 
 
-def _begin(world: World, step: str) -> Iterator[Wait]:
+def _begin(world: World, step: str, on_skip: _OnSkip | None) -> Iterator[Wait]:
     """Run one step, and yield the times for which it waits."""
-    if step.startswith("meanwhile "):
-        _in_background(world, step.removeprefix("meanwhile ").split(", "))
+    if steps := _background_steps(step):
+        _in_background(world, steps, on_skip)
         return
     name, *words = (world.rng.choice(word.split("|")) if "|" in word else word for word in shlex.split(step))
     if name not in STEPS:
-        raise ValueError(f"no step has the name {name!r}")
+        raise table.unknown("step", name, STEPS)
     groups: list[list[Node]] = []
-    while words and (group := machines_named(world, words[0])) is not None:
+    while len(groups) < len(words) and (group := machines_named(world, words[len(groups)])) is not None:
         groups.append(group)
-        del words[0]
     nodes = list(dict.fromkeys(node for group in groups for node in group))
-    values = [_value_of(world, word) for word in words]
-    if name == "name" or (all(groups) and None not in values):
+    values = [_value_of(world, word) for word in words[len(groups) :]]
+    is_complete = all(groups) and None not in values
+    if on_skip is not None and not is_complete:
+        on_skip(step, words)
+    if is_complete or name == "name":
         world.trace("world", " ".join(["STEP", name, *map(str, (*nodes, *values))]))
         yield from STEPS[name](world, nodes, *values) or ()
     elif name.startswith("expect"):
@@ -134,3 +185,94 @@ def _value_of(world: World, word: str) -> int | str | None:
     if fact in _FACTS and (nodes := machines_named(world, name)) is not None:
         return _FACTS[fact](nodes[0]) if nodes and (fact != "id" or nodes[0].in_cluster) else None
     return word
+
+
+# -- proofreading ---------------------------------------------------------------------------------------
+
+
+def read_steps(path: Path) -> tuple[str, ...]:
+    """Return the steps in a file of UTF-8, or of UTF-16 as PowerShell writes it. Raises StoryError."""
+    try:
+        content = path.read_bytes()
+        is_wide = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+        text = content.decode("utf-16" if is_wide else "utf-8-sig")
+    except OSError as error:
+        raise StoryError(error.strerror) from None
+    except UnicodeError:
+        text = "\0"
+    if "\0" in text:
+        raise StoryError("the file is not text in UTF-8")
+    proofread(steps_in(text))
+    return steps_in(text)
+
+
+def proofread(steps: Sequence[str]) -> None:
+    """Raise StoryError for the first mistake that shows without a run."""
+    earlier: set[str] = set()
+    given: set[str] = set()
+    for step in steps:
+        for part in _background_steps(step) or [step]:
+            try:
+                names, words = _words_of(part)
+                for name in names:
+                    if part != step and name in ("heal", "check", "end-faults"):
+                        raise StoryError(f"{name} waits for the background, so it cannot run there")
+                    _check_place(name, earlier, is_in_background=part != step)
+                    _check_words(name, words, given)
+                    given.update([words[-1].removeprefix("=")] if name == "name" else table.GIVEN_NAMES.get(name, ()))
+            except StoryError as mistake:
+                raise StoryError(f"in {part!r}: {mistake}") from None
+            earlier.update(names)
+    if earlier.isdisjoint(table.BEGINNINGS):
+        raise StoryError("no step starts a machine. Begin with one such as 'cluster 2 2 2' or 'servers 2'")
+
+
+def _words_of(step: str) -> tuple[list[str], list[str]]:
+    """Return the names from which a step draws its own, and its other words."""
+    try:
+        first, *words = shlex.split(step) or [""]
+    except ValueError as error:
+        raise StoryError(f"{str(error).lower()}. A semicolon ends a step, also between quotes") from None
+    if first == "meanwhile":
+        raise StoryError("meanwhile needs steps, and none of them can be meanwhile")
+    if names := [name for name in first.split("|") if name not in STEPS]:
+        raise table.unknown("step", names[0], [*STEPS, "meanwhile"])
+    return first.split("|"), words
+
+
+def _check_place(name: str, earlier: set[str], *, is_in_background: bool) -> None:
+    """Check that the earlier steps have made the machines that a step needs. One in the background may come later."""
+    has_machines = not earlier.isdisjoint(table.BEGINNINGS)
+    if not (has_machines or is_in_background or name in table.BEGINNINGS or name in table.BEFORE_MACHINES):
+        raise StoryError("no machine exists yet. Begin with a step such as 'cluster 2 2 2' or 'servers 2'")
+    if name in table.NEED_CLUSTER and earlier.intersection(table.BEGINNINGS) == {"servers"}:
+        raise StoryError(f"{name} needs a cluster, and the step servers starts none")
+
+
+def _check_words(name: str, words: list[str], given: set[str]) -> None:
+    """Check the machines and the values of a step."""
+
+    def require_name(word: str) -> None:
+        if not is_name(word, given):
+            nearby = [re.sub(r"^\D*", kind, word) for kind in ("node", "sentinel", "master", "replica", "shard")]
+            numbered = nearby if re.search(r"\d", word) else []
+            raise table.unknown("machine", word.rpartition("-of-")[2], [*numbered, *FIXED_NAMES, *sorted(given)])
+
+    least, count = table.machines_min(name), 0
+    for word in words:
+        if count >= (least or 0) and not any(is_name(choice, given) for choice in word.split("|")):
+            break
+        for choice in word.split("|"):
+            require_name(choice)
+        count += 1
+    if count < (least or 0):
+        raise StoryError(f"{name} needs {'a machine' if least == 1 else f'{least} names of machines'}")
+    if count and least is None:
+        raise StoryError(f"{name} takes no machine")
+    table.check_values(name, words[count:])
+    if name == "send" and words[count].upper() not in _NAME_NODES:
+        return  # A key can begin with ``id:`` too.
+    for choice in (choice for word in words[count:] for choice in word.split("|")):
+        fact, colon, machine = choice.partition(":")
+        if colon and fact in _FACTS:
+            require_name(machine)

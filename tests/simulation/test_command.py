@@ -11,9 +11,50 @@ import pytest
 
 from cluster.dialects.table import IN_ALL, VALKEY_9_1
 from cluster.simulation.__main__ import main, parser, story_of
-from cluster.simulation.story import Story, steps_in, tell
+from cluster.simulation.scenarios import DEFAULT, SCENARIOS
+from cluster.simulation.steps.table import BEFORE_MACHINES, BEGINNINGS, GIVEN_NAMES, NEED_CLUSTER, STEPS
+from cluster.simulation.story import Story, proofread, steps_in, tell
 
 FAILING = "servers 1\r\n\r\nwait 10; kill node0  # Nothing starts it again.\r\nwait 20; expect node0 running\r\n"
+BEGUN = "servers 1; clients log; "
+MISTAKES = {
+    "": "no step starts a machine",
+    "# Only a comment.\nwait 100": "no step starts a machine",
+    "kill node0; servers 1": "no machine exists yet",
+    "clients log; servers 1": "no machine exists yet",
+    "servers 0": "'0' is not a number from 1 on",
+    "cluster 3:ye": "'3:ye' is not a shard",
+    "servers 1; clients": "clients needs workloads",
+    "servers 1; clients logg": "unknown workload 'logg'. Did you mean 'log'?",
+    "set apendonly no; servers 1": "Did you mean 'appendonly'?",
+    BEGUN + "kil node0": "in 'kil node0': unknown step 'kil'. Did you mean 'kill'?",
+    BEGUN + "kill|stp node0": "unknown step 'stp'",
+    BEGUN + "kill": "kill needs a machine",
+    BEGUN + "kill nod0": "unknown machine 'nod0'. Did you mean 'node0'?",
+    BEGUN + "kill node0|nod0": "unknown machine 'nod0'",
+    BEGUN + "kill node0 nod1": "'nod1' is neither a machine nor a value of kill",
+    BEGUN + "name node0 =victim; kill master-of-vicitm": "Did you mean 'victim'?",
+    BEGUN + "meanwhile wait 10, kill nod0": "in 'kill nod0'",
+    BEGUN + "meanwhile heal": "heal waits for the background",
+    BEGUN + "cut node0": "cut needs 2 names of machines",
+    BEGUN + "mend node0": "mend takes no machine",
+    BEGUN + "tool check at:nod0": "unknown machine 'nod0'",
+    BEGUN + "send node0 REPLICAOF ip:nod0 6379": "unknown machine 'nod0'",
+    BEGUN + "until node0 redy": "unknown moment 'redy'. Did you mean 'ready'?",
+    BEGUN + "writes of": "Did you mean 'off'?",
+    BEGUN + "wait": "wait needs the value duration_ms",
+    BEGUN + "slow-disk node0": "slow-disk needs the value sync_ms",
+    BEGUN + "wait 5s": "'5s' is not a number",
+    BEGUN + "wait 9..1": "the range 9..1 is empty",
+    BEGUN + "send node0 SET a 'b": "no closing quotation",
+    BEGUN + "migrate": "migrate needs a cluster",
+    # Only a run shows these.
+    BEGUN + "kill node7": "no machine has the name node7",
+    BEGUN + "meanwhile wait 10, name master7 =x": "no machine has the name node7",
+    BEGUN + "send node0 FLUSHAL": "node0 does not understand a command: ERR unknown command 'FLUSHAL'",
+    BEGUN + "tool chek at:node0": "Did you mean 'check'?",
+    "set appendonly nope; servers 1": "node0 refuses its configuration",
+}
 
 
 def story(seed: int, *words: str, scenario: str = "random") -> Story:
@@ -70,3 +111,64 @@ def test_several_processes_name_every_seed_that_fails(failing: str) -> None:
 
     assert ended.returncode == 1
     assert [line.split(",")[0] for line in ended.stdout.splitlines()] == ["seed 4", "seed 5", "2 seeds"]
+
+
+@pytest.mark.parametrize("text", MISTAKES)
+def test_a_mistake_in_a_story_gets_a_message_and_no_search(
+    text: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "story").write_text(text)
+
+    assert main(["--story", str(tmp_path / "story")]) == 2
+
+    output = capsys.readouterr()
+    assert MISTAKES[text] in output.err.splitlines()[-1]
+    assert not output.out
+
+
+@pytest.mark.parametrize(
+    ("words", "message"),
+    [
+        ("--story missing", "missing: No such file"),
+        ("--story latin", "latin: the file is not text in UTF-8"),
+        ("--story wide", "wide: the file is not text in UTF-8"),
+        ("--scenario rack-los", "Did you mean 'rack-loss'?"),
+        ("--trace missing/trace", "--trace missing/trace: No such file"),
+        ("5 3", "LAST must be greater than FIRST"),
+    ],
+)
+def test_a_mistake_in_an_option_gets_a_message(
+    words: str, message: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("latin").write_text("servers 1  # café", "latin-1")
+    Path("wide").write_text("servers 1", "utf-16-le")
+
+    assert main(words.split()) == 2
+    assert message in capsys.readouterr().err
+
+
+def test_a_story_can_be_utf_16_and_its_outcome_names_the_steps_without_a_machine(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "story").write_text(f"#A comment.\n{BEGUN}kill replica0\t# There is none.\n", "utf-16")
+
+    assert main(["--story", str(tmp_path / "story")]) == 0
+    assert "'kill replica0' has found no machine" in capsys.readouterr().out
+
+
+def test_a_failure_shows_the_end_of_a_trace_that_goes_to_a_file(
+    failing: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main(["--story", failing, "--trace", str(tmp_path / "trace"), "--runs-to-shorten", "0"]) == 1
+
+    assert "STEP kill node0" in (tmp_path / "trace").read_text()
+    assert "STEP kill node0" in capsys.readouterr().out
+
+
+def test_no_fixed_or_drawn_story_has_a_mistake() -> None:
+    assert {*BEGINNINGS, *BEFORE_MACHINES, *NEED_CLUSTER, *GIVEN_NAMES} <= set(STEPS)
+    options = parser().parse_args([])
+    for name, scenario in SCENARIOS.items():
+        for seed in range(100 if name == DEFAULT else len(scenario.stories) or 1):
+            proofread(story_of(name, seed, options).steps)

@@ -13,7 +13,7 @@ other names                 the machines that the step ``name`` has given them
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Final
 
 from cluster.simulation.machines.node import Node
@@ -32,6 +32,25 @@ _GROUPS: Final[dict[str, Callable[[World], list[Node]]]] = {
     "spare-nodes": lambda world: [node for node in world.present if _is_spare(world, node)],
 }
 _PARTS: Final = {"shard": slice(None), "master": slice(1), "replica": slice(1, 2), "replicas": slice(1, None)}
+_MACHINE: Final = re.compile(r"(node|sentinel)\d+")
+_PART_OF_SHARD: Final = re.compile(r"(?P<part>shard|master|replicas?)(?:(?P<index>\d+)(?P<second>b?)|-of-(?P<of>.+))")
+FIXED_NAMES: Final = (*_GROUPS, *(f"any-{group[:-1]}" for group in _GROUPS if group.endswith("s")))
+"""The names that have no number, and need no step that gives them."""
+
+
+def is_name(word: str, given: Collection[str]) -> bool:
+    """Return whether a word is a name of machines, in a story whose steps have given these names."""
+    if word in given or word in FIXED_NAMES or _MACHINE.fullmatch(word):
+        return True
+    found = _PART_OF_SHARD.fullmatch(word)
+    return found is not None and (found["of"] is None or is_name(found["of"], given))
+
+
+def unknown_machine_in(world: World, word: str) -> str | None:
+    """Return the machine that a name means by its number, if the world has never had that machine."""
+    if found := _PART_OF_SHARD.fullmatch(word):
+        return unknown_machine_in(world, found["of"] or f"node{found['index']}")
+    return word if word not in world.names and _MACHINE.fullmatch(word) and not machines_named(world, word) else None
 
 
 def machines_named(world: World, word: str) -> list[Node] | None:
@@ -43,11 +62,11 @@ def machines_named(world: World, word: str) -> list[Node] | None:
     if word.startswith("any-") and f"{word[4:]}s" in _GROUPS:
         group = _GROUPS[f"{word[4:]}s"](world)
         return world.rng.sample(group, min(1, len(group)))
-    if re.fullmatch(r"(node|sentinel)\d+", word):
+    if _MACHINE.fullmatch(word):
         return [host for host in world.network.hosts.values() if isinstance(host, Node) and host.name == word]
-    if found := re.fullmatch(r"(shard|master|replicas?)(?:(\d+)(b?)|-of-(.+))", word):
-        nodes = machines_named(world, found[4] or f"node{found[2]}")
-        return world.shard_of(nodes[0])[slice(2, 3) if found[3] else _PARTS[found[1]]] if nodes else []
+    if found := _PART_OF_SHARD.fullmatch(word):
+        nodes = machines_named(world, found["of"] or f"node{found['index']}")
+        return world.shard_of(nodes[0])[slice(2, 3) if found["second"] else _PARTS[found["part"]]] if nodes else []
     return None
 
 

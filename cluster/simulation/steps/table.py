@@ -1,12 +1,18 @@
-"""The table of all steps. A step is a function of the world, its machines and its values.
+"""The table of all steps, and the machines and values that each takes. A step is a function of those and the world.
 
 A step that yields waits (flow.py), or takes no time, can run in the background.
 """
 
 from __future__ import annotations
 
+import difflib
+import inspect
+import re
+from collections.abc import Collection, Sequence
 from typing import Final
 
+from cluster.gossip.messages import MessageType
+from cluster.node.config.directives import BY_NAME
 from cluster.simulation.operator import advice, backups, commands, job, membership, recovery, routines, slots
 from cluster.simulation.steps import (
     beginnings,
@@ -22,6 +28,8 @@ from cluster.simulation.steps import (
     sentinels,
     sharing,
 )
+from cluster.simulation.system.failing_calls import OUTCOMES
+from cluster.simulation.tables.workloads import WORKLOADS
 
 _MODULES: Final = (
     *(beginnings, flow, processes, network, disks, orders, expectations),
@@ -30,3 +38,110 @@ _MODULES: Final = (
 )
 STEPS: Final = {name: step for module in _MODULES for name, step in module.STEPS.items()}
 assert len(STEPS) == sum(len(module.STEPS) for module in _MODULES), "two steps have one name"
+
+BEGINNINGS: Final = ("cluster", "servers", "create", "form", "list-members")
+"""The steps that make the first machines."""
+BEFORE_MACHINES: Final = {
+    *("set", "share", "load-time", "child-time", "buffers"),
+    *("wait", "pace", "hurry", "writes", "slow-down", "slow-names", "skew-links", "delay", "duplicate", "mend"),
+}
+"""The steps that can precede those."""
+NEED_CLUSTER: Final = {
+    *("migrate", "migrate-from", "open-slot", "move-keys", "switch", "introduce", "rejoin", "expect-whole"),
+    *("reshard", "rebalance", "abandon-move", "uncover", "fix", "fix-stray-key", "shutdown", "set-timeout", "examine"),
+    *("add-node", "replicate", "del-node", "hand-over", "lose-peers", "lose-masters", "take-over", "replace"),
+}
+"""The steps that cannot follow ``servers``."""
+GIVEN_NAMES: Final = {
+    **dict.fromkeys(("migrate", "migrate-from", "until-move", "open-slot", "move-keys"), ("source", "target")),
+    **dict.fromkeys(("create", "add-node", "hand-over", "replace", "recover-and-return"), ("newcomer",)),
+    **dict.fromkeys(("lose-peers", "lose-masters"), ("lost", "survivors")),
+    "follow": ("follower",),
+}
+"""The names that steps give to machines."""
+_MACHINES_MIN: Final = {
+    **dict.fromkeys(("set", "load-time", "child-time", "migrate", "open-slot", "move-keys", "reshard", "add-node"), 0),
+    **dict.fromkeys(("cut", "rejoin", "replicate", "cut-at-bookmark"), 2),
+}
+"""The least number of names of machines. Any other step needs one, unless its function ignores them as ``_nodes``."""
+_NEED_A_VALUE: Final = {"cluster": "shards", "clients": "workloads", "send": "a command", "set": "a value"}
+_WORDS: Final[dict[tuple[str, str], Collection[str]]] = {
+    ("set", "directive"): [*(name.decode() for name in BY_NAME), "user", "rename-command"],
+    ("servers", "form"): ["chain", ""],
+    ("clients", "workloads"): WORKLOADS,
+    ("writes", "switch"): ["on", "off"],
+    ("until", "moment"): flow.MOMENTS,
+    ("until-move", "name"): [*moves.STATES, "end"],
+    ("expect", "fact"): [*expectations.FACTS, *(f"not-{fact}" for fact in expectations.FACTS)],
+    ("stop", "options"): ["SAVE", "NOSAVE", "NOW", "FORCE", "save", "nosave", "now", "force"],
+    ("flush", "options"): ["SYNC", "ASYNC", "sync", "async"],
+    ("crash-later", "how"): ["power", "process"],
+    ("reject", "options"): ["inbound", "drop", "both"],
+    ("delay", "kind"): MessageType.__members__,
+    ("hold-back", "links"): ["moves", "stream"],
+    ("fail-call", "call"): OUTCOMES,
+    ("fail-call", "outcome"): OUTCOMES["write"],
+    ("switch", "mode"): ["yes", "no", "on-request"],
+    ("add-node", "command"): ["add-node", "meet"],
+    ("restore", "part"): ["all", "--match", "--slots"],
+    **{(step, "links"): ["bus", "data", "every"] for step in ("reset-links", "stall-links")},
+    **{(step, "part"): ["folder", "data"] for step in ("put-back", "erase")},
+}
+"""The words that a value can be, by its step and its parameter."""
+_NUMBER: Final = (r"\d[\d_]*|\d+\.\.\d+|slot\d+", "a number, such as 500 or 100..500")
+_SIGNED: Final = (r"-?\d[\d_]*|-?\d+\.\.-?\d+", "a number, such as 500 or -500..500")
+_COUNT: Final = (r"[1-9]\d*(\.\.\d+)?", "a number from 1 on")
+_SLOTS: Final = (rf"{_NUMBER[0]}|every-slot|back", "a slot such as slot0, every-slot or back")
+_FORMS: Final = {
+    ("cluster", "shards"): (r"[1-9]\d*(\.\.\d+|:(yes|no|on-request))?", "a shard, such as 2, 3:yes or 3:on-request"),
+    ("watch", "options"): (r"[\w-]+=\d+", "an option, such as quorum=1"),
+    ("shift-clock", "shift_ms"): _SIGNED,
+    ("speed-clock", "per_mille"): _SIGNED,
+    **{(step, "count"): _COUNT for step in ("servers", "watch", "create", "form", "list-members")},
+    **{(step, "what"): _SLOTS for step in ("migrate", "open-slot", "move-keys")},
+}
+"""The pattern of a value and its description. Other values are any number, or any word."""
+
+
+class StoryError(Exception):
+    """A mistake of a story's author. It says nothing about the nodes."""
+
+
+def unknown(kind: str, word: str, known: Collection[str]) -> StoryError:
+    """Return the error for a word that is none of the known ones. It names the nearest one, or a short list."""
+    if close := difflib.get_close_matches(word, known, n=1):
+        return StoryError(f"unknown {kind} {word!r}. Did you mean {close[0]!r}?")
+    return StoryError(f"unknown {kind} {word!r}" + f". Use one of: {' '.join(known)}" * (len(known) <= 30))
+
+
+def machines_min(name: str) -> int | None:
+    """Return the least number of names of machines that a step needs, or None if it takes none."""
+    return None if "_nodes" in inspect.signature(STEPS[name]).parameters else _MACHINES_MIN.get(name, 1)
+
+
+def check_values(name: str, values: Sequence[str]) -> None:
+    """Raise StoryError unless these words are the values of a step."""
+    action = inspect.getclosurevars(STEPS[name]).nonlocals.get("action")  # for_each passes the values on to it.
+    parameters = list(inspect.signature(action or STEPS[name]).parameters.values())[1 if action else 2 :]
+    rest = [parameters.pop()] if parameters and parameters[-1].kind is inspect.Parameter.VAR_POSITIONAL else []
+    for word, parameter in zip(values, parameters + rest * len(values), strict=False):
+        for choice in word.split("|"):
+            _check_value(name, parameter, choice)
+    if missing := [each.name for each in parameters[len(values) :] if each.default is each.empty]:
+        raise StoryError(f"{name} needs the value {missing[0]}")
+    if name in _NEED_A_VALUE and len(values) <= len(parameters):
+        raise StoryError(f"{name} needs {_NEED_A_VALUE[name]}")
+    if len(values) > len(parameters) and not rest:
+        raise StoryError(f"{values[len(parameters)]!r} is neither a machine nor a value of {name}")
+
+
+def _check_value(name: str, parameter: inspect.Parameter, word: str) -> None:
+    if (words := _WORDS.get((name, parameter.name))) is not None and word not in words:
+        raise unknown(parameter.name.removesuffix("s"), word, words)
+    has_unit = re.search("_ms|_bytes|percent", parameter.name)  # A lambda has no annotations.
+    usual = _NUMBER if parameter.annotation == "int" or has_unit else ("(?s).*", "")
+    pattern, description = _FORMS.get((name, parameter.name), usual)
+    if not re.fullmatch(pattern, word):
+        raise StoryError(f"{word!r} is not {description}")
+    if (bounds := re.fullmatch(r"(-?\d+)\.\.(-?\d+)", word)) and int(bounds[1]) > int(bounds[2]):
+        raise StoryError(f"the range {word} is empty")
