@@ -53,13 +53,15 @@ class _Draw:
         """The words that the set-up and the workloads give."""
 
     def candidates(self, table: Mapping[str, _Row]) -> list[str]:
+        """Return the rows of a table that the scenario names. Without any, return all rows that have a weight."""
         return [name for name in table if name in self._only] or [name for name in table if table[name].weight]
 
     def choose(self, table: Mapping[str, _Row], names: list[str]) -> str:
+        """Draw one of these rows by its weight. A row without weight is there only if its scenario names it."""
         return self.rng.choices(names, [table[name].weight or 1 for name in names])[0]
 
     def one(self, table: Mapping[str, _Row]) -> str:
-        """Return a row whose needs the set-up meets."""
+        """Return a row whose needs the set-up meets, or any candidate if none fits."""
         fitting = [name for name in self.candidates(table) if is_met(table[name].needs, self.given)]
         return self.choose(table, fitting or self.candidates(table))
 
@@ -88,7 +90,7 @@ class _Draw:
         ]
 
     def episode(self, faults_at_once: Sequence[int]) -> list[str]:
-        """Return the steps of chores and faults that fit the set-up and each other."""
+        """Return the steps of chores and faults that fit the set-up and each other, or none if no try finds such."""
         for _ in range(_TRIES):
             chores = [self.choose(CHORES, self.candidates(CHORES)) for _ in range(self.rng.choice((1, 1, 2)))]
             faults = [self.choose(FAULTS, self.candidates(FAULTS)) for _ in range(self.rng.choice(faults_at_once))]
@@ -105,6 +107,10 @@ class _Draw:
         )
 
     def _steps_of(self, chores: list[Chore], faults: list[Fault]) -> list[str]:
+        """Return the steps of an episode. Blows run in the background of the first chore; absences enclose all chores.
+
+        The machine that a row calls ``{x}`` gets the name ``x0`` for the first fault, ``x1`` for the second, and so on.
+        """
         before, blows, after = ["hurry 200; wait 200..500", chores[0].before], [], []
         for number, fault in enumerate(faults):
             name = f"x{number}"

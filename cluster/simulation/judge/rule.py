@@ -14,9 +14,10 @@ if TYPE_CHECKING:
 
 
 class Rule:
-    """One rule. It watches the world, changes nothing in it, and calls ``world.fail`` when it is broken.
+    """One rule. It watches the world, and calls ``world.fail`` when it is broken.
 
-    A rule learns of faults by what it sees, and never from the story. So it holds for any story, and for tests.
+    A rule reads the state of the machines, and never the story. So it holds for any story, and for tests.
+    Only two rules act: exits.py repairs files and restarts servers, and indexes.py sends queries.
     """
 
     def __init__(self, world: World) -> None:
