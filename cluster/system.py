@@ -266,6 +266,23 @@ def set_processors(pid: int, cpus: Collection[int]) -> None:
             os.sched_setaffinity(pid, cpus)
 
 
+def allowed_processors() -> set[int]:
+    """Return the processors on which the calling thread may run. The set is empty if the system does not tell."""
+    allowed: set[int] = set()
+    if sys.platform == "linux":
+        allowed = os.sched_getaffinity(0)
+    return allowed
+
+
+def present_processor() -> int | None:
+    """Return the processor on which the calling thread runs, or None if the system does not tell."""
+    try:
+        with open("/proc/thread-self/stat", "rb") as file:
+            return int(file.read().rpartition(b")")[2].split()[36])  # The field ``processor`` of proc(5).
+    except OSError:
+        return None
+
+
 def end_with_parent() -> None:
     """Let the kernel kill this process when the thread that forked it ends."""
     _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
