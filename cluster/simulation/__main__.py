@@ -63,7 +63,8 @@ def _run(options: argparse.Namespace) -> int:
     names = [options.story.path] if options.story else fnmatch.filter(SCENARIOS, options.scenario)
     if not names:
         raise StoryError(f"{unknown('scenario', options.scenario, SCENARIOS)}\n`--scenario list` prints all.")
-    named = ((names[seed % len(names)], seed) for seed in _seeds(options))
+    # Each round begins with another scenario, so that a scenario gets seeds for all its stories.
+    named = ((names[(seed + seed // len(names)) % len(names)], seed) for seed in _seeds(options))
     stories = ((name, story_of(name, seed, options)) for name, seed in named)
     if options.jobs:
         if options.trace is not None:

@@ -185,7 +185,7 @@ class World:
 
     def run_until(self, condition: Callable[[], object], limit_ms: int | None = None) -> int:
         """Let time pass until ``condition`` is true, and return the milliseconds. Fail after ``limit_ms``."""
-        return self.run_while(lambda: not condition(), f"{condition.__name__} is still false", limit_ms)
+        return self.run_while(lambda: not condition(), f"{condition.__qualname__} is still false", limit_ms)
 
     def run_while(self, obstacle: Callable[[], object], text: str = "", limit_ms: int | None = None) -> int:
         """Let time pass while ``obstacle`` returns something. After ``limit_ms``, fail with that or with ``text``."""

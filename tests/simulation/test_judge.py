@@ -56,6 +56,23 @@ def test_a_start_without_what_the_files_have_promised_is_found() -> None:
         world.heal()
 
 
+@pytest.mark.parametrize(
+    "edit",
+    [
+        "kill node0; tear-file node0 1",
+        "copy-folder node0; writes on; hurry 100 20; wait 100; kill node0; put-back node0",
+    ],
+    ids=["cut", "older"],
+)
+def test_edited_files_still_promise_what_they_hold(edit: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    world = resting("set appendfsync always; servers 1")
+    perform(world, edit)
+    monkeypatch.setattr("cluster.keyspace.database.Database.peek", lambda _self, _key: None)  # As after an empty load.
+
+    with pytest.raises(AssertionError, match="older than its files have promised"):
+        world.heal()
+
+
 def test_other_data_at_the_same_offset_is_found() -> None:
     world = resting("set replica-read-only no; servers 2")
     master, replica = world.nodes

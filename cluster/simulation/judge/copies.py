@@ -12,6 +12,7 @@ from cluster.simulation.calm import place_of
 from cluster.simulation.clients.connection import Reply
 from cluster.simulation.clients.items import Item
 from cluster.simulation.judge.diary import State
+from cluster.simulation.judge.roles import HAS_COPY
 from cluster.simulation.judge.rule import Rule
 from cluster.simulation.judge.texts import short
 from cluster.simulation.machines.node import Node
@@ -27,10 +28,20 @@ class Copies(Rule):
         super().__init__(world)
         self._first: dict[tuple[str, int], tuple[Node, State]] = {}
         self._places: dict[Node, tuple[str, int] | None] = {}
+        self._mended_errors: dict[Node, int] = {}
+        """The number of commands that faults had let fail in each process before its last full copy."""
+
+    def started(self, node: Node) -> None:
+        self._mended_errors[node] = 0
+
+    def on_log(self, node: Node, text: str) -> None:
+        if text == HAS_COPY:
+            self._mended_errors[node] = node.expected_errors
 
     def after_pass(self, node: Node) -> None:
         diary = self.world.judge.files[node]
-        if not node.process.loop.is_idle or node.is_loading or diary.is_replacing or node.expected_errors:
+        lacks_a_command = node.expected_errors > self._mended_errors.get(node, 0)
+        if not node.process.loop.is_idle or node.is_loading or diary.is_replacing or lacks_a_command:
             return
         if (place := place_of(node)) is not None and place != self._places.get(node):
             first, expected = self._first.setdefault(place, (node, diary.states[-1]))

@@ -7,7 +7,8 @@ Floors      A *floor* is the page of the oldest such state in the server's diary
             The target of a whole move promises the moved items before the source deletes them.
             A power cut lowers ``written`` to ``synced``. A hole in the file (syncs.py) keeps ``synced`` from rising.
 Start       With ``appendonly yes`` and a manifest, ``written`` counts. Otherwise the server must load its snapshot.
-Edits       Files that an operator has replaced or damaged promise only values that clients have written.
+Edits       A copy of the folder promises what the files did at the time of the copy, unless slots have moved since. A
+            file whose end is cut off promises what lies before the cut. Other edits promise only written values.
 Save points A server that counts no change has all acknowledged writes in its snapshot.
 """
 
@@ -15,7 +16,7 @@ from __future__ import annotations
 
 from collections import deque
 from fnmatch import fnmatch
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from cluster.persistence.aof_adapter import AofState
 from cluster.simulation.clients.connection import Reply
@@ -23,7 +24,7 @@ from cluster.simulation.clients.items import Item, with_absence
 from cluster.simulation.judge.diary import Diary, Versions
 from cluster.simulation.judge.roles import DROPS_DATA, HAS_COPY
 from cluster.simulation.judge.rule import Rule
-from cluster.simulation.judge.syncs import MANIFEST, has_hole
+from cluster.simulation.judge.syncs import MANIFEST, has_hole, log_paths
 from cluster.simulation.judge.texts import short
 from cluster.simulation.machines.node import DIR, NODES_CONF, Node
 from cluster.simulation.system.disk import Inode
@@ -39,6 +40,24 @@ _DROPS_SNAPSHOT: Final = "the data has changed, and saving is off."
 """A cache puts the snapshot of the cluster's stop aside, so that it brings no old data back."""
 
 
+class Copy(NamedTuple):
+    """An operator's copy of a server's data files, with their floors."""
+
+    files: dict[str, bytes]
+    written: int
+    snapshot: int
+    grants: int
+    """The number of slots that whole moves had granted by then. A start deletes the keys of a later one."""
+
+
+def _is_data(path: str) -> bool:
+    return path.startswith(DIR) and not path.startswith(NODES_CONF)
+
+
+def _data_files(node: Node) -> dict[str, bytes]:
+    return {path: content for path, content in node.disk.files(DIR).items() if _is_data(path)}
+
+
 class LogFloors:
     """The promises of one server's append-only file."""
 
@@ -47,6 +66,8 @@ class LogFloors:
         self.written = self.synced = 0
         self._unsynced: deque[tuple[int, int]] = deque()
         """The pages that are written, each behind its position in the file."""
+        self._ends: list[tuple[str, int, int]] = []
+        """The last file and its size at each page that the latest process has written."""
         self._syncing_ms = 0
         """The last time at which a sync was seen running. With ``everysec``, writes wait for its end."""
 
@@ -65,6 +86,9 @@ class LogFloors:
         elif not aof.buffer_bytes and page > (unsynced[-1][1] if unsynced else self.synced):
             self.promise(page, is_synced=False)
             unsynced.append((aof.position, page))
+        if aof.state is AofState.ON and not aof.buffer_bytes and page > (self._ends[-1][2] if self._ends else 0):
+            for path in log_paths(self._node)[-1:]:
+                self._ends.append((path, len(self._node.disk.find(path).data), page))
         while unsynced and aof.has_synced(unsynced[0][0]):
             self.promise(unsynced.popleft()[1], is_synced=True)
 
@@ -78,6 +102,15 @@ class LogFloors:
                 self.promise(page, is_synced=True)
         elif aof.last_write_ok and not aof.sync_in_progress and self._syncing_ms < sent_ms:
             self.promise(page, is_synced=False)
+
+    def before_start(self, edited: set[str]) -> None:
+        """Lower the floors for files that an operator has edited. He may have cut the end off the last one."""
+        if edited:
+            sizes = {path: len(self._node.disk.read(path) or b"") for path in edited if len(edited) == 1}
+            kept = [page for path, size, page in self._ends if 0 < size <= sizes.get(path, 0)]
+            self.written = min(self.written, max(kept, default=NO_PROMISE))
+            self.synced = min(self.synced, self.written)
+        self._ends.clear()
 
     def ended(self, *, is_orderly: bool) -> None:
         aof = self._node.server.aof
@@ -154,6 +187,7 @@ class Files(Rule):
         self._snapshots: dict[Node, SnapshotFloor] = {}
         self._manifests: dict[Node, bool] = {}
         """Whether each server has had a manifest before its latest start."""
+        self._copies: dict[Node, Copy] = {}
         self._confirmable: dict[Item, int | None] = {}
         """The page of each item's latest acknowledged write."""
 
@@ -173,12 +207,28 @@ class Files(Rule):
 
     def before_start(self, node: Node) -> None:
         self._manifests[node] = node.disk.read(MANIFEST) is not None
+        diary, log, snapshot = self[node], self._logs[node], self._snapshots[node]
+        edited = set(filter(_is_data, node.disk.edited))
+        log.before_start(edited)
+        if edited:
+            diary.is_edited, snapshot.page = True, NO_PROMISE
+            copy = self._copies.get(node)
+            if (
+                copy is not None
+                and copy.files == _data_files(node)
+                and copy.grants == self.world.judge.moves.grant_count
+            ):
+                log.written = log.synced = copy.written
+                snapshot.page = copy.snapshot
+
+    def copied(self, node: Node) -> None:
+        """Hear that an operator copies the folder of a server."""
+        if self._shows_data(node):
+            floors = self._logs[node].written, self._snapshots[node].floor_at_start()
+            self._copies[node] = Copy(_data_files(node), *floors, self.world.judge.moves.grant_count)
 
     def started(self, node: Node) -> None:
         diary, log, snapshot = self[node], self._logs[node], self._snapshots[node]
-        if any(path.startswith(DIR) and not path.startswith(NODES_CONF) for path in node.disk.edited):
-            log.written = log.synced = snapshot.page = NO_PROMISE
-            diary.is_edited = True
         node.disk.edited.clear()
         if node.server.aof.failed_command:
             return

@@ -58,6 +58,7 @@ class Moves(Rule):
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self.grants: dict[int, Grant] = {}
+        self.grant_count = 0
         self._arrivals: dict[str, Arrival] = {}
         """The attempts whose targets still run, by name."""
         self._seen: set[tuple[str, object]] = set()
@@ -130,6 +131,7 @@ class Moves(Rule):
                 is_shaken = job is None or judge.owners.of[slot].node is not source
                 masters = [source, arrival.target] if arrival else []
                 self.grants[slot] = Grant(entry.attempt, versions, masters, is_shaken)
+                self.grant_count += 1
         awaits_grant = job is not None and job.state is imports.State.REQUESTED and not job.failure
         if arrival and awaits_grant and source.moves.engine.jobs[entry.name].link is not None:
             self._compare_items(source, arrival.target, entry)

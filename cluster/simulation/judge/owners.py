@@ -90,7 +90,8 @@ class Owners(Rule):
     def _can_take_over(self, heir: Node) -> bool:
         world, network = self.world, self.world.network
         is_sound = not (network.cut or network.rejected or network.lost_percent or world.bus.late_ms)
-        others = [machine for machine in world.machines if machine not in world.away]
+        voters = [owner.node for owner in self.of.values()] + world.sentinels
+        others = [machine for machine in (*voters, *world.shard_of(heir)) if machine not in world.away]
         is_quick = network.delay_ms[1] < 100 and not heir.has_bad_disk
         if world.sentinels and heir.settings.masterauth and not heir.master.settings.requirepass:
             return False  # With a wrong password, it cannot tell its master of its keys.

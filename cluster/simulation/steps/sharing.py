@@ -109,7 +109,6 @@ def create_indexes(world: World, nodes: list[Node]) -> Iterator[Wait]:
 
 STEPS: Final[Steps] = {
     "share": share,
-    "change-user": change_user,
     "delete-user": delete_user,
     "load-library": load_library,
     "delete-library": delete_library,
