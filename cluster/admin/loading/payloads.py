@@ -49,6 +49,7 @@ __all__ = [
     "compile_glob",
     "entry_of",
     "has_exact_size",
+    "has_expired",
     "is_plain",
     "is_same_value",
     "module_of",
@@ -67,6 +68,7 @@ _FIRST_VERSIONS: Final[dict[int, int]] = {
 """The lowest version, from that of Redis 7.0 on, that has a type. Other types keep the version of their source."""
 _USUAL_TYPES: Final = frozenset(range(RdbType.SET_LISTPACK + 1)) - {RdbType.MODULE, RdbType.MODULE_2}
 _PLAIN_TYPES: Final = _USUAL_TYPES - {RdbType.SET_LISTPACK, RdbType.STREAM_LISTPACKS_2}
+_EXPIRING_HASH_TYPES: Final = frozenset((RdbType.VALKEY_HASH_2, RdbType.HASH_METADATA, RdbType.HASH_LISTPACK_EX))
 _SMALL_BYTES: Final = 1 << 18
 """A size that fits the lowest limits of requests, also after a conversion."""
 _REDIS_VERSIONS: Final = {(7, 0): 10, (7, 2): 11, (7, 4): 12, (8, 6): 13, (8, 8): 14, (8, 10): 15}
@@ -230,6 +232,21 @@ def module_of(entry: Entry) -> str | None:
 def has_exact_size(entry: Entry) -> bool:
     """Return whether ``size`` of an entry from a file is that of its value without compression."""
     return entry.body[0] in SKIPPED_TYPES and entry.body[0] != RdbType.MODULE_2
+
+
+def has_expired(entry: Entry, now_ms: int) -> bool:
+    """Return whether a key has expired, or all fields of a hash. RESTORE of such a hash deletes the target's key."""
+    if entry.expire_ms is not None and entry.expire_ms < now_ms:
+        return True
+    if entry.body[0] not in _EXPIRING_HASH_TYPES:
+        return False
+    try:
+        value = _decoded(entry)
+    except CannotHold:
+        return False
+    return (
+        has_times(value) and len(value.times) == len(value.fields) and all(at < now_ms for _, at in value.times.items())
+    )
 
 
 def shape_of(entry: Entry) -> Shape:

@@ -16,7 +16,7 @@ from cluster.admin.errors import Refused
 from cluster.admin.loading.key_loader import KeyLoader, Presence, bounded, key_name, key_text
 from cluster.admin.loading.key_router import KeyRouter
 from cluster.admin.loading.libraries import compare_libraries
-from cluster.admin.loading.payloads import CannotHold, Entry, is_plain, shape_of
+from cluster.admin.loading.payloads import CannotHold, Entry, has_expired, is_plain, shape_of
 from cluster.admin.loading.restore_cover import slots_to_spare, uncovered_slots
 from cluster.admin.loading.restore_files import Files, Portion, Unreadable
 from cluster.admin.loading.restore_room import Needs, SampledShapes, require_room
@@ -177,7 +177,7 @@ def _chosen(portion: Portion, selection: Selection) -> Portion:
 
 
 def _alive(portion: Portion, now_ms: int) -> Portion:
-    return [pair for pair in portion if (expire_ms := pair[1].expire_ms) is None or expire_ms >= now_ms]
+    return [pair for pair in portion if not has_expired(pair[1], now_ms)]
 
 
 def batches(
