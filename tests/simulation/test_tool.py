@@ -6,9 +6,12 @@ import pytest
 
 from cluster.admin.backups.series import Series
 from cluster.admin.loading.key_loader import KeyLoader
+from cluster.admin.loading.key_router import KeyRouter
 from cluster.admin.membership import removal
 from cluster.admin.slots import reshard
-from cluster.simulation.story import Story, steps_in, tell
+from cluster.admin.slots.slot_move import SlotMover
+from cluster.simulation.story import Story, perform, steps_in, tell
+from cluster.simulation.world import World
 
 pytestmark = pytest.mark.slow
 
@@ -56,6 +59,41 @@ def test_a_restore_that_overwrites_present_keys_is_found(monkeypatch: pytest.Mon
 
     with pytest.raises(AssertionError, match=r"the tool has succeeded, but node0 has \S+log as"):
         statuses(f"{ONE_SERVER}; backup; hurry 200; wait 200; restore --missing")
+
+
+def test_a_hash_whose_fields_have_expired_does_not_overwrite_a_key() -> None:
+    world = World(1, appendonly=False)
+    perform(world, "servers 1; send node0 HSETEX lease PX 300 FIELDS 1 holder old; send node0 SET other 1")
+    perform(world, "tool backup at:node0 /backup; wait 300; send node0 HSET lease holder new")
+
+    perform(world, "tool restore at:node0 /backup --overwrite; expect-status 0 'expired keys: 1'")
+
+    assert world.nodes[0].command("HGET", "lease", "holder") == b"new"
+
+
+def test_a_restore_that_does_not_wait_for_replicas_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    lag = "meanwhile until-tool 'To restore', hold-back node0 stream 300"
+    story = f"set appendonly no; servers 2; clients log; wait 50; backup; hurry 200; wait 200; {lag}; restore --replace"
+    assert set(statuses(story)) == {0}
+    monkeypatch.setattr(KeyRouter, "settle", lambda _self: True)
+
+    with pytest.raises(AssertionError, match="has not been on its master and on all linked replicas"):
+        statuses(story)
+
+
+def test_a_move_that_misses_keys_which_a_client_creates_meanwhile_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(SlotMover, "move_keys", lambda *_: 0)
+    monkeypatch.setattr(SlotMover, "_move_keys_together", lambda *_: {})
+
+    with pytest.raises(AssertionError, match="keys are lost or too many"):
+        statuses("set appendonly no; cluster 1 1; reshard --key-by-key")
+
+
+def test_a_removal_of_a_master_that_imports_its_first_slot_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(removal, "require_no_import", lambda *_: None)
+
+    with pytest.raises(AssertionError, match="has refused del-node, but the cluster has other nodes"):
+        statuses(f"{TWO_MASTERS}; ballast 8; add-node; abandon-move newcomer 3; mistakes")
 
 
 def test_a_rotation_that_deletes_the_backup_of_a_running_restore_is_found(monkeypatch: pytest.MonkeyPatch) -> None:

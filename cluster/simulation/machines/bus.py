@@ -10,6 +10,7 @@ from cluster.gossip.messages import MessageType
 from cluster.gossip.seal import LENGTH, MAC_BYTES
 from cluster.gossip.wire import FRAME_HEAD, FRAME_TYPE, HEADER_BYTES, SIGNATURE
 from cluster.simulation.machines.node import BUS_PORT, Node
+from cluster.simulation.machines.tool import Tool
 from cluster.simulation.system.network import Endpoint
 
 if TYPE_CHECKING:
@@ -78,6 +79,8 @@ class Bus:
     def _show(self, end: Endpoint, data: bytes) -> None:
         if end.port != BUS_PORT:
             self._world.judge.on_data(end, data)
+            if isinstance(end.host, Tool):
+                end.host.sends(end, data)
             return
         if end in self._records or data.startswith(MAGIC):
             data = self._records.setdefault(end, _Records()).contents(data)

@@ -2,6 +2,7 @@
 
 Use         ``world.tool.call("fix", contact(node))`` returns the exit status. Or
             ``tool.start(…)`` and later ``tool.wait()``. ``kill``, ``crash_later`` and the disk work as elsewhere.
+Steps       A *step* is a request that changes something, or that reads keys. Gaps between steps are where races are.
 Limits      Partitions of a simulation leave this machine out; :meth:`Tool.cut_off` cuts its links. It gets no Ctrl-C.
             No story may name a kept ``.aof`` folder to a command, because the tool reads that with a real server.
 """
@@ -9,6 +10,8 @@ Limits      Partitions of a simulation leave this machine out; :meth:`Tool.cut_o
 from __future__ import annotations
 
 import io
+import re
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, TextIO, cast
 
 from cluster.admin.cli_context import Context
@@ -16,13 +19,20 @@ from cluster.admin.command_line import parse
 from cluster.admin.commands import runner_of
 from cluster.admin.console import Console
 from cluster.simulation.clients.items import Item, Value
-from cluster.simulation.machines.node import PORT
+from cluster.simulation.machines.node import PORT, Node
 from cluster.simulation.system.host import Host
+from cluster.simulation.system.network import Endpoint
 
 if TYPE_CHECKING:
     from cluster.simulation.world import World
 
 RUN_MS_MAX: Final = 180_000
+_COMMAND: Final = re.compile(rb"\*\d+\r\n\$\d+\r\n(\S+)\r\n(?:\$\d+\r\n(\S+)\r\n)?")
+_QUESTION: Final = re.compile(
+    rb"(INFO|PING|HELLO|SELECT|ACL|COMMAND|MODULE|FT\.\w+) .*|CONFIG GET|FUNCTION (LIST|DUMP)|CLIENT SET\w+"
+    rb"|CLUSTER (NODES|INFO|GETSLOTMIGRATIONS)"
+)
+"""The first two words of the requests that are no steps."""
 
 
 def contact(server: Host) -> str:
@@ -39,7 +49,15 @@ class Tool(Host):
         self.lines: list[str] = []
         """The output of the latest command, from both streams."""
         self.ballast: list[Item] = []
-        """The keys that the operator has written; see operator/job.py."""
+        """The keys that the operator has written; see operator/ballast.py."""
+        self.undecided: set[Item] = set()
+        """The ballast whose last write has no reply."""
+        self.strays: dict[Item, Node] = {}
+        """The ballast of which the operator has left a copy on another master, until ``fix``."""
+        self.steps = 0
+        """The number of steps of all commands."""
+        self.before_step: Callable[[Node, bytes], None] | None = None
+        """Called with the receiver and the bytes of each step, before these arrive."""
         self.last_backup: tuple[str, dict[Item, Value]] | None = None
         """The folder of the last backup, and the values in it."""
 
@@ -68,6 +86,16 @@ class Tool(Host):
         """Run a command to its end, and return its :attr:`status`."""
         self.start(*words)
         return self.wait()
+
+    def sends(self, end: Endpoint, data: bytes) -> None:
+        """Note bytes that leave this machine."""
+        receiver, act = end.peer and end.peer.host, self.before_step
+        commands = (b" ".join(found.groups(b"")).upper() for found in _COMMAND.finditer(data))
+        if isinstance(receiver, Node) and not all(map(_QUESTION.fullmatch, commands)):
+            self.steps += 1
+            self.world.look_at_waits()
+            if act is not None:
+                self.scheduler.after(0, lambda: act(receiver, data))
 
     def has_printed(self, text: str) -> bool:
         return text in "\n".join(self.lines)

@@ -7,18 +7,26 @@ from collections.abc import Iterator
 from typing import Final
 
 from cluster.admin.loading.restore_plan import UNCHANGED
-from cluster.simulation.clients.items import Item, Value, together
+from cluster.simulation.clients.items import Item, Value
 from cluster.simulation.judge.texts import short
 from cluster.simulation.machines.node import Node
 from cluster.simulation.machines.outsider import Outsider
 from cluster.simulation.machines.tool import RUN_MS_MAX, contact
-from cluster.simulation.operator.job import Job, Words, ballast_in, importers_of, owner_of
-from cluster.simulation.operator.loading import (
+from cluster.simulation.operator.ballast import (
     Content,
+    ballast_in,
+    differences,
+    importers_of,
+    joined,
+    keys_of,
+    owner_of,
+    values_in,
+)
+from cluster.simulation.operator.job import Job, Words
+from cluster.simulation.operator.loading import (
     Load,
     changes_in,
     content_of,
-    keys_of,
     may_vanish,
     or_vanished,
 )
@@ -31,6 +39,12 @@ SERIES: Final = "/backups"
 
 def _exists(world: World, folder: str) -> bool:
     return world.tool.disk.read(f"{folder}/manifest.json") is not None
+
+
+def _series(world: World) -> list[str]:
+    """Return the folders of the complete backups of ``backup --keep``, the oldest first."""
+    names = world.tool.disk.make_folder(SERIES).names
+    return sorted(f"{SERIES}/{name}" for name in names if name.endswith("Z") and _exists(world, f"{SERIES}/{name}"))
 
 
 def _servers_with(world: World, folder: str, count: int) -> list[Outsider]:
@@ -54,11 +68,14 @@ class Backup(Job):
         self._options, self._folder = options, ""
         self._moments: list[dict[Item, list[Value]]] = []
         self._changes: object = None
-        self._ballast: set[Item] | None = None
+        self._saved: Content = {}
+        """The ballast that the backup must have."""
+        self._earlier: list[str] = []
 
     def words(self) -> Words:
         self._folder = SERIES if "--keep" in self._options else f"/backup-{self.world.now_ms}"
         self._moments, self._changes = [], None
+        self._earlier = _series(self.world)
         return "backup", self.contact(), self._folder, *self._options
 
     def watch(self) -> None:
@@ -70,8 +87,7 @@ class Backup(Job):
         """Return the item's value on its rightful master, and on others that take themselves for that."""
         world, files = self.world, self.world.judge.files
         holders = [owner_of(world, item.slot), *importers_of(world, item.slot)]
-        copies = zip(*(keys_of(item, files[node].values.get(item)) for node in holders), strict=True)
-        whole = together([next((value for value in values if value is not None), None) for values in copies])
+        whole = joined(item, [files[node].values.get(item) for node in holders])
         return [whole, *(files[node].values.get(item) for node in world.nodes if node.claims(item.slot))]
 
     def has_succeeded(self) -> bool:
@@ -80,16 +96,21 @@ class Backup(Job):
 
     def ended(self, *, has_succeeded: bool) -> None:
         world, disk = self.world, self.tool.disk
+        may_prune = self._options and (has_succeeded or self.tool.status != 1)
+        keep = int(self._options[-1]) if may_prune else len(self._earlier) + 1
+        if gone := [folder for folder in self._earlier[::-1][: keep - 1] if not _exists(world, folder)]:
+            world.fail(f"backup has deleted {gone}, which too few newer backups replace")
         if not has_succeeded:
             if self.tool.status == 1 and _exists(world, self._folder) and not self.tool.has_printed("not all users"):
                 world.fail(f"backup has failed, and has left {self._folder}")
             return
         disk.lose_power()
         if self._folder == SERIES:
-            self._folder += "/" + max((name for name in disk.find(SERIES).names if name.endswith("Z")), default="")
+            self._folder = max(_series(world), default=SERIES)
         if not _exists(world, self._folder):
             world.fail(f"{self._folder} is gone after a power cut")
-        self._ballast = ballast_in(world) if self.is_undisturbed() else None
+        if self.is_undisturbed():
+            self._saved = {item: value for item, value in ballast_in(world).items() if item not in self.writer.written}
 
     def carry_out(self) -> None:
         super().carry_out()
@@ -98,8 +119,8 @@ class Backup(Job):
         server.kill()
         if misfit := min((self._misfits(content, moment) for moment in self._moments), key=len):
             self.world.fail(f"the backup holds no moment of its run. At the nearest one, {misfit[0]}")
-        if self._ballast is not None and self._ballast != {item for item in self.tool.ballast if content[item]}:
-            self.world.fail("the backup has other ballast than the masters")
+        if wrong := differences(self._saved, content):
+            self.world.fail(f"the backup has other ballast than the masters: {wrong[:3]}")
         self.tool.last_backup = self._folder, content
 
     def _misfits(self, content: Content, moment: dict[Item, list[Value]]) -> list[str]:
@@ -108,6 +129,15 @@ class Backup(Job):
             for item, values in moment.items()
             if content[item] not in or_vanished(self.world, values)
         ]
+
+
+def backup_of_nothing(world: World, _nodes: list[Node]) -> None:
+    """Let cron run ``backup --keep 1`` while the masters are empty. The last backup has keys, and must stay."""
+    if world.tool.last_backup is not None and not any(node.key_count for node in world.present if node.is_master):
+        folder, content = world.tool.last_backup
+        world.tool.call("backup", contact(owner_of(world, world.slots[0])), SERIES, "--keep", 1)
+        if any(content[item] for item in content if item in world.tool.ballast) and not _exists(world, folder):
+            world.fail(f"a backup without keys has displaced {folder}")
 
 
 class Restore(Load):
@@ -122,6 +152,14 @@ class Restore(Load):
     def words(self) -> Words:
         self.begin()
         return "restore", self.contact(), self._path, *self._options
+
+    def before_step(self, node: Node, request: bytes) -> None:
+        if self.rule == "--missing":  # It keeps what a client writes meanwhile.
+            self.writer.write_named(request)
+
+    def ended(self, *, has_succeeded: bool) -> None:
+        self.require_arrival(self.content if has_succeeded else (), "restore has succeeded")
+        super().ended(has_succeeded=has_succeeded)
 
     def has_succeeded(self) -> bool:
         """Count a restore that has only left out the check of absent nodes."""
@@ -174,6 +212,11 @@ class Import(Load):
     def __init__(self, world: World, sources: list[Outsider], options: Words) -> None:
         super().__init__(world, {}, "--overwrite" if "--replace" in options else "--missing")
         self._sources, self._options = sources, options
+        self._changed: set[Item] = set()
+        """The ballast that a client has written at the source during the run."""
+        self._creations = world.rng.choice((0, 0, 0, 4))
+        """The number of further steps before which it creates a key there."""
+        self._has_created = False
 
     def words(self) -> Words:
         self.content = content_of(self.world, self._sources)
@@ -181,11 +224,25 @@ class Import(Load):
         databases = ["--all-databases"] * any(item.database for item in self.content)
         return "import", self.contact(), "--from", contact(self._sources[0]), *databases, *self._options
 
+    def before_step(self, node: Node, request: bytes) -> None:
+        if node in self._sources:
+            written = self.writer.write_at_source(node, request, creates=self._creations > 0)
+            self._has_created |= self._creations > 0
+            self._creations -= 1
+            self.content |= written
+            self._changed |= written.keys()
+
+    def expected_ballast(self, before: Content) -> Content:
+        return {item: value for item, value in super().expected_ballast(before).items() if item not in self._changed}
+
     def is_rightly_refused(self) -> bool:
-        return "--replace" not in self._options and self.tool.has_printed("The target has another value")
+        has_conflict = "--replace" not in self._options and self.tool.has_printed("The target has another value")
+        return has_conflict or (self._has_created and self.tool.has_printed("Keys that are still at the source"))
 
     def ended(self, *, has_succeeded: bool) -> None:
         left = content_of(self.world, self._sources)
+        self.require_arrival(self.content if has_succeeded else (), "import has succeeded")
+        self.require_arrival([item for item in left if left[item] is None], "import has deleted a key at the source")
         for item, value in self.content.items():
             if not may_vanish(self.world, value):
                 self._check_source(item, value, left[item])
@@ -198,7 +255,7 @@ class Import(Load):
         if left is not None and not copies and self.tool.status == 0:
             world.fail(f"import has succeeded, but {item} is still at the source")
         if left != before and self.is_undisturbed():
-            there = keys_of(item, item.value_on(owner_of(world, item.slot)))
+            there = keys_of(item, values_in(world, [item])[item])
             for old, kept, new in zip(keys_of(item, before), keys_of(item, left), there, strict=True):
                 if old not in (kept, new):
                     world.fail(f"import has deleted {item} at the source, and the target has {short(new)}")
@@ -215,6 +272,7 @@ def import_backup(world: World, _nodes: list[Node], count: int, *options: str) -
 
 STEPS: Final[Steps] = {
     "backup": lambda world, _nodes, *options: Backup(world, options).carry_out(),
+    "backup-of-nothing": backup_of_nothing,
     "restore": restore,
     "cron-backup": cron_backup,
     "import": import_backup,

@@ -2,8 +2,7 @@
 
 Promises    After exit status 0, the command's effect is there at once. Only a fault lets a command fail, or undoes its
             effect. A second run in the calm cluster then succeeds.
-Ballast     The clients have few keys. Ballast is more keys than one batch of a command holds. No client reads it, so a
-            job checks it, unless a server has ended or changed its role meanwhile.
+Ballast     A job compares the ballast (ballast.py) after each success, and the writer's writes after each run.
 """
 
 from __future__ import annotations
@@ -12,15 +11,14 @@ from collections.abc import Sequence
 from typing import Final, TypeAlias
 
 from cluster.simulation.clients.applications import SHORT_PAUSE_MS_MAX
-from cluster.simulation.clients.connection import Word
-from cluster.simulation.clients.items import Item
-from cluster.simulation.clients.keys import tag_of
 from cluster.simulation.machines.node import Node
 from cluster.simulation.machines.tool import RUN_MS_MAX, contact
-from cluster.simulation.steps.flow import Steps
+from cluster.simulation.operator.ballast import Content, Writer, ballast_in, differences, owner_of
 from cluster.simulation.world import World
 
 Words: TypeAlias = Sequence[str | int]
+_State: TypeAlias = tuple[int, bool, str]
+"""The number of a server's start, whether it is a master, and the replication id of a master."""
 KEEPALIVE_MS: Final = 1500
 """After this time, the tool notices a machine without power. Its real timeouts would cost much to simulate."""
 
@@ -35,13 +33,26 @@ class Job:
         self.world, self.tool = world, world.tool
         self.is_troubled = False
         """True during a run that can meet a blow."""
-        self._servers: dict[Node, tuple[int, bool]] = {}
+        self.writer = Writer(world)
+        self._servers: dict[Node, _State] = {}
+        self._ballast: Content | None = None
+        """The ballast before the writer's writes. None: the next run reads it."""
 
     # -- the parts in which commands differ -------------------------------------------------------------
 
     def words(self) -> Words:
         """Prepare a run, and return its command line; or nothing, if no work is left."""
         raise NotImplementedError
+
+    def before_step(self, node: Node, request: bytes) -> None:
+        """Let clients act just before a step of the tool reaches a node."""
+        self.writer.write_in(self.slots_near(node), request)
+
+    def slots_near(self, node: Node) -> list[int]:
+        """Return the slots in use whose keys a step at this node can harm."""
+        world = self.world
+        own = [slot for slot in world.slots if world.judge.roles.are_of_one_shard(owner_of(world, slot), node)]
+        return own or world.slots
 
     def watch(self) -> None:
         """Look at the world after each event of a run."""
@@ -64,9 +75,13 @@ class Job:
         """Bring the cluster into the state in which an operator repeats the command."""
         self.world.heal()
 
-    def expected_ballast(self, before: set[Item]) -> set[Item]:
-        """Return the ballast that must be there after a success."""
+    def expected_ballast(self, before: Content) -> Content:
+        """Return the ballast that must be there after a success, apart from the writer's writes."""
         return before
+
+    def forget_ballast(self) -> None:
+        """Let the next run begin with the ballast that it finds."""
+        self._ballast = None
 
     # -- the course of a job ----------------------------------------------------------------------------
 
@@ -78,6 +93,8 @@ class Job:
         has_succeeded = self.run()
         if self.is_troubled:
             self.recover()
+            if not self.is_undisturbed():
+                self.forget_ballast()
             self.is_troubled = False
             if not has_succeeded or self.missing(world.present):
                 has_succeeded = self.run()
@@ -86,23 +103,36 @@ class Job:
         world.calm_down()
         if has_succeeded:
             self._require_effect(world.present)
+            self.require_ballast()
 
     def run(self) -> bool:
         """Run the command once. Return whether it has succeeded."""
         if not (words := self.words()):
             return True
-        self._servers, ballast = _states(self.world), ballast_in(self.world)
+        if self._ballast is None or self._servers != _states(self.world):
+            self._ballast, self.writer = ballast_in(self.world), Writer(self.world)
+        self._servers = _states(self.world)
         self.world.clients.hurry(self.busy_ms, self.pause_ms_max)
+        self.tool.before_step = self.before_step
         self.tool.start(*words)
         self._wait()
+        self.tool.before_step = None
         has_succeeded = self.has_succeeded()
         self.ended(has_succeeded=has_succeeded)
         if has_succeeded:
             self._require_effect([node for node in self.world.present if self.has_stayed_up(node)])
-        if has_succeeded and self.is_undisturbed():
-            if wrong := sorted(map(str, self.expected_ballast(ballast) ^ ballast_in(self.world))):
-                self.world.fail(f"the tool has succeeded, but {len(wrong)} keys are lost or too many: {wrong[:3]}")
+        if not self.is_undisturbed():
+            self.forget_ballast()
+        else:
+            self.require_ballast(is_done=has_succeeded)
         return has_succeeded
+
+    def require_ballast(self, *, is_done: bool = True) -> None:
+        """Fail unless the writer's writes are there. If the command is done, compare all other ballast too."""
+        if self._ballast is not None:
+            expected = (self.expected_ballast(self._ballast) if is_done else {}) | self.writer.written
+            if wrong := differences(expected, ballast_in(self.world)):
+                self.world.fail(f"after the tool's run, {len(wrong)} keys are lost or too many: {wrong[:3]}")
 
     def _wait(self) -> None:
         world, tool = self.world, self.tool
@@ -139,8 +169,9 @@ class Job:
         return contact(self.world.rng.choice(nodes) if nodes else owner_of(self.world, self.world.slots[0]))
 
 
-def _states(world: World) -> dict[Node, tuple[int, bool]]:
-    return {node: (node.incarnation, node.is_master) for node in world.nodes if node.is_ready}
+def _states(world: World) -> dict[Node, _State]:
+    ready = [node for node in world.nodes if node.is_ready]
+    return {node: (node.incarnation, node.is_master, node.replication.state.replid * node.is_master) for node in ready}
 
 
 def _remove_ghosts(world: World) -> None:
@@ -152,41 +183,7 @@ def _remove_ghosts(world: World) -> None:
                 world.tool.call("del-node", contact(node), ghost)
 
 
-def owner_of(world: World, slot: int) -> Node:
-    """Return the rightful master of a slot in use, which may be down."""
-    return world.judge.owners.of[slot].node
-
-
 def master_of(world: World, node: Node) -> Node:
     """Return the master of a node's shard. A node that has left the shard is a master too, but has no slots."""
     shard = world.shard_of(node)
     return max(shard, key=lambda other: (other.is_master, other.in_cluster and other.state.myself.slot_count > 0))
-
-
-def ballast_in(world: World) -> set[Item]:
-    """Return the ballast that the rightful masters have, and the masters that import a slot."""
-    found: set[Item] = set()
-    for slot in world.slots if world.tool.ballast else ():
-        holders = [owner_of(world, slot), *importers_of(world, slot)]
-        items = [item for item in world.tool.ballast if item.slot == slot]
-        found.update(item for item in items for node in holders if node.has_started and item.value_on(node))
-    return found
-
-
-def importers_of(world: World, slot: int) -> list[Node]:
-    """Return the masters that get a slot key by key."""
-    return [node for node in world.present if node.is_master and node.in_cluster and slot in node.state.importing]
-
-
-def ballast(world: World, _nodes: list[Node], count: int) -> None:
-    """Write about so many further keys into the slots in use."""
-    for slot in world.slots if count else ():
-        first = len(world.tool.ballast)
-        keys = [tag_of(slot) + b"ballast%d" % (first + number) for number in range(count // len(world.slots))]
-        pairs: list[Word] = [word for key in keys for word in (key, b"1")]
-        owner_of(world, slot).order("MSET", *pairs)
-        world.tool.ballast += [Item(slot, (key,)) for key in keys]
-    world.run(50)
-
-
-STEPS: Final[Steps] = {"ballast": ballast}

@@ -3,6 +3,7 @@
 Clients     They rest during a run, as the pages say. Afterwards they read every item.
 Success     Each chosen item has exactly the value that the command's rule gives it. It has *arrived* as soon as its
             master and the linked replicas have that value. Only a window that opens later can take it away.
+            A restore and an import wait for the replicas, so each item that they must change has arrived by their end.
 Failure     Each key of a chosen item has its own value or the new one, or is deleted if the command deletes. After
             "Nothing was changed", it has its own. The judge lets no other item change in any case.
 """
@@ -14,15 +15,15 @@ from collections.abc import Callable, Iterable
 from typing import Final, TypeAlias
 
 from cluster.admin.loading.restore_plan import UNCHANGED
+from cluster.replication.replica import ReplicaState
 from cluster.simulation.clients.items import Expiring, Item, Value, together
 from cluster.simulation.judge.texts import short
 from cluster.simulation.machines.node import Node
-from cluster.simulation.operator.job import Job, owner_of
+from cluster.simulation.operator.ballast import Content, importers_of, keys_of, owner_of, values_in
+from cluster.simulation.operator.job import Job
 from cluster.simulation.system.host import UNIX_OFFSET_MS
 from cluster.simulation.world import World
 
-Content: TypeAlias = dict[Item, Value]
-"""The values in a file or on another server, those of the ballast included."""
 KeyRule: TypeAlias = Callable[[Value, Value], Value]
 
 RULES: Final[dict[str, KeyRule]] = {
@@ -33,11 +34,6 @@ RULES: Final[dict[str, KeyRule]] = {
 """The value of a key after a restore, from the target's own value and the new one."""
 _SOON_MS: Final = 60_000
 """An expiry time within this time may have come on some clock."""
-
-
-def keys_of(item: Item, value: Value) -> tuple[Value, ...]:
-    """Return the value of each key of an item."""
-    return (value,) * len(item.keys) if value is None or len(item.keys) == 1 else tuple(value)
 
 
 def may_vanish(world: World, value: Value) -> bool:
@@ -70,6 +66,12 @@ def changes_in(world: World) -> object:
     return [world.judge.files[node].versions for node in world.nodes], dict(world.judge.owners.of)
 
 
+def _fed_by(master: Node) -> list[str]:
+    """Return the addresses of the replicas that a master counts as online."""
+    links = master.replication.feed.replicas if master.is_master else ()
+    return [link.name.partition(":")[0] for link in links if link.state is ReplicaState.ONLINE]
+
+
 class Load(Job):
     """A command that writes ``content`` by one of the RULES. Its :meth:`words` calls :meth:`begin`."""
 
@@ -80,6 +82,8 @@ class Load(Job):
         super().__init__(world)
         self.content, self.rule = content, rule
         self.arrived: set[Item] = set()
+        self.due: set[Item] = set()
+        """The items that the command must write."""
         self._on_the_way: dict[Item, list[Value]] = {}
         self._changes: object = None
 
@@ -100,6 +104,7 @@ class Load(Job):
         return [value for value in mixes if value not in finals] + finals
 
     def run(self) -> bool:
+        self.forget_ballast()
         with self.world.clients.stopped():
             has_succeeded = super().run()
             if self.is_troubled:
@@ -107,16 +112,25 @@ class Load(Job):
                 self.world.calm_down()
         return has_succeeded
 
+    def before_step(self, node: Node, request: bytes) -> None:
+        """Write nothing, because the command would replace it."""
+
+    def _is_due(self, item: Item) -> bool:
+        world, new = self.world, self.content[item]
+        own = or_vanished(world, world.judge.replies.possible(item))
+        return new is not None and not may_vanish(world, new) and not any(final in own for final in self._finals(item))
+
     def begin(self) -> None:
         """Note the values that nodes can have from now on."""
         chosen = [item for item in self.world.clients.items if item in self.content]
         self._on_the_way, self.arrived = {item: self._passes(item) for item in chosen}, set()
+        self.due = set(filter(self._is_due, chosen))
         for item, values in self._on_the_way.items():
             for value in values:
                 item.note(value)
 
     def watch(self) -> None:
-        changes = changes_in(self.world), len(self.tool.lines)
+        changes = changes_in(self.world), len(self.tool.lines), [_fed_by(node) for node in self.world.nodes]
         if changes != self._changes and self.tool.has_printed(self.first_write):
             self._changes = changes
             for item in self._on_the_way:
@@ -126,12 +140,22 @@ class Load(Job):
     def _has_arrived(self, item: Item) -> bool:
         world, master = self.world, owner_of(self.world, item.slot)
         replicas = [node for node in world.nodes if node.is_ready and node.master is master is not node]
-        linked = [node for node in replicas if node.is_awake and node.replication.state.link_up]
+        linked = [
+            node for node in replicas if node.is_awake and node.replication.state.link_up and node.ip in _fed_by(master)
+        ]
         finals = self._finals(item)
         lasting = [value for value in finals if value is not None] or finals
+        if importers_of(world, item.slot):
+            return values_in(world, [item])[item] in lasting
         return master.is_master and all(
             world.judge.files[node].values.get(item) in lasting for node in (master, *linked)
         )
+
+    def require_arrival(self, items: Iterable[Item], event: str) -> None:
+        """Fail unless each of these items has arrived, or needs no write."""
+        for item in items:
+            if item in self.due and item not in self.arrived:
+                self.world.fail(f"{event}, but {item} has not been on its master and on all linked replicas")
 
     def _expect(self, item: Item) -> None:
         self.arrived.add(item)
@@ -144,12 +168,13 @@ class Load(Job):
                 if item not in self.arrived:
                     self._expect(item)
                 master, wanted = owner_of(world, item.slot), or_vanished(world, replies.possible(item))
-                if self.has_stayed_up(master) and master.claims(item.slot) and item.value_on(master) not in wanted:
-                    found = short(item.value_on(master))
+                value = values_in(world, [item])[item]
+                if self.has_stayed_up(master) and master.claims(item.slot) and value not in wanted:
+                    found = short(value)
                     world.fail(f"the tool has succeeded, but {master} has {item} as {found}, not in {short(wanted)}")
             elif not self.tool.has_printed(UNCHANGED) and (item not in self.arrived or self.rule == "--replace"):
                 replies.allow(item, values)
 
-    def expected_ballast(self, before: set[Item]) -> set[Item]:
-        rule, chosen = RULES[self.rule], self.content.keys() & self.world.tool.ballast
-        return before - chosen | {item for item in chosen if rule(item in before or None, self.content[item])}
+    def expected_ballast(self, before: Content) -> Content:
+        rule = RULES[self.rule]
+        return {item: rule(own, self.content[item]) if item in self.content else own for item, own in before.items()}

@@ -48,6 +48,14 @@ class Change(Job):
         self.world.heal()
         self._is_recovering = False
         self._sort_guests()
+        end_ms = self.world.now_ms + self.world.patience_ms
+        while any(map(self._is_joining, self._guests)) and self.world.now_ms < end_ms:
+            self.world.run(POLL_MS)
+
+    def _is_joining(self, node: Node) -> bool:
+        """Return whether a guest has met the cluster, and has yet to hear of some slots. ``check`` fails meanwhile."""
+        is_up = node in self.world.present and node.is_ready and len(node.state.nodes) > 1
+        return is_up and bool(_knowers(self.world.present, node.node_id)) and None in node.state.owners
 
     def _sort_guests(self) -> None:
         """Count the guests without slots as away, for as long as the cluster recovers."""

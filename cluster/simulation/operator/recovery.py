@@ -16,8 +16,9 @@ from cluster.simulation.machines.outsider import Outsider
 from cluster.simulation.machines.tool import contact
 from cluster.simulation.operator import advice, membership
 from cluster.simulation.operator.backups import Restore
-from cluster.simulation.operator.job import Words, master_of, owner_of
-from cluster.simulation.operator.loading import Content, Load, content_of, keys_of, may_vanish
+from cluster.simulation.operator.ballast import Content, ballast, keys_of, owner_of
+from cluster.simulation.operator.job import Words, master_of
+from cluster.simulation.operator.loading import Load, content_of, may_vanish
 from cluster.simulation.steps.flow import Steps
 from cluster.simulation.world import World
 
@@ -110,11 +111,17 @@ class WriteBack(Load):
     def __init__(self, world: World, former: Node, lost: Content, inherited: Content) -> None:
         super().__init__(world, {}, "--replace")
         self.tool, self._lost, self._inherited = world.tool.beside(former), lost, inherited
+        self._is_raced = world.rng.random() < 0.5
+        """True if a client writes keys just before the command does. The command then leaves these out."""
 
     def words(self) -> Words:
         self.content = {item: value for item, value in self._lost.items() if self._may_be_unchanged(item)}
         self.begin()
         return "lost-writes", self.contact(), "--write-back"
+
+    def before_step(self, node: Node, request: bytes) -> None:
+        if self._is_raced:
+            self.writer.write_named(request)
 
     def _may_be_unchanged(self, item: Item) -> bool:
         now, then = item.value_on(owner_of(self.world, item.slot)), self._inherited[item]
@@ -132,8 +139,9 @@ def write_back(world: World, nodes: list[Node], pause_ms: int) -> None:
     if not masters:
         return
     former = world.rng.choice(masters)
-    items = [item for item in clients.items if former.claims(item.slot)]
     world.partition([former])
+    ballast(world, [former], 3 * len(world.slots))
+    items = [item for item in (*clients.items, *world.tool.ballast) if former.claims(item.slot)]
     clients.hurry(300)
     world.run(300)
     with clients.stopped():

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.simulation.clients.items import Item
-from cluster.simulation.clients.keys import tag_of
 from cluster.simulation.machines.node import PORT, Node
 from cluster.simulation.operator import advice
-from cluster.simulation.operator.job import Job, Words, master_of, owner_of
+from cluster.simulation.operator.ballast import Content, ballast_in, new_key, owner_of
+from cluster.simulation.operator.job import Job, Words, master_of
 from cluster.simulation.steps.flow import Steps
 from cluster.simulation.world import World
 from cluster.slots.hashing import SLOT_COUNT
@@ -44,6 +43,9 @@ class Reshard(Job):
         super().__init__(world)
         self._slots, self._target, self._options = slots, target, options
 
+    def slots_near(self, node: Node) -> list[int]:
+        return self._slots
+
     def _stayed(self) -> list[int]:
         roles = self.world.judge.roles
         return [slot for slot in self._slots if not roles.are_of_one_shard(owner_of(self.world, slot), self._target)]
@@ -58,6 +60,8 @@ class Reshard(Job):
     def recover(self) -> None:
         if "--key-by-key" in self._options:
             advice.repair(self.world)
+            self.require_ballast(is_done=self.is_undisturbed())
+            self.forget_ballast()  # The next job writes some.
             Fix(self.world, ()).carry_out()
         super().recover()
 
@@ -75,7 +79,9 @@ def reshard(world: World, nodes: list[Node], *options: int | str) -> None:
     near = [(slot, target) for slot, target in moves if target in lacking or owner_of(world, slot) in lacking]
     if moves:
         slot, target = world.rng.choice(near or moves)
-        second = world.rng.choice([slot] * len(moves) + [other for other, taker in moves if taker is target])
+        others = [other for other, taker in moves if taker is target]
+        neighbours = [other for other in others if other != slot and owner_of(world, other) is owner_of(world, slot)]
+        second = world.rng.choice(world.rng.choice((others, neighbours, neighbours)) or [slot])
         Reshard(world, sorted({slot, second}), target, options).carry_out()
         if "--key-by-key" in options:
             _save_moved_keys(world)
@@ -101,17 +107,37 @@ class Rebalance(Job):
 
 
 class Fix(Job):
-    """``fix``: no slot stays open or without an owner. ``strays`` are keys that must reach the owner of their slot."""
+    """``fix``: no slot stays open or without an owner. The owner gets the stray keys that it lacks, and keeps its own.
 
-    def __init__(self, world: World, options: Words, strays: tuple[Item, ...] = ()) -> None:
+    A stray copy with another value stays where it is, unless a migration to that master replaces it.
+    """
+
+    def __init__(self, world: World, options: Words) -> None:
         super().__init__(world)
-        self._options, self._strays = options, strays
+        self._options = options
+        strays = self.tool.strays
+        lacking = [item for item in strays if item.value_on(owner_of(world, item.slot)) is None]
+        self._returned = {item: value for item in lacking if (value := item.value_on(strays[item])) is not None}
+        self._opened = [slot for node in _masters(world) for slot in (*node.state.migrating, *node.state.importing)]
+        self._slots = [*self._opened, *(item.slot for item in strays)]
 
     def words(self) -> Words:
-        return "fix", self.contact(), *self._options
+        is_hidden = any(item.slot not in self._opened for item in self.tool.strays)  # The search costs some seconds.
+        return "fix", self.contact(), *self._options, *["--search-multiple-owners"] * is_hidden
+
+    def slots_near(self, node: Node) -> list[int]:
+        return self._slots or super().slots_near(node)
+
+    def has_succeeded(self) -> bool:
+        """Count a run that has only left copies with other values."""
+        has_left_copies = self.tool.status == 1 and self.tool.has_printed("has another value, which clients see")
+        return self.tool.status == 0 or (has_left_copies and not self.tool.has_printed("[ERR] Still"))
+
+    def expected_ballast(self, before: Content) -> Content:
+        return before | self._returned
 
     def missing(self, nodes: list[Node]) -> str:
-        for item in self._strays:
+        for item in self._returned:
             if [node for node in _masters(self.world) if item.value_on(node)] != [owner_of(self.world, item.slot)]:
                 return f"{item} is not on its owner alone"
         uncovered = [slot for slot in self.world.slots if not any(node.claims(slot) for node in nodes)]
@@ -129,15 +155,69 @@ def _ordinary_move(world: World) -> tuple[int, Node, Node] | None:
     return world.rng.choice(moves) if moves else None
 
 
-def abandon_move(world: World, _nodes: list[Node], orders: int) -> None:
-    """Move a slot by hand, and stop after 1: IMPORTING, 2: MIGRATING, 3 and more: a key with each further order."""
+def _set_slot(node: Node, slot: int, *words: str) -> None:
+    node.command("CLUSTER", "SETSLOT", slot, *words, wait_ms=_ORDER_MS)
+
+
+def _migrate(source: Node, target: Node, key: bytes, *options: str) -> None:
+    source.command("MIGRATE", target.ip, PORT, key, 0, _ORDER_MS, *options, wait_ms=_ORDER_MS)
+
+
+def _leave_copies(world: World, slot: int, source: Node, target: Node) -> None:
+    """Leave two copies on the target, as a MIGRATE that times out does. A client then changes one at the source."""
+    items = [new_key(world, slot) for _ in range(2)]
+    for item in items:
+        source.command("SET", item.keys[0], "old", wait_ms=_ORDER_MS)
+        _migrate(source, target, item.keys[0], "COPY")
+    source.command("SET", items[0].keys[0], "new", wait_ms=_ORDER_MS)
+    world.tool.strays |= dict.fromkeys(items, target)
+
+
+def abandon_move(world: World, nodes: list[Node], orders: int, copies: str = "") -> None:
+    """Move a slot by hand, and stop after 1: IMPORTING, 2: MIGRATING, 3 and more: a key with each further order.
+
+    The target is the named master or any other. With the word ``copies``, some keys are on both nodes.
+    """
+    if move := _ordinary_move(world):
+        slot, source, target = *move[:2], nodes[0] if nodes else move[2]
+        _set_slot(target, slot, "IMPORTING", source.node_id)
+        if copies == "copies":
+            _leave_copies(world, slot, source, target)
+        if orders > 1:
+            _set_slot(source, slot, "MIGRATING", target.node_id)
+        lasting = [item.keys[0] for item, value in ballast_in(world).items() if item.slot == slot and value]
+        keys = dict.fromkeys([*lasting[:1], *source.command("CLUSTER", "GETKEYSINSLOT", slot, orders)])
+        copied = [item.keys[0] for item in world.tool.strays]
+        for key in [key for key in keys if key not in copied][: max(orders - 2, 0)]:
+            _migrate(source, target, key)
+
+
+def leave_strays(world: World, _nodes: list[Node], state: str) -> None:
+    """Leave keys on a master that does not own their slot, which is ``importing`` or ``stable`` there.
+
+    The owner lacks one of them, has one with the same value, and has one with a newer value.
+    """
     if move := _ordinary_move(world):
         slot, source, target = move
-        target.command("CLUSTER", "SETSLOT", slot, "IMPORTING", source.node_id, wait_ms=_ORDER_MS)
-        if orders > 1:
-            source.command("CLUSTER", "SETSLOT", slot, "MIGRATING", target.node_id, wait_ms=_ORDER_MS)
-        for key in source.command("CLUSTER", "GETKEYSINSLOT", slot, max(orders - 2, 0)):
-            source.command("MIGRATE", target.ip, PORT, key, 0, _ORDER_MS, wait_ms=_ORDER_MS)
+        _set_slot(target, slot, "IMPORTING", source.node_id)
+        _leave_copies(world, slot, source, target)
+        item = new_key(world, slot)
+        source.command("SET", item.keys[0], "moved", wait_ms=_ORDER_MS)
+        _migrate(source, target, item.keys[0])
+        world.tool.strays[item] = target
+        if state == "stable":
+            _set_slot(target, slot, "STABLE")
+
+
+def _delete_strays(world: World) -> None:
+    """Delete the copies that ``fix`` has left, by hand. They would be in the way of a later move."""
+    for item, holder in world.tool.strays.items():
+        if not holder.claims(item.slot) and item.value_on(holder) is not None:
+            _set_slot(holder, item.slot, "IMPORTING", owner_of(world, item.slot).node_id)
+            holder.request([["ASKING"], ["DEL", item.keys[0]]], lambda _replies: None)
+            world.run_until(lambda: item.value_on(holder) is None)  # noqa: B023
+            _set_slot(holder, item.slot, "STABLE")
+    world.tool.strays.clear()
 
 
 def uncover(world: World, _nodes: list[Node]) -> None:
@@ -149,20 +229,8 @@ def uncover(world: World, _nodes: list[Node]) -> None:
 def fix(world: World, _nodes: list[Node], *options: int | str) -> None:
     """Run ``fix``, which must leave no slot open or without an owner."""
     Fix(world, options).carry_out()
+    _delete_strays(world)
     _save_moved_keys(world)
-
-
-def fix_stray_key(world: World, _nodes: list[Node]) -> None:
-    """Put a key on a master that does not own its slot, and let ``fix`` find it."""
-    if move := _ordinary_move(world):
-        slot, source, target = move
-        stray = Item(slot, (tag_of(slot) + b"stray%d" % world.now_ms,))
-        target.command("CLUSTER", "SETSLOT", slot, "IMPORTING", source.node_id, wait_ms=_ORDER_MS)
-        target.request([["ASKING"], ["SET", stray.keys[0], 1]], lambda _replies: None)
-        world.run_until(lambda: stray.value_on(target))
-        target.command("CLUSTER", "SETSLOT", slot, "STABLE", wait_ms=_ORDER_MS)
-        Fix(world, ("--search-multiple-owners",), (stray,)).carry_out()
-        _save_moved_keys(world)
 
 
 STEPS: Final[Steps] = {
@@ -170,7 +238,7 @@ STEPS: Final[Steps] = {
     # Give a master this weight, in percent of the others' weight.
     "rebalance": lambda world, nodes, percent: Rebalance(world, nodes[0], percent).carry_out(),
     "abandon-move": abandon_move,
+    "leave-strays": leave_strays,
     "uncover": uncover,
     "fix": fix,
-    "fix-stray-key": fix_stray_key,
 }

@@ -13,7 +13,17 @@ from typing import Final
 
 from cluster.gossip.messages import MessageType
 from cluster.node.config.directives import BY_NAME
-from cluster.simulation.operator import advice, backups, commands, job, membership, recovery, routines, slots
+from cluster.simulation.operator import (
+    advice,
+    backups,
+    ballast,
+    commands,
+    membership,
+    mistakes,
+    recovery,
+    routines,
+    slots,
+)
 from cluster.simulation.steps import (
     beginnings,
     disks,
@@ -34,7 +44,7 @@ from cluster.simulation.tables.workloads import WORKLOADS
 _MODULES: Final = (
     *(beginnings, flow, processes, network, disks, orders, expectations),
     *(durable, moves, sentinels, members, sharing),
-    *(commands, advice, job, slots, membership, routines, backups, recovery),
+    *(commands, advice, ballast, mistakes, slots, membership, routines, backups, recovery),
 )
 STEPS: Final = {name: step for module in _MODULES for name, step in module.STEPS.items()}
 assert len(STEPS) == sum(len(module.STEPS) for module in _MODULES), "two steps have one name"

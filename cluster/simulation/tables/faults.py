@@ -199,6 +199,15 @@ FAULTS: Final = {
     "killed-tool": Fault("kill-tool 0..3|0..20", "wait 0", gives="tool-blow", needs="tool", weight=6),
     "cut-tool": Fault("cut-tool {x}", "mend", gives="tool-blow", needs="tool", weight=1.5),
     "broken-tool-link": Fault("reset-tool {x}", "wait 0", gives="tool-blow", needs="tool", weight=2.5),
+    "lagging-replicas": Fault("hold-back masters stream 300|900", "wait 0", needs="tool", weight=8),
+    # The master has acknowledged the tool's orders, and its replicas never get them.
+    "unreplicated-orders": Fault(
+        "hold-back {x} stream 900; wait 5..40; lose-stream {x} killed|killed|replaced",
+        "start {x}",
+        "master-of-any-replica",
+        needs="tool",
+        weight=8,
+    ),
     "second-operator": Fault(
         "colleague reshard at:any-node --to id:{x} --ranges slot0|slot1|slot2|slot3",
         "wait 0",

@@ -6,7 +6,20 @@ from typing import Final
 
 from cluster.simulation.tables.row import Chore
 
-_BACKUP: Final = "ballast 0|0|0|0|0|0|0|0|0|0|0|1100; backup; hurry 300; wait 300..600"
+_BACKUP: Final = f"ballast {'24|' * 19}1100; backup; ballast 12; hurry 200; wait 200..400"
+_RESTORE: Final = "restore --replace|--replace|--missing|--overwrite all|all|--match|--slots"
+_IMPORT: Final = "import 1 --copy|| --replace|--replace|"
+_FIX: Final = "fix --pipeline 1|3|10"
+_IN_AN_OPEN_SLOT: Final = "mistakes; backup"
+_LOST_ORDERS: Final = (
+    "meanwhile until-tool '{}' 4000, hold-back masters stream 300, until-step 1..10, wait 0|10..60, "
+    "name master-of-any-replica =m, lose-stream m killed|replaced, wait 20|20|1200, start m"
+)
+"""After the tool has printed a text, a master acknowledges its writes, and fails before a replica has them."""
+_OUTAGE: Final = (
+    "name master-of-any-replica|any-ordinary-master =m; kill m; send nodes CONFIG SET cluster-replica-no-failover yes;"
+    "wait 50; mistakes; send nodes CONFIG SET cluster-replica-no-failover no; start m; heal"
+)
 _NEW_SHARD: Final = "add-node; reshard newcomer"
 _KEY_BY_KEY: Final = "two-ordinary !blow !absence !aof-unsynced !counters !sessions"
 """As in Redis, a move key by key loses or revives keys if a master fails, or starts from older files. MIGRATE also
@@ -23,28 +36,47 @@ _ONE_MORE_DOWN: Final = "!durable|aof-always|!blow"
 """With weaker files, a durable shard needs a takeover after two of its members were down."""
 
 
-def _tool(steps: str, needs: str, weight: float, run_ms: int = 150, *, before: str = "", after: str = "") -> Chore:
-    """Return a chore whose blows come in the first ``run_ms`` of a command, or after that has printed a text."""
-    return Chore(steps, "tool", needs, weight, f"until-tool '{after}' 4000; wait 0..{run_ms}", before)
+def _tool(
+    steps: str, needs: str, weight: float, run_ms: int = 150, *, before: str = "ballast 12", after: str = ""
+) -> Chore:
+    """Return a chore whose blows come at a step of a command, or up to ``run_ms`` later; and ``after`` a text."""
+    moments = f"until-tool '{after}' 4000; until-step 1|1..4|1..12; wait 0..3|0..{run_ms}"
+    return Chore(steps, "tool", needs, weight, moments, before)
 
 
 TOOL_CHORES: Final = {
     # Slots
-    "reshard": _tool("reshard", "shards", 1.5, 350, before="ballast 0|0|60"),
-    "reshard-key-by-key": _tool("reshard --key-by-key --pipeline 1|3|10", _KEY_BY_KEY, 5, before="ballast 0|80"),
-    "rebalance": _tool("rebalance any-master 98|102", "shards", 0.6, 350),
+    "reshard": _tool("reshard", "shards", 1.2, 250, before="ballast 12|12|60"),
+    "reshard-key-by-key": _tool(
+        "reshard --key-by-key --pipeline 1|3|10", _KEY_BY_KEY, 14, 20, before="ballast 0|12|80"
+    ),
+    "rebalance": _tool("rebalance any-master 98|102", "shards", 0.4, 250),
+    # Leftovers. The operator makes mistakes and runs other commands before the repair.
     "fix-open-slot": _tool(
-        "fix --pipeline 1|3|10", _KEY_BY_KEY, 4, before="ballast 0|80; abandon-move 1|2|3|4; hurry 200; wait 200"
+        _FIX, _KEY_BY_KEY, 5, 20, before="ballast 12|80; abandon-move 1|2|3|5 copies|none; hurry 200; wait 200"
     ),
-    "fix-uncovered-slot": _tool("fix", _KEY_BY_KEY, 1.5, before="uncover"),
-    "fix-stray-key": _tool("fix-stray-key", f"{_KEY_BY_KEY} two-shards", 3),
+    "restore-into-open-slot": _tool(
+        _FIX, _KEY_BY_KEY, 6, 20, before=f"ballast 24; abandon-move 3|5 copies; {_IN_AN_OPEN_SLOT}; {_RESTORE}"
+    ),
+    "first-slot-of-new-master": _tool(
+        f"{_FIX}; del-node newcomer --move-slots",
+        f"{_KEY_BY_KEY} !listed",
+        10,
+        20,
+        before=f"ballast 24; add-node; abandon-move newcomer 3|5 copies|none; {_IN_AN_OPEN_SLOT}",
+    ),
+    "fix-stray-keys": _tool(
+        _FIX, _KEY_BY_KEY, 10, 20, before="ballast 12; leave-strays importing|importing|importing|importing|stable"
+    ),
+    "fix-uncovered-slot": _tool("fix", _KEY_BY_KEY, 2, 20, before="ballast 12; uncover"),
+    "outage": Chore("wait 300", needs="two-ordinary !durable !absence", weight=3, before=f"ballast 12; {_OUTAGE}"),
     # Nodes
-    "add-replica": _tool("name any-node =old; add-node old add-node|meet; del-node old", _BY_HAND, 0.5, 400),
+    "add-replica": _tool("name any-node =old; add-node old add-node|meet; del-node old", _BY_HAND, 0.2, 400),
     "remove-replica": _tool(
-        "del-node old", _BY_HAND, 0.5, 100, before="name any-node =old; add-node old add-node|add-node|meet"
+        "del-node old", _BY_HAND, 0.2, 100, before="name any-node =old; add-node old add-node|add-node|meet"
     ),
-    "add-shard": _tool(f"{_NEW_SHARD}; del-node newcomer --move-slots", f"{_BY_HAND} shards", 0.3, 400),
-    "remove-shard": _tool("del-node newcomer --move-slots", f"{_BY_HAND} shards", 0.6, 400, before=_NEW_SHARD),
+    "add-shard": _tool(f"{_NEW_SHARD}; del-node newcomer --move-slots", f"{_BY_HAND} shards", 0.1, 400),
+    "remove-shard": _tool("del-node newcomer --move-slots", f"{_BY_HAND} shards", 0.4, 400, before=_NEW_SHARD),
     "move-replica": _tool(
         "name any-replica =r; name master-of-r =home; replicate r any-master; replicate r home",
         f"{_BY_HAND} two-ordinary !durable !absence",
@@ -54,40 +86,53 @@ TOOL_CHORES: Final = {
     "replace-machine": _tool(
         "replace lost",
         f"{_BY_HAND} {_ONE_MORE_DOWN}",
-        0.5,
+        0.3,
         400,
         before="name any-spare-node =lost; kill lost; leave lost",
     ),
     # Restarts and settings
     "restart-in-turn": Chore(
-        "restart-in-turn shard-of-any-master", needs=f"cluster|sentinels !absence {_ONE_MORE_DOWN}", weight=0.4
+        "restart-in-turn shard-of-any-master", needs=f"cluster|sentinels !absence {_ONE_MORE_DOWN}", weight=0.2
     ),
-    "stop-and-start": _tool("shutdown", "cluster", 0.8, 600),
-    "set-timeout": _tool("set-timeout", _ALL_PRESENT, 0.15, 60),
-    "copy-config": _tool("copy-config any-node", _ALL_PRESENT, 0.15, 60),
-    "examine": Chore("send any-node CONFIG SET maxmemory-samples 7; examine", needs=_ALL_PRESENT, weight=0.2),
+    "stop-and-start": _tool("shutdown", "cluster", 0.8, 100),
+    "set-timeout": _tool("set-timeout", _ALL_PRESENT, 0.05, 60),
+    "copy-config": _tool("copy-config any-node", _ALL_PRESENT, 0.05, 60),
+    "examine": Chore("send any-node CONFIG SET maxmemory-samples 7; examine", needs=_ALL_PRESENT, weight=0.1),
     # Backups
-    "backup": _tool("backup", "", 0.4, 80, before="ballast 0|0|60"),
-    "restore": _tool(
-        "restore --replace|--replace|--missing|--overwrite all|all|--match|--slots",
-        _ONE_MASTER,
-        1.2,
+    "backup": _tool("backup", "", 0.2, 40, before="ballast 12|60"),
+    "restore": _tool(_RESTORE, _ONE_MASTER, 0.6, 40, before=f"{_BACKUP}; mistakes 3", after="To restore"),
+    "restore-after-lost-import": _tool(
+        _RESTORE,
+        "!sentinels !absence !maxmemory",
+        0.7,
         40,
-        before=_BACKUP,
+        before=f"{_BACKUP}; {_LOST_ORDERS.format('*** Importing')}; {_IMPORT}; ballast 12",
         after="To restore",
     ),
-    "restore-after-reshard": _tool("restore --replace", "shards", 0.4, before=f"{_BACKUP}; reshard"),
+    "import-after-lost-restore": _tool(
+        _IMPORT,
+        "!sentinels !absence !maxmemory",
+        0.8,
+        40,
+        before=f"{_BACKUP}; {_LOST_ORDERS.format('To restore')}; {_RESTORE}; ballast 12",
+        after="*** Importing",
+    ),
+    "restore-after-reshard": _tool("restore --replace", "shards", 0.2, before=f"{_BACKUP}; reshard"),
     "restore-without-option": _tool(
-        "restore", _ONE_MASTER, 0.15, before=f"{_BACKUP}; writes off; flush masters; writes on"
+        "restore",
+        _ONE_MASTER,
+        0.3,
+        before="ballast 24; backup --keep 2; ballast 12; restore; writes off; flush masters; backup-of-nothing;"
+        "writes on",
     ),
     "restore-beside-cron": _tool(
         "meanwhile cron-backup Keys|Deleting|Restoring; restore --replace",
         _ONE_MASTER,
-        0.4,
-        before="backup --keep 1|2; wait 300",
+        0.2,
+        before="ballast 12; backup --keep 1|2; wait 300",
     ),
     "import": _tool(
-        "import 1 --copy| --replace|", f"{_ONE_MASTER} !maxmemory", 0.7, 80, before=_BACKUP, after="Importing"
+        _IMPORT, f"{_ONE_MASTER} !maxmemory", 0.5, 40, before=f"{_BACKUP}; mistakes 3", after="*** Importing"
     ),
     "import-cluster": _tool(
         "import 3 --copy| --replace|", "cluster !maxmemory", 0.1, before=_BACKUP, after="Importing"
@@ -110,12 +155,11 @@ TOOL_CHORES: Final = {
     "lose-masters": Chore(
         "lose-masters; take-over survivors; replace lost", needs=f"{_BY_HAND} two-ordinary {_ALONE}", weight=2.5
     ),
-    "write-back": Chore("write-back ordinary-masters 0|400", needs=f"votes !maxmemory {_ALONE}", weight=3),
+    "write-back": Chore("write-back ordinary-masters 0|400", needs=f"votes !maxmemory {_ALONE}", weight=10),
     "bring-back": Chore(
         "name any-master =m; copy-folder m; hurry 300; wait 400; kill m; put-back m; start m; wait 300;"
         "bring-back --missing|--overwrite",
-        # On the replica of a replica, lost-writes ends with "is not a master". It does not go up the chain.
-        needs=f"replication !chain files {_ALONE}",
+        needs=f"replication files {_ALONE}",
         weight=5,
     ),
 }
