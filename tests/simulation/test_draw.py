@@ -58,6 +58,25 @@ def test_a_scenario_draws_only_its_rows_from_the_tables_that_it_names() -> None:
     assert len(set(stories)) > 10
 
 
+@pytest.mark.parametrize("step", ["migrate-from m", "expect-best-heir m", "evict source|target"])
+@pytest.mark.parametrize("first", [0, 5000])
+def test_consecutive_seeds_try_a_chore_whose_set_up_is_rare(step: str, first: int) -> None:
+    assert any(step in draw(seed, [], Wishes()) for seed in range(first, first + 60))
+
+
+def test_only_a_story_with_files_ends_by_reading_them() -> None:
+    assert draw(1, ["aof-everysec"], Wishes())[-1] == "read-files"
+    assert draw(1, ["no-files"], Wishes())[-1] == "heal"
+
+
+def test_a_mate_is_down_from_before_a_blow_until_after_it() -> None:
+    steps = draw(1, ["replication", "no-chore", "freeze", "down-replica"], Wishes(), faults_at_once=(2,))
+    parts = next(_parts_of(step) for step in steps if "=mate" in step)
+
+    places = [parts.index(part) for part in ("stop|kill mate", "freeze x0", "thaw x0", "start mate")]
+    assert places == sorted(places)
+
+
 def test_a_wish_replaces_the_size_of_a_drawn_cluster() -> None:
     assert "cluster 2 2 2 2" in draw(1, ["three-shards"], Wishes(nodes=8))
     assert "cluster 3:yes 3:yes 3:yes" in draw(1, ["one-durable-shard"], Wishes(nodes=9))

@@ -21,7 +21,7 @@ def shard(mode: str = "yes", appendfsync: str = "always") -> World:
 def test_each_episode_of_the_dense_scenario_has_many_faults() -> None:
     for seed in range(20):
         steps = SCENARIOS["durable-dense"].steps(seed, Wishes(episodes=1))
-        assert any("=x3" in step for step in steps)
+        assert sum(any(f"={name}" in step for step in steps) for name in ("x0", "x1", "x2", "x3", "mate")) >= 4
 
 
 @pytest.mark.parametrize(

@@ -27,6 +27,8 @@ class Applications:
         self.all: list[Client] = []
         self.is_reading = self.is_writing = True
         self.usual_pause_ms_max = PAUSE_MS_MAX
+        self.padding = b""
+        """The end of the long words."""
         self._hurry_until_ms = self._short_pause_ms_max = 0
 
     @property

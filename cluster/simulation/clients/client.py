@@ -113,7 +113,8 @@ class Client:
 
     def _write(self, value: Value) -> None:
         master, sent_ms = self._master, self._world.now_ms
-        write = self._workload.write(Turn(self.item.keys[0], value, self._turns, sent_ms + UNIX_OFFSET_MS, self._rng))
+        unix_ms, padding = sent_ms + UNIX_OFFSET_MS, self._world.clients.padding
+        write = self._workload.write(Turn(self.item.keys[0], value, self._turns, unix_ms, self._rng, padding))
         attempt = self._judge.sent(self.item, master, [*write.passes, write.value], write.on_nothing)
         outcomes: list[Outcome] = []
 

@@ -9,6 +9,7 @@ import json
 from random import Random
 from typing import Final, NamedTuple, TypeAlias
 
+from cluster.documents.value import OPEN_BYTES_MIN
 from cluster.persistence.dump_payload import dump
 from cluster.simulation.clients.connection import Word
 from cluster.simulation.clients.items import About, Expiring, Unknown, Value, hash_value
@@ -21,6 +22,8 @@ _SIZE_MAX: Final = 5
 """The usual limit of a collection."""
 _MANY: Final = 140
 """So many elements exceed the compact encodings, and two commands of a rewrite."""
+_VERY_MANY: Final = 520
+"""So many exceed a packed value, a set of integers, and a batch of the snapshot's writer."""
 _MANY_SHARE: Final = 0.1
 
 
@@ -34,10 +37,12 @@ class Turn(NamedTuple):
     """A number that no earlier write of the item has had."""
     unix_ms: int
     rng: Random
+    padding: bytes = b""
+    """The end of every third word. With it, large collections are larger too."""
 
     @property
     def word(self) -> bytes:
-        return b"<%d>" % self.number
+        return b"<%d>" % self.number + self.padding * (self.number % 3 == 0)
 
     @property
     def twin(self) -> bytes:
@@ -53,7 +58,7 @@ class Turn(NamedTuple):
         return self.rng.random() < share
 
     def many_words(self) -> list[bytes]:
-        return [b"%d-%d" % (self.number, place) for place in range(_MANY)]
+        return [b"%d-%d" % (self.number, place) for place in range(_VERY_MANY if self.padding else _MANY)]
 
 
 class Write(NamedTuple):
@@ -327,13 +332,18 @@ def vectors(turn: Turn) -> Write:
 
 
 def document(turn: Turn) -> Write:
+    """Change a document. Some are so large that the server keeps them open, and some cross that limit."""
+
     def text(numbers: list[int], count: int) -> bytes:
-        return json.dumps({"log": numbers, "count": count}, separators=(",", ":")).encode()
+        return json.dumps({"log": numbers, "count": count, "notes": notes}, separators=(",", ":")).encode()
 
     key, number = turn.key, turn.number
     if turn.value is None:
+        notes = "x" * turn.rng.choice(
+            (0, 0, OPEN_BYTES_MIN - len('{"log":[1,2],"count":0,"notes":""}'), OPEN_BYTES_MIN)
+        )
         return Write([["JSON.SET", key, "$", text([number], 0)]], text([number], 0))
-    numbers, count = json.loads(turn.value).values()
+    numbers, count, notes = json.loads(turn.value).values()
     if len(numbers) >= _SIZE_MAX or turn.chance(0.1):
         return Write([["JSON.DEL", key]], None)
     writes = [

@@ -9,6 +9,7 @@ Floors      A *floor* is the page of the oldest such state in the server's diary
 Start       With ``appendonly yes`` and a manifest, ``written`` counts. Otherwise the server must load its snapshot.
 Edits       A copy of the folder promises what the files did at the time of the copy, unless slots have moved since. A
             file whose end is cut off promises what lies before the cut. Other edits promise only written values.
+At once     The snapshot has the items of a whole move at their release. No save of older data outlasts FLUSHALL.
 Save points A server that counts no change has all acknowledged writes in its snapshot.
 """
 
@@ -132,6 +133,8 @@ class SnapshotFloor:
         self._received: set[Inode] = set()
         """The files that have arrived from a master since the last complete load of one."""
         self._loads_file = False
+        self._saving: tuple[object, int] = None, 0
+        """The last child that was seen, and the page that it saves."""
 
     def promise(self, page: int) -> None:
         self.page = max(self.page, page)
@@ -140,6 +143,8 @@ class SnapshotFloor:
         """Note the saves that have begun or succeeded."""
         saver = self._node.server.saving.saver
         self._begun.setdefault(saver.files_begun, self._diary.last_page)
+        if saver.child is not self._saving[0]:
+            self._saving = saver.child, self._diary.last_page
         if saver.file_on_disk:
             self.promise(self._begun.get(saver.file_on_disk, NO_PROMISE))
             self._begun[saver.file_on_disk] = NO_PROMISE  # The server may remove the file later.
@@ -149,6 +154,19 @@ class SnapshotFloor:
         node = self._node
         if self.page < self.last_write and node.server.saving.saver.file_on_disk and not node.server.keyspace.dirty:
             node.world.fail(f"{node} counts no change since its last snapshot, which lacks an acknowledged write")
+
+    def check_flush(self) -> None:
+        """Fail if a running save would put flushed items in place of the empty snapshot."""
+        node, (child, page) = self._node, self._saving
+        if node.server.saving.disk_snapshot_is_running() and node.server.saving.saver.child is child:
+            if self._diary.states[page].values:
+                node.world.fail(f"{node} answers FLUSHALL, and goes on with a save of the flushed keys")
+
+    def check_items(self, versions: Versions) -> None:
+        """Fail unless the last snapshot of the running process has these versions, or later ones."""
+        for item, version in versions.items() if self.page != NO_PROMISE else ():
+            if self._diary.states[self.page].values.get(item) not in with_absence(item.history[version:]):
+                self._node.world.fail(f"{self._node} lets the source delete {item} before a snapshot has it")
 
     def look_at_transfer(self) -> None:
         """Note the file that a master has sent. It becomes the snapshot before the server has loaded it."""
@@ -301,15 +319,21 @@ class Files(Rule):
         """Hear the OK to FLUSHALL. With save points, the server has saved the empty data set."""
         if node.is_master and node.settings.save and not node.has_bad_disk and not node.key_count:
             self[node].read_memory()
+            self._snapshots[node].check_flush()
             self._snapshots[node].promise(self[node].last_page)
 
-    def released(self, target: Node, versions: Versions) -> None:
-        """Hear that the target of a whole move has let the source delete these items."""
+    def released(self, target: Node, versions: Versions, *, is_undisturbed: bool) -> None:
+        """Hear that the target of a whole move has let the source delete these items.
+
+        ``is_undisturbed``: its present process has imported them, so the judge has seen the end of each save since.
+        """
         settings, page = target.settings, self[target].page_of_arrival(versions)
         if target.server.aof.state is AofState.ON:
             if settings.appendfsync != "no" and not settings.no_appendfsync_on_rewrite:
                 self._logs[target].promise(page, is_synced=True)
         elif settings.save and not settings.appendonly:
+            if is_undisturbed:
+                self._snapshots[target].check_items(versions)
             self._snapshots[target].promise(page)
 
     # -- the end ----------------------------------------------------------------------------------------

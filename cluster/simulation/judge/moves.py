@@ -21,6 +21,7 @@ from cluster.simulation.judge.texts import short
 from cluster.simulation.machines.node import Node
 from cluster.slots import exports, imports
 from cluster.slots.ledger import Entry, Phase
+from cluster.slots.move_context import FLUSHED
 
 if TYPE_CHECKING:
     from cluster.simulation.world import World
@@ -123,11 +124,15 @@ class Moves(Rule):
     def _note_grant(self, source: Node, entry: Entry) -> None:
         judge, arrival = self.world.judge, self._arrivals.get(entry.attempt)
         job = arrival.target.moves.engine.jobs.get(entry.attempt) if arrival else None
-        judge.files[source].read_memory()
+        diary = judge.files[source]
+        diary.read_memory()
+        # A FLUSHALL that has waited for the grant runs in the same pass.
+        is_flushed = source.moves.engine.jobs[entry.name].failure == FLUSHED
+        granted = diary.states[-2].versions if is_flushed else diary.versions
         for slot in self.world.slots:
             if entry.slots >> slot & 1:
                 items = [item for item in self.world.clients.items if item.slot == slot]
-                versions = {item: judge.files[source].versions.get(item, 0) for item in items}
+                versions = {item: granted.get(item, 0) for item in items}
                 is_shaken = job is None or judge.owners.of[slot].node is not source
                 masters = [source, arrival.target] if arrival else []
                 self.grants[slot] = Grant(entry.attempt, versions, masters, is_shaken)
@@ -176,11 +181,13 @@ class Moves(Rule):
         if not has_answered or owner.is_loading:
             return  # The answer is of a former master, or the source has missed the grant and heard of the claim.
         self._require_items(owner, grant, event)
-        if (arrival := self._arrivals.get(grant.attempt)) and arrival.target is owner and not owner.is_durable:
+        arrival = self._arrivals.get(grant.attempt)
+        is_importer = arrival is not None and arrival.target is owner
+        if arrival and is_importer and not owner.is_durable:
             for replica in arrival.replicas:
                 if _works_for(replica, owner):
                     self._require_items(replica, grant, event)
-        self.world.judge.files.released(owner, grant.versions)
+        self.world.judge.files.released(owner, grant.versions, is_undisturbed=is_importer and not grant.is_shaken)
 
     # -- starts -----------------------------------------------------------------------------------------
 

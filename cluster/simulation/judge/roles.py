@@ -33,6 +33,8 @@ class Role:
     """A token that a replica takes over from its master."""
     has_complete_data: bool = True
     """False for a replica that has started without keys or has dropped them, until its next synchronisation."""
+    has_loaded_keys: bool = False
+    """True if this process has started with keys. They may have expired since."""
     was_linked: bool = False
     """True if this process has been in step with a master."""
     planned_ms: int = 0
@@ -69,7 +71,8 @@ class Roles(Rule):
     def started(self, node: Node) -> None:
         # An empty node with a list returns to the shard of its former self.
         is_alone = node.in_cluster and len(node.state.nodes) == 1 and not node.settings.cluster_members
-        self._roles[node] = Role(object() if is_alone else self[node].shard, node.is_master or node.key_count > 0)
+        has_keys = node.key_count > 0
+        self._roles[node] = Role(object() if is_alone else self[node].shard, node.is_master or has_keys, has_keys)
         self._master_hosts.pop(node, None)
         self._stopping_ms.pop(node, None)
 

@@ -1,6 +1,7 @@
 """The rules about each node's table of slots.
 
 Epochs      A node takes a slot from its rightful master (owners.py) only for a greater config epoch.
+            A replica that lags repeats the earlier moves of its own master, as its stream has them.
 Successors  A slot has an owner also while the node has heard only the former master, and not yet its successor.
 At rest     The masters have different config epochs.
 """
@@ -10,6 +11,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, TypeAlias
 
 from cluster.gossip import nodes
+from cluster.simulation.calm import place_of
 from cluster.simulation.judge.rule import Rule
 from cluster.simulation.machines.node import Node
 
@@ -52,6 +54,8 @@ class SlotTables(Rule):
 
     def _check_change(self, node: Node, slot: int, former: Record, owner: Record | None) -> None:
         myself = node.state.myself
+        if former is myself.master and place_of(node) != place_of(node.master) and owner is not None:
+            return
         if owner is None:
             if former.master is not None and former.master is not myself and self._keeps(former.master, slot):
                 self.world.fail(f"{node} takes slot {slot} from {former.node_id}, and not for its successor")

@@ -7,6 +7,7 @@ Claims      All these files and their names are synced as far as the server says
 Replies     No write waits in the buffer when a reply leaves, except for a running sync or a failing disk. Under
             ``appendfsync always`` it is synced. WAITAOF counts the file only after the server's claim.
 Time        Unless ``appendfsync`` is ``no``, a sound server syncs each write within FSYNC_MS.
+Start       A start leaves no open transaction at the end of the file. The next one would drop all later writes.
 Holes       A failed sync leaves a *hole*: pages that readers see and the disk lacks. As in Redis, a later process
             cannot know of it.
 """
@@ -34,6 +35,8 @@ if TYPE_CHECKING:
 FSYNC_MS: Final = 2000
 LOG_FOLDER: Final = f"{DIR}/appendonlydir"
 MANIFEST: Final = f"{LOG_FOLDER}/{manifest_name('appendonly.aof')}"
+_MULTI: Final = b"*1\r\n$5\r\nmulti\r\n"
+_EXEC: Final = b"*1\r\n$4\r\nexec\r\n"
 
 
 @functools.lru_cache(64)
@@ -99,6 +102,12 @@ class Syncs(Rule):
 
     def before_start(self, node: Node) -> None:
         self._watches[node] = Watch(has_hole(node), position_ms=self.world.now_ms)
+
+    def started(self, node: Node) -> None:
+        if self._keeps_log(node) and not node.server.aof.failed_command and not has_hole(node):
+            for file in _log_files(node)[-1:]:
+                if (content := file.data.lower()).rfind(_MULTI) > content.rfind(_EXEC):
+                    self.world.fail(f"{node} starts, and leaves an open transaction at the end of its append-only file")
 
     def _keeps_log(self, node: Node) -> bool:
         """Return whether the server appends to files that no operator has touched."""

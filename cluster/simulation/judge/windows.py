@@ -61,7 +61,7 @@ def _is_yield(change: Succession) -> bool:
 def _is_backup(change: Succession) -> bool:
     heir = change.heir
     is_lent = heir.started_ms - heir.ended_ms <= 2 * heir.settings.cluster_node_timeout
-    return change.judge.files[heir].is_edited and is_lent and heir.key_count > 0
+    return change.judge.files[heir].is_edited and is_lent and change.judge.roles[heir].has_loaded_keys
 
 
 def _is_lost_cache(change: Succession) -> bool:

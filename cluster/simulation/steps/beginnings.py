@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from random import Random
 from typing import Final
 
 from cluster.simulation.machines import founding
@@ -67,6 +68,11 @@ def buffers(world: World, _nodes: list[Node], size_bytes: int) -> None:
     world.network.buffer_bytes = size_bytes
 
 
+def word_size(world: World, _nodes: list[Node], size_bytes: int) -> None:
+    """Let some of the words that clients write be longer by this size."""
+    world.clients.padding = Random(size_bytes).randbytes(size_bytes // 2).hex().encode()
+
+
 STEPS: Final[Steps] = {
     "set": configure,
     "cluster": cluster,
@@ -78,4 +84,5 @@ STEPS: Final[Steps] = {
     "load-time": load_time,
     "child-time": child_time,
     "buffers": buffers,
+    "word-size": word_size,
 }

@@ -86,6 +86,12 @@ def writes(world: World, _nodes: list[Node], switch: str) -> None:
     world.clients.is_writing = switch == "on"
 
 
+def heal(world: World, _nodes: list[Node]) -> None:
+    """End all faults, and check the world. After ``read-files``, no server is left for that."""
+    if world.nodes:
+        world.heal()
+
+
 STEPS: Final[Steps] = {
     "wait": wait,
     "until": until,
@@ -95,5 +101,5 @@ STEPS: Final[Steps] = {
     "writes": writes,
     "check": lambda world, _nodes: world.check(),
     "end-faults": lambda world, _nodes: world.end_faults(),
-    "heal": lambda world, _nodes: world.heal(),
+    "heal": heal,
 }

@@ -6,6 +6,7 @@
 ``replica3``, ``replica3b`` its first and its second other node
 ``replicas3``               all its other nodes
 ``shard-of-NAME`` …         the same four for the first machine of any name
+``stranger-of-NAME``        a replica of an ordinary shard other than that machine's
 ``all``, ``nodes`` …        the rows of ``_GROUPS``; ``any-master`` and the like draw one machine of such a group
 other names                 the machines that the step ``name`` has given them
 """
@@ -33,6 +34,7 @@ _GROUPS: Final[dict[str, Callable[[World], list[Node]]]] = {
 }
 _PARTS: Final = {"shard": slice(None), "master": slice(1), "replica": slice(1, 2), "replicas": slice(1, None)}
 _MACHINE: Final = re.compile(r"(node|sentinel)\d+")
+_STRANGER: Final = "stranger-of-"
 _PART_OF_SHARD: Final = re.compile(r"(?P<part>shard|master|replicas?)(?:(?P<index>\d+)(?P<second>b?)|-of-(?P<of>.+))")
 FIXED_NAMES: Final = (*_GROUPS, *(f"any-{group[:-1]}" for group in _GROUPS if group.endswith("s")))
 """The names that have no number, and need no step that gives them."""
@@ -42,6 +44,8 @@ def is_name(word: str, given: Collection[str]) -> bool:
     """Return whether a word is a name of machines, in a story whose steps have given these names."""
     if word in given or word in FIXED_NAMES or _MACHINE.fullmatch(word):
         return True
+    if word.startswith(_STRANGER):
+        return is_name(word.removeprefix(_STRANGER), given)
     found = _PART_OF_SHARD.fullmatch(word)
     return found is not None and (found["of"] is None or is_name(found["of"], given))
 
@@ -64,6 +68,9 @@ def machines_named(world: World, word: str) -> list[Node] | None:
         return world.rng.sample(group, min(1, len(group)))
     if _MACHINE.fullmatch(word):
         return [host for host in world.network.hosts.values() if isinstance(host, Node) and host.name == word]
+    if word.startswith(_STRANGER):
+        own = machines_named(world, f"shard-of-{word.removeprefix(_STRANGER)}") or []
+        return [node for node in _GROUPS["replicas"](world) if node not in own and not node.is_durable][:1]
     if found := _PART_OF_SHARD.fullmatch(word):
         nodes = machines_named(world, found["of"] or f"node{found['index']}")
         return world.shard_of(nodes[0])[slice(2, 3) if found["second"] else _PARTS[found["part"]]] if nodes else []

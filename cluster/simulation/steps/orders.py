@@ -31,6 +31,14 @@ def fill_stream(node: Node, size_bytes: int, database: int = 0) -> None:
         node.process.run_now()
 
 
+def slow_save(node: Node, duration_ms: int) -> None:
+    """Begin a background save, or a rewrite of the append-only file, whose child runs for so long."""
+    if node.is_ready:
+        usual_ms, node.child_ms = node.child_ms, duration_ms
+        node.order("BGREWRITEAOF" if node.settings.appendonly and node.world.rng.random() < 0.6 else "BGSAVE")
+        node.child_ms = usual_ms
+
+
 def flush(world: World, nodes: list[Node], *options: str) -> None:
     """Send FLUSHALL to masters while the clients wait. The judge takes it for a write of each item."""
     with world.clients.stopped():
@@ -63,5 +71,6 @@ STEPS: Final[Steps] = {
     "send": for_each(Node.order),
     "new-history": for_each(new_history),
     "fill-stream": for_each(fill_stream),
+    "slow-save": for_each(slow_save),
     "flush": flush,
 }

@@ -61,6 +61,19 @@ def come_back(world: World, nodes: list[Node]) -> None:
         node.start_when_down()
 
 
+def read_files(world: World, _nodes: list[Node]) -> None:
+    """End a story: start each server alone, so that the judge checks what it loads, and then switch it off for good."""
+    world.clients.is_reading = False
+    for machine in world.machines:
+        machine.kill()
+    for node in world.present:
+        node.start_when_down()
+        world.run_while(lambda: not node.has_started, f"{node} does not start from its files")  # noqa: B023
+        node.kill()
+    for node in list(world.nodes):
+        world.retire(node)
+
+
 def _start(node: Node) -> None:
     if node not in node.world.away:
         node.start_when_down()
@@ -76,6 +89,11 @@ def _shift_clock(node: Node, shift_ms: int) -> None:
     node.unix_offset_ms += shift_ms
 
 
+def _skip_time(node: Node, duration_ms: int) -> None:
+    node.clock_offset_ms += duration_ms
+    node.unix_offset_ms -= duration_ms
+
+
 STEPS: Final[Steps] = {
     "start": for_each(_start),
     "kill": for_each(Node.kill),
@@ -88,8 +106,11 @@ STEPS: Final[Steps] = {
     "thaw": for_each(Node.resume),
     "leave": leave,
     "come-back": come_back,
+    "read-files": read_files,
     # Move the wall clock. The monotonic clock does not jump.
     "shift-clock": for_each(_shift_clock),
+    # Move only the monotonic clock, so that a long wait of the process ends without its cost.
+    "skip-time": for_each(_skip_time),
     # Let both clocks gain so many milliseconds in a second.
     "speed-clock": for_each(Node.set_clock_gain),
 }

@@ -52,7 +52,7 @@ assert len(STEPS) == sum(len(module.STEPS) for module in _MODULES), "two steps h
 BEGINNINGS: Final = ("cluster", "servers", "create", "form", "list-members")
 """The steps that make the first machines."""
 BEFORE_MACHINES: Final = {
-    *("set", "share", "load-time", "child-time", "buffers"),
+    *("set", "share", "load-time", "child-time", "buffers", "word-size"),
     *("wait", "pace", "hurry", "writes", "slow-down", "slow-names", "skew-links", "delay", "duplicate", "mend"),
 }
 """The steps that can precede those."""

@@ -44,6 +44,13 @@ CHORES: Final = {
         "wait 400",
         needs="cluster ordinary",
     ),
+    # Sentinels and replicas learn the offsets within a second. A replica that saves less may have to wait.
+    "uneven-replicas": Chore(
+        "name any-replica =behind; name master-of-behind =m; cut m behind; wait 10; fill-stream m 10; wait 1200;"
+        "cut-power m; wait 20; expect-best-heir m",
+        needs="siblings !blow !absence !mixed-files !silence-timeout",
+        weight=12,
+    ),
     "other-master": Chore(
         "send replica-of-any-ordinary-master CLUSTER REPLICATE id:any-ordinary-master; hurry 200; wait 300",
         needs="two-ordinary",
@@ -67,14 +74,16 @@ CHORES: Final = {
     ),
     "emptied-master": Chore(
         "name any-ordinary-master =m; name replicas-of-m =stale; lock-out|kill|stop stale; writes off; flush m;"
-        "wait 20; kill|stop|cut-power m; start m; wait 0|300; start stale; let-in stale; wait 1500; writes on",
+        "send m PING|BGSAVE|BGREWRITEAOF|BGREWRITEAOF; wait 20; until m no-child; kill|stop|cut-power m; start m;"
+        "wait 0|300; start stale; let-in stale; wait 1500; writes on",
         needs="!blow files ordinary",
         weight=5,
     ),
     "restore-snapshot": Chore(
         "restore-snapshot any-ordinary-master 0|200",
         # As in Redis, a master that was replaced drops its backup. A Sentinel connects only once a second.
-        needs="!blow !absence files ordinary !sentinels|patiently-watched",
+        # The step copies the snapshot at once, so the save must take no time.
+        needs="!blow !absence files ordinary !sentinels|patiently-watched !slow-syncs",
         weight=4,
     ),
     # Durable shards
@@ -184,6 +193,9 @@ CHORES: Final = {
         needs="shards !durable aof-always|no-files !blow !away-older-folder !older-folder-at-once",
     ),
     "flush": Chore("flush any-master|masters; wait 100", moments="until {x} empty 300; wait 0..3"),
+    "flush-in-a-save": Chore(
+        "slow-save masters|nodes 200; flush masters; wait 250", needs="files", weight=2, moments="wait 0..300"
+    ),
     "first-file": Chore(
         "set nodes appendonly yes; wait 20; send nodes CONFIG SET appendonly yes; hurry 200; wait 300",
         needs="snapshots",

@@ -46,7 +46,7 @@ FAULTS: Final = {
         needs="ordinary votes|sentinels",
         weight=4,
     ),
-    "power-cut": Fault("cut-power {x}", "start {x}", weight=2),
+    "power-cut": Fault("cut-power|lose-unsynced {x}", "start {x}", weight=2),
     "crash-in-a-call": Fault("crash-later {x} 0..12 power|process", "kill {x}; start {x}", weight=2),
     "shard-crash": Fault("name shard-of-{x} ={x}; kill|cut-power|terminate {x}", "start {x}", needs=_STRONG, weight=2),
     "blackout": Fault("kill|cut-power|cut-power all", "start all", needs=_STRONG),
@@ -61,6 +61,7 @@ FAULTS: Final = {
         "any-master",
         weight=2,
     ),
+    "down-replica": Fault(_STOP, "wait 0|300|1500; start {x}", "replica-of-{x}", "blow mate", "blow !mate", weight=10),
     "clocks": Fault("shift-clock {x} -3000..3000; speed-clock {x} 0..60", "speed-clock {x} 0", weight=0.4),
     # The network
     "partition": Fault("partition {x}", "mend", weight=3),
@@ -95,11 +96,18 @@ FAULTS: Final = {
         needs="cluster ordinary",
     ),
     "foreign-replica": Fault(
-        "send replica-of-any-ordinary-master CLUSTER REPLICATE id:{x}; wait 0..30; kill {x}; wait 1500",
+        "send stranger-of-{x} CLUSTER REPLICATE id:{x}; wait 0..30; kill {x}; wait 1500",
         "start {x}",
         "any-ordinary-master",
         needs="votes",
         weight=0.7,
+    ),
+    "only-foreign-replica": Fault(
+        "name shard-of-{x} ={x}s; kill {x}s; send stranger-of-{x} CLUSTER REPLICATE id:{x}; wait 2200",
+        "start {x}s",
+        "any-ordinary-master",
+        needs="votes files",
+        weight=2,
     ),
     # Whole moves
     "held-back-link": Fault("hold-back {x} moves|stream 100..1500", "wait 0", "any-master", needs="moving", weight=3),
@@ -121,6 +129,7 @@ FAULTS: Final = {
         "misspell replica-of-{x} SET|APPEND; hurry 200", "wait 0", "any-leader", needs="durable", weight=0.7
     ),
     "restarted-witness": _witness("wait 0", "stop|kill|cut-power {x}w", weight=2),
+    "witness-without-last-writes": _witness("wait 0", "lose-unsynced {x}w", "files !aof-always", weight=6),
     "witness-with-other-sync": _witness("send {x}w CONFIG SET appendfsync everysec|no|always", "cut-power {x}w", "aof"),
     "witness-without-file": _witness(
         "send {x}w CONFIG SET appendonly no",
@@ -157,6 +166,9 @@ FAULTS: Final = {
         needs="files",
     ),
     "torn-file": Fault("kill {x}; tear-file {x} 1..30|1..300", "start {x}", needs="aof", weight=0.7),
+    "torn-transaction": Fault(
+        "fill-stream master-of-{x} 20; wait 5; kill {x}; tear-file {x} 1..120", "start {x}", needs="aof", weight=2
+    ),
     # WAITAOF is an error without a file.
     "file-off": Fault(
         "send {x} CONFIG SET appendonly no; hurry 300",
@@ -254,6 +266,14 @@ FAULTS: Final = {
         "start {x}",
         needs="listed !lost-disk !lost-data !durable|aof-always|!blow",
         weight=10,
+    ),
+    # The outage outlasts the patience of the empty node.
+    "lost-disk-beside-long-outage": Fault(
+        "name replicas-of-{x} ={x}r; kill {x}r {x}; erase {x}; start {x}; wait 1500; skip-time {x} 60000; wait 1000",
+        "start {x}r; call-operator",
+        "any-ordinary-master",
+        needs="listed !durable files !blow !tool !moving",
+        weight=2,
     ),
     "away-without-disk": Fault(
         f"{_STOP}; leave {{x}}", "erase {x}; come-back {x}", "any-spare-node", "absence", "listed !blow !absence", 3

@@ -6,7 +6,9 @@ Words       Each row *gives* its own name, and the words in ``gives``. It *needs
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import Final, NamedTuple
+
+ANY_VICTIM: Final = "any-master|any-master|any-node"
 
 
 class Setup(NamedTuple):
@@ -38,11 +40,12 @@ class Fault(NamedTuple):
 
     A *blow* comes at a drawn moment of the chores, and ends a drawn time later. An *absence* begins before the chores
     and ends after them. A *tool-blow* comes as a blow does, and hits only the operator's tool.
+    A *mate* encloses another blow, and its ``victim`` calls the victim of that blow ``{x}``.
     """
 
     begin: str
     end: str
-    victim: str = "any-master|any-master|any-node"
+    victim: str = ANY_VICTIM
     gives: str = "blow"
     needs: str = ""
     weight: float = 1

@@ -12,10 +12,10 @@ from cluster.simulation.tables.row import Setup
 _ORDINARY: Final = "cluster shards ordinary votes"
 
 SHAPES: Final = {
-    "three-shards": Setup("cluster 2 2 2", f"{_ORDINARY} two-ordinary", weight=2),
+    "three-shards": Setup("cluster 2 2 2", f"{_ORDINARY} two-ordinary"),
     "lone-third": Setup("cluster 2 2 1", f"{_ORDINARY} two-ordinary", weight=3),
-    "two-replicas": Setup("cluster 3 1 1", f"{_ORDINARY} two-ordinary"),
-    "two-shards": Setup("cluster 2 2|1", "cluster shards ordinary two-ordinary", weight=2),
+    "two-replicas": Setup("cluster 3 1 1", f"{_ORDINARY} two-ordinary siblings"),
+    "two-shards": Setup("cluster 2 2|1", "cluster shards ordinary two-ordinary", weight=4),
     "one-durable-shard": Setup("cluster 3:yes", "cluster durable", weight=3),
     "on-request-shard": Setup("cluster 3:on-request", "cluster durable on-request", weight=2),
     "five-members": Setup("cluster 5:yes", "cluster durable", weight=0.3),
@@ -26,9 +26,10 @@ SHAPES: Final = {
     "listed-ordinary": Setup("share; form 6 1", f"{_ORDINARY} two-ordinary listed shared", weight=1),
     "created-shards": Setup("create 3 0", "cluster shards ordinary votes two-ordinary", weight=0.3),
     "created-durable-shard": Setup("create 3 2", "cluster durable", weight=0.3),
-    "replication": Setup("servers 2|3", "ordinary", weight=3),
+    "replication": Setup("servers 2|3", "ordinary", weight=4),
     "chain": Setup("servers 3 chain", "ordinary replication"),
     "watched": Setup("servers 2|3; watch 3", "ordinary sentinels", weight=1.5),
+    "watched-siblings": Setup("servers 3; watch 1", "ordinary sentinels siblings"),
     "patiently-watched": Setup("servers 2|3; watch 1 down-after-milliseconds=5000", "ordinary sentinels"),
 }
 
@@ -48,6 +49,8 @@ OPTIONS: Final = {
         "set set-max-intset-entries 1; set zset-max-listpack-entries 2"
     ),
     "small-buffers": Setup("buffers 8192"),
+    # Beyond these sizes, values get other encodings, no compression, a node or a buffer of their own.
+    "long-words": Setup("word-size 70|70|2100|4200|8300|33000", weight=0.6),
     "frequent-rewrites": Setup("set auto-aof-rewrite-min-size 1kb", needs="aof"),
     "plain-rewrites": Setup("set aof-use-rdb-preamble no", needs="aof"),
     "mixed-files": Setup(
@@ -87,7 +90,9 @@ OPTIONS: Final = {
     ),
     "indexes": Setup("", then="create-indexes any-master", weight=0.5),
     "maxmemory": Setup(
-        "set maxmemory 1500kb; set repl-backlog-size 64kb; set maxmemory-policy volatile-lru|volatile-ttl", weight=0.4
+        "set maxmemory 1500kb; set repl-backlog-size 64kb; set maxmemory-policy volatile-lru|volatile-ttl",
+        needs="!long-words",
+        weight=0.4,
     ),
 }
 """A seed draws each option with a chance of a quarter times its weight."""

@@ -67,7 +67,7 @@ _HASHES: Final = Workload(
     _hash_of,
 )
 _JSON: Final = Workload(
-    "Clients create, change and delete documents.", writes.document, lambda key: [["JSON.GET", key]]
+    "Clients create, change and delete documents.", writes.document, lambda key: [["JSON.GET", key]], weight=2
 )
 
 WORKLOADS: Final = {
