@@ -96,6 +96,12 @@ def test_a_removal_of_a_master_that_imports_its_first_slot_is_found(monkeypatch:
         statuses(f"{TWO_MASTERS}; ballast 8; add-node; abandon-move newcomer 3; mistakes")
 
 
+def test_no_node_forgets_a_replica_that_has_become_master_during_its_hand_over() -> None:
+    promotion = "meanwhile until-tool Copying, send node2 CLUSTER FAILOVER TAKEOVER"
+
+    assert statuses(f"set appendonly no; cluster 2 1; {promotion}; hand-over node2") == [1, 0]
+
+
 def test_a_rotation_that_deletes_the_backup_of_a_running_restore_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     story = f"{ONE_SERVER}; backup --keep 1; meanwhile cron-backup Keys; restore --replace"
     assert set(statuses(story)) == {0}

@@ -356,7 +356,11 @@ class HandOver:
             raise Refused("[ERR] The nodes do not agree about the new owner of the slots.")
 
     def _forget_old_nodes(self) -> None:
-        """Remove the old nodes from the tables of all others."""
+        """Remove the old nodes from the tables of all others. A failover may have given one of them slots meanwhile."""
+        old_ids = {one.old_id for one in self.replacements}
+        for row in (row for node in self.remaining for row in read_nodes(node.link)):
+            if row.slot_ranges and row.node_id in old_ids:
+                raise Refused(f"[ERR] {self.node(row.node_id).address} has become a master meanwhile, so it stays.")
         self.context.console.info(">>> Sending CLUSTER FORGET messages to the cluster...")
         for node in self.remaining:
             for one in self.replacements:

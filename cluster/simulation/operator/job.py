@@ -88,7 +88,7 @@ class Job:
     def carry_out(self) -> None:
         """Run the command, and again if blows have come between. Fail unless its effect is there in a calm world."""
         world = self.world
-        _remove_ghosts(world)
+        remove_ghosts(world)
         self.is_troubled = world.scripts > 0
         has_succeeded = self.run()
         if self.is_troubled:
@@ -174,7 +174,7 @@ def _states(world: World) -> dict[Node, _State]:
     return {node: (node.incarnation, node.is_master, node.replication.state.replid * node.is_master) for node in ready}
 
 
-def _remove_ghosts(world: World) -> None:
+def remove_ghosts(world: World) -> None:
     """Repeat ``del-node`` for a node that has missed a removal, as the command has advised."""
     ids = {node.node_id for node in world.nodes if node.in_cluster}
     for node in world.present:
