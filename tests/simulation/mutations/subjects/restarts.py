@@ -171,6 +171,6 @@ MUTATIONS = [
         "server.pauses.pause_for_backup(client.id, until_ms)",
         "pass",
         "the files of a backup show different moments",
-        test="tests/node/persistence/test_backups.py::test_writes_wait_until_resume_and_are_not_in_the_snapshot",
+        "tool-far-backup",
     ),
 ]
