@@ -40,9 +40,9 @@ class Diary:
         self.versions: Versions = {}
         self.best: Versions = {}
         """The greatest versions since the server last loaded a data set."""
-        self.is_whole = True
+        self.is_whole: bool = True
         """False from a start whose files have promised less than the last process had, until a copy or a write."""
-        self.is_edited = False
+        self.is_edited: bool = False
         """True from a start with files that an operator has changed, until a copy or a write."""
         self.is_replacing = False
         """True while the server drops its data and loads that of its master."""

@@ -38,6 +38,8 @@ class Failures(Rule):
         """The machines that have ever been masters. A report counts on after its sender has become a replica."""
         self._gone_ms: dict[Node, int] = {}
         """The end of each machine's last process that has run long enough for all peers to connect."""
+        self._without_proxy_ms: dict[Node, int] = {}
+        """The last time at which each machine was seen without its proxy, which refuses as a crashed process does."""
         self._content_ms: dict[Node, int] = {}
         """The replicas whose master is marked as FAIL but works, each with the time since which it does."""
 
@@ -69,8 +71,12 @@ class Failures(Rule):
             if node.in_cluster and node.node_id == suspect_id:
                 if node.is_running and self.world.now_ms - node.started_ms > self.world.judge.reach.news_ms:
                     self.suspected_early_ms[node] = self.world.now_ms
-                if reason == _CRASH and not node.has_lost_proxy and not reporter.has_lost_proxy:
+                if reason == _CRASH and not any(map(self._has_lacked_proxy, (node, reporter))):
                     self._check_crash(reporter, node)
+
+    def _has_lacked_proxy(self, node: Node) -> bool:
+        age_ms = self.world.now_ms - self._without_proxy_ms.get(node, 0)
+        return node.has_lost_proxy or age_ms <= node.settings.cluster_crash_timeout
 
     def _check_crash(self, reporter: Node, node: Node) -> None:
         world = self.world
@@ -86,6 +92,8 @@ class Failures(Rule):
 
     def poll(self) -> None:
         for node in self.world.nodes:
+            if node.has_lost_proxy:
+                self._without_proxy_ms[node] = self.world.now_ms
             master = node.state.myself.master if node.is_ready and node.in_cluster else None
             is_back = master is not None and master.is_fail and self._has_working_master(node)
             if is_back and any(map(node.master.serves, self.world.slots)):

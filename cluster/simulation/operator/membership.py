@@ -151,6 +151,12 @@ class DelNode(Removal):
             world.run_while(lambda: _has_slots(old) or calm.unrest(world), f"{old} is no replica")
         return self._removal(*self._options)
 
+    def has_succeeded(self) -> bool:
+        """Accept the status 1 if it names only lost nodes. As in Redis, a sole master may never mark those as FAIL."""
+        errors = [line for line in self.tool.lines if line.startswith("[ERR]")]
+        lost = tuple(f"[ERR] Left out: node {contact(node)}:" for node in self.world.away)
+        return self.tool.status == 0 or (bool(errors) and all(line.startswith(lost) for line in errors))
+
 
 class HandOver(Removal):
     """``hand-over`` of one node."""

@@ -142,8 +142,9 @@ _FILES: Final = (
     """,
     f"""
     # A copy beside the old data also replaces the databases that the master has emptied.
-    set repl-diskless-load swapdb; servers 2; clients log other-database; wait 200
-    writes off; freeze node1; flush node0; {_COPY}; expect-log node0 "lack of backlog" 500
+    set repl-diskless-load swapdb; servers 2; clients log other-database; hurry 200 20; wait 200
+    writes off; freeze node1; send node0 CLIENT KILL TYPE replica; flush node0
+    {_COPY}; expect-log node0 "lack of backlog" 500
     """,
     f"""
     # A server promises nothing after a failed sync of its folder, and a start syncs that folder.

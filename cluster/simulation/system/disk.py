@@ -88,8 +88,9 @@ class Disk:
 
     def read(self, path: str, *, is_synced: bool = False) -> bytes | None:
         """Return a file's content, or None if it is missing. ``is_synced``: only what surely outlasts a power cut."""
-        inode = self.inode_at(path, is_synced=is_synced)
-        return inode and (inode.synced_data if is_synced else bytes(inode.data))
+        if (inode := self.inode_at(path, is_synced=is_synced)) is None:
+            return None
+        return inode.synced_data if is_synced else bytes(inode.data)
 
     def inode_at(self, path: str, *, is_synced: bool = False) -> Inode | None:
         """Return a file, or None if it is missing. ``is_synced``: the file that has this name after a power cut."""
