@@ -117,3 +117,10 @@ def test_a_removal_that_erases_the_only_copy_of_writes_is_found(monkeypatch: pyt
 
     with pytest.raises(AssertionError, match="had the only copy"):
         statuses(f"cluster 3:yes; clients log; {away}; recover-and-return node1 300")
+
+
+def test_del_node_waits_for_the_load_of_the_master_that_it_has_drained(monkeypatch: pytest.MonkeyPatch) -> None:
+    """That master has become a replica. The tool is slow here, so that its copy arrives before the reset."""
+    monkeypatch.setattr(removal, "remove_member", lambda context, *_: context.sleep_s(0.4))
+
+    assert statuses(f"{TWO_MASTERS}; load-time node1 1500; del-node node1 --move-slots") == [0]

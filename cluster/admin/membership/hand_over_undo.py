@@ -8,13 +8,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import call
-from cluster.admin.errors import AdminError, ReplyError
+from cluster.admin.errors import AdminError
+from cluster.admin.membership.orders import order
 from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.view import ClusterNode, read_myself
-
-_POLL_MS = 100
-_LOADING_TIMEOUT_MS = 600_000
 
 
 def withdraw(context: Context, leaving: Sequence[ClusterNode], staying: Sequence[ClusterNode]) -> bool:
@@ -39,26 +36,9 @@ def withdraw(context: Context, leaving: Sequence[ClusterNode], staying: Sequence
         orders = [(node, "RESET", "HARD"), *((other, "FORGET", node.node_id) for other in staying)]
         for receiver, subcommand, argument in orders:
             try:
-                _order(context, receiver, subcommand, argument)
+                order(context, receiver, subcommand, argument)
             except AdminError as error:
                 complaints[str(error)] = None
     for text in complaints:
         context.console.error(text)
     return not complaints
-
-
-def _order(context: Context, node: ClusterNode, subcommand: str, argument: str) -> None:
-    """Send a subcommand of CLUSTER, and repeat it while the node loads a snapshot. Raises AdminError."""
-
-    def is_obeyed() -> bool:
-        try:
-            call(node.link, "CLUSTER", subcommand, argument)
-        except ReplyError as error:
-            if error.text.startswith("LOADING"):
-                return False
-            if "Unknown node" not in error.text:
-                raise
-        return True
-
-    if not context.wait_until(is_obeyed, _LOADING_TIMEOUT_MS, _POLL_MS):
-        raise AdminError(f"[ERR] {node.address} still loads a snapshot, and has not run CLUSTER {subcommand}.")

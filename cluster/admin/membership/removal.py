@@ -18,6 +18,7 @@ from cluster.admin.connection import call
 from cluster.admin.errors import NodeError, Refused, ReplyError
 from cluster.admin.inspection.check import check_cluster
 from cluster.admin.membership.data_checks import require_no_import, require_no_sole_writes, require_other_copy
+from cluster.admin.membership.orders import order
 from cluster.admin.nodes.durable_shards import remove_member
 from cluster.admin.nodes.node_table import NodeRow
 from cluster.admin.nodes.view import SHORTEST_ID_PREFIX, ClusterNode, ClusterView, load_view, read_nodes
@@ -65,7 +66,7 @@ def delete_node(context: Context, contact: Address, name: str, moving: MoveOptio
         console.warn(f"*** Node {node_id} does not answer, and was not reset. Delete its nodes.conf before it returns.")
     elif all(outcomes):
         console.info(">>> Sending CLUSTER RESET SOFT to the deleted node.")
-        call(node.link, "CLUSTER", "RESET", "SOFT")
+        order(context, node, "RESET", "SOFT")
     _report_untold(context, [row for row in listed.values() if row.node_id != node_id and row.node_id not in members])
     return all(outcomes)
 
