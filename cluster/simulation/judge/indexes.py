@@ -59,6 +59,8 @@ class Indexes(Rule):
         if with_number:
             queries["|".join(f"(@n:[{numbers[key]} {numbers[key]}])" for key in sorted(with_number))] = with_number
         for (query, expected), reply in zip(queries.items(), self._ask(node, name, list(queries)), strict=True):
+            if isinstance(reply, Exception) and not node.is_master and not node.replication.state.link_up:
+                return  # The replica has just migrated to another master.
             if isinstance(reply, Exception):
                 self.world.fail(f"{node} answers a query of {name} with {reply}")
             if sorted(reply[1:]) != sorted(expected - may_expire.difference(reply[1:])):

@@ -11,7 +11,7 @@ from cluster.simulation.clients.items import Item, Value
 from cluster.simulation.judge.texts import short
 from cluster.simulation.machines.node import Node
 from cluster.simulation.machines.outsider import Outsider
-from cluster.simulation.machines.tool import RUN_MS_MAX, contact
+from cluster.simulation.machines.tool import RUN_MS_MAX, Tool, contact
 from cluster.simulation.operator.ballast import (
     Content,
     ballast_in,
@@ -47,12 +47,19 @@ def _series(world: World) -> list[str]:
     return sorted(f"{SERIES}/{name}" for name in names if name.endswith("Z") and _exists(world, f"{SERIES}/{name}"))
 
 
+def _has_restored(tool: Tool) -> bool:
+    """Return whether a restore has only left out the check of absent nodes, or rival versions of a library."""
+    harmless = ("The files have several versions of it", *(f"node {contact(node)}:" for node in tool.world.away))
+    left_out = [line for line in tool.lines if "Left out:" in line]
+    return tool.has_printed("[ERR] Restored") and all(any(text in line for text in harmless) for line in left_out)
+
+
 def _servers_with(world: World, folder: str, count: int) -> list[Outsider]:
     """Restore a backup into a new single server, or into a new cluster of ``count`` masters."""
     servers, tool = [Outsider(world, in_cluster=count > 1) for _ in range(count)], world.tool.beside()
     if count > 1 and tool.call("create", *map(contact, servers)):
         world.fail(f"create fails: {tool.lines[-3:]}")
-    if tool.call("restore", contact(servers[0]), folder):
+    if tool.call("restore", contact(servers[0]), folder) and not _has_restored(tool):
         world.fail(f"the backup {folder} cannot be restored: {tool.lines[-3:]}")
     return servers
 
@@ -162,10 +169,7 @@ class Restore(Load):
         super().ended(has_succeeded=has_succeeded)
 
     def has_succeeded(self) -> bool:
-        """Count a restore that has only left out the check of absent nodes."""
-        left_out = [line for line in self.tool.lines if "Left out:" in line]
-        is_absent = [any(f"node {contact(node)}:" in line for node in self.world.away) for line in left_out]
-        return self.tool.status == 0 or (self.tool.has_printed("[ERR] Restored") and all(is_absent))
+        return self.tool.status == 0 or _has_restored(self.tool)
 
     def is_rightly_refused(self) -> bool:
         is_empty = all(value is None or may_vanish(self.world, value) for value in self.content.values())

@@ -119,7 +119,7 @@ CHORES: Final = {
     "try-durable-writes": Chore(
         f"name master-of-any-replica =m; hurry 600; wait 0..100; switch m|m|replica-of-m {_MODE}; wait 600;"
         "call-operator; heal; switch master-of-m no; heal; expect master-of-m not-durable",
-        needs="cluster !durable !absence",
+        needs="cluster !durable !absence !created-shards",
         weight=1.5,
         moments="until {x} switched-on 500",
     ),
