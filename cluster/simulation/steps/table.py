@@ -58,7 +58,7 @@ BEFORE_MACHINES: Final = {
 """The steps that can precede those."""
 NEED_CLUSTER: Final = {
     *("migrate", "migrate-from", "open-slot", "move-keys", "switch", "introduce", "rejoin", "expect-whole"),
-    *("reshard", "rebalance", "abandon-move", "uncover", "fix", "fix-stray-key", "shutdown", "set-timeout", "examine"),
+    *("reshard", "rebalance", "abandon-move", "uncover", "fix", "leave-strays", "shutdown", "set-timeout", "examine"),
     *("add-node", "replicate", "del-node", "hand-over", "lose-peers", "lose-masters", "take-over", "replace"),
 }
 """The steps that cannot follow ``servers``."""

@@ -67,7 +67,7 @@ def append(data: bytes, *, syncs: bool = False) -> None:
 @pytest.mark.parametrize(
     ("real", "simulated", "shared"),
     [
-        (Files, SimulatedFiles, {"abspath", "exists", "isdir"}),
+        (Files, SimulatedFiles, {"abspath", "exists", "isdir", "isfile"}),
         (RealNetwork, SimulatedNetwork, {"receive", "send"}),  # Set for each process.
         (Process, SimulatedProcess, {"new_random"}),
         (Loop, SimulatedLoop, set()),
