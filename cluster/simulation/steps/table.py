@@ -71,7 +71,7 @@ GIVEN_NAMES: Final = {
 """The names that steps give to machines."""
 _MACHINES_MIN: Final = {
     **dict.fromkeys(("set", "load-time", "child-time", "migrate", "open-slot", "move-keys", "reshard", "add-node"), 0),
-    "ballast": 0,
+    **dict.fromkeys(("ballast", "abandon-move"), 0),
     **dict.fromkeys(("cut", "rejoin", "replicate", "cut-at-bookmark"), 2),
 }
 """The least number of names of machines. Any other step needs one, unless its function ignores them as ``_nodes``."""
