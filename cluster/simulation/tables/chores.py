@@ -188,9 +188,10 @@ CHORES: Final = {
         f"migrate; {_IN_A_MOVE}; send source CLUSTER FORGET id:target; {_MOVED}", "!absence", weight=0
     ),
     # As in Redis, a fault can leave a key at both masters or at none, and older files keep moved keys for `fix`.
+    # MIGRATE also makes each expiry time a little later.
     "move-keys": Chore(
         "hurry 100 20; move-keys",
-        needs="shards !durable aof-always|no-files !blow !away-older-folder !older-folder-at-once",
+        needs="shards !durable aof-always|no-files !blow !away-older-folder !older-folder-at-once !counters !sessions",
     ),
     "flush": Chore("flush any-master|masters; wait 100", moments="until {x} empty 300; wait 0..3"),
     "flush-in-a-save": Chore(
