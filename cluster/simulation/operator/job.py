@@ -7,6 +7,7 @@ Ballast     A job compares the ballast (ballast.py) after each success, and the 
 
 from __future__ import annotations
 
+import abc
 from collections.abc import Sequence
 from typing import Final, TypeAlias
 
@@ -23,7 +24,7 @@ KEEPALIVE_MS: Final = 1500
 """After this time, the tool notices a machine without power. Its real timeouts would cost much to simulate."""
 
 
-class Job:
+class Job(abc.ABC):
     """The base class of all jobs. :meth:`carry_out` calls the other methods."""
 
     busy_ms, pause_ms_max = 400, SHORT_PAUSE_MS_MAX
@@ -40,9 +41,9 @@ class Job:
 
     # -- the parts in which commands differ -------------------------------------------------------------
 
+    @abc.abstractmethod
     def words(self) -> Words:
         """Prepare a run, and return its command line; or nothing, if no work is left."""
-        raise NotImplementedError
 
     def before_step(self, node: Node, request: bytes) -> None:
         """Let clients act just before a step of the tool reaches a node."""
@@ -54,7 +55,7 @@ class Job:
         own = [slot for slot in world.slots if world.judge.roles.are_of_one_shard(owner_of(world, slot), node)]
         return own or world.slots
 
-    def watch(self) -> None:
+    def watch(self) -> None:  # noqa: B027 - Most jobs need no look.
         """Look at the world after each event of a run."""
 
     def has_succeeded(self) -> bool:
@@ -64,7 +65,7 @@ class Job:
         """Return whether the manual lets the command fail in this calm world."""
         return False
 
-    def ended(self, *, has_succeeded: bool) -> None:
+    def ended(self, *, has_succeeded: bool) -> None:  # noqa: B027 - Most jobs tell nothing.
         """Tell the judge what a run has done, and check what it must have left alone."""
 
     def missing(self, nodes: list[Node]) -> str:
