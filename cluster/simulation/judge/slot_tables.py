@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from cluster.simulation.world import World
 
 Record: TypeAlias = nodes.Node
-"""What one node knows about another one, or about itself."""
+"""A node's record of another node, or of itself."""
 
 
 class SlotTables(Rule):

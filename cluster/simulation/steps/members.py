@@ -66,7 +66,7 @@ def move(world: World, addresses: dict[Node, str], stale_ms: int) -> None:
     """Switch machines off, and give them these addresses. An address without a machine answers nothing."""
     for node in addresses:
         node.cut_power()
-        Host(world.network, "nobody", node.ip).is_powered = False
+        Host(world.network, "vacant", node.ip).is_powered = False
     for node, ip in addresses.items():
         node.ip, world.network.hosts[ip] = ip, node
         _publish_name(node, world.rng.randint(0, stale_ms))
