@@ -98,3 +98,42 @@ def test_the_judge_sees_bus_messages_that_leave_in_pieces() -> None:
     perform(world, "buffers 2000; cluster 2 1 1; kill node0; expect node3 serving 5000")
 
     assert world.nodes[3].has_logged("Failover election won")
+
+
+INDEXED = "create-indexes node0; check; clients log; hurry 100 20; wait 100"
+
+
+@pytest.mark.parametrize("beginning", ["servers 1", "cluster 2"])
+def test_an_index_that_vanishes_from_all_nodes_is_found(beginning: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.simulation.judge.indexes._DROPS", ())  # The judge sees no order.
+    world = World(1)
+    perform(world, f"{beginning}; {INDEXED}")
+
+    with pytest.raises(AssertionError, match="has lost the index indexed-json"):
+        perform(world, "send node0 FT.DROPINDEX indexed-json; wait 100; check")
+
+
+@pytest.mark.parametrize("beginning", ["servers 1", "cluster 1"])
+@pytest.mark.parametrize("cause", ["flush node0", "send node0 FT.DROPINDEX indexed-json", "kill node0; start node0"])
+def test_an_index_may_go_by_an_order_and_outlasts_a_crash(beginning: str, cause: str) -> None:
+    world = World(1)
+
+    perform(world, f"{beginning}; {INDEXED}; {cause}; heal")
+
+    assert (b"indexed-json" in world.nodes[0].command("FT._LIST")) == cause.startswith("kill")
+
+
+def test_a_single_server_may_lose_an_index_with_its_data() -> None:
+    world = World(1)
+
+    perform(world, f"servers 1; {INDEXED}; kill node0; erase node0; heal; hurry 100 20; wait 100; heal")
+
+    assert world.nodes[0].command("FT._LIST") == []
+
+
+def test_a_winner_with_too_old_data_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.failover.election._is_data_too_old", lambda _ctx: False)
+    world = World(1, cluster_replica_validity_factor=1, repl_ping_replica_period=1)
+
+    with pytest.raises(AssertionError, match="node3 is elected, although it has lost its master"):
+        perform(world, "cluster 2 1 1; lock-out node3; wait 3000; kill node0; wait 3000")

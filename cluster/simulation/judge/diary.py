@@ -31,6 +31,11 @@ def libraries_of(node: Node) -> frozenset[bytes]:
     return frozenset(node.server.scripting.functions.sources() if node.server.sharing is None else ())
 
 
+def has_later_write(node: Node, counts: Versions) -> bool:
+    """Return whether a server has a value that came after each item had so many versions."""
+    return any(item.value_on(node) not in item.history[: counts.get(item, 1)] for item in node.world.clients.items)
+
+
 class Diary:
     """The states of one server. The index of a state is its *page*."""
 

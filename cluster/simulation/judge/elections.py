@@ -6,6 +6,7 @@ Votes       A master votes once in an epoch, and only in the epoch of a request.
             candidate's master for failed. No slot of the request has a newer owner.
 Winners     The winner has the votes of a majority for this master's slots, and claims them under the new epoch.
             Unless an operator forces it, the winner has the data of this shard, or the shard is a cache without data.
+Age         Without an order, the winner has not been without its master for longer than the validity factor allows.
 """
 
 from __future__ import annotations
@@ -61,15 +62,20 @@ class Elections(Rule):
         self._sent_epochs: dict[Node, int] = {}
         self._origins: dict[Node, object] = {}
         """The shard (roles.py) whose data each process has, or None while it has dropped them. Missing: not known."""
+        self._current_ms: dict[Node, int] = {}
+        """The last time at which each server has started, was a master, or had the link to its master."""
 
     def before_start(self, node: Node) -> None:
         self._origins.pop(node, None)
+        self._current_ms[node] = self.world.now_ms
         if NODES_CONF in node.disk.edited:
             self._votes.pop(node, None)
 
     def after_pass(self, node: Node) -> None:
         if node.is_master:
             self._origins[node] = self.world.judge.roles[node].shard
+        if node.is_master or node.replication.state.link_up:
+            self._current_ms[node] = self.world.now_ms
 
     def on_log(self, node: Node, text: str) -> None:
         if text.startswith(DROPS_DATA):
@@ -151,5 +157,15 @@ class Elections(Rule):
             fail(f"{node} replaces a master with the votes to replace another one")
         if not _is_ordered(request):
             self.world.judge.failures.check_winner(node)
-            if self._lacks_data(node) and not (node.saves_nothing and not node.key_count):
+            if node.saves_nothing and not node.key_count:
+                return  # A cache that has lost all its copies goes on without data.
+            if self._lacks_data(node):
                 fail(f"{node} is elected without the data of its shard")
+            self._check_age(node)
+
+    def _check_age(self, winner: Node) -> None:
+        """Fail if the winner's data is too old. The failure itself takes a node timeout, which does not count."""
+        settings, age_ms = winner.settings, self.world.now_ms - self._current_ms[winner]
+        factor = settings.cluster_replica_validity_factor
+        if factor and age_ms > (factor + 1) * settings.cluster_node_timeout + 1000 * settings.repl_ping_replica_period:
+            self.world.fail(f"{winner} is elected, although it has lost its master {age_ms} ms ago")

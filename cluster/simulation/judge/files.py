@@ -215,7 +215,7 @@ class Files(Rule):
             self._logs[node], self._snapshots[node] = LogFloors(node, diary), SnapshotFloor(node, diary)
         return self._diaries[node]
 
-    def _shows_data(self, node: Node) -> bool:
+    def shows_data(self, node: Node) -> bool:
         """Return whether the server's memory has a complete data set."""
         if self[node].is_replacing or not node.has_started:
             return False
@@ -241,7 +241,7 @@ class Files(Rule):
 
     def copied(self, node: Node) -> None:
         """Hear that an operator copies the folder of a server."""
-        if self._shows_data(node):
+        if self.shows_data(node):
             floors = self._logs[node].written, self._snapshots[node].floor_at_start()
             self._copies[node] = Copy(_data_files(node), *floors, self.world.judge.moves.grant_count)
 
@@ -278,7 +278,7 @@ class Files(Rule):
         snapshot.look_at_transfer()
         if diary.is_replacing and is_idle and not node.is_loading and not node.server.exit_requested.is_set():
             diary.loaded(like=diary.states[-1])  # The load has failed, and has left no data.
-        if self._shows_data(node):
+        if self.shows_data(node):
             diary.read_memory()
             snapshot.look()
             if is_idle:
@@ -294,7 +294,7 @@ class Files(Rule):
             diary.loaded(like=diary.states[-1])
             diary.is_whole, diary.is_edited = True, False
             snapshot.copy_loaded()
-        elif text.startswith(_SAVES) and self._shows_data(node):
+        elif text.startswith(_SAVES) and self.shows_data(node):
             diary.read_memory()
             snapshot.look()
         elif text.endswith(_DROPS_SNAPSHOT):
@@ -305,7 +305,7 @@ class Files(Rule):
     def acknowledged(self, item: Item, node: Node, sent_ms: int) -> None:
         diary = self[node]
         diary.is_whole, diary.is_edited = True, False
-        page = diary.page_of_write(item, sent_ms) if node.is_master and self._shows_data(node) else None
+        page = diary.page_of_write(item, sent_ms) if node.is_master and self.shows_data(node) else None
         self._confirmable[item] = page
         if page is not None:
             self._logs[node].acknowledged(page, sent_ms)
@@ -339,7 +339,7 @@ class Files(Rule):
     # -- the end ----------------------------------------------------------------------------------------
 
     def ended(self, node: Node) -> None:
-        if shows_data := self._shows_data(node):
+        if shows_data := self.shows_data(node):
             self[node].read_memory()
         is_orderly = shows_data and node.process.exit_code == 0
         self._logs[node].ended(is_orderly=is_orderly)

@@ -1,19 +1,29 @@
-"""The rule about search indexes: at rest, a query gives exactly the documents that a scan of the items gives.
+"""The rules about search indexes. An index has the name of the workload that it covers, and one numeric field ``n``.
 
-All nodes have the same indexes then, and each index has the keys of its own node. An index has the name of the workload
-that it covers, and the one numeric field ``n``.
+Queries     At rest, a query gives exactly the documents that a scan of the items gives. All nodes have the same indexes
+            then, and each index has the keys of its own node.
+Settled     An index is *settled* when all nodes have it at rest. It stays until a node runs FT.DROPINDEX or a flush.
+Lost        A cluster may lose a settled index only with each node's file of definitions. Without cluster mode, the
+            definition is in the stream. So a server may lose it only together with all later writes.
 """
 
 from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from cluster.simulation.clients.connection import Connection, Reply
 from cluster.simulation.clients.items import Expiring, Value
+from cluster.simulation.judge.diary import Versions, has_later_write
 from cluster.simulation.judge.rule import Rule
-from cluster.simulation.machines.node import PORT, Node
+from cluster.simulation.machines.node import NODES_CONF, PORT, Node
+
+if TYPE_CHECKING:
+    from cluster.simulation.world import World
+
+DEFINITIONS_FILE: Final = f"{NODES_CONF}.indexes"
+_DROPS: Final = (b"ft.dropindex", b"flushall", b"flushdb")
 
 
 class Schema(NamedTuple):
@@ -36,8 +46,67 @@ def _indexes_of(node: Node) -> list[str]:
     return [name for name in SCHEMAS if catalog is not None and name.encode() in catalog.followers]
 
 
+def _drops_on(node: Node) -> int:
+    """Return the number of commands that drop indexes, and that the process has run."""
+    return sum(row.calls for name in _DROPS if (row := node.server.commands.find(name)) is not None)
+
+
 class Indexes(Rule):
     """The judge of the indexes in SCHEMAS. It is the only rule that sends requests."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._settled: set[str] = set()
+        self._keepers: set[Node] = set()
+        """The nodes of a cluster whose files have the settled definitions."""
+        self._counts: Versions = {}
+        """The number of versions that each item had when the indexes were settled."""
+        self._drops: dict[Node, int] = {}
+        """The number of drops that each process had run by then, or by the end of its load."""
+
+    # -- definitions ------------------------------------------------------------------------------------
+
+    def before_start(self, node: Node) -> None:
+        self._drops.pop(node, None)
+        if DEFINITIONS_FILE in node.disk.edited:
+            self._keepers.discard(node)
+
+    def started(self, node: Node) -> None:
+        self._drops[node] = _drops_on(node)  # The commands of a loaded file are no new orders.
+        self.after_pass(node)
+
+    def after_pass(self, node: Node) -> None:
+        if not self._settled or node not in self.world.nodes:
+            return
+        self._note_orders(node)
+        if node.in_cluster:
+            if len(node.state.nodes) == 1 < len(self.world.nodes):  # CLUSTER RESET drops the indexes of this node.
+                self._keepers.discard(node)
+        elif self.world.judge.files.shows_data(node) and (lost := self._settled.difference(_indexes_of(node))):
+            if has_later_write(node, self._counts):
+                self.world.fail(f"{node} has lost the index {min(lost)}, although it has later writes")
+            if node.is_master:  # Its replicas will copy it.
+                self._settled -= lost
+
+    def ended(self, node: Node) -> None:
+        self._note_orders(node)
+
+    def _note_orders(self, node: Node) -> None:
+        if node in self._drops and _drops_on(node) > self._drops[node]:
+            self._settled.clear()
+
+    def _settle(self, names: list[str]) -> None:
+        """Fail if the cluster has lost an index. Then settle those that all nodes have."""
+        world = self.world
+        keepers = [node for node in world.present if node in self._keepers]
+        if keepers and (lost := self._settled.difference(names)):
+            world.fail(f"the cluster has lost the index {min(lost)}, although {keepers} have kept their files")
+        if not world.away:
+            self._settled, self._keepers = set(names), {node for node in world.nodes if node.in_cluster}
+            self._counts = {item: len(item.history) for item in world.clients.items}
+            self._drops = {node: _drops_on(node) for node in world.nodes}
+
+    # -- queries ----------------------------------------------------------------------------------------
 
     def unrest(self) -> str:
         lists = {tuple(_indexes_of(node)) for node in self.world.present}
@@ -45,6 +114,7 @@ class Indexes(Rule):
 
     def at_rest(self) -> None:
         nodes = self.world.present
+        self._settle(_indexes_of(nodes[0]))
         has_shards = sum(node.is_master for node in nodes) > 1
         for name in _indexes_of(nodes[0]):
             for node in nodes[-1:] if has_shards else nodes:  # With several shards, any node asks all masters.

@@ -14,6 +14,7 @@ import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from cluster.simulation.clients.items import Item
+from cluster.simulation.judge.diary import has_later_write
 from cluster.simulation.judge.rule import Rule
 from cluster.simulation.judge.texts import short
 from cluster.simulation.machines.node import NODES_CONF, Node
@@ -81,8 +82,7 @@ class Libraries(Rule):
     def _has_later_write(self, node: Node, settled: Settled) -> bool:
         if node.is_loading or self.world.judge.files[node].is_replacing:
             return False
-        items = self.world.clients.items
-        return any(item.value_on(node) not in item.history[: settled.versions.get(item, 1)] for item in items)
+        return has_later_write(node, settled.versions)
 
     def at_rest(self) -> None:
         servers = [node for node in self.world.servers if node not in self.world.away]
