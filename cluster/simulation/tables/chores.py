@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.simulation.tables.row import Chore
+from cluster.simulation.tables.row import FOLLOWED_MASTER, Chore
 from cluster.simulation.tables.tool_chores import TOOL_CHORES
 
 USUAL_STATES: Final = (
@@ -35,12 +35,12 @@ CHORES: Final = {
         "hurry 300; wait 20..100; send any-replica CLUSTER FAILOVER; wait 400", needs="cluster", weight=2
     ),
     "failover-with-lag": Chore(
-        "name replica-of-any-ordinary-master =heir; stall-links heir data 100..400; delay FAILOVER_AUTH_ACK 0|100;"
+        f"name replica-of-{FOLLOWED_MASTER} =heir; stall-links heir data 100..400; delay FAILOVER_AUTH_ACK 0|100;"
         "hurry 600 40; wait 20..100; send heir CLUSTER FAILOVER; until heir master 800",
         needs="cluster ordinary",
     ),
     "forced-failover": Chore(
-        "name replica-of-any-ordinary-master =heir; hurry 300; wait 20..100; send heir CLUSTER FAILOVER FORCE|TAKEOVER;"
+        f"name replica-of-{FOLLOWED_MASTER} =heir; hurry 300; wait 20..100; send heir CLUSTER FAILOVER FORCE|TAKEOVER;"
         "wait 400",
         needs="cluster ordinary",
     ),
@@ -73,7 +73,7 @@ CHORES: Final = {
         weight=2,
     ),
     "emptied-master": Chore(
-        "name any-ordinary-master =m; name replicas-of-m =stale; lock-out|kill|stop stale; writes off; flush m;"
+        f"name {FOLLOWED_MASTER} =m; name replicas-of-m =stale; lock-out|kill|stop stale; writes off; flush m;"
         "send m PING|BGSAVE|BGREWRITEAOF|BGREWRITEAOF; wait 20; until m no-child; kill|stop|cut-power m; start m;"
         "wait 0|300; start stale; let-in stale; wait 1500; writes on",
         needs="!blow files ordinary",

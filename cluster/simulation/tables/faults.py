@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.simulation.tables.row import Fault
+from cluster.simulation.tables.row import FOLLOWED_MASTER, Fault
 
 _STOP: Final = "stop|kill {x}"
 _OUTAGE: Final = "name replica-of-{x} ={x}r; kill|partition|freeze {x}"
@@ -12,6 +12,8 @@ _CRASH: Final = "kill|cut-power {x}; start {x}"
 _AFTER_FAILURE: Final = f"repair-disk {{x}}; hurry 200; wait 20|300; {_CRASH}"
 _ONE_CALL: Final = "fail-call {x} write|sync|sync|rename error 0|0|0|1|1|2..6"
 _RETURN: Final = "thaw {x}; start {x}"
+_MAY_SAVE: Final = "send {x} PING|BGSAVE|BGREWRITEAOF|BGREWRITEAOF; until {x} no-child 100"
+"""A start treats a new file otherwise than one with later commands. So a master may save just before it ends."""
 _STRONG: Final = "!durable|aof-always"
 _WEAK: Final = "durable !aof-always"
 """A durable shard with such files can need an operator after most of its nodes have crashed."""
@@ -35,14 +37,15 @@ FAULTS: Final = {
     "one-after-the-other": Fault(
         "name replicas-of-{x} ={x}r; stop|kill {x}; wait 0|200|700; stop|kill {x}r",
         "start {x}|{x}r; wait 0|200|700; start {x} {x}r",
-        "any-ordinary-master",
+        FOLLOWED_MASTER,
         needs="ordinary",
         weight=1.5,
     ),
     "locked-out-replica": Fault(
-        "name replica-of-{x} ={x}r; lock-out {x}r; hurry 300; wait 400; kill|kill|stop {x}; wait 700",
+        f"name replica-of-{{x}} ={{x}}r; lock-out {{x}}r; hurry 300; wait 400; {_MAY_SAVE}; kill|kill|stop {{x}};"
+        "wait 0|700",
         "start {x}; let-in {x}r",
-        "any-ordinary-master",
+        FOLLOWED_MASTER,
         needs="ordinary votes|sentinels",
         weight=4,
     ),
@@ -56,9 +59,9 @@ FAULTS: Final = {
     "weak-blackout": Fault("kill|cut-power|cut-power all", "start all; call-operator", needs=_WEAK),
     "freeze": Fault("freeze {x}", "thaw {x}"),
     "lagging-replica": Fault(
-        "name replica-of-{x} ={x}r; cut {x} {x}r; hurry 300; wait 300; kill|stop {x}; mend",
+        f"name replica-of-{{x}} ={{x}}r; cut {{x}} {{x}}r; hurry 300; wait 300; {_MAY_SAVE}; {_STOP}; mend",
         "start {x}",
-        "any-master",
+        "master-of-any-replica",
         weight=2,
     ),
     "down-replica": Fault(_STOP, "wait 0|300|1500; start {x}", "replica-of-{x}", "blow mate", "blow !mate", weight=10),

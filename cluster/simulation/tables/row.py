@@ -9,6 +9,8 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 ANY_VICTIM: Final = "any-master|any-master|any-node"
+FOLLOWED_MASTER: Final = "master-of-any-ordinary-node"
+"""The master of an ordinary shard, drawn by the size of the shard. A row about replicas is wasted on a lone master."""
 
 
 class Setup(NamedTuple):

@@ -59,6 +59,14 @@ def _group_of(replies: list[Reply]) -> Value:
     return entries, tuple((entry_id, consumer, count) for entry_id, consumer, _idle_ms, count in replies[1])
 
 
+def _tide(turn: Turn) -> Write:
+    """Write a string during the flood, and delete it during the ebb. All clients go by the same clock."""
+    is_ebb = turn.unix_ms // _TIDE_MS % 2
+    return Write([["DEL", turn.key]], None) if is_ebb else writes.log(turn)
+
+
+_TIDE_MS: Final = 300
+"""A flood or an ebb is as long as the usual hurry of a fault. So a replica that lags often has the other one."""
 _TWO: Final = (b"", b"-twin")
 _HASHES: Final = Workload(
     "Clients change hashes with fields that expire.",
@@ -73,6 +81,8 @@ _JSON: Final = Workload(
 WORKLOADS: Final = {
     "strings": Workload("Clients set, extend and delete strings.", writes.string),
     "log": Workload("Clients extend strings, and never delete them.", writes.log),
+    # Other clients never delete all their keys at once. A master is empty only in a seed that draws no second workload.
+    "tides": Workload("Clients fill and empty whole shards.", _tide, weight=10),
     "large-values": Workload("Clients write values of up to 70 kB.", writes.large),
     "slow-readers": Workload(
         "Clients read such values slowly.", writes.large, bytes_per_ms=2000, needs="small-buffers", weight=5
