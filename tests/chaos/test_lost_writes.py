@@ -101,6 +101,25 @@ def test_the_replica_of_a_replica_leads_to_the_master(pair: tuple[OurNode, Serve
         assert refused.returncode == 1 and "in a circle" in refused.stdout + refused.stderr
 
 
+@pytest.mark.parametrize("pair", ["ours"], indirect=True)
+def test_each_server_leads_to_the_file_of_a_replica_of_a_replica(pair: tuple[OurNode, Server]) -> None:
+    former, master = pair
+    master.call("REPLICAOF", "NO", "ONE")
+    former.call("INCR", "kept")
+    path = replace(former, master)
+
+    with (
+        OurNode(replicaof=f"127.0.0.1 {master.port}") as middle,
+        OurNode(replicaof=f"127.0.0.1 {middle.port}") as sibling,
+    ):
+        former.call("REPLICAOF", "127.0.0.1", middle.port)
+        eventually(lambda: middle.info("replication")["connected_slaves"] == "2")
+
+        for server in sibling, middle, master:
+            listed = hashslot_cli("lost-writes", f"localhost:{server.port}")
+            assert (listed.returncode, listed.stdout.count(str(path))) == (0, 1), listed.stdout + listed.stderr
+
+
 def test_a_second_run_after_a_complete_one_leaves_nothing_out(pair: tuple[OurNode, Server]) -> None:
     master, replica = pair
     replica.call("REPLICAOF", "NO", "ONE")

@@ -132,19 +132,35 @@ def _find_servers(context: Context, contact: Address, *, needs_all: bool) -> Ser
         masters = {slot: node.link for node in view.masters for slot in node.slots}
         return Servers([node.link for node in (*view.nodes, *view.failed_nodes)], masters)
     chain = _chain_to_master(context, link)
-    master = chain[-1]
-    links = [master, *chain[:-2]]  # The master names the last replica of the chain itself.
-    info = call_text(master, "INFO", "replication")
+    links = chain[::-1]
+    run_ids = set(map(_run_id, links))  # A server can announce another address than the one that has led to it.
+    for server in links:  # The list grows, because a replica can have replicas.
+        for run_id, replica in _connect_replicas(context, server, needs_all=needs_all).items():
+            if run_id not in run_ids:
+                run_ids.add(run_id)
+                links.append(replica)
+    return Servers(links, master=chain[-1])
+
+
+def _connect_replicas(context: Context, server: Link, *, needs_all: bool) -> dict[str | None, Link]:
+    """Return connections to the replicas that a server names, by their run ids."""
+    info = call_text(server, "INFO", "replication")
+    replicas: dict[str | None, Link] = {}
     for number in range(int(info_field(info, "connected_slaves") or 0)):
         fields = replica_fields(info_field(info, f"slave{number}") or "")
         try:
-            links.append(context.connect(Address(fields["ip"], int(fields["port"]))))
+            link = context.connect(Address(fields["ip"], int(fields["port"])))
+            replicas[_run_id(link)] = link
         except KeyError:
             continue
         except AdminError as error:
             if needs_all and fields["port"] != "0":  # A follower of the stream without a port is no server.
                 context.console.left_out("node", f"{fields['ip']}:{fields['port']}", _reason(error))
-    return Servers(links, master=master)
+    return replicas
+
+
+def _run_id(link: Link) -> str | None:
+    return info_field(call_text(link, "INFO", "server"), "run_id")
 
 
 def _chain_to_master(context: Context, link: Link) -> list[Link]:
