@@ -118,7 +118,9 @@ def _note_source(ctx: Context, instance: DataInstance, fields: dict[str, str]) -
         instance.source_down_ms = max(down_s, 0) * 1000
         has_keys = any(name.startswith("db") and value.startswith("keys=") for name, value in fields.items())
         has_no_source = down_s < 0 or fields.get("role") == "master"  # A former master can have restarted empty.
-        instance.is_without_data = (has_no_source and not has_keys) or "replica_without_data" in fields
+        # A master that has run since an operator replaced it has lost nothing, even if its data set is empty.
+        is_intact = fields.get("role") == "master" and fields.get("run_id", "") == instance.master.relieved_run_id
+        instance.is_without_data = (has_no_source and not (has_keys or is_intact)) or "replica_without_data" in fields
         if down_s < 0 or fields.get("master_link_status") != "down":
             instance.source_lost_ms = None
         else:

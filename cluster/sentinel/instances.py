@@ -140,6 +140,8 @@ def move_master(ctx: Context, master: Master, address: Address) -> None:
     replicas = [replica.address for replica in master.replicas.values() if not replica.address.is_same(address)]
     if not address.is_same(master.address):
         replicas.append(master.address)
+    is_relieved = master.flags & Flag.FORCE_FAILOVER and not (master.is_down or master.is_yielding)
+    master.relieved_run_id = master.run_id if is_relieved else None
     reset_master(ctx, master, keeps_sentinels=True)
     master.address = address
     for sentinel in master.sentinels.values():

@@ -337,6 +337,23 @@ def test_a_replaced_master_that_has_restarted_empty_is_not_promoted_in_place_of_
     assert world.sentinels[0].master is successor
 
 
+@pytest.mark.parametrize("restarts", [False, True])
+def test_an_operator_takes_a_failover_back_although_no_server_has_keys(restarts: bool) -> None:
+    """The replaced master has lost nothing, unless it is another process."""
+    world = ready(caches=[0])
+    former, sentinel = world.nodes[0], world.sentinels[0]
+    former.command("FLUSHALL")
+    assert order_failover(sentinel)
+    world.run_until(lambda: "+switch-master" in events(world), LIMIT_MS)
+    if restarts:
+        former.kill()
+        former.start()
+    world.run(1500)
+
+    assert is_master(former)
+    assert order_failover(sentinel) is not restarts
+
+
 def test_a_replica_without_data_is_not_promoted_while_another_one_has_data() -> None:
     """The other replica must never be promoted. It would lose its data to an empty master."""
     world = ready(nodes=3, caches=[2], priorities=[0], failover_timeout=1000)
