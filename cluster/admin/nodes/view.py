@@ -83,6 +83,8 @@ class ClusterView:
     """The nodes that answered although the cluster marks them as failed. They are not among ``nodes``."""
     absent: list[NodeRow] = attrs.field(factory=list)
     """The nodes that did not answer, as the contact node lists them."""
+    loading_ids: set[str] = attrs.field(factory=set)
+    """The ids of the absent nodes that have answered LOADING."""
 
     @property
     def contact(self) -> ClusterNode:
@@ -157,7 +159,7 @@ def load_view(context: Context, contact: Address) -> ClusterView:
     for row in rows:
         if row.is_myself:
             continue
-        node = _load_other(context, row)
+        node = _load_other(context, view, row)
         if not row.is_in_handshake and (node is None or node.node_id != row.node_id):
             view.absent.append(row)
         if node is not None and "fail" in row.flags:
@@ -193,7 +195,7 @@ def report_absent(
         context.console.result({"silent_nodes": unneeded})
 
 
-def _load_other(context: Context, row: NodeRow) -> ClusterNode | None:
+def _load_other(context: Context, view: ClusterView, row: NodeRow) -> ClusterNode | None:
     """Connect to a node that the contact node lists. If that fails, print the reason and return None."""
     if not row.host or not row.port:
         return None
@@ -205,6 +207,8 @@ def _load_other(context: Context, row: NodeRow) -> ClusterNode | None:
     except AdminError as error:
         if isinstance(error, ReplyError):
             context.console.error(str(error))
+            if error.text.startswith("LOADING"):
+                view.loading_ids.add(row.node_id)
         context.console.error(f"[ERR] Unable to load info for node {address}")
     return None
 

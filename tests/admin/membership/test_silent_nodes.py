@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from cluster.admin.address import Address
-from cluster.admin.connection import Credentials, Link
-from cluster.admin.errors import CannotConnect
+from cluster.admin.connection import Credentials, ErrorReply, Link
+from cluster.admin.errors import CannotConnect, Refused
 from cluster.admin.membership.removal import delete_node
 from cluster.admin.nodes.view import load_view
 from cluster.admin.slots.rebalance import RebalanceOptions, rebalance
@@ -35,6 +35,22 @@ def test_a_silent_master_without_slots(monkeypatch: pytest.MonkeyPatch, command:
 
     assert (f"Left out: node {NEW}" in person.complaints) is context.console.has_left_out is not has_failed
     assert any("WARNING" in line and str(NEW) in line for line in person.complaints.splitlines()) is has_failed
+
+
+def test_del_node_takes_no_loading_node_for_a_silent_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The others would forget it, so no second run could reset it."""
+    cluster, _, replica = with_extra_nodes()
+    listed, loading = ModelNode.do_cluster_nodes, ErrorReply("LOADING Redis is loading the dataset in memory")
+    with monkeypatch.context() as patch:
+        patch.setattr(
+            ModelNode, "do_cluster_nodes", lambda node, words: loading if node is replica else listed(node, words)
+        )
+        with pytest.raises(Refused, match="loads its data"):
+            delete_node(person_at(cluster).context, A, replica.node_id)
+
+    assert all(replica.node_id in node.known for node in cluster.nodes)
+    assert delete_node(person_at(cluster).context, A, replica.node_id)
+    assert list(replica.known) == [replica.node_id]
 
 
 def test_a_node_that_the_last_check_of_create_does_not_reach_is_left_out() -> None:
