@@ -13,17 +13,21 @@ from cluster.simulation.tables.chores import CHORES
 from cluster.simulation.tables.faults import FAULTS
 from cluster.simulation.tables.row import is_met
 from cluster.simulation.tables.setups import FILES, OPTIONS, SHAPES
+from cluster.simulation.tables.words import WORDS
 from cluster.simulation.tables.workloads import WORKLOADS
 
 TABLES = (SHAPES, FILES, OPTIONS, WORKLOADS, CHORES, FAULTS)
 ROWS = [(name, row) for table in TABLES for name, row in table.items()]
 
 
-def test_rows_need_only_words_that_a_row_gives() -> None:
-    given = {word for name, row in ROWS for word in (name, *getattr(row, "gives", "").split())}
+def test_rows_give_exactly_the_words_of_the_glossary() -> None:
+    assert {word for _, row in ROWS for word in getattr(row, "gives", "").split()} == set(WORDS)
+
+
+def test_rows_need_only_words_of_the_glossary_and_names_of_rows_or_dialects() -> None:
     needed = {word.lstrip("!") for _, row in ROWS for word in row.needs.replace("|", " ").split()}
 
-    assert needed - given <= set(IN_ALL)
+    assert needed <= {*WORDS, *(name for name, _ in ROWS), *IN_ALL}
 
 
 def test_scenarios_name_only_rows_that_exist() -> None:

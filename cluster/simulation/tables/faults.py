@@ -11,12 +11,19 @@ _OUTAGE: Final = "name replica-of-{x} ={x}r; kill|partition|freeze {x}"
 _CRASH: Final = "kill|cut-power {x}; start {x}"
 _AFTER_FAILURE: Final = f"repair-disk {{x}}; hurry 200; wait 20|300; {_CRASH}"
 _ONE_CALL: Final = "fail-call {x} write|sync|sync|rename error 0|0|0|1|1|2..6"
+_LEAVE: Final = f"{_STOP}; leave {{x}}"
 _RETURN: Final = "thaw {x}; start {x}"
 _MAY_SAVE: Final = "send {x} PING|BGSAVE|BGREWRITEAOF|BGREWRITEAOF; until {x} no-child 100"
 """A start treats a new file otherwise than one with later commands. So a master may save just before it ends."""
 _STRONG: Final = "!durable|aof-always"
+"""Each shard recovers by itself after a crash of all its nodes."""
 _WEAK: Final = "durable !aof-always"
 """A durable shard with such files can need an operator after most of its nodes have crashed."""
+
+
+def _absence(begin: str, end: str, *, needs: str = "", weight: float = 1, victim: str = "any-spare-node") -> Fault:
+    """Return a fault that encloses the chores. It meets no blow, which could take a node that the others need."""
+    return Fault(begin, end, victim, "absence", f"!blow {needs}", weight)
 
 
 def _witness(before: str, restart: str, needs: str = "", weight: float = 1) -> Fault:
@@ -64,7 +71,9 @@ FAULTS: Final = {
         "master-of-any-replica",
         weight=2,
     ),
-    "down-replica": Fault(_STOP, "wait 0|300|1500; start {x}", "replica-of-{x}", "blow mate", "blow !mate", weight=10),
+    "down-replica": Fault(
+        _STOP, "wait 0|300|1500; start {x}", "replica-of-{x}", gives="blow mate", needs="blow !mate", weight=10
+    ),
     "clocks": Fault("shift-clock {x} -3000..3000; speed-clock {x} 0..60", "speed-clock {x} 0", weight=0.4),
     # The network
     "partition": Fault("partition {x}", "mend", weight=3),
@@ -140,7 +149,7 @@ FAULTS: Final = {
         "aof",
     ),
     # The manual allows older files only after a regular shutdown, and beside the latest nodes.conf.
-    "witness-with-older-files": _witness("copy-folder {x}w", "stop {x}w; put-back {x}w data", "files", 0.5),
+    "witness-with-older-files": _witness("copy-folder {x}w", "stop {x}w; put-back {x}w data", "files", weight=0.5),
     # Disks
     "full-disk": Fault("fill-disk {x} 0|30|2000", "repair-disk {x}; wait 0|1200; kill {x}; start {x}", needs="files"),
     "broken-disk": Fault("break-disk {x}", "repair-disk {x}", needs="files", weight=0.5),
@@ -233,34 +242,27 @@ FAULTS: Final = {
         weight=4,
     ),
     # Absences
-    "away": Fault(f"{_STOP}; leave {{x}}", "come-back {x}", "any-spare-node", "absence", "!blow", weight=2),
-    "away-older-folder": Fault(
-        f"copy-folder {{x}}; hurry 300; wait 400; {_STOP}; leave {{x}}",
+    "away": _absence(_LEAVE, "come-back {x}", weight=2),
+    "away-older-folder": _absence(
+        f"copy-folder {{x}}; hurry 300; wait 400; {_LEAVE}",
         "put-back {x} folder|folder|data; come-back {x}",
-        "any-spare-node",
-        "absence",
-        "!blow files",
+        needs="files",
         weight=2,
     ),
-    "away-without-data": Fault(
-        f"{_STOP}; leave {{x}}", "erase {x} data; come-back {x}", "any-spare-node", "absence", "!blow files"
-    ),
+    "away-without-data": _absence(_LEAVE, "erase {x} data; come-back {x}", needs="files"),
     # The node learns the present slots of its master, and takes over before it has any of that master's writes.
-    "away-then-promoted": Fault(
-        f"{_STOP}; leave {{x}}",
+    "away-then-promoted": _absence(
+        _LEAVE,
         "name master-of-{x} ={x}m; send {x}m CLIENT PAUSE 3000; come-back {x}; until {x} ready; wait 300;"
         "kill {x}m; send {x} CLUSTER FAILOVER TAKEOVER; wait 100; start {x}m",
-        "any-spare-node",
-        "absence",
-        "!blow !absence files moving !durable",
+        needs="!absence files moving !durable",
         weight=12,
     ),
-    "older-folder-at-once": Fault(
+    "older-folder-at-once": _absence(
         "copy-folder {x}",
         f"{_STOP}; put-back {{x}} folder|folder|data; start {{x}}; wait 2500; call-operator",
-        "any-ordinary-master",
-        "absence",
-        "!blow files ordinary",
+        victim="any-ordinary-master",
+        needs="files ordinary",
         weight=2,
     ),
     "lost-data": Fault(f"{_STOP}; erase {{x}} data", "start {x}", gives="blow loses-files", needs="files"),
@@ -280,9 +282,7 @@ FAULTS: Final = {
         needs="listed !durable files !blow !tool !moving",
         weight=2,
     ),
-    "away-without-disk": Fault(
-        f"{_STOP}; leave {{x}}", "erase {x}; come-back {x}", "any-spare-node", "absence", "listed !blow !absence", 3
-    ),
+    "away-without-disk": _absence(_LEAVE, "erase {x}; come-back {x}", needs="listed !absence", weight=3),
     # A server outside the cluster does not find its master at another address.
     "new-address": Fault("new-address {x} 0|0|2000", "start {x}", needs="listed !follower", weight=3),
     "swapped-addresses": Fault(

@@ -1,7 +1,13 @@
 """The rows of the tables. A row is a few steps, and the conditions under which a seed draws it.
 
 Words       Each row *gives* its own name, and the words in ``gives``. It *needs* words that other rows give: those of
-            the set-up, and those of its episode. ``a|b`` needs one of two, and ``!a`` forbids a word.
+            the set-up, and those of its episode. ``a|b`` needs one of two, and ``!a`` forbids a word. So
+            ``files !durable|aof-always`` needs files, and beside a durable shard those of the row ``aof-always``.
+Weights     A weight is a row's chance beside the other rows that fit. Weights are estimates, and follow four reasons:
+            0          Only a scenario that names the row draws it.
+            below 1    The row costs much processor time, or seldom touches data.
+            up to 3    The event is common in production, or has many moments at which it can go wrong.
+            above 3    Few seeds meet the row's needs, so those seeds must draw it often.
 """
 
 from __future__ import annotations
@@ -9,6 +15,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 ANY_VICTIM: Final = "any-master|any-master|any-node"
+"""Mostly a master, because its faults put more data at risk."""
 FOLLOWED_MASTER: Final = "master-of-any-ordinary-node"
 """The master of an ordinary shard, drawn by the size of the shard. A row about replicas is wasted on a lone master."""
 
@@ -40,9 +47,8 @@ class Chore(NamedTuple):
 class Fault(NamedTuple):
     """A row that hits the node ``{x}``.
 
-    A *blow* comes at a drawn moment of the chores, and ends a drawn time later. An *absence* begins before the chores
-    and ends after them. A *tool-blow* comes as a blow does, and hits only the operator's tool.
-    A *mate* encloses another blow, and its ``victim`` calls the victim of that blow ``{x}``.
+    It gives its kind: ``blow``, ``tool-blow``, ``mate`` or ``absence``. ``victim`` draws the node. Names such as
+    ``{x}r`` are further machines that the row's own steps name.
     """
 
     begin: str

@@ -1,6 +1,7 @@
 """The tables of set-ups. A seed draws one shape, one kind of files, and some options.
 
-Small shapes have the greater weights, because a simulation costs the square of its nodes.
+Small shapes have the greater weights, because a simulation costs the square of its nodes. The second field of a
+row has the words that it gives (words.py).
 """
 
 from __future__ import annotations

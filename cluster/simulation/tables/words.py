@@ -1,0 +1,37 @@
+"""The words that rows give and need, with their meaning.
+
+A row may also need the name of another row, or of a dialect. tests/simulation/test_draw.py refuses all other words.
+"""
+
+from typing import Final
+
+WORDS: Final = {
+    # Shapes give these.
+    "cluster": "The nodes run in cluster mode.",
+    "shards": "The cluster has two or more shards, so slots can move.",
+    "votes": "The cluster has three or more masters, so the others can elect the successor of an ordinary one.",
+    "ordinary": "Rows can work on a master without durable writes, in a cluster or not.",
+    "two-ordinary": "Two or more shards have no durable writes, so single keys and replicas can move between them.",
+    "siblings": "An ordinary master has two replicas, which compete for its role.",
+    "durable": "A shard has durable writes.",
+    "on-request": "That shard may have `durable-writes on-request`.",
+    "listed": "The nodes form the cluster themselves, from `cluster-members`.",
+    "replication": "The servers have neither cluster mode nor Sentinels, so only an operator replaces the master.",
+    "sentinels": "Sentinels watch the servers.",
+    # Kinds of files give these.
+    "files": "The servers save their data, in any way.",
+    "aof": "The servers have an append-only file, and sync it at least once a second.",
+    "snapshots": "The servers have save points, and no append-only file.",
+    # Options give these.
+    "shared": "The nodes share users and function libraries. Shapes with a list give the word too.",
+    "small-buffers": "Connections hold few bytes, so a slow reader makes the sender wait.",
+    # Chores give these.
+    "tool": "The chore runs redis-cluster-cli.",
+    "moving": "The chore moves whole slots, and its blows wait for a state of that move.",
+    # Faults give these. The first four tell ../draw.py when the fault comes.
+    "blow": "The fault hits servers or the network at a drawn moment of the first chore, and ends a drawn time later.",
+    "tool-blow": "The fault comes as a blow does, and hits only the operator's tool.",
+    "mate": "The fault encloses another blow, and hits a second node of that shard. `{x}` in `victim` is the first.",
+    "absence": "The fault begins before the chores, and ends after them.",
+    "loses-files": "The victim may start without writes that it has had.",
+}
