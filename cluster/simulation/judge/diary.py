@@ -25,6 +25,11 @@ class State(NamedTuple):
     """The latest version of each item that its client had sent by then. None for a state that a load has made."""
     at_ms: int = 0
 
+    @property
+    def is_loaded(self) -> bool:
+        """True if a start or a full copy has made this state. It does not follow from the one before."""
+        return self.sent is None
+
 
 def libraries_of(node: Node) -> frozenset[bytes]:
     """Return the sources of the function libraries that come with the data. Shared ones also come over the bus."""
@@ -68,6 +73,7 @@ class Diary:
         """Note the present state, if the data may have changed."""
         node, server = self._node, self._node.server
         count = server.keyspace.dirty + server.saving.saver.saved_changes
+        # To read all items after each pass would be slow. No write leaves these three numbers as they are.
         changes = count, node.key_count, node.replication.state.master_repl_offset
         if changes == self._changes and not is_loaded:
             return
@@ -103,17 +109,17 @@ class Diary:
         """Return the page at which the latest write has changed an item, or None if the item shows no such change."""
         self.read_memory()
         page, value = self.last_page, self.values.get(item)
-        while self.states[page].sent is not None and self.states[page - 1].values.get(item) == value:
+        while not self.states[page].is_loaded and self.states[page - 1].values.get(item) == value:
             page -= 1
         state = self.states[page]
-        return page if value == item.history[-1] and state.sent is not None and state.at_ms >= sent_ms else None
+        return page if value == item.history[-1] and not state.is_loaded and state.at_ms >= sent_ms else None
 
     def page_of_arrival(self, versions: Versions) -> int:
         """Return the page from which the present data set has had these versions, or later ones."""
         self.read_memory()
         since = {item: with_absence(item.history[version:]) for item, version in versions.items()}
         page = self.last_page
-        while self.states[page].sent is not None:
+        while not self.states[page].is_loaded:
             if any(self.states[page - 1].values.get(item) not in values for item, values in since.items()):
                 break
             page -= 1
@@ -137,7 +143,7 @@ class Diary:
 
         for page in pages:
             after = self.states[page]
-            before = after if page == pages[0] or after.sent is None else self.states[page - 1]
+            before = after if page == pages[0] or after.is_loaded else self.states[page - 1]
             has_libraries = node.server.sharing is not None or libraries in (before.libraries, after.libraries)
             if has_libraries and all(is_among(values[item], _on_the_way(item, before, after)) for item in values):
                 return page

@@ -25,7 +25,7 @@ from cluster.simulation.clients.items import Item, with_absence
 from cluster.simulation.judge.diary import Diary, Versions
 from cluster.simulation.judge.roles import DROPS_DATA, HAS_COPY
 from cluster.simulation.judge.rule import Rule
-from cluster.simulation.judge.syncs import MANIFEST, has_hole, log_paths
+from cluster.simulation.judge.syncs import MANIFEST, has_hole, log_paths, promises_syncs, syncs_each_write
 from cluster.simulation.judge.texts import short
 from cluster.simulation.machines.node import DIR, NODES_CONF, Node
 from cluster.simulation.system.disk import Inode
@@ -80,14 +80,15 @@ class LogFloors:
     def look(self) -> None:
         """Note what the server has written and synced, between two passes."""
         aof, page, unsynced = self._node.server.aof, self._diary.last_page, self._unsynced
+        has_written_all = aof.state is AofState.ON and not aof.buffer_bytes
         if aof.sync_in_progress:
             self._syncing_ms = self._node.world.now_ms
         if aof.state is not AofState.ON:
             unsynced.clear()
-        elif not aof.buffer_bytes and page > (unsynced[-1][1] if unsynced else self.synced):
+        elif has_written_all and page > (unsynced[-1][1] if unsynced else self.synced):
             self.promise(page, is_synced=False)
             unsynced.append((aof.position, page))
-        if aof.state is AofState.ON and not aof.buffer_bytes and page > (self._ends[-1][2] if self._ends else 0):
+        if has_written_all and page > (self._ends[-1][2] if self._ends else 0):
             for path in log_paths(self._node)[-1:]:
                 self._ends.append((path, len(self._node.disk.find(path).data), page))
         while unsynced and aof.has_synced(unsynced[0][0]):
@@ -98,7 +99,7 @@ class LogFloors:
         node, aof = self._node, self._node.server.aof
         if aof.state is not AofState.ON:
             return
-        if node.settings.appendfsync == "always" and not node.settings.no_appendfsync_on_rewrite:
+        if syncs_each_write(node):
             if aof.last_write_ok or not node.is_durable:
                 self.promise(page, is_synced=True)
         elif aof.last_write_ok and not aof.sync_in_progress and self._syncing_ms < sent_ms:
@@ -182,6 +183,7 @@ class SnapshotFloor:
             self.page = NO_PROMISE if self._node.settings.rdb_del_sync_files else self._diary.last_page
 
     def floor_at_start(self) -> int:
+        """Return the floor. A master's file that the server has not loaded has a state that the diary lacks."""
         is_masters = self._node.disk.find(DIR).names.get(self._node.settings.dbfilename) in self._received
         return NO_PROMISE if is_masters else self.page
 
@@ -230,14 +232,13 @@ class Files(Rule):
         log.before_start(edited)
         if edited:
             diary.is_edited, snapshot.page = True, NO_PROMISE
-            copy = self._copies.get(node)
-            if (
-                copy is not None
-                and copy.files == _data_files(node)
-                and copy.grants == self.world.judge.moves.grant_count
-            ):
+            if (copy := self._copies.get(node)) is not None and self._keeps_its_promise(copy, node):
                 log.written = log.synced = copy.written
                 snapshot.page = copy.snapshot
+
+    def _keeps_its_promise(self, copy: Copy, node: Node) -> bool:
+        """Return whether the operator has put back exactly this copy, and no slot has moved since he made it."""
+        return copy.files == _data_files(node) and copy.grants == self.world.judge.moves.grant_count
 
     def copied(self, node: Node) -> None:
         """Hear that an operator copies the folder of a server."""
@@ -250,7 +251,9 @@ class Files(Rule):
         node.disk.edited.clear()
         if node.server.aof.failed_command:
             return
-        floor = log.written if node.settings.appendonly and self._manifests[node] else snapshot.floor_at_start()
+        loads_log = node.settings.appendonly and self._manifests[node]
+        floor = log.written if loads_log else snapshot.floor_at_start()
+        # If the last process had no more than its files have promised, the start opens no window.
         diary.is_whole &= floor != NO_PROMISE and diary.is_unchanged_since(floor)
         diary.loaded(like=diary.states[self._check_start(node, floor)])
 
@@ -329,7 +332,7 @@ class Files(Rule):
         """
         settings, page = target.settings, self[target].page_of_arrival(versions)
         if target.server.aof.state is AofState.ON:
-            if settings.appendfsync != "no" and not settings.no_appendfsync_on_rewrite:
+            if promises_syncs(target):
                 self._logs[target].promise(page, is_synced=True)
         elif settings.save and not settings.appendonly:
             if is_undisturbed:

@@ -59,9 +59,8 @@ class Owners(Rule):
         judge = self.world.judge
         for item in self.world.clients.items:
             judge.replies.end_side_line(item, node)
-            is_replaced = item.slot in self.of and self.of[item.slot].node is not node
-            if is_replaced and node.claims(item.slot) and (not node.in_cluster or judge.replies.had_takeover):
-                judge.replies.begin_side_line(item, node)  # No majority tells it of its successor.
+            if self._may_serve_uninformed(node, item.slot):
+                judge.replies.begin_side_line(item, node)
         self.loaded[node] = judge.files[node].versions
         self._emptied.pop(node, None)
         if judge.files[node].is_edited:
@@ -74,7 +73,13 @@ class Owners(Rule):
             else:
                 self._open(window, node, self._items_of(node))
 
+    def _may_serve_uninformed(self, node: Node, slot: int) -> bool:
+        """Return whether a replaced master starts in its old role, and no majority tells it of its successor."""
+        is_replaced = slot in self.of and self.of[slot].node is not node
+        return is_replaced and node.claims(slot) and (not node.in_cluster or self.world.judge.replies.had_takeover)
+
     def _heirs_of_emptied(self, node: Node) -> list[Node]:
+        """Return the replicas that must take over from a master that has started without keys."""
         if node.key_count or not (node.in_cluster or self.world.sentinels):
             return []
         roles = self.world.judge.roles
@@ -88,6 +93,7 @@ class Owners(Rule):
         return any(not item.has_had(None, versions.get(item, 0)) for item in self._items_of(replica.master))
 
     def _can_take_over(self, heir: Node) -> bool:
+        """Return whether no fault hinders a replica. An empty master waits only for a while, and then serves."""
         world, network = self.world, self.world.network
         is_sound = not (network.cut or network.rejected or network.lost_percent or world.bus.late_ms)
         voters = [owner.node for owner in self.of.values()] + world.sentinels
@@ -98,6 +104,7 @@ class Owners(Rule):
         return is_sound and is_quick and all(each.is_awake and not each.is_stopping for each in (heir, *others))
 
     def poll(self) -> None:
+        """Open the postponed window of an empty master as soon as faults hinder all its heirs."""
         for node, (window, heirs) in list(self._emptied.items()):
             if not any(map(self._can_take_over, heirs)):
                 del self._emptied[node]
@@ -119,6 +126,7 @@ class Owners(Rule):
             self._note_claim(node, version)
 
     def _note_claim(self, node: Node, version: object) -> None:
+        """Note a change of a node's role or slots, and let the slots pass that it wins or gives up."""
         before = self._claims[node]
         is_promoted = node.is_master and not before.is_master
         rank = node.state.myself.config_epoch if node.in_cluster else self.world.now_ms if is_promoted else before.rank
@@ -135,20 +143,24 @@ class Owners(Rule):
             elif slot in claim.slots and owner is not node:
                 if owner is None or self._wins(node, owner, slot, is_new=slot not in before.slots):
                     self._pass(slot, node)
-                elif is_promoted:
+                elif is_promoted:  # It has lost against the owner, but serves until it hears of that.
                     for item in self._items_in(slot):
                         self.world.judge.replies.begin_side_line(item, node)
         if is_promoted:
             self._inherit_imports(node)
 
     def _wins(self, node: Node, owner: Node, slot: int, *, is_new: bool) -> bool:
-        theirs = self._claims[owner]
-        roles = self.world.judge.roles
+        """Return whether a node's claim beats that of the owner. ``is_new``: it has not claimed the slot before."""
+        theirs, roles = self._claims[owner], self.world.judge.roles
+        # The usual case: all nodes will follow the greater rank.
+        is_greater = self._claims[node].rank > theirs.rank
+        # The owner has given the slot up. An old claim does not count while the owner is a master: it may be outdated.
+        has_left = slot not in theirs.slots and (is_new or not theirs.is_master)
         # A taker has not heard of the epochs of its lost peers.
         replaces_lost = roles.is_forced(node) and owner in self.world.away and roles.are_of_one_shard(node, owner)
-        has_left = slot not in theirs.slots and (is_new or not theirs.is_master)
-        is_greater = self._claims[node].rank > theirs.rank
-        return has_left or is_greater or replaces_lost or (is_new and self._importers.get(slot) is node)
+        # The target of a move key by key has the keys, whatever its epoch is.
+        ends_import = is_new and self._importers.get(slot) is node
+        return is_greater or has_left or replaces_lost or ends_import
 
     def _pass_to_rival(self, slot: int) -> None:
         """Give the slot of a master that has stepped down, or has forgotten it, to another node that claims it."""
@@ -156,6 +168,7 @@ class Owners(Rule):
             self._pass(slot, max(rivals, key=lambda node: self._claims[node].rank))
 
     def _pass(self, slot: int, heir: Node) -> None:
+        """Make a node the owner of a slot, and open the window that the change allows, if any."""
         judge, former = self.world.judge, self.of[slot].node if slot in self.of else None
         self.of[slot] = Owner(heir, self.world.now_ms)
         if former is None:
@@ -180,6 +193,7 @@ class Owners(Rule):
         judge.roles[heir].has_complete_data = True  # A master's data set is what it has.
 
     def _inherit_imports(self, heir: Node) -> None:
+        """Treat a new master as the successor for imported keys too, although its shard does not own their slot."""
         judge = self.world.judge
         for slot, former in self._importers.items():
             if former is not heir and judge.roles.are_of_one_shard(former, heir):
@@ -199,6 +213,7 @@ class Owners(Rule):
         diary.read_memory()
         for item in items:
             best = diary.best.get(item, 0)
+            # No window excuses a value that the heir itself has had and dropped.
             has_dropped = diary.versions.get(item, 0) < best
             value = item.history[best] if has_dropped else item.value_on(heir)
             self.world.judge.replies.open_window(item, window, value, best)

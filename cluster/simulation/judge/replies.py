@@ -88,6 +88,7 @@ class Replies(Rule):
         self._unix_ms_max = 0
 
     def _line(self, item: Item, node: Node) -> Line:
+        """Return the node's side line, or else the line of the rightful master."""
         record = self._records[item]
         return record.sides.get(node, record.main)
 
@@ -122,15 +123,14 @@ class Replies(Rule):
         if value not in with_absence(item.history):
             self.world.fail(f"{node} shows {item} as {short(value)}, which no client has written")
         line = self._line(item, node)
-        if self._commits(item, node) and value == line.values[-1] and item.history.count(value) == 1:
-            if type(line.values[0]) is not Expiring:
-                line.values, self._records[item].committed = [value], item.history.index(value)
+        if self._commits(item, node) and _proves_last_write(item, line, value):
+            line.values, self._records[item].committed = [value], item.history.index(value)
         self._report_commit(item, node, value, sent_ms)
 
     def _as_seen(self, values: Iterable[Value], node: Node, sent_ms: int) -> list[Value]:
         """Return what a request can find of values that may expire, or that ``maxmemory`` may evict."""
         unix_ms = node.unix_ns() // 1_000_000
-        earliest_ms = unix_ms - 2 * (self.world.now_ms - sent_ms)
+        earliest_ms = unix_ms - 2 * (self.world.now_ms - sent_ms)  # The node's clock may have run fast meanwhile.
         times = [value.unix_ms for value in values if type(value) is Expiring]
         alive = [value for value in values if type(value) is not Expiring or value.unix_ms >= earliest_ms]
         if not times:
@@ -143,6 +143,7 @@ class Replies(Rule):
         self._unix_ms_max = max([self._unix_ms_max, *(node.unix_ns() // 1_000_000 for node in self.world.nodes)])
 
     def _confirm(self, item: Item, node: Node, value: Value) -> None:
+        """Make a value the only one of its line, and close the window."""
         record, line = self._records[item], self._line(item, node)
         line.values, line.window = [value], None
         item.note(value)
@@ -150,6 +151,7 @@ class Replies(Rule):
             record.committed = len(item.history) - 1
 
     def _commits(self, item: Item, node: Node) -> bool:
+        """Return whether a reply of this node promises that the value stays."""
         return _waits_for_majority(item, node) and self._records[item].before_takeover is None
 
     def _report_commit(self, item: Item, node: Node, value: Value, sent_ms: int) -> None:
@@ -185,7 +187,7 @@ class Replies(Rule):
         self.lost["old master"] += node in self._records[item].sides
         has_vanished, committed = self._may_have_vanished(attempt), self._records[item].committed
         self._confirm(item, node, value)
-        if has_vanished:
+        if has_vanished:  # The write may have met no key, and the reply does not tell. So it commits no known value.
             self._line(item, node).values += attempt.on_nothing or [None]
             self._records[item].committed = committed
         else:
@@ -279,6 +281,11 @@ class Replies(Rule):
             record.before_takeover = None
             if not self.world.judge.owners.of[item.slot].node.is_durable:
                 self.end_promise(item)
+
+
+def _proves_last_write(item: Item, line: Line, value: Value) -> bool:
+    """Return whether a shown value can only come from the last write. A repeated value, or an expiry, proves none."""
+    return value == line.values[-1] and item.history.count(value) == 1 and type(line.values[0]) is not Expiring
 
 
 def _waits_for_majority(item: Item, node: Node) -> bool:

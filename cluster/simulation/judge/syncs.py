@@ -49,6 +49,16 @@ def log_paths(node: Node, *, is_synced: bool = False) -> list[str]:
     return _paths_in(node.disk.read(MANIFEST, is_synced=is_synced))
 
 
+def syncs_each_write(node: Node) -> bool:
+    """Return whether the settings promise a sync before each reply."""
+    return node.settings.appendfsync == "always" and promises_syncs(node)
+
+
+def promises_syncs(node: Node) -> bool:
+    """Return whether the settings promise any sync. With ``no-appendfsync-on-rewrite``, a child can suspend them."""
+    return node.settings.appendfsync != "no" and not node.settings.no_appendfsync_on_rewrite
+
+
 def has_hole(node: Node) -> bool:
     """Return whether a failed sync has left a hole in the append-only file."""
     return bool(node.failing_calls.last_ms) and any(file.lost_pages for file in _log_files(node))
@@ -117,7 +127,7 @@ class Syncs(Rule):
     def after_pass(self, node: Node) -> None:
         watch, aof, saver = self._watches[node], node.server.aof, node.server.saving.saver
         if not node.process.loop.is_idle:
-            watch.was_busy = True
+            watch.was_busy = True  # It waits inside a system call, so its claims can be ahead of the disk.
             if self._keeps_log(node):
                 self._check_names(node)
             return
@@ -126,7 +136,10 @@ class Syncs(Rule):
             watch.unsynced.clear()
         elif facts != watch.checked or (watch.unsynced and aof.has_synced(watch.unsynced[0].position)):
             self._check_log(node, watch.unsynced)
-        if watch.snapshot != saver.file_on_disk == saver.files_begun and node.replication.state.transfer is None:
+        has_new_snapshot = watch.snapshot != saver.file_on_disk
+        # A later save, or the master's copy, may have replaced the file, and has promised nothing yet.
+        may_be_replaced = saver.file_on_disk != saver.files_begun or node.replication.state.transfer is not None
+        if has_new_snapshot and not may_be_replaced:
             self._check_snapshot(node)
         self._check_time(node, watch)
         watch.checked, watch.snapshot, watch.was_busy = facts, saver.file_on_disk, False
@@ -147,6 +160,7 @@ class Syncs(Rule):
                 self.world.fail(f"the manifest of {node} names {path}, which is missing")
 
     def _check_log(self, node: Node, unsynced: deque[End]) -> None:
+        """Note the present end of the file. Fail unless the disk has the last end that the server takes for synced."""
         aof, paths = node.server.aof, log_paths(node)
         file = node.process.files.file(aof.descriptor).inode
         self._check_names(node)
@@ -177,8 +191,9 @@ class Syncs(Rule):
             self.world.fail(f"{node} takes its snapshot for saved, but a power cut can lose it")
 
     def _check_time(self, node: Node, watch: Watch) -> None:
-        aof, settings, now_ms = node.server.aof, node.settings, self.world.now_ms
-        must_sync = aof.state is AofState.ON and settings.appendfsync != "no" and not settings.no_appendfsync_on_rewrite
+        """Fail if a write waits too long for its sync. Each hindrance lets the time begin again."""
+        aof, now_ms = node.server.aof, self.world.now_ms
+        must_sync = aof.state is AofState.ON and promises_syncs(node)
         is_hindered = watch.was_busy or node.resumed_ms > watch.position_ms or not aof.last_write_ok
         if aof.has_synced(watch.position) or not must_sync or is_hindered or node.has_bad_disk:
             watch.position, watch.position_ms = aof.position, now_ms
@@ -198,7 +213,7 @@ class Syncs(Rule):
             self._positions[item] = aof.position
             if aof.buffer_bytes and not (settings.appendfsync == "everysec" and aof.sync_in_progress):
                 self.world.fail(f"{node} acknowledges a write of {item} before it has written its append-only file")
-            if settings.appendfsync == "always" and not settings.no_appendfsync_on_rewrite:
+            if syncs_each_write(node):
                 self._require_synced(node, f"acknowledges a write of {item}")
 
     def confirmed(self, item: Item, node: Node, reply: Reply) -> None:

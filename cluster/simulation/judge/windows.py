@@ -41,7 +41,18 @@ class Succession(NamedTuple):
 
 
 def _is_forced(change: Succession) -> bool:
+    """Return whether an operator has promoted the heir. The choice of elected Sentinels looks the same in its log."""
     return change.judge.roles.is_forced(change.heir) and change.heir not in change.judge.sentinels.choices
+
+
+def _cannot_compare(change: Succession) -> bool:
+    """Return whether the manual lets a master yield to a replica that is behind it."""
+    former, heir = change.former, change.heir
+    if former.saves_nothing:  # Its files are leftovers, and prove nothing.
+        return True
+    # A replica that has loaded an append-only file has no offset. Its keys can be newer than the master's snapshot.
+    has_no_offset = heir.settings.appendonly and not change.judge.roles[heir].was_linked
+    return has_no_offset and not former.server.aof_adapter.has_loaded_aof
 
 
 def _is_yield(change: Succession) -> bool:
@@ -51,20 +62,20 @@ def _is_yield(change: Succession) -> bool:
     is_fresh = change.is_offered or judge.files[former].versions == loaded
     if not (is_fresh and change.has_complete_data and heir.key_count):
         return False
-    # The manual names two cases in which a master cannot tell that the replica is behind.
-    has_no_offset = heir.settings.appendonly and not judge.roles[heir].was_linked
-    if former.saves_nothing or (has_no_offset and not former.server.aof_adapter.has_loaded_aof):
+    if _cannot_compare(change):
         return True
     return all(item.has_had(item.value_on(heir), version) for item, version in loaded.items() if heir.claims(item.slot))
 
 
 def _is_backup(change: Succession) -> bool:
+    """Return whether the heir has started with an operator's keys, so soon after its end that its role is only lent."""
     heir = change.heir
     is_lent = heir.started_ms - heir.ended_ms <= 2 * heir.settings.cluster_node_timeout
     return change.judge.files[heir].is_edited and is_lent and change.judge.roles[heir].has_loaded_keys
 
 
 def _is_lost_cache(change: Succession) -> bool:
+    """Return whether the heir saves nothing, and reaches no node of its shard that has a complete copy with keys."""
     world, heir = change.judge.world, change.heir
     others = [node for node in world.shard_of(heir) if node.is_ready and node.is_awake and node is not heir]
     reached = [node for node in others if world.network.is_reachable(heir, node)]
@@ -87,7 +98,10 @@ AT_SUCCESSION: Final[dict[str, Callable[[Succession], bool]]] = {
     # The Sentinels have waited for ``failover-timeout``, and promote a replica without data.
     "last resort": lambda change: change.judge.sentinels.choices.get(change.heir) == "last resort",
 }
-"""The windows of a new master. All must remain that it has had since it last loaded a data set."""
+"""The windows of a new master. The first that applies counts.
+
+All must remain that the new master has had since it last loaded a data set.
+"""
 
 AT_START: Final[dict[str, Callable[[Judge, Node], bool]]] = {
     # An operator has replaced, deleted or cut off its files.
