@@ -13,6 +13,7 @@ from typing import Final
 from cluster.simulation import calm
 from cluster.simulation.machines.node import Node
 from cluster.simulation.machines.tool import contact
+from cluster.simulation.steps.disks import erase
 from cluster.simulation.steps.flow import Steps
 from cluster.simulation.world import POLL_MS, World
 
@@ -75,6 +76,15 @@ _ADVICE: Final[dict[str, Callable[[World, str], None]]] = {
 """The lines of a finding and its advice, and the operator's reaction to the part in brackets."""
 
 
+def _empty_replaced_nodes(world: World) -> None:
+    """Empty the folder of each node that says that an empty node has replaced it. Such a node never serves again."""
+    for node in world.present:
+        if node.is_ready and node.in_cluster and field_of(node, "cluster_members_state") == "replaced":
+            node.kill()
+            erase(node)
+            node.start_when_down()
+
+
 def follow_advice(world: World) -> bool:
     """Run ``check`` and ``doctor`` on any node, and follow the first kind of advice. Return False if there is none."""
     nodes, lines = [node for node in world.present if node.is_ready and node.in_cluster], []
@@ -102,6 +112,7 @@ def repair(world: World) -> None:
     for _ in range(ROUNDS):
         if _calms_down_soon(world):
             return
+        _empty_replaced_nodes(world)
         follow_advice(world)
 
 

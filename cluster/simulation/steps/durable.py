@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from cluster.durability.commits import format_ack
+from cluster.forming.cards import Stage
 from cluster.simulation.clients.connection import Reply
 from cluster.simulation.machines.node import DIR, PORT, Node
 from cluster.simulation.steps.flow import Steps, Wait
@@ -39,11 +40,16 @@ def switch(node: Node, mode: str) -> None:
         node.process.run_now()
 
 
+def _seeks_its_place(node: Node) -> bool:
+    """Return whether a node of a list is empty. After CLUSTER MEET it would be a new master, and replace no node."""
+    return node.server.forming is not None and node.server.forming.engine.stage is Stage.EMPTY
+
+
 def introduce(world: World, nodes: list[Node]) -> Iterator[Wait]:
     """Repeat CLUSTER MEET until these nodes and all others know each other. A forgotten id is banned for a while."""
 
     def strangers() -> list[tuple[Node, Node]]:
-        running = [node for node in world.present if node.is_ready]
+        running = [node for node in world.present if node.is_ready and not _seeks_its_place(node)]
         pairs = [(one, other) for one in running for other in running if one in nodes or other in nodes]
         return [(one, other) for one, other in pairs if other.node_id not in one.state.nodes]
 
