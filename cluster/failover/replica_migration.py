@@ -29,6 +29,8 @@ def migrate_if_needed(ctx: Context) -> None:
     state, my_master = ctx.state, ctx.state.myself.master
     if not (state.myself.is_replica and ctx.settings.cluster_allow_replica_migration) or state.rules.is_durable:
         return
+    if state.myself.is_stopping:
+        return  # It would not protect the orphan. A master that has lent its role could not return with a backup.
     if my_master is None or _count_not_failed(my_master) < 2 or not ctx.facts.has_complete_data(ctx.now_ms):
         return  # A master does not give up its only replica.
     masters = [

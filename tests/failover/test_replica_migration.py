@@ -89,6 +89,17 @@ def test_a_replica_that_loads_a_snapshot_stays_until_it_is_done() -> None:
     assert bench.my_master is bench.poor
 
 
+def test_a_node_that_shuts_down_stays_in_its_shard() -> None:
+    bench = Scene()
+    bench.myself.is_stopping = True
+    bench.wait(2 * DELAY_MS)
+    assert bench.my_master is bench.rich
+
+    bench.myself.is_stopping = False
+    bench.wait(2 * DELAY_MS)
+    assert bench.my_master is bench.poor
+
+
 def test_migration_can_be_turned_off() -> None:
     bench = Scene(cluster_allow_replica_migration=False)
 
