@@ -181,7 +181,11 @@ FAULTS: Final = {
         "kill {x}; tear-file {x} 1..30|1..300", "start {x}", gives="blow loses-files", needs="aof", weight=0.7
     ),
     "torn-transaction": Fault(
-        "fill-stream master-of-{x} 20; wait 5; kill {x}; tear-file {x} 1..120", "start {x}", needs="aof", weight=2
+        "fill-stream master-of-{x} 20; wait 5; kill {x}; tear-file {x} 1..120",
+        "start {x}",
+        gives="blow loses-files",
+        needs="aof",
+        weight=2,
     ),
     # WAITAOF is an error without a file.
     "file-off": Fault(
