@@ -99,6 +99,7 @@ class KeyLoader:
             if info.get("role") != "master":
                 raise Refused(f"[ERR] {address} is not a master.")
             require_loaded(address, info)
+            router.succession.note(address, info)
         self.replicas = find_replicas(router, self.infos)
         self.all_infos = self.infos | {replica.address: replica.info for replica in self.replicas if replica.info}
         """INFO of each master and replica that answers."""

@@ -3,7 +3,8 @@
 Role        The router follows MOVED and ASK, repeats a command after TRYAGAIN, CLUSTERDOWN and LOADING, and finds the
             new master after a failover. It gives up after ``PATIENCE_MS``, with the last cause.
 Invariants  A command runs twice only if its connection was lost, which ``losses`` counts.
-            A failover can lose acknowledged writes. :meth:`KeyRouter.settle` tells whether that is possible.
+            A failover can lose acknowledged writes. :meth:`KeyRouter.settle` tells whether that is possible,
+            also if the master does not know yet that it was replaced (succession.py).
 One process A single server that has restarted may have lost keys, or Sentinels may have replaced it. It takes writes
             nevertheless, and loses them as a replica. So :meth:`KeyRouter.stay_with_process` refuses another process.
 """
@@ -31,6 +32,7 @@ from cluster.admin.connection import (
     info_fields,
 )
 from cluster.admin.errors import CannotConnect, ConnectionLost, NodeError, Refused, ReplyError
+from cluster.admin.loading.succession import NAME_THE_MASTER, Succession
 from cluster.admin.nodes.node_table import NodeRow
 from cluster.admin.nodes.view import read_nodes
 from cluster.slots.hashing import SLOT_COUNT, key_slot
@@ -61,6 +63,7 @@ class KeyRouter:
         """The number of connections that were lost."""
         self.rows: dict[Address, NodeRow] = {}
         """The nodes of the cluster. A single server has none."""
+        self.succession = Succession(self)
         self._credentials = credentials
         self._links: dict[Address, Link] = {}
         self._selected: dict[Address, int] = {}
@@ -144,7 +147,7 @@ class KeyRouter:
         if run_id != self._required_run_id:
             raise Refused(
                 f"[ERR] The target {link.address} has restarted, or another server has its address. It may lack keys.",
-                hint="Sentinels may have replaced it, so name the present master when you repeat the command.",
+                hint=NAME_THE_MASTER,
             )
 
     def info(self, address: Address, *sections: str) -> dict[str, str]:
@@ -305,25 +308,33 @@ class KeyRouter:
                     return False
                 if written_offset is None:
                     written_offset = int(info.get("master_repl_offset", 0))
+                self.succession.note(address, info)
+                if self.succession.is_replaced(address, info):
+                    return False
                 online = [found for text in info.values() if (found := _ONLINE_REPLICA.search(text))]
                 behind = [f"{found[1]}:{found[2]}" for found in online if int(found[3]) < written_offset]
-                if not behind:
-                    return True
-                link = self.link(address)
-                link.send("WAIT", len(online), _WAIT_MS)
-                is_same_connection = self.context.now_ms() - written_ms < IDLE_MS  # WAIT covers only its own writes.
-                confirmed = link.receive()
-                if not isinstance(confirmed, int):  # The node has a new role, or the user may not send WAIT.
-                    return self.info(address, "replication").get("role") == "master"
-                if confirmed >= len(online) and is_same_connection:
-                    return True
+                if behind and not self._wait_for_replicas(address, len(online), written_ms):
+                    doubt = f"A replica of {address} does not confirm the keys that were written: {', '.join(behind)}"
+                else:
+                    doubt = self.succession.doubt(address, info, len(online))
+                if not doubt:
+                    return not behind or self.info(address, "replication").get("role") == "master"
                 if self.context.now_ms() >= deadline_ms:
-                    names = ", ".join(behind)
-                    raise Refused(f"[ERR] A replica of {address} does not confirm the keys that were written: {names}")
+                    raise Refused(f"[ERR] {doubt}")
                 self.context.sleep_s(_PAUSE_S)
         except (CannotConnect, ConnectionLost):
             self._drop(address)
             return False
+
+    def _wait_for_replicas(self, address: Address, count: int, written_ms: int) -> bool:
+        """Send WAIT. Return False if a further one is needed."""
+        link = self.link(address)
+        link.send("WAIT", count, _WAIT_MS)
+        is_same_connection = self.context.now_ms() - written_ms < IDLE_MS  # WAIT covers only its own writes.
+        confirmed = link.receive()
+        if not isinstance(confirmed, int):  # The node has a new role, or the user may not send WAIT.
+            return True
+        return confirmed >= count and is_same_connection
 
 
 def _has_failed(row: NodeRow) -> bool:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import re
 from collections.abc import Mapping
 from typing import Final
 
@@ -13,9 +12,9 @@ from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
 from cluster.admin.errors import NodeError
 from cluster.admin.loading.key_router import KeyRouter
+from cluster.admin.loading.succession import followers
 from cluster.admin.nodes.plain_shards import has_plain_port
 
-_REPLICA: Final = re.compile(r"ip=(.+),port=([1-9]\d{0,4}),state=")
 _CLIENT_PORT_FIELD: Final = "hashslot_client_port"
 
 
@@ -72,15 +71,15 @@ def find_replicas(router: KeyRouter, infos: Mapping[Address, Mapping[str, str]])
     info = infos[router.contact]
     if has_plain_port(info):
         reason = "A plain port does not lead to it. Give the address of a client port."
-        return [Replica(address, router.contact, silence=reason) for address in _followers(info)]
+        return [Replica(address, router.contact, silence=reason) for address in followers(info)]
     found: dict[Address, Replica] = {}
-    waiting = _followers(info)
+    waiting = followers(info)
     while waiting:  # A replica can have replicas.
         if (address := waiting.pop(0)) not in found:
             replica = found[address] = _ask(router, Replica(address, router.contact))
             if replica.info and not _follows(replica.info, info):
                 replica.info, replica.silence = {}, "Another server answers at the address that it announces."
-            waiting += _followers(replica.info)
+            waiting += followers(replica.info)
     return list(found.values())
 
 
@@ -89,11 +88,6 @@ def _follows(replica: Mapping[str, str], master: Mapping[str, str]) -> bool:
     return replica.get("role") == "slave" and (
         is_syncing or replica.get("master_replid") == master.get("master_replid")
     )
-
-
-def _followers(info: Mapping[str, str]) -> list[Address]:
-    matches = (_REPLICA.match(text) for name, text in info.items() if name.startswith("slave"))
-    return [Address(match[1], int(match[2])) for match in matches if match and int(match[2]) < 1 << 16]
 
 
 def _ask(router: KeyRouter, replica: Replica) -> Replica:

@@ -28,8 +28,6 @@ makes each expiry time a little later.
 _ALL_PRESENT: Final = "cluster !absence"
 _BY_HAND: Final = "cluster !listed"
 """Nodes with a list of members add and replace each other without the tool."""
-_ONE_MASTER: Final = "!sentinels|!blow"
-"""Without cluster mode, the tool cannot know that Sentinels have replaced the master at its address."""
 _ALONE: Final = "!blow !tool-blow !absence"
 """The chore has its own faults."""
 _ONE_MORE_DOWN: Final = "!durable|aof-always|!blow"
@@ -100,10 +98,10 @@ TOOL_CHORES: Final = {
     "examine": Chore("send any-node CONFIG SET maxmemory-samples 7; examine", needs=_ALL_PRESENT, weight=0.1),
     # Backups
     "backup": _tool("backup", "", 0.2, 40, before="ballast 12|60"),
-    "restore": _tool(_RESTORE, _ONE_MASTER, 0.6, 40, before=f"{_BACKUP}; mistakes 3", after="To restore"),
+    "restore": _tool(_RESTORE, "", 0.6, 40, before=f"{_BACKUP}; mistakes 3", after="To restore"),
     "restore-after-lost-import": _tool(
         _RESTORE,
-        "!sentinels !absence !maxmemory",
+        "!absence !maxmemory",
         0.7,
         40,
         before=f"{_BACKUP}; {_LOST_ORDERS.format('*** Importing')}; {_IMPORT}; ballast 12",
@@ -111,7 +109,7 @@ TOOL_CHORES: Final = {
     ),
     "import-after-lost-restore": _tool(
         _IMPORT,
-        "!sentinels !absence !maxmemory",
+        "!absence !maxmemory",
         0.8,
         40,
         before=f"{_BACKUP}; {_LOST_ORDERS.format('To restore')}; {_RESTORE}; ballast 12",
@@ -120,20 +118,18 @@ TOOL_CHORES: Final = {
     "restore-after-reshard": _tool("restore --replace", "shards", 0.2, before=f"{_BACKUP}; reshard"),
     "restore-without-option": _tool(
         "restore",
-        _ONE_MASTER,
+        "",
         0.3,
         before="ballast 24; backup --keep 2; ballast 12; restore; writes off; flush masters; backup-of-nothing;"
         "writes on",
     ),
     "restore-beside-cron": _tool(
         "meanwhile cron-backup Keys|Deleting|Restoring; restore --replace",
-        _ONE_MASTER,
+        "",
         0.2,
         before="ballast 12; backup --keep 1|2; wait 300",
     ),
-    "import": _tool(
-        _IMPORT, f"{_ONE_MASTER} !maxmemory", 0.5, 40, before=f"{_BACKUP}; mistakes 3", after="*** Importing"
-    ),
+    "import": _tool(_IMPORT, "!maxmemory", 0.5, 40, before=f"{_BACKUP}; mistakes 3", after="*** Importing"),
     "import-cluster": _tool(
         "import 3 --copy| --replace|", "cluster !maxmemory", 0.1, before=_BACKUP, after="Importing"
     ),

@@ -1,0 +1,140 @@
+"""The signs that a master was replaced, and does not know it yet. Such a master takes writes, and loses them later.
+
+Vanished replica  A master does not wait for a replica that has left it, and that replica may be its successor. So
+                  writes count only when the master has as many replicas as before, or its cluster has given them up.
+Promoted replica  A replica that continues the master's history as a master has replaced it.
+Lone master       A master without replicas may have been replaced before the tool began. Its Sentinels must name it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections import Counter, defaultdict
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Final
+
+from cluster.admin.address import Address, parse_port
+from cluster.admin.connection import read_info
+from cluster.admin.errors import ConnectionLost, NodeError, Refused
+from cluster.admin.nodes.plain_shards import has_plain_port
+
+if TYPE_CHECKING:
+    from cluster.admin.loading.key_router import KeyRouter
+
+NAME_THE_MASTER: Final = "Sentinels may have replaced it, so name the present master when you repeat the command."
+_REPLICA: Final = re.compile(r"ip=(.+),port=([1-9]\d{0,4}),state=")
+_HELLO_CHANNEL: Final = "__sentinel__:hello"
+_HELLO_TIMEOUT_S: Final = 5.0
+"""Each Sentinel sends a hello every two seconds."""
+_HELLO_VALID_MS: Final = 1000
+"""An import does not wait for a hello after each batch."""
+
+
+def followers(info: Mapping[str, str]) -> list[Address]:
+    """Return the replicas that a server lists in its INFO."""
+    matches = (_REPLICA.match(text) for name, text in info.items() if name.startswith("slave"))
+    return [Address(match[1], int(match[2])) for match in matches if match and int(match[2]) < 1 << 16]
+
+
+class Succession:
+    """The replicas that the masters of a target have had during one command."""
+
+    def __init__(self, router: KeyRouter) -> None:
+        self._router = router
+        self._replicas: dict[Address, set[Address]] = defaultdict(set)
+        self._linked: Counter[Address] = Counter()  # The greatest number of replicas that each master has listed.
+        self._hello_ms: int | None = None
+
+    def note(self, master: Address, info: Mapping[str, str]) -> None:
+        """Remember the replicas of a master with this INFO."""
+        router, listed = self._router, followers(info)
+        if not router.is_cluster and has_plain_port(info):  # The port itself leads to the present master.
+            return
+        self._replicas[master].update(self._in_cluster(master) if router.is_cluster else listed)
+        self._linked[master] = max(self._linked[master], len(listed))
+
+    def is_replaced(self, master: Address, info: Mapping[str, str]) -> bool:
+        """Return whether a cluster's master says that one of its replicas has slots. Drop the failed replicas."""
+        router, replicas = self._router, self._replicas[master]
+        if not router.is_cluster or len(followers(info)) >= max(len(replicas), self._linked[master]):
+            return False
+        router.refresh(master)
+        has_successor = any(router.rows[address].slot_ranges for address in replicas & router.rows.keys())
+        self._replicas[master] = self._in_cluster(master)
+        self._linked[master] = min(self._linked[master], len(self._replicas[master]))
+        return has_successor
+
+    def doubt(self, master: Address, info: Mapping[str, str], online: int) -> str:
+        """Return the reason to wait for a master with ``online`` replicas, or nothing. Raises Refused."""
+        router, replicas, listed = self._router, self._replicas[master], followers(info)
+        for address in sorted(replicas, key=str) if online < len(replicas) else ():
+            if self._is_promoted(address, info):
+                text = f"{address} was a replica of the target {master}, and is a master now. It may lack the keys."
+                if not router.is_cluster:
+                    raise Refused(f"[ERR] {text}", NAME_THE_MASTER)
+                return text
+        if len(listed) < self._linked[master]:
+            names = ", ".join(sorted(map(str, replicas.difference(listed))))
+            return f"A replica has left {master}, may lack keys, and may replace its master: {names}"
+        if not (online or router.is_cluster or has_plain_port(router.contact_info)):
+            self._require_word_of_sentinels()
+        return ""
+
+    def _in_cluster(self, master: Address) -> set[Address]:
+        """Return the replicas of a master that have not failed. A sole master with slots may only suspect them."""
+        rows = self._router.rows
+        if master not in rows:
+            return set()
+        is_sole = sum(bool(row.slot_ranges) for row in rows.values()) == 1
+        failed = {"fail", "fail?"} if is_sole else {"fail"}
+        master_id = rows[master].node_id
+        return {address for address, row in rows.items() if row.master_id == master_id and failed.isdisjoint(row.flags)}
+
+    def _is_promoted(self, replica: Address, master_info: Mapping[str, str]) -> bool:
+        try:
+            info = self._router.info(replica, "replication")
+        except NodeError:
+            self._router.forget(replica)
+            return False
+        return info.get("role") == "master" and info.get("master_replid2", "") == master_info.get("master_replid")
+
+    def _require_word_of_sentinels(self) -> None:
+        """Raise Refused if Sentinels watch the target, and do not name it as their master."""
+        router, now_ms = self._router, self._router.context.now_ms
+        if self._hello_ms is not None and now_ms() - self._hello_ms < _HELLO_VALID_MS:
+            return
+        link = router.link(router.contact)
+        link.send("PUBSUB", "NUMSUB", _HELLO_CHANNEL)
+        match link.receive():
+            case [_, int(count)] if count:
+                named = self._master_in_next_hello()
+                if named is not None and not self._is_target(named):
+                    text = f"[ERR] The Sentinels of the target {router.contact} name {named} as the master."
+                    raise Refused(f"{text} That server may lack the keys.", NAME_THE_MASTER)
+                self._hello_ms = now_ms()
+
+    def _master_in_next_hello(self) -> Address | None:
+        """Return the master that a Sentinel announces; None if the user may not subscribe. Raises Refused."""
+        target = self._router.contact
+        with contextlib.closing(self._router.new_link(target)) as link, contextlib.suppress(ConnectionLost):
+            link.send("SUBSCRIBE", _HELLO_CHANNEL)
+            if not isinstance(link.receive(), list):
+                return None
+            match link.receive(_HELLO_TIMEOUT_S):
+                case [b"message", _, bytes(hello)] if hello.count(b",") == 7:
+                    host, port_text = hello.decode("utf-8", "replace").split(",")[5:7]
+                    if (port := parse_port(port_text)) is not None:
+                        return Address(host, port)
+        raise Refused(f"[ERR] The target {target} has no replica, and its Sentinels are silent.", NAME_THE_MASTER)
+
+    def _is_target(self, address: Address) -> bool:
+        """Return whether the target answers at an address. The user may have named it by another one."""
+        router = self._router
+        if address == router.contact:
+            return True
+        try:
+            with contextlib.closing(router.new_link(address)) as link:
+                return read_info(link, "server").get("run_id") == router.contact_info.get("run_id")
+        except NodeError:
+            return False
