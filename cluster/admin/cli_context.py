@@ -7,14 +7,20 @@ from __future__ import annotations
 
 import argparse
 from collections.abc import Callable
+from typing import Final
 
 import attrs
 
 from cluster.admin.address import Address
-from cluster.admin.connection import Credentials, Link, connect
+from cluster.admin.connection import CONNECT_TIMEOUT_S, Connection, Credentials, Link, call, connect
 from cluster.admin.console import Console
-from cluster.admin.errors import AdminError
+from cluster.admin.errors import AdminError, ReplyError
 from cluster.clock import monotonic_ms, stand_still
+
+_LOAD_TIMEOUT_MS: Final = 600_000
+_LOAD_POLL_MS: Final = 100
+_CLOSING_ERRORS: Final = ("DENIED", "ERR max number of clients")
+"""A node sends these in place of its first reply, and closes the connection."""
 
 
 @attrs.define
@@ -26,13 +32,22 @@ class Context:
     open_link: Callable[[Address, Credentials], Link] = connect
     now_ms: Callable[[], int] = monotonic_ms
     sleep_s: Callable[[float], None] = stand_still
+    waits_for_loads: bool = False
+    """True: the connections of :meth:`connect` wait for a node that loads its data."""
     _links: list[Link] = attrs.field(factory=list)
 
     def connect(self, address: Address) -> Link:
         """Connect to a node and log in. ``close`` closes the connection."""
         link = self.open_link(address, self.credentials)
         self._links.append(link)
+        if self.waits_for_loads and isinstance(link, Connection):
+            link.repeat_while_loading(self._wait_for_load)
+            _greet(link)
         return link
+
+    def _wait_for_load(self, address: Address, has_loaded: Callable[[], bool]) -> None:
+        self.console.complain(f"*** {address} is loading its data. Waiting up to {_LOAD_TIMEOUT_MS // 60_000} minutes.")
+        self.wait_until(has_loaded, _LOAD_TIMEOUT_MS, _LOAD_POLL_MS)
 
     def close(self) -> None:
         """Close all connections."""
@@ -80,3 +95,12 @@ class Context:
             on_wait(waited_ms)
             self.sleep_s(poll_ms / 1000)
         return True
+
+
+def _greet(link: Link) -> None:
+    """Send PING, which a loading node refuses. Such a node answers INFO, but a check would see too few keys there."""
+    try:
+        call(link, "PING", timeout_s=CONNECT_TIMEOUT_S)
+    except ReplyError as error:
+        if error.text.startswith(("LOADING", *_CLOSING_ERRORS)):
+            raise

@@ -10,7 +10,7 @@ import argparse
 import contextlib
 import os
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from cluster.admin.address import Address, parse_address, parse_contact
 from cluster.admin.cli_context import Context
@@ -31,6 +31,20 @@ _INVALID_CONTACT: Final = (
 )
 
 
+_Runner: TypeAlias = Callable[[Context, argparse.Namespace], bool]
+
+
+def _waits_for_loads(runner: _Runner) -> _Runner:
+    """Let a command that gives orders wait for each node that loads its data. It would otherwise stop halfway."""
+
+    def run(context: Context, arguments: argparse.Namespace) -> bool:
+        context.waits_for_loads = True
+        return runner(context, arguments)
+
+    return run
+
+
+@_waits_for_loads
 def run_create(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.membership.create import create_cluster
     from cluster.admin.membership.plain_hints import describe_plain_ports
@@ -89,6 +103,7 @@ def run_info(context: Context, arguments: argparse.Namespace) -> bool:
     return True
 
 
+@_waits_for_loads
 def run_fix(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.slots.fix import FixOptions, fix_cluster
 
@@ -100,6 +115,7 @@ def run_fix(context: Context, arguments: argparse.Namespace) -> bool:
     return fix_cluster(context, _load(context, arguments), options, MACHINE.process.new_random())
 
 
+@_waits_for_loads
 def run_reshard(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.slots.reshard import ReshardRequest, reshard
 
@@ -110,6 +126,7 @@ def run_reshard(context: Context, arguments: argparse.Namespace) -> bool:
     return reshard(context, _load(context, arguments), request, options)
 
 
+@_waits_for_loads
 def run_rebalance(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.slots.rebalance import RebalanceOptions, parse_weights, rebalance
 
@@ -124,6 +141,7 @@ def run_rebalance(context: Context, arguments: argparse.Namespace) -> bool:
     return rebalance(context, _load(context, arguments), options, move_options)
 
 
+@_waits_for_loads
 def run_meet(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.membership.additions import meet
 
@@ -131,12 +149,14 @@ def run_meet(context: Context, arguments: argparse.Namespace) -> bool:
     return meet(context, contact, newcomers)
 
 
+@_waits_for_loads
 def run_replicate(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.membership.additions import replicate
 
     return replicate(context, _address(arguments.words[0]), arguments.words[1])
 
 
+@_waits_for_loads
 def run_add_node(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.membership.additions import add_node
 
@@ -144,6 +164,7 @@ def run_add_node(context: Context, arguments: argparse.Namespace) -> bool:
     return add_node(context, newcomer, contact, arguments.slave or bool(arguments.master_id), arguments.master_id)
 
 
+@_waits_for_loads
 def run_del_node(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.membership.removal import delete_node
 
@@ -151,6 +172,7 @@ def run_del_node(context: Context, arguments: argparse.Namespace) -> bool:
     return delete_node(context, _address(arguments.words[0]), arguments.words[1], moving)
 
 
+@_waits_for_loads
 def run_hand_over(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.membership.hand_over import hand_over
 
@@ -238,6 +260,7 @@ def _has_sentinel_info(link: Link) -> bool:
         return False
 
 
+@_waits_for_loads
 def run_set_timeout(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.inspection.overview import set_node_timeout
 
@@ -279,6 +302,7 @@ def run_history(context: Context, arguments: argparse.Namespace) -> bool:
     return show_history(context, _contact(arguments), only_failovers=arguments.failovers)
 
 
+@_waits_for_loads
 def run_copy_config(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.inspection.copy_config import copy_config
 
@@ -344,7 +368,7 @@ def _move_options(arguments: argparse.Namespace) -> MoveOptions:
     return MoveOptions(arguments.timeout, arguments.pipeline, arguments.replace, key_by_key)
 
 
-def runner_of(name: str) -> Callable[[Context, argparse.Namespace], bool]:
+def runner_of(name: str) -> _Runner:
     """Return the function of a command, such as ``run_add_node`` for ``add-node``."""
-    runner: Callable[[Context, argparse.Namespace], bool] = globals()[f"run_{name.replace('-', '_')}"]
+    runner: _Runner = globals()[f"run_{name.replace('-', '_')}"]
     return runner

@@ -6,6 +6,8 @@ once. After ConnectionLost the connection stays closed. Every reply has a time l
 Idle        A node closes idle connections (``timeout``). The next request then connects again, with the same login,
             database and name. No request is sent twice. The request fails as on any lost connection if a reply is
             outstanding, if state would be lost (connection_state.py), or if another process answers at the address.
+Loading     A node that loads its data refuses most commands, and runs none of those. So a connection can repeat such a
+            request, unless it is part of a pipeline or of a transaction.
 Limit       WAIT on the new connection does not cover the writes of the old one. Compare replication offsets instead.
 """
 
@@ -13,7 +15,7 @@ from __future__ import annotations
 
 import contextlib
 import socket
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeAlias
 
 from cluster import system
@@ -40,6 +42,7 @@ _PIPELINE = 128  # More commands at once would let the node's other clients wait
 Argument: TypeAlias = str | bytes | int
 # A reply is bytes, int, None, an ErrorReply or a list of these. The reply to HELLO 3 is a dict.
 Reply: TypeAlias = Any
+LoadWait: TypeAlias = Callable[[Address, Callable[[], bool]], None]
 
 
 class ErrorReply(Exception):
@@ -98,6 +101,12 @@ class Connection:
         self._has_asked_run_id = False
         self._run_id_after: int | None = None  # The number of replies before the unread one to _WHO_IS_THERE.
         self._run_id: str | None = None
+        self._sole_request: Sequence[tuple[bytes, ...]] = ()  # The only unanswered request, if it can be repeated.
+        self._wait_for_load: LoadWait | None = None
+
+    def repeat_while_loading(self, wait: LoadWait) -> None:
+        """Repeat later requests that get LOADING. ``wait`` polls a function that returns True after another reply."""
+        self._wait_for_load = wait
 
     def connect_again_when_idle(self, credentials: Credentials) -> None:
         """Let later requests connect again if the node has closed the connection as idle."""
@@ -135,6 +144,8 @@ class Connection:
         if is_idle and self._state.is_repeatable and self._is_closed_by_node():
             with contextlib.suppress(AdminError):  # The request then fails on the closed connection.
                 self._connect_again(credentials)
+        is_sole = len(commands) == 1 and self._sent_count == self._received_count and self._state.is_repeatable
+        self._sole_request = commands if is_sole else ()
         self._state.note(commands)
         self._sent_at_ms = monotonic_ms()
         self._sent_count += len(commands)
@@ -179,6 +190,25 @@ class Connection:
         self._run_id = info_field(reply.decode("utf-8", "replace"), "run_id") if isinstance(reply, bytes) else None
 
     def receive(self, timeout_s: float = REPLY_TIMEOUT_S) -> Reply:
+        reply = self._next_reply(timeout_s)
+        if self._wait_for_load is not None and self._sole_request and _says_loading(reply):
+            return self._repeat(self._sole_request, self._wait_for_load, timeout_s)
+        return reply
+
+    def _repeat(self, request: Sequence[tuple[bytes, ...]], wait: LoadWait, timeout_s: float) -> Reply:
+        """Send a request until the node has loaded its data, or ``wait`` gives up. Return the last reply."""
+        reply: Reply = None
+
+        def has_loaded() -> bool:
+            nonlocal reply
+            self.send_bytes(request)
+            reply = self._next_reply(timeout_s)
+            return not _says_loading(reply)
+
+        wait(self.address, has_loaded)
+        return reply
+
+    def _next_reply(self, timeout_s: float) -> Reply:
         if self._run_id_after == self._received_count:
             self._read_run_id(timeout_s)
         reply = self._read_reply(timeout_s)
@@ -371,6 +401,10 @@ def info_field(info: str, name: str) -> str | None:
 def info_fields(info: str) -> dict[str, str]:
     """Return all fields of an INFO text."""
     return dict(line.split(":", 1) for line in info.splitlines() if ":" in line and not line.startswith("#"))
+
+
+def _says_loading(reply: Reply) -> bool:
+    return isinstance(reply, ErrorReply) and str(reply).startswith("LOADING")
 
 
 def _name(command: tuple[Argument, ...]) -> str:

@@ -19,7 +19,7 @@ import attrs
 from cluster.admin.address import parse_address
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import call, call_text, info_field, read_info
-from cluster.admin.errors import Aborted, AdminError, Refused, ReplyError, UsageError
+from cluster.admin.errors import Aborted, AdminError, Refused, UsageError
 from cluster.admin.inspection.check import check_cluster
 from cluster.admin.inspection.doctor import node_timeout_ms
 from cluster.admin.interrupt import StopAtNextStep
@@ -38,6 +38,7 @@ from cluster.admin.membership.hand_over_plan import (
 )
 from cluster.admin.membership.hand_over_undo import withdraw
 from cluster.admin.membership.join import introduce, wait_for_join
+from cluster.admin.membership.orders import forget
 from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.databases import require_databases
 from cluster.admin.nodes.failing_replicas import failure_of
@@ -70,6 +71,7 @@ def hand_over(
     """Replace nodes of the cluster. ``words`` are new nodes for all of its nodes, or pairs ``old=new``."""
     console = context.console
     _require_complete(view)
+    view = _without_strangers(context, view, words)
     if not check_cluster(context, view).is_healthy:
         raise UsageError(
             "*** Please fix your cluster problems before the hand-over",
@@ -133,6 +135,19 @@ def _require_complete(view: ClusterView) -> None:
                 hint="Start it, or remove it:\n"
                 f"  redis-cluster-cli call {view.contact.address} CLUSTER FORGET {row.node_id}",
             )
+
+
+def _without_strangers(context: Context, view: ClusterView, words: Sequence[str]) -> ClusterView:
+    """Leave out the new nodes that the cluster knows, but that know no other node. They meet the cluster again.
+
+    An undo that was cut short can leave such nodes.
+    """
+    alone = [node for node in view.masters if not node.slots and len(read_nodes(node.link)) == 1]
+    if not alone:
+        return view
+    new_ids = {_connect_new_node(context, view, word.rpartition("=")[2]).node_id for word in words}
+    strangers = [node for node in alone if node.node_id in new_ids and node is not view.contact]
+    return attrs.evolve(view, nodes=[node for node in view.nodes if node not in strangers])
 
 
 def _survey(context: Context, view: ClusterView, words: Sequence[str]) -> HandOver:
@@ -345,12 +360,7 @@ class HandOver:
         """Wait until all nodes, the old ones too, redirect clients to the same owners."""
 
         def agree() -> bool:
-            try:
-                return len({ownership(read_nodes(node.link)) for node in self.nodes}) == 1
-            except ReplyError as error:
-                if error.text.startswith("LOADING"):  # A replica that copies its new master's data.
-                    return False
-                raise
+            return len({ownership(read_nodes(node.link)) for node in self.nodes}) == 1
 
         if not self.context.wait_until(agree, _AGREEMENT_TIMEOUT_MS, _POLL_MS):
             raise Refused("[ERR] The nodes do not agree about the new owner of the slots.")
@@ -364,11 +374,7 @@ class HandOver:
         self.context.console.info(">>> Sending CLUSTER FORGET messages to the cluster...")
         for node in self.remaining:
             for one in self.replacements:
-                try:
-                    call(node.link, "CLUSTER", "FORGET", one.old_id)
-                except ReplyError as error:
-                    if "Unknown node" not in error.text:  # An earlier attempt removed it already.
-                        raise
+                forget(node, one.old_id)
         for node in self.remaining:
             if read_myself(node.link).is_master:
                 durable_shards.wait_for_change(self.context, node, set(), {one.old_id for one in self.replacements})

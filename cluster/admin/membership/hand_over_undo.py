@@ -5,13 +5,22 @@ Such a replica would ask for one snapshot after another, and its master would fo
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import contextlib
+from collections.abc import Iterator, Sequence
+from typing import Final
 
 from cluster.admin.cli_context import Context
-from cluster.admin.errors import AdminError
-from cluster.admin.membership.orders import order
+from cluster.admin.connection import call
+from cluster.admin.errors import AdminError, Refused
+from cluster.admin.membership.orders import forget
 from cluster.admin.nodes import durable_shards
-from cluster.admin.nodes.view import ClusterNode, read_myself
+from cluster.admin.nodes.node_table import NodeRow
+from cluster.admin.nodes.view import ClusterNode, read_myself, read_nodes
+
+_ROUNDS: Final = 3
+_POLL_MS: Final = 100
+_HANDSHAKE_TIMEOUT_MS: Final = 20_000
+"""A node gives a handshake up after its node timeout, which is 15 seconds by default."""
 
 
 def withdraw(context: Context, leaving: Sequence[ClusterNode], staying: Sequence[ClusterNode]) -> bool:
@@ -20,25 +29,66 @@ def withdraw(context: Context, leaving: Sequence[ClusterNode], staying: Sequence
     They get new ids: the cluster ignores a forgotten id for a minute, which would delay the next attempt.
     """
     context.console.info(f">>> Removing {', '.join(str(node.address) for node in leaving)} from the cluster again")
-    complaints: dict[str, None] = {}
+    undo = _Undo(context, staying)
     masters = []
     for node in staying:
-        try:
+        with undo.noting_failure():
             masters += [node] if read_myself(node.link).slots else []
-        except AdminError as error:
-            complaints[str(error)] = None
     for node in leaving:
-        try:
+        with undo.noting_failure():
             durable_shards.remove_member(context, masters, node.node_id)
-        except AdminError as error:
-            complaints[str(error)] = None
-            continue
-        orders = [(node, "RESET", "HARD"), *((other, "FORGET", node.node_id) for other in staying)]
-        for receiver, subcommand, argument in orders:
-            try:
-                order(context, receiver, subcommand, argument)
-            except AdminError as error:
-                complaints[str(error)] = None
-    for text in complaints:
+            undo.remove(node)
+    for text in undo.complaints:
         context.console.error(text)
-    return not complaints
+    return not undo.complaints
+
+
+class _Undo:
+    """The nodes that stay, and the failures so far. A node that fails does not keep the others from their orders."""
+
+    def __init__(self, context: Context, staying: Sequence[ClusterNode]) -> None:
+        self._context = context
+        self._staying = staying
+        self.complaints: dict[str, None] = {}
+
+    @contextlib.contextmanager
+    def noting_failure(self) -> Iterator[None]:
+        try:
+            yield
+        except AdminError as error:
+            self.complaints[str(error)] = None
+
+    def remove(self, node: ClusterNode) -> None:
+        """Reset a node, until no other node knows it by any of its ids. Raises AdminError.
+
+        A handshake that ends after the reset brings the new id into the cluster. Gossip can bring an old id back to a
+        node that had nothing to forget.
+        """
+        ids = [node.node_id]
+        for _ in range(_ROUNDS):
+            with self.noting_failure():
+                call(node.link, "CLUSTER", "RESET", "HARD")
+            for other in self._staying:
+                with self.noting_failure():
+                    for node_id in ids:
+                        forget(other, node_id)
+            ids.append(read_myself(node.link).node_id)
+            if not self._context.wait_until(lambda: not self._has_handshake(node), _HANDSHAKE_TIMEOUT_MS, _POLL_MS):
+                break
+            if not any(row.node_id in ids for row in self._rows()):
+                return
+        raise Refused(f"[ERR] Some nodes may still know {node.address}.")
+
+    def _has_handshake(self, node: ClusterNode) -> bool:
+        """Return whether a handshake may lead to a node. The others can know its host by another name."""
+        return any(
+            row.is_in_handshake and (row.port == node.address.port or row.bus_port == node.bus_port)
+            for row in self._rows()
+        )
+
+    def _rows(self) -> list[NodeRow]:
+        rows = []
+        for other in self._staying:
+            with self.noting_failure():
+                rows += read_nodes(other.link)
+        return rows

@@ -15,10 +15,10 @@ from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
 from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import call
-from cluster.admin.errors import NodeError, Refused, ReplyError
+from cluster.admin.errors import NodeError, Refused
 from cluster.admin.inspection.check import check_cluster
 from cluster.admin.membership.data_checks import require_no_import, require_no_sole_writes, require_other_copy
-from cluster.admin.membership.orders import order
+from cluster.admin.membership.orders import forget
 from cluster.admin.nodes.durable_shards import remove_member
 from cluster.admin.nodes.node_table import NodeRow
 from cluster.admin.nodes.view import SHORTEST_ID_PREFIX, ClusterNode, ClusterView, load_view, read_nodes
@@ -68,7 +68,7 @@ def delete_node(context: Context, contact: Address, name: str, moving: MoveOptio
         console.warn(f"*** Node {node_id} does not answer, and was not reset. Delete its nodes.conf before it returns.")
     elif all(outcomes):
         console.info(">>> Sending CLUSTER RESET SOFT to the deleted node.")
-        order(context, node, "RESET", "SOFT")
+        call(node.link, "CLUSTER", "RESET", "SOFT")
     _report_untold(context, [row for row in listed.values() if row.node_id != node_id and row.node_id not in members])
     return all(outcomes)
 
@@ -150,10 +150,8 @@ def _forget(context: Context, other: ClusterNode, node_id: str, masters: list[Cl
             context.console.info(f">>> {other.address} as replica of {master.address}")
             call(other.link, "CLUSTER", "REPLICATE", master.node_id)
             master.replica_count += 1
-        call(other.link, "CLUSTER", "FORGET", node_id)
+        forget(other, node_id)
     except NodeError as error:
-        if isinstance(error, ReplyError) and error.text == f"ERR Unknown node {node_id}":
-            return True  # An earlier run or the cluster's gossip has told it.
         context.console.error(str(error))
         context.console.left_out("node", str(other.address), "it still knows the removed node. Repeat this command")
         return False

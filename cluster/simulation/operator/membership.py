@@ -9,7 +9,7 @@ from typing import Final
 
 from cluster.placement import master_count
 from cluster.simulation import calm
-from cluster.simulation.machines.node import PORT, Node
+from cluster.simulation.machines.node import Node
 from cluster.simulation.machines.tool import contact
 from cluster.simulation.operator.job import Job, Words, master_of, remove_ghosts
 from cluster.simulation.steps.flow import Steps
@@ -166,13 +166,9 @@ class HandOver(Removal):
         self._new = new
 
     def recover(self) -> None:
-        """Mend an undo that was cut short too. Nodes then know the new node's old id, or know it one-sidedly."""
-        world, new = self.world, self._new
+        """Mend an undo that was cut short too. Nodes then know the new node's old id."""
         super().recover()
-        remove_ghosts(world)
-        if len(new.state.nodes) == 1 and (knowers := _knowers(world.present, new.node_id)):
-            new.order("CLUSTER", "MEET", knowers[0].ip, PORT)
-            world.calm_down()
+        remove_ghosts(self.world)
 
     def words(self) -> Words:
         is_begun = self._old in self.world.nodes and _knowers(self.world.present, self._old_id)

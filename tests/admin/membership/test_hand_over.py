@@ -179,6 +179,37 @@ def test_a_failed_copy_of_the_last_shard_changes_nothing(
     assert all(node.master_id is None and len(node.known) == 1 for node in new)
 
 
+def test_an_undo_removes_the_new_id_that_a_late_handshake_brings(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = six_nodes()
+    old, new = cluster.nodes[:6], cluster.nodes[6]
+    fail(monkeypatch, new, b"replica_failed_command:arset")
+    fresh_ids, handshakes = iter("abc"), [old[4]]
+
+    def reset_hard(node: ModelNode, command: Sequence[bytes]) -> None:
+        if command[1:] == [b"RESET", b"HARD"]:
+            node.node_id = next(fresh_ids) * 40
+            node.known = {node.node_id: node}
+            while handshakes:
+                handshakes.pop().known[node.node_id] = node
+
+    cluster.after = reset_hard
+    with pytest.raises(Refused, match="ARSET") as raised:
+        run(cluster, f"{OLD[0]}={NEW[0]}")
+
+    assert raised.value.hint == "The cluster is as it was, and the new nodes are empty."
+    assert all(set(node.known) == {one.node_id for one in old} for node in old)
+
+
+def test_a_new_node_that_only_the_cluster_knows_meets_it_again() -> None:
+    cluster = six_nodes()
+    new = cluster.nodes[6]
+    for node in cluster.nodes[:6]:
+        node.known[new.node_id] = new
+
+    assert run(cluster, f"{OLD[0]}={NEW[0]}")[0]
+    assert len(new.slots) == 5461
+
+
 def test_check_names_a_replica_that_missed_a_command(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = six_nodes()
     fail(monkeypatch, cluster.nodes[3], b"replica_failed_command:arset")
