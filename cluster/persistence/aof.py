@@ -37,6 +37,7 @@ from cluster.replication.unit_encoding import (
     LARGE_BYTES,
     NO_DATABASE,
     encode_requests,
+    encode_select,
     encode_unit,
     joined_unless_large,
 )
@@ -68,6 +69,10 @@ class AppendOnlyFile:
         self._buffer: list[bytes] = []
         self.buffer_bytes = 0
         self._selected_database = NO_DATABASE
+        self._written_database = NO_DATABASE
+        """The database that is selected where the buffer begins."""
+        self.ends_in_a_command = False
+        """True while the file has the beginning of a short write, and the buffer has the rest."""
         self._selects_after_multi = settings.dialect.selects_after_multi
         self._timestamp_unix_s = 0
         self.current_size = 0
@@ -263,6 +268,7 @@ class AppendOnlyFile:
             return False
         self._buffer.clear()
         self.buffer_bytes = 0
+        self._written_database, self.ends_in_a_command = self._selected_database, False
         if self._write_errno:
             self._host.log("warning", "AOF write error looks solved, Redis can write again.")
             self._write_errno = 0
@@ -292,6 +298,7 @@ class AppendOnlyFile:
                 MACHINE.files.ftruncate(self.descriptor, self.incr_size)
                 written = 0
             except OSError as failure:
+                self.ends_in_a_command = True
                 log(
                     "warning",
                     "Could not remove short write from the append-only file.  Redis may refuse to load the AOF the "
@@ -536,7 +543,7 @@ class AppendOnlyFile:
         self._note_sync(file_number, problem)
 
     def go_on_in(self, descriptor: int) -> None:
-        """Continue in another, empty file."""
+        """Continue in another, empty file, which also gets the effects that wait."""
         if self.descriptor >= 0:
             # The old file is needed until the new base exists, and permanently if the rewrite fails.
             self._sync_in_background(self.descriptor, self._note_sync)
@@ -544,6 +551,10 @@ class AppendOnlyFile:
         self.file_number += 1
         self.descriptor = descriptor
         self.incr_size = self._synced_size = self._ahead_bytes = 0
+        if self._buffer and self._written_database != NO_DATABASE:
+            self._buffer.insert(0, encode_select(self._written_database))  # A load begins each file in database 0.
+            self.buffer_bytes += len(self._buffer[0])
+        self._written_database = NO_DATABASE
 
     def forget_selected_database(self) -> None:
         """Write a SELECT before the next command, because a new file begins."""
@@ -553,6 +564,7 @@ class AppendOnlyFile:
         """Discard the effects that are not written yet."""
         self._buffer.clear()
         self.buffer_bytes = 0
+        self._written_database, self.ends_in_a_command = NO_DATABASE, False
         self._advance_synced_position()  # The state becomes ON only with a new base, which has these effects.
 
     def reset_statistics(self) -> None:

@@ -5,6 +5,8 @@ Role        :class:`AofRewriting` starts the child processes, handles their end,
 Invariants  The files in the manifest always form a complete data set. One rename of the manifest replaces the old files
             by the new ones, and only then are the old files removed. A failed rewrite leaves one more incr file and
             nothing else. After repeated failures, the next attempt is delayed.
+            No effect waits at the fork, because the new base and the next file would both get it. Effects that the old
+            file refuses first get an incr file of their own, which the base replaces too.
 Spec        rewriteAppendOnlyFileBackground, backgroundRewriteDoneHandler, aofRewriteLimited, aofDelHistoryFiles in
             aof.c, and serverCron. Log texts are Redis's.
 Units       Bytes; ``*_unix_s`` seconds since 1970.
@@ -144,9 +146,22 @@ class AofRewriting:
             aof.flush(force=True)
         if aof.state is not AofState.ON:
             return True
-        if aof.buffer_bytes:
-            return False  # The new base and the next file would both get the effects that could not be written.
+        if aof.buffer_bytes and not self._write_rest_elsewhere(is_repair=is_repair):
+            return False
         return is_repair or not aof.has_failed_sync
+
+    def _write_rest_elsewhere(self, *, is_repair: bool) -> bool:
+        """Write the effects that the present file refuses to a new incr file. Return whether that file has them."""
+        aof = self._aof
+        aof.make_durable()  # Even with appendfsync always, the removal of a short write is not synced yet.
+        if aof.ends_in_a_command or (aof.has_failed_sync and not is_repair):
+            return False  # A start refuses an incomplete file that is not the last one.
+        if not self._open_next_incr():
+            return False
+        aof.make_durable()
+        if aof.buffer_bytes:
+            self.consecutive_failures += 1  # Each attempt leaves a file, so automatic ones must slow down.
+        return not aof.buffer_bytes
 
     def _work(self) -> Callable[[ChildReporter], bool]:
         """Return the function that the child runs."""

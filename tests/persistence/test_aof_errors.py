@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 from cluster import system
-from tests.persistence.aof_bench import SELECT_0, Died, Host, opened
+from cluster.persistence.aof_rewrite import FAILURES_BEFORE_LIMIT
+from tests.persistence.aof_bench import SELECT_0, Bench, Died, Host, opened
 from tests.support.wire import encode
 
 pytestmark = pytest.mark.usefixtures("now")
@@ -172,18 +173,89 @@ def test_always_ends_the_process_when_it_cannot_sync(tmp_path: Path, monkeypatch
     assert bench.host.said("Can't persist AOF for fsync error")
 
 
-def test_no_rewrite_begins_while_writes_wait_for_the_old_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def given_a_file_that_is_too_large(monkeypatch: pytest.MonkeyPatch, bench: Bench, room: int = 0) -> None:
+    """Let the present file take only ``room`` more bytes. Other files take all."""
+    present, write = os.fstat(bench.aof.descriptor), os.write
+    limit = present.st_size + room
+
+    def limited(fd: int, data: bytes) -> int:
+        if not os.path.samestat(file := os.fstat(fd), present):
+            return write(fd, data)
+        if file.st_size >= limit:
+            raise OSError(errno.EFBIG, os.strerror(errno.EFBIG))
+        return write(fd, bytes(data)[: limit - file.st_size])
+
+    monkeypatch.setattr(os, "write", limited)
+
+
+@pytest.mark.parametrize("room", [0, 10])
+@pytest.mark.parametrize("succeeds", [False, True])
+def test_a_rewrite_gives_the_writes_that_the_old_file_refuses_a_file_of_their_own(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, room: int, succeeds: bool
+) -> None:
+    """A start finds each write once: during the rewrite, after its failure and after its success."""
+    bench, select = opened(tmp_path), encode("SELECT", 3)
+    bench.slow_down(0 if succeeds else 10_000_000)
+    bench.feed(("INCR", "written"), database=3)
+    bench.aof.flush()
+    given_a_file_that_is_too_large(monkeypatch, bench, room)
+    bench.feed(("INCR", "waiting"), database=3)
+    bench.aof.flush()
+    assert bench.aof.write_error
+
+    assert bench.aof.rewrites.start()
+
+    assert not bench.aof.write_error
+    bench.feed(("INCR", "later"), database=3)
+    bench.aof.flush()
+    files = [f"appendonly.aof.{number}.incr.aof i" for number in (1, 2, 3)]
+    assert bench.manifest() == ["appendonly.aof.1.base.rdb b", *files]
+    assert [bench.text(number) for number in (1, 2, 3)] == [
+        select + encode("INCR", key) for key in ("written", "waiting", "later")
+    ]
+    if succeeds:
+        bench.finish_rewrite()
+        assert bench.manifest() == ["appendonly.aof.2.base.rdb b", files[2]]
+    else:
+        bench.kill_rewrite_from_outside()
+        assert bench.manifest() == ["appendonly.aof.1.base.rdb b", *files]
+
+
+def test_no_rewrite_begins_while_no_file_takes_the_waiting_writes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The new base and the next file would both have them, and a start would run them twice."""
-    bench = opened(tmp_path)
+    bench = opened(tmp_path, auto_aof_rewrite_min_size=1)
+    bench.feed(("SET", "a", "1" * 1000))
+    bench.aof.flush()
     left = given_a_full_disk(monkeypatch, 0)
+    bench.feed(("INCR", "b"))
+
+    for _tick in range(20):
+        bench.aof.cron()
+
+    assert (bench.aof.rewrites.failures, bench.aof.rewrites.count) == (FAILURES_BEFORE_LIMIT, 0)
+    left[0] = 1 << 20
+    bench.aof.retry_write()
+    later_files = [bench.text(file.number) for file in bench.aof.folder.manifest.incrs[1:]]
+    assert later_files == [b"", b"", SELECT_0 + encode("INCR", "b")]
+
+
+def test_no_file_follows_one_that_ends_in_a_command(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(_fd: int, _size: int) -> None:
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    bench = opened(tmp_path)
+    left = given_a_full_disk(monkeypatch, 10)
+    monkeypatch.setattr(os, "ftruncate", refuse)
     bench.feed(("INCR", "a"))
 
     assert not bench.aof.rewrites.start()
+    assert len(bench.manifest()) == 2
 
     left[0] = 1 << 20
     bench.aof.retry_write()
-    assert bench.manifest() == ["appendonly.aof.1.base.rdb b", "appendonly.aof.1.incr.aof i"]
-    assert bench.text() == SELECT_0 + encode("INCR", "a")
+    assert not bench.aof.ends_in_a_command
 
 
 @pytest.mark.parametrize("is_member", [False, True])

@@ -162,20 +162,23 @@ def test_a_full_disk_refuses_writes_and_recovers(node: OurNode) -> None:
 
 
 @pytest.mark.linux
-def test_switching_off_and_on_replaces_a_file_at_its_size_limit(node: OurNode) -> None:
+@pytest.mark.parametrize("end", ["success", "crash", "off and on"])
+def test_a_rewrite_replaces_a_file_at_its_size_limit(node: OurNode, end: str) -> None:
     for _ in range(10):
         node.call("SET", "a", "x" * 10_000)
     limit_files(node, len(written(node)) + 10)
     node.call("INCR", "count")
     eventually(lambda: info(node)["aof_last_write_status"] == "err")
-    with pytest.raises(ReplyError, match="Can't execute an AOF background rewriting"):
+    node.call("CONFIG", "SET", "rdb-key-save-delay", 10_000_000 if end == "crash" else 0)
+
+    if end == "off and on":
+        node.call("CONFIG", "SET", "appendonly", "no")
+        node.call("CONFIG", "SET", "appendonly", "yes")
+    else:
         node.call("BGREWRITEAOF")
 
-    node.call("CONFIG", "SET", "appendonly", "no")
-    node.call("CONFIG", "SET", "appendonly", "yes")
-
     assert node.call("INCR", "count") == 2
-    eventually(lambda: info(node)["aof_last_bgrewrite_status"] == "ok")
+    eventually(lambda: has_finished_rewrite(node) == (end != "crash"))
     settle(node)
     node.kill9()
     node.start()

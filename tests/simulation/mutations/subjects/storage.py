@@ -459,8 +459,8 @@ MUTATIONS = [
     Mutation(
         "rewrite-takes-waiting-writes",
         _REWRITE,
-        "        if aof.buffer_bytes:\n",
-        "        if False:\n",
+        "if aof.buffer_bytes and not self._write_rest_elsewhere(is_repair=is_repair):",
+        "if False:",
         "the new base and the next file both get the commands of a failed write",
         "storage-files",
         13,
