@@ -113,8 +113,9 @@ class Moves:
 
     def _restrict(self, *, leads: bool) -> None:
         ctx, ledger = self._ctx, self._ctx.ledger
-        mine = ctx.owners.mine() if ledger.open else 0
+        mine = ctx.owners.mine() if ledger.open or self._old_files.claims else 0
         hidden = ledger.slots_in(*_HIDDEN) | ledger.slots_in(Phase.COMPLETE) & ~mine | self._old_files.slots
+        hidden |= self._old_files.unfilled
         paused = closed = doomed = 0
         if ctx.owners.is_master():
             closed = hidden & mine
@@ -146,9 +147,7 @@ class Moves:
         """Execute CLUSTER MIGRATESLOTS: for each move its slots and the id of its target. Raises CommandError."""
         ctx, taken = self._ctx, 0
         self.require_master(len(orders), now_ms)
-        peers, moving = [], ctx.ledger.slots_in()
-        for claim in self._old_files.claims.values():
-            moving |= claim.slots
+        peers, moving = [], ctx.ledger.slots_in() | self._old_files.unfilled
         for slots, node_id in orders:
             if slots & ~ctx.owners.mine():
                 raise CommandError(b"ERR Slots are not served by this node.")
@@ -247,6 +246,8 @@ class Moves:
             entry = ctx.ledger.find(name)
             # Another attempt may have brought the slots, and some may have moved on since.
             kept = ctx.slots_with_moved_keys(is_move_known=entry is not None)
+            if name in self._old_files.claims:
+                kept = 0  # The files lack this move. Their keys of its slots are from an earlier stay.
             if entry is None or entry.phase is Phase.FAILED:
                 phase = Phase.SUCCESS if greeting.slots & kept else Phase.FAILED
                 entry = Entry(name, False, phase, greeting.slots, peer, 0)
@@ -254,7 +255,6 @@ class Moves:
         if not isinstance(job, Import) or job.entry.slots != greeting.slots:
             raise CommandError(b"ERR Another slot migration has this name")
         self.jobs[name] = job
-        self._old_files.claims.pop(name, None)
         link = Link(name, greeting.slots, peer.node_id, True, sent_ms=now_ms, heard_ms=now_ms)
         job.resume(link)
         return link
@@ -275,6 +275,7 @@ class Moves:
         """
         owners, former = self._ctx.owners, self.ledger.open.get(entry.name)
         self.ledger.put(entry)
+        self._old_files.claims.pop(entry.name, None)  # The stream brings the keys that the files lack.
         self._note_moves()
         if self._ctx.data.is_loading():
             return

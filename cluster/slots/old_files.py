@@ -7,7 +7,9 @@ Steps       Every node hides these keys. A master adds an entry RELEASED, which 
 Grants      nodes.conf also repeats each grant whose slots are given away, until its release. If the files lack it,
             their keys are hidden too, and a master adds the entry again. The target's answer then decides about them.
 Claims      A target with only snapshots has its claim in nodes.conf before a file has the keys. So nodes.conf repeats
-            that import until the save. If the files lack it, the slots do not move on before their source has asked.
+            that import until the save. If the files lack it, the source will take the slots back, and writes to them
+            would be lost. So the slots serve no request and do not move on until then. A working source that does not
+            ask within ``doubt_ms`` has forgotten the move, and the slots stay.
 Invariants  Other keys in foreign slots stay, as in Redis: they may be the only copy. So do the keys of slots that no
             other master claims. nodes.conf keeps a release until the ledger has it again, so a second start from the
             same files ends the same way.
@@ -37,13 +39,19 @@ class OldFiles:
         """The grants that only nodes.conf has."""
         self.claims: dict[str, Entry] = {}
         """The imports that only nodes.conf has, by name."""
-        self._claims_until_ms = 0
+        self._source_works_since_ms: dict[str, int] = {}
+        """By the name of a claim."""
         self._has_files = False
 
     @property
     def slots(self) -> int:
         """The slots whose keys must be hidden, although the ledger does not say so."""
         return reduce(or_, [entry.slots for entry in self.grants], self.outdated)
+
+    @property
+    def unfilled(self) -> int:
+        """The slots that the shard has claimed, and whose keys the files lack."""
+        return reduce(or_, [entry.slots for entry in self.claims.values()], 0) & self._ctx.owners.mine()
 
     @property
     def has_work(self) -> bool:
@@ -84,9 +92,7 @@ class OldFiles:
             self.outdated = 0
         granted = (entry for entry in ctx.ledger.open.values() if entry.phase is Phase.GRANTED)
         given = [format_entry(entry) for entry in (*granted, *self.grants) if not entry.slots & ctx.owners.mine()]
-        if self.claims:
-            self._claims_until_ms = self._claims_until_ms or ctx.now_ms + ctx.doubt_ms
-            self.claims = self.claims if ctx.now_ms < self._claims_until_ms else {}
+        self.claims = {name: claim for name, claim in self.claims.items() if self._awaits_source(claim)}
         if ctx.settings.save and not ctx.settings.appendonly:
             claims = (entry for entry in (*imports, *self.claims.values()) if entry.slots & ctx.owners.mine())
             given += [format_entry(entry._replace(phase=Phase.COMPLETE)) for entry in claims]
@@ -94,7 +100,15 @@ class OldFiles:
 
     def _lacks_keys(self, claim: Entry) -> bool:
         known = self._ctx.ledger.find(claim.name)
-        return known is None or known.phase is Phase.IMPORTING
+        return known is None or known.phase not in (Phase.COMPLETE, Phase.SUCCESS)
+
+    def _awaits_source(self, claim: Entry) -> bool:
+        """Return whether the source may still take the slots back. The time counts only while it can ask."""
+        ctx, since_ms = self._ctx, self._source_works_since_ms
+        source = ctx.owners.master_of(claim.peer)
+        if claim.name not in since_ms or (source is not None and not source.is_working):
+            since_ms[claim.name] = ctx.now_ms
+        return bool(claim.slots & ctx.owners.mine()) and ctx.now_ms - since_ms[claim.name] < ctx.doubt_ms
 
     def _is_missed(self, grant: Entry) -> bool:
         """Return whether the ledger is from before a grant, and nothing else has happened to its slots."""

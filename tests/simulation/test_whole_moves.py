@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.simulation.clients.connection import Reply
 from cluster.simulation.story import perform
 from cluster.simulation.world import World
 
@@ -79,3 +80,24 @@ def test_a_target_that_has_lost_the_keys_of_its_claim_does_not_pass_the_slots_on
 
     perform(world, "heal; expect-moved")
     assert world.clients.items[0].value_on(target).startswith(b"<1>")
+
+
+@pytest.mark.parametrize("source_away_ms", [500, 13_000])
+def test_a_target_that_restarts_before_its_save_loses_no_later_write(source_away_ms: int) -> None:
+    world = World(0, appendonly=False, save="3600 1", cluster_require_full_coverage=False)
+    perform(world, "cluster 1 1 1")
+    source, target = world.nodes[:2]
+    source.command("SET", "{b}moved", "old")
+    target.command("SET", "{c}own", "old")
+    perform(world, "send nodes SAVE; child-time 400; migrate node1 3300; until-move import:confirming; wait 50")
+    perform(world, "freeze node0; kill node1; start node1; child-time 10; wait 2500")
+    world.run(source_away_ms)
+    assert target.command("GET", "{c}own") == b"old"
+
+    replies: list[Reply] = []
+    target.request([["SET", "{b}later", "new"]], replies.extend)
+    perform(world, "wait 50; thaw node0; expect-moved 8000")
+
+    (reply,) = replies
+    assert target.command("GET", "{b}moved") == b"old"
+    assert target.command("GET", "{b}later") == (None if isinstance(reply, Exception) else b"new")

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from urllib.parse import quote
+
 import pytest
 
-from cluster.slots.ledger import ENDED_MAX, Entry, Ledger, Phase
-from cluster.slots.move_effects import Restrict
-from tests.slots.move_bench import NAME, PEER, SLOTS, Bench
+from cluster.slots.ledger import ENDED_MAX, Entry, Ledger, Phase, format_entry
+from cluster.slots.move_effects import UNKNOWN, Restrict
+from tests.slots.move_bench import DOUBT_MS, NAME, PEER, SLOTS, Bench
 
 
 def restarted(*phases: Phase, is_replica: bool = False) -> Bench:
@@ -98,3 +100,67 @@ def test_a_grant_in_nodes_conf_is_dropped_if_it_is_damaged_or_its_slots_are_back
         assert not bench.engine.files_loaded()
         bench.run()
         assert (bench.stream, bench.owners.recorded_grants, bench.engine.is_busy) == ([], "", False)
+
+
+def restarted_after_a_claim(*phases: Phase) -> Bench:
+    """Return a target whose nodes.conf has the slots and their import, and whose snapshot has these phases."""
+    bench = Bench(SLOTS, *phases)
+    bench.owners.recorded_grants = quote(format_entry(Entry(NAME, False, Phase.COMPLETE, SLOTS, PEER, 0)))
+    bench.engine.files_loaded()
+    bench.run()
+    return bench
+
+
+@pytest.mark.parametrize("phases", [(), (Phase.IMPORTING,), (Phase.FAILED,)])
+def test_a_target_without_the_keys_of_its_claim_serves_nothing_until_the_source_has_the_slots(
+    phases: tuple[Phase, ...],
+) -> None:
+    """It would lose each write that it has acknowledged meanwhile."""
+    bench = restarted_after_a_claim(*phases)
+    assert bench.engine.restriction.closed == SLOTS
+    bench.greet(resumes=True)
+    assert (bench.sent, bench.owners.own, bench.engine.is_busy) == ([UNKNOWN], 0, False)
+
+
+def test_such_a_target_serves_nothing_if_the_link_ends_before_its_answer() -> None:
+    bench = restarted_after_a_claim(Phase.IMPORTING)
+    bench.keys = 5
+    bench.greet(resumes=True)
+    bench.lose_link()
+    bench.delete_keys()
+    assert (bench.owners.own, bench.engine.restriction.closed) == (SLOTS, SLOTS)
+
+
+def test_such_a_target_waits_as_long_as_the_source_cannot_ask() -> None:
+    bench = restarted_after_a_claim()
+    working = bench.owners.master
+    assert working is not None
+    bench.owners.master = working._replace(is_working=False)
+    bench.run(10 * DOUBT_MS)
+    bench.owners.master = working
+    bench.run(DOUBT_MS - 1)
+    assert bench.engine.restriction.closed == SLOTS
+    bench.run(1)
+    assert not bench.engine.is_busy
+
+
+def test_such_a_target_serves_the_slots_of_a_source_that_has_left_the_cluster() -> None:
+    bench = restarted_after_a_claim()
+    bench.owners.master = None
+    bench.run(DOUBT_MS)
+    assert (bench.owners.own, bench.engine.is_busy) == (SLOTS, False)
+
+
+def test_keys_from_an_earlier_stay_of_the_slots_do_not_count_as_those_of_the_claim() -> None:
+    bench = restarted_after_a_claim()
+    bench.engine.ledger.put(Entry("f" * 40, False, Phase.SUCCESS, SLOTS, PEER, 0))
+    bench.greet(resumes=True)
+    assert bench.sent == [UNKNOWN]
+
+
+def test_a_claim_holds_no_slots_whose_keys_are_in_the_snapshot_or_come_with_the_stream() -> None:
+    assert not restarted_after_a_claim(Phase.SUCCESS).engine.restriction.closed
+    bench = restarted_after_a_claim()
+    bench.engine.follow(Entry(NAME, False, Phase.SUCCESS, SLOTS, PEER, 0))
+    bench.run()
+    assert not bench.engine.restriction.closed
