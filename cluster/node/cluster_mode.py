@@ -235,7 +235,8 @@ def join_cluster(server: Server) -> None:
             server.events.note_start()
         if server.moves is not None:
             is_copy = server.engine.loaded_files.is_copy  # An operator may be restoring a backup from before a move.
-            server.moves.engine.files_loaded(lambda: not is_copy or save_replaced_data(server))
+            is_backup = _is_restored_master(server.engine)
+            server.moves.engine.files_loaded(lambda: not is_copy or save_replaced_data(server), is_backup=is_backup)
         server.bus.data_loaded()
         if server.forming is not None:
             server.forming.tick()  # An empty node must refuse replicas from its first request on.
@@ -245,6 +246,13 @@ def join_cluster(server: Server) -> None:
         if server.moves is not None and server.moves.engine.is_busy:
             server.moves.advance()  # No request may see the keys of an open move.
             server.moves.wake()
+
+
+def _is_restored_master(engine: ClusterEngine) -> bool:
+    """Return whether an operator has put files in place that can become the data of an ordinary shard."""
+    state, files = engine.state, engine.loaded_files
+    may_lead = state.myself.is_master or state.lender_id == state.myself.node_id
+    return files.is_copy and not files.is_leftover and may_lead and not state.rules.is_durable
 
 
 def leave_cluster(server: Server) -> None:

@@ -296,12 +296,13 @@ class Moves:
         if (entry := self.ledger.open.get(name)) is not None:
             self.follow(entry._replace(phase=Phase.SUCCESS if is_success else Phase.FAILED, message=message))
 
-    def files_loaded(self, may_delete: Callable[[], bool] = lambda: True) -> bool:
+    def files_loaded(self, may_delete: Callable[[], bool] = lambda: True, *, is_backup: bool = False) -> bool:
         """Note the end of the start's load, before slots and keys are compared. Return whether keys are outdated.
 
         ``may_delete`` is asked only if the files have keys of moved slots. Without its consent, these keys stay.
+        ``is_backup``: an operator restores this shard from the files, so the keys of finished moves stay in any case.
         """
-        self._old_files.files_loaded(may_delete)
+        self._old_files.files_loaded(may_delete, is_backup=is_backup)
         self._note_moves()
         return bool(self._old_files.slots)
 

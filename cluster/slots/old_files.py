@@ -4,6 +4,8 @@ Evidence    nodes.conf repeats which slots the ledger has released. If the ledge
             release, the files are older than the move, and their keys of these slots are outdated.
 Steps       Every node hides these keys. A master adds an entry RELEASED, which deletes them on its replicas too.
             A replica gets the true entry from its master's stream, or other data.
+Backups     A master keeps such keys if an operator has put the files in place. The target may be restored too, and
+            these keys are then the only copy. The start marks their slots as importing, as Redis does.
 Grants      nodes.conf also repeats each grant whose slots are given away, until its release. If the files lack it,
             their keys are hidden too, and a master adds the entry again. The target's answer then decides about them.
 Claims      A target with only snapshots has its claim in nodes.conf before a file has the keys. So nodes.conf repeats
@@ -61,12 +63,12 @@ class OldFiles:
             self.outdated or self.claims or owners.grants() or self._ctx.ledger.departed != owners.departed()
         )
 
-    def files_loaded(self, may_delete: Callable[[], bool]) -> None:
+    def files_loaded(self, may_delete: Callable[[], bool], *, is_backup: bool) -> None:
         """Compare the ledger of the loaded files with nodes.conf."""
         ctx = self._ctx
         missed = ctx.owners.departed() & ~ctx.ledger.departed
         slots = ctx.owners.claimed(missed) & ~ctx.owners.importing() if missed else 0
-        self.outdated = slots if slots and ctx.data.size_of(slots).keys else 0
+        self.outdated = slots if slots and not is_backup and ctx.data.size_of(slots).keys else 0
         entries = _parse_grants(ctx.owners.grants())
         self.claims = {entry.name: entry for entry in entries if not entry.is_export and self._lacks_keys(entry)}
         grants = (entry for entry in entries if entry.is_export and self._is_missed(entry))

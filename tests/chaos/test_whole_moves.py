@@ -308,7 +308,7 @@ def test_no_key_returns_from_the_old_snapshots_of_the_source_and_its_replica() -
 
 
 @pytest.mark.slow
-def test_a_backup_from_before_a_move_loses_keys_only_after_a_copy_is_saved() -> None:
+def test_a_backup_from_before_a_move_keeps_its_keys() -> None:
     with ClusterFixture(masters=2) as cluster:
         move = Move(cluster.calm())
         source = move.source
@@ -318,12 +318,13 @@ def test_a_backup_from_before_a_move_loses_keys_only_after_a_copy_is_saved() -> 
         backup = re.sub(rb"(?s)(?<=ctime\xc2).{4}", b"AAA;", dump.read_bytes()[:-8], count=1) + bytes(8)
         move.begin()
         move.wait_for(b"success", source)
-        for kept in (0, KEYS):  # The second start does not overwrite the copy of the first.
-            source.kill9()
-            dump.write_bytes(backup)
+        source.kill9()
+        dump.write_bytes(backup)
+        for _ in range(2):  # At the second start, the file is older than nodes.conf.
             source.start()
-            assert eventually(lambda: [source.call("DBSIZE")], ignore=NOT_YET) == [kept]
-            assert move.keys[0] in dump.with_name("replaced-dump.rdb").read_bytes()
+            assert eventually(lambda: [source.call("DBSIZE")], ignore=NOT_YET) == [KEYS]
+            assert b"[%d-<-" % move.slot in source.call("CLUSTER", "NODES")
+            source.kill9()
 
 
 def _assert_starts_without_keys(move: Move, node: Server, *order: str) -> None:

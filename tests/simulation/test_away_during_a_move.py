@@ -14,6 +14,8 @@ MOVED_KEY, MOVED_SLOT = "{b}deleted", 3300
 KEPT_KEY, KEPT_SLOT = "{f}kept", 3168
 GONE_MS = 2000
 """After this time, a master does not wait for a replica that is away."""
+BACKUP_MS = 3000
+"""A file that comes to its place this long after its save counts as a copy."""
 FILES: dict[str, Configuration] = {"snapshot": {"appendonly": False, "save": "3600 1"}, "aof": {"appendonly": True}}
 
 both_moves = pytest.mark.parametrize("how", ["key-by-key", "whole"])
@@ -87,6 +89,7 @@ def test_a_master_with_a_folder_from_before_the_move_keeps_its_other_keys(files:
 
 
 def test_a_master_that_takes_its_role_back_with_an_old_snapshot_drops_the_keys_of_a_whole_move() -> None:
+    """The file is so young that it does not look like a backup."""
     story = Story("snapshot", "whole")
     master, backup = story.master, story.master.disk.read(f"{DIR}/dump.rdb")
     story.move_away_and_delete()
@@ -98,13 +101,30 @@ def test_a_master_that_takes_its_role_back_with_an_old_snapshot_drops_the_keys_o
     story.check_return_of_slot(master)
 
 
-def test_masters_that_are_all_restored_from_before_a_move_key_by_key_keep_its_keys_for_fix() -> None:
-    story = Story("snapshot", "key-by-key", "2 2 1")
+@both_moves
+@both_files
+@pytest.mark.parametrize("part", ["data", "folder"])
+def test_a_cluster_that_is_restored_from_before_a_move_has_its_keys(files: str, how: str, part: str) -> None:
+    """With its old nodes.conf, the source has the slot again. Otherwise ``fix`` brings the keys to the target."""
+    story = Story(files, how)
+    perform(story.world, "send nodes SAVE; copy-folder nodes")
+    story.move_to(story.target)
+    perform(story.world, f"stop node3; stop nodes; wait {BACKUP_MS}; put-back nodes {part}; start nodes; wait 3000")
+
+    perform(story.world, "tool fix at:node0")
+
+    assert (story.master if part == "folder" else story.target).command("GET", MOVED_KEY) == b"old"
+
+
+@both_moves
+def test_masters_that_are_restored_in_turn_from_before_a_move_keep_its_keys_for_fix(how: str) -> None:
+    story = Story("snapshot", how, "2 2 1")
     source, target = story.master, story.target
     target.command("SET", "{c}own", "old")
     target.command("SAVE")
     backups = {node: node.disk.read(f"{DIR}/dump.rdb") for node in (source, target)}
     story.move_to(target)
+    story.world.run(BACKUP_MS)
 
     for node, slot in ((source, KEPT_SLOT), (target, MOVED_SLOT)):
         story.stop(node)

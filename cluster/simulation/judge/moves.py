@@ -5,7 +5,7 @@ Grant       The target has exactly the source's items, with their expiry times. 
 Claim       The master that takes the slots still has these items.
 Release     The source deletes its keys only after that claim. In an ordinary shard, each replica that has worked
             throughout the import has the items then, and the master's files promise them (files.py).
-Start       A node takes the keys of a whole move for those of a move key by key only if it cannot save a copy of them.
+Start       A node takes the keys of a whole move for those of a move key by key only if its files are a copy.
 """
 
 from __future__ import annotations
@@ -27,7 +27,6 @@ if TYPE_CHECKING:
     from cluster.simulation.world import World
 
 _OPENS_SLOT: Final = re.compile(r"I have keys for slot (\d+), but")
-_KEEPS_MOVED_KEYS: Final = "No copy of the replaced data"
 
 
 @attrs.define
@@ -193,10 +192,10 @@ class Moves(Rule):
 
     def on_log(self, node: Node, text: str) -> None:
         if node.is_starting and (found := _OPENS_SLOT.match(text)):
-            state, ledger = node.server.cluster, node.moves.engine.ledger
-            assert state is not None
+            state, engine, ledger = node.server.cluster, node.server.engine, node.moves.engine.ledger
+            assert state is not None and engine is not None
             of_whole_moves = ledger.slots_in() | state.departed & ~ledger.departed
-            if of_whole_moves >> int(found[1]) & 1 and not node.has_logged(_KEEPS_MOVED_KEYS):
+            if of_whole_moves >> int(found[1]) & 1 and not engine.loaded_files.is_copy:
                 self.world.fail(f"{node} takes the whole move of slot {found[1]} for one key by key")
 
 

@@ -264,10 +264,18 @@ FAULTS: Final = {
     ),
     "older-folder-at-once": _absence(
         "copy-folder {x}",
-        f"{_STOP}; put-back {{x}} folder|folder|data; start {{x}}; wait 2500; call-operator",
+        f"{_STOP}; put-back {{x}} folder; start {{x}}; wait 2500; call-operator",
         victim="any-ordinary-master",
         needs="files ordinary",
-        weight=2,
+        weight=1.3,
+    ),
+    # As in Redis, a master keeps the moved keys of a backup, and `fix` revives the deleted ones among them.
+    "older-data-at-once": _absence(
+        "send {x} SAVE; copy-folder {x}",
+        f"{_STOP}; put-back {{x}} data; start {{x}}; wait 2500; call-operator",
+        victim="any-ordinary-master",
+        needs="files ordinary !moving !move-keys !tool !lose-majority-after-reshard",
+        weight=0.7,
     ),
     "lost-data": Fault(f"{_STOP}; erase {{x}} data", "start {x}", gives="blow loses-files", needs="files"),
     # Lists of members, and shared records

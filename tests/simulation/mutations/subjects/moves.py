@@ -188,8 +188,8 @@ MUTATIONS = [
     Mutation(
         "move-trusts-old-snapshot",
         "cluster/node/cluster_mode.py",
-        "files_loaded(lambda: not is_copy or save_replaced_data(server))",
-        "files_loaded(lambda: False)",
+        "files_loaded(lambda: not is_copy or save_replaced_data(server),",
+        "files_loaded(lambda: False,",
         "deleted keys return when the source starts from its old snapshot",
         "moves-stories",
         20,
