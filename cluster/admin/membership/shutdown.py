@@ -39,6 +39,8 @@ _POLL_MS: Final = 50
 _OBSTACLE_POLL_MS: Final = 250
 _PAUSE_MS: Final = 30_000
 _CATCH_UP_MS: Final = 20_000
+_LATE_OBSTACLE_MS: Final = 5000
+"""The longest wait for an obstacle while writes are paused. With _CATCH_UP_MS, it must end before the pause does."""
 _EXIT_MS: Final = 10_000
 _SAVE_MS: Final = 24 * 3600 * 1000
 _STOPS_WRITES: Final = "stop-writes-on-bgsave-error"
@@ -85,7 +87,7 @@ def _shut_down(context: Context, view: ClusterView, accept: bool, wait_ms: int, 
         for stop, report in zip(stops, _wait_until_ready(context, view, nodes, wait_ms), strict=True):
             stop.report = report
         _bring_in_step(context, stops)
-        reports = [_report(view, node) for node in nodes]
+        reports = _reports_in_pause(context, view, nodes)
         if roles(reports) != roles([stop.report for stop in stops]):
             raise _refusal([Obstacle("roles or slots have just changed", "Run the command again.")])
         if found := obstacles(reports):
@@ -136,6 +138,19 @@ def _wait_until_ready(context: Context, view: ClusterView, nodes: Sequence[Clust
                 context.console.line(f"Waiting: {obstacle.text}")
         told.update(found)
         context.sleep_s(_OBSTACLE_POLL_MS / 1000)
+    return reports
+
+
+def _reports_in_pause(context: Context, view: ClusterView, nodes: Sequence[ClusterNode]) -> list[Report]:
+    """Return the reports after a short wait for obstacles that pass. The last writes can have begun a rewrite."""
+    reports: list[Report] = []
+
+    def is_decided() -> bool:
+        reports[:] = [_report(view, node) for node in nodes]
+        found = obstacles(reports)
+        return not (found and all(obstacle.may_pass for obstacle in found))
+
+    context.wait_until(is_decided, _LATE_OBSTACLE_MS, _POLL_MS)
     return reports
 
 

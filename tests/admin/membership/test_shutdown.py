@@ -119,6 +119,16 @@ def test_all_nodes_have_their_order_before_the_first_one_is_awaited(nodes: Stopp
     assert {process.settings[STOPS_WRITES] for process in nodes.processes} == {"yes"}
 
 
+def test_a_rewrite_that_begins_with_the_pause_is_awaited(nodes: Stoppable) -> None:
+    info, context = nodes.processes[4].info, nodes.person.context
+    sleep_s = context.sleep_s
+    nodes.on_pause = lambda: info.update(aof_rewrite_in_progress="1")
+    context.sleep_s = lambda seconds: (sleep_s(seconds), info.update(aof_rewrite_in_progress="0"))[0]
+
+    assert nodes.run()
+    assert info["aof_rewrite_in_progress"] == "0" and len(nodes.down) == 6
+
+
 def test_nothing_happens_without_consent(nodes: Stoppable) -> None:
     with pytest.raises(Aborted):
         nodes.run(accept=False)
@@ -138,6 +148,9 @@ OBSTACLES: dict[str, Callable[[Stoppable], object]] = {
     "overwrite each other's /0/dump.rdb": lambda n: n.processes[3].settings.update(dir="/0"),
     r"slots are open: \[7\]": _open_a_slot,
     "slots are open": lambda n: setattr(n, "on_pause", lambda: _open_a_slot(n)),
+    "10.0.0.2:7001 rewrites": lambda n: setattr(
+        n, "on_pause", lambda: n.processes[4].info.update(aof_rewrite_in_progress="1")
+    ),
     "as a whole.*--wait": lambda n: setattr(n.cluster.nodes[0], "whole_moves", [MOVE]),
     "10.0.0.3:7001 does not catch up": lambda n: n.processes[0].info.update(master_repl_offset="5"),
 }
