@@ -54,7 +54,8 @@ class Upkeep:
         """Keep the cluster down for clients. A durable shard can only begin on a master that serves."""
         stage, state = self.record.stage, self._ctx.state
         is_held = stage is Stage.REPLACED or (stage is not Stage.MEMBER and not self._own.must_begin)
-        self._own.shard.replication.state.is_founding = stage is Stage.FOUNDING
+        stream = self._own.shard.replication.state
+        stream.is_founding, stream.is_replaced = stage is Stage.FOUNDING, stage is Stage.REPLACED
         if is_held != state.is_held:
             state.is_held = is_held
             self._ctx.todo(SAVE_UPDATE)

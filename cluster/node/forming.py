@@ -58,6 +58,9 @@ class FormingAdapter:
             self.engine.reason = "this node cannot save its nodes.conf"
             return
         self.engine.tick()
+        replication = self._server.replication
+        if replication.state.is_replaced and replication.state.link_up:
+            replication.link_lost()  # The link has begun before a card has named this node as replaced.
         names, self.engine.calls.lookups = self.engine.calls.lookups, []
         for name in names:
             if name not in self._asked:

@@ -195,6 +195,8 @@ class Role:
         assert state.master_host is not None
         if (not state.master_host and not state.master_port) or now_ms < state.connects_after_ms:
             return
+        if state.is_replaced:
+            return  # It must keep its data. Its master would fork for each attempt, or count it for WAIT.
         if state.required_replid == "":
             return  # The durable shard's master is not known, and its answer would be refused.
         self._choose_place(now_ms)

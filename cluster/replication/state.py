@@ -154,6 +154,8 @@ class ReplicationState:
     """In a durable shard: the number of online replicas below which a full synchronisation begins without a delay."""
     is_founding: bool = False
     """True while a new cluster waits for its first copies. They begin without a delay too."""
+    is_replaced: bool = False
+    """True if an empty node has replaced this one in its cluster. It connects to no master then."""
     failed_command: bytes = b""
     """For a replica: the first command that failed on this data set. A durable shard does not accept that data set."""
     failed_snapshot: str = ""

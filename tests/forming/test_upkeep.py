@@ -65,6 +65,7 @@ def test_only_a_member_serves_and_a_master_whose_durable_shard_must_begin(
 
     assert node.state.is_held == is_held
     assert node.own.replication.state.is_founding == (stage is Stage.FOUNDING)
+    assert node.own.replication.state.is_replaced == (stage is Stage.REPLACED)
 
 
 def test_an_entry_is_heard_if_all_of_its_nodes_are(node: NodeHarness) -> None:

@@ -132,6 +132,30 @@ def test_a_master_without_a_copy_takes_its_slots_again_and_its_former_self_keeps
     perform(world, "expect-whole 0")
 
 
+@pytest.mark.parametrize("was_master", [True, False])
+def test_a_replaced_node_at_the_address_of_its_heir_keeps_its_keys_and_leaves_the_master_alone(
+    was_master: bool,
+) -> None:
+    """A former master hears of its successor in the pings for the heir. A former replica can continue the stream."""
+    world = formed(6, 1, appendonly="no", save="3600 1")
+    node = next(node for node in world.nodes if node.is_master == was_master)
+    data = data_of(node)
+    perform(world, f"send {node} SAVE; copy-folder {node}")
+    lose_disks(node)
+    perform(world, f"{WHOLE}; kill {node}; put-back {node}")
+    master = next(other for other in world.shard_of(node) if other is not node)
+
+    perform(world, f"start {node}; wait 1000")
+    attempts = master.command("INFO", "commandstats").split(b"cmdstat_psync:")[1].split(b",")[0]
+    perform(world, "writes on; wait 3000; writes off")
+
+    assert node.has_logged("an empty node has replaced this one")
+    assert data_of(node) == data != data_of(master)
+    assert b"cmdstat_psync:%b," % attempts in master.command("INFO", "commandstats")
+    assert not master.replication.feed.replicas
+    perform(world, f"take-advice; {WHOLE}")
+
+
 def test_a_plain_client_of_a_replica_waits_while_an_empty_node_has_the_address_of_the_master() -> None:
     world = formed(3, 2, cluster_plain_port=PLAIN_PORT)
     master, replica, _ = world.nodes
