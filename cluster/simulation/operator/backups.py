@@ -75,6 +75,7 @@ class Backup(Job):
         self._options, self._folder = options, ""
         self._moments: list[dict[Item, list[Value]]] = []
         self._changes: object = None
+        self._children: set[tuple[Node, int]] = set()
         self._saved: Content = {}
         """The ballast that the backup must have."""
         self._earlier: list[str] = []
@@ -86,9 +87,15 @@ class Backup(Job):
         return "backup", self.contact(), self._folder, *self._options
 
     def watch(self) -> None:
+        """Note each moment. If a node forks between two of them, its snapshot can have values of both."""
         if (changes := changes_in(self.world)) != self._changes:
-            self._changes = changes
-            self._moments.append({item: self._present_values(item) for item in self.world.clients.items})
+            children = {(node, pid) for node in self.world.nodes if node.is_running for pid in node.process.children}
+            has_forked = bool(children - self._children)
+            self._changes, self._children = changes, children
+            moment = {item: self._present_values(item) for item in self.world.clients.items}
+            if has_forked and self._moments:
+                self._moments.append({item: values + self._moments[-1][item] for item, values in moment.items()})
+            self._moments.append(moment)
 
     def _present_values(self, item: Item) -> list[Value]:
         """Return the item's value on its rightful master, and on others that take themselves for that."""
