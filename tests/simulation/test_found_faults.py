@@ -151,3 +151,14 @@ def test_a_full_disk_gets_the_name_of_a_nodes_conf_that_is_written_in_place() ->
     node.command("CLUSTER", "SAVECONFIG")
 
     assert "currentEpoch 1 " in node.synced_nodes_conf()
+
+
+def test_import_does_not_trust_a_durable_master_that_has_marked_its_successor_as_failed() -> None:
+    """The master takes a batch in a partition. Afterwards it answers the tool before it hears of the next term."""
+    steps = """
+        set appendonly no; set save "3 1"; cluster 3:on-request; clients strings groups; hurry 200; wait 200
+        ballast 24; backup; ballast 12; hurry 200; wait 300; name any-leader =m
+        meanwhile until-tool '*** Importing' 4000, until-step 1..8, wait 0..10, partition m, wait 1500..4000, mend
+        import 1 --replace
+    """
+    tell(Story(5, steps_in(steps)))

@@ -2,6 +2,8 @@
 
 Vanished replica  A master does not wait for a replica that has left it, and that replica may be its successor. So
                   writes count only when the master has as many replicas as before, or its cluster has given them up.
+No majority       A durable master that is cut off marks its replicas as failed, while they elect a successor. So its
+                  word about them counts only while it serves.
 Promoted replica  A replica that continues the master's history as a master has replaced it.
 Lone master       A master without replicas may have been replaced before the tool began. Its Sentinels must name it.
 """
@@ -15,8 +17,9 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
 from cluster.admin.address import Address, parse_port
-from cluster.admin.connection import read_info
+from cluster.admin.connection import info_fields, read_info
 from cluster.admin.errors import ConnectionLost, NodeError, Refused
+from cluster.admin.nodes.durable_shards import lacks_majority
 from cluster.admin.nodes.plain_shards import has_plain_port
 
 if TYPE_CHECKING:
@@ -55,10 +58,12 @@ class Succession:
         self._linked[master] = max(self._linked[master], len(listed))
 
     def is_replaced(self, master: Address, info: Mapping[str, str]) -> bool:
-        """Return whether a cluster's master says that one of its replicas has slots. Drop the failed replicas."""
+        """Return whether a cluster's master has stepped down, or names a replica with slots. Drop failed replicas."""
         router, replicas = self._router, self._replicas[master]
         if not router.is_cluster or len(followers(info)) >= max(len(replicas), self._linked[master]):
             return False
+        if self._has_stepped_down(master):
+            return True
         router.refresh(master)
         has_successor = any(router.rows[address].slot_ranges for address in replicas & router.rows.keys())
         self._replicas[master] = self._in_cluster(master)
@@ -80,6 +85,12 @@ class Succession:
         if not (online or router.is_cluster or has_plain_port(router.contact_info)):
             self._require_word_of_sentinels()
         return ""
+
+    def _has_stepped_down(self, master: Address) -> bool:
+        link = self._router.link(master)
+        link.send("CLUSTER", "INFO")
+        reply = link.receive()
+        return isinstance(reply, bytes) and lacks_majority(info_fields(reply.decode("utf-8", "replace")))
 
     def _in_cluster(self, master: Address) -> set[Address]:
         """Return the replicas of a master that have not failed. A sole master with slots may only suspect them."""
