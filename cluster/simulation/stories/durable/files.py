@@ -26,6 +26,9 @@ _STORAGE: Final = (
     """# A member that has failed a command acknowledges nothing until it has a full copy.
     cut node0 node2; writes off; wait 100; misspell node1 APPEND; writes on; hurry 500
     expect-log node1 'has failed here' 500; expect-commits node0 2500; cut-power node0; mend; wait 1000""",
+    """# A member that has failed a command disconnects its own replica, which would seem to be in step.
+    follow node1; wait 300; writes off; wait 100; misspell node1 APPEND; writes on; hurry 500
+    expect-log node1 'has failed here' 500; unfollow follower""",
 )
 _FILES: Final = (
     f"""# A member whose files are older than its last shutdown is no witness.
