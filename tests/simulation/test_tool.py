@@ -5,6 +5,8 @@ from __future__ import annotations
 import pytest
 
 from cluster.admin.backups.series import Series
+from cluster.admin.errors import Refused
+from cluster.admin.loading import restore_plan
 from cluster.admin.loading.key_loader import KeyLoader
 from cluster.admin.loading.key_router import KeyRouter
 from cluster.admin.membership import removal
@@ -52,6 +54,30 @@ def test_a_restore_that_keeps_younger_keys_is_found(monkeypatch: pytest.MonkeyPa
 
     with pytest.raises(AssertionError, match="keys are lost or too many"):
         statuses(f"{ONE_SERVER}; backup; ballast 2; restore --replace")
+
+
+def test_a_needless_refusal_of_a_plain_restore_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(*_arguments: object) -> None:
+        raise Refused(restore_plan.UNCHANGED)
+
+    world = World(1)
+    perform(world, f"{ONE_SERVER}; backup; writes off; flush masters")
+    monkeypatch.setattr(restore_plan, "_require_no_foreign_keys", refuse)
+
+    with pytest.raises(AssertionError, match="the tool fails without a fault"):
+        perform(world, "restore")
+
+
+def test_a_backup_whose_libraries_do_not_come_back_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.admin.loading.restore.load_libraries", lambda *_: None)
+
+    with pytest.raises(AssertionError, match=r"the backup lacks b.#!lua"):
+        statuses(f"{ONE_SERVER}; load-library masters 1; backup")
+
+
+def test_a_backup_without_a_user_is_found() -> None:
+    with pytest.raises(AssertionError, match=r"the backup lacks b.user default"):
+        statuses(f"{ONE_SERVER}; backup --no-users")
 
 
 def test_a_restore_that_overwrites_present_keys_is_found(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,6 +6,8 @@ import fnmatch
 from collections.abc import Iterator
 from typing import Final
 
+from cluster.acl.file import users_text
+from cluster.admin.backups.manifest import USERS_NAME
 from cluster.admin.loading.restore_plan import UNCHANGED
 from cluster.simulation.clients.items import Item, Value
 from cluster.simulation.judge.texts import short
@@ -64,8 +66,17 @@ def _servers_with(world: World, folder: str, count: int) -> list[Outsider]:
     return servers
 
 
+def _definitions(node: Node, users: bytes | None = None) -> set[bytes]:
+    """Return the code of each library of a server, and the rules of each of its users or of those in ``users``."""
+    text = users_text(node.server.acl.users()) if users is None else users
+    return {*node.server.scripting.functions.sources(), *text.splitlines()}
+
+
 class Backup(Job):
-    """``backup``. The folder must outlast a power cut, and must hold one moment of the run."""
+    """``backup``. The folder must outlast a power cut, and must hold one moment of the run.
+
+    It has each library and user that all masters have had before and after the run, and none that no node has had.
+    """
 
     busy_ms, pause_ms_max = 100, 20
     """Clients write very often, so that snapshots of different moments show."""
@@ -79,11 +90,16 @@ class Backup(Job):
         self._saved: Content = {}
         """The ballast that the backup must have."""
         self._earlier: list[str] = []
+        self._seen: list[tuple[bool, set[bytes]]] = []
+        """The libraries and users of each node before and after the run, and whether that node was a master."""
+
+    def _look_at_definitions(self) -> list[tuple[bool, set[bytes]]]:
+        return [(node.is_master, _definitions(node)) for node in self.world.present if node.is_ready]
 
     def words(self) -> Words:
         self._folder = SERIES if "--keep" in self._options else f"/backup-{self.world.now_ms}"
         self._moments, self._changes = [], None
-        self._earlier = _series(self.world)
+        self._earlier, self._seen = _series(self.world), self._look_at_definitions()
         return "backup", self.contact(), self._folder, *self._options
 
     def watch(self) -> None:
@@ -110,7 +126,7 @@ class Backup(Job):
 
     def ended(self, *, has_succeeded: bool) -> None:
         world, disk = self.world, self.tool.disk
-        may_prune = self._options and (has_succeeded or self.tool.status != 1)
+        may_prune = "--keep" in self._options and (has_succeeded or self.tool.status != 1)
         keep = int(self._options[-1]) if may_prune else len(self._earlier) + 1
         if gone := [folder for folder in self._earlier[::-1][: keep - 1] if not _exists(world, folder)]:
             world.fail(f"backup has deleted {gone}, which too few newer backups replace")
@@ -118,6 +134,7 @@ class Backup(Job):
             if self.tool.status == 1 and _exists(world, self._folder) and not self.tool.has_printed("not all users"):
                 world.fail(f"backup has failed, and has left {self._folder}")
             return
+        self._seen = self._seen + self._look_at_definitions() if self.is_undisturbed() else []
         disk.lose_power()
         if self._folder == SERIES:
             self._folder = max(_series(world), default=SERIES)
@@ -130,12 +147,20 @@ class Backup(Job):
         super().carry_out()
         (server,) = _servers_with(self.world, self._folder, 1)
         content = content_of(self.world, [server])
+        self._check_definitions(_definitions(server, self.tool.disk.read(f"{self._folder}/{USERS_NAME}") or b""))
         server.kill()
         if misfit := min((self._misfits(content, moment) for moment in self._moments), key=len):
             self.world.fail(f"the backup holds no moment of its run. At the nearest one, {misfit[0]}")
         if wrong := differences(self._saved, content):
             self.world.fail(f"the backup has other ballast than the masters: {wrong[:3]}")
         self.tool.last_backup = self._folder, content
+
+    def _check_definitions(self, saved: set[bytes]) -> None:
+        if masters := [found for is_master, found in self._seen if is_master]:
+            if lacking := set.intersection(*masters) - saved:
+                self.world.fail(f"the backup lacks {short(min(lacking))}, which all masters have")
+            if extra := saved.difference(*(found for _, found in self._seen)):
+                self.world.fail(f"the backup has {short(min(extra))}, which no node has")
 
     def _misfits(self, content: Content, moment: dict[Item, list[Value]]) -> list[str]:
         return [
@@ -162,8 +187,15 @@ class Restore(Load):
     def __init__(self, world: World, path: str, content: Content, options: Words) -> None:
         super().__init__(world, content, str(options[0]) if options else "--replace")
         self._path, self._options = path, options
+        self._has_other_keys = False
+        """True if the run has begun beside a key that the backup lacks, or has with another value."""
 
     def words(self) -> Words:
+        self._has_other_keys = any(
+            own not in (None, saved)
+            for item, value in values_in(self.world, list(self.content)).items()
+            for own, saved in zip(keys_of(item, value), keys_of(item, self.content[item]), strict=True)
+        )
         self.begin()
         return "restore", self.contact(), self._path, *self._options
 
@@ -180,7 +212,8 @@ class Restore(Load):
 
     def is_rightly_refused(self) -> bool:
         is_empty = all(value is None or may_vanish(self.world, value) for value in self.content.values())
-        has_reason = not self._options or is_empty or self.tool.has_printed("maxmemory")
+        has_conflict = self._has_other_keys or self.tool.has_printed("has other code in the function library")
+        has_reason = (has_conflict and not self._options) or is_empty or self.tool.has_printed("maxmemory")
         return has_reason and self.tool.has_printed(UNCHANGED)
 
 
