@@ -2,6 +2,7 @@
 
 Invariants  At most the replica with the smallest node id, among those of the masters with the most working replicas,
             moves; its old master keeps more than cluster-migration-barrier minus one.
+            Unlike in Redis, a replica leaves only a master that answers, and only while it does not shut down itself.
 Spec        Redis Cluster specification, "Replica migration"; Redis 7.0.15, clusterHandleSlaveMigration() and the part
             of clusterCron() that looks for orphaned masters.
 """
@@ -12,7 +13,9 @@ from typing import Final
 
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE_UPDATE, Context
+from cluster.gossip.failure_detector import is_answering
 from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags
+from cluster.gossip.outgoing import ping_unless_pending
 from cluster.gossip.slot_config import set_my_master
 
 MIGRATION_DELAY_MS: Final = 5000
@@ -64,7 +67,13 @@ def _migrate_if_my_turn(ctx: Context, my_master: Node, most: int) -> None:
             node.orphaned_since_ms = 0
         if working == most:
             candidate = min(candidate, *node.replicas, key=lambda replica: replica.node_id)
-    if target is not None and candidate is myself and ctx.age_ms(target.orphaned_since_ms) > MIGRATION_DELAY_MS:
+    if target is None or candidate is not myself or ctx.age_ms(target.orphaned_since_ms) <= MIGRATION_DELAY_MS:
+        return
+    if my_master.data_received_ms < target.orphaned_since_ms + MIGRATION_DELAY_MS or not is_answering(ctx, my_master):
+        ping_unless_pending(
+            ctx, my_master
+        )  # If the master is dead, this replica may have the only copy of some writes.
+    else:
         ctx.log(LogLevel.WARNING, f"Migrating to orphaned master {target.node_id}")
         set_my_master(ctx, target)
         # Redis saves this with the next change. After a restart before that, the replica would be in its old shard.

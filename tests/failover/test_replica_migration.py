@@ -100,6 +100,19 @@ def test_a_node_that_shuts_down_stays_in_its_shard() -> None:
     assert bench.my_master is bench.poor
 
 
+def test_a_replica_stays_while_its_master_is_silent() -> None:
+    bench = Scene()
+    bench.wait(DELAY_MS - 100)
+    others = [node for node in bench.state.nodes.values() if node not in (bench.myself, bench.lost, bench.rich)]
+
+    bench.ticks(500, answering=others)
+    assert bench.my_master is bench.rich
+
+    bench.answer(bench.rich)
+    bench.wait(300)
+    assert bench.my_master is bench.poor
+
+
 def test_migration_can_be_turned_off() -> None:
     bench = Scene(cluster_allow_replica_migration=False)
 
