@@ -28,6 +28,7 @@ from urllib.parse import quote, unquote
 from cluster.slots.ledger import Entry, Phase, format_entry, parse_entry
 from cluster.slots.move_context import MoveContext
 from cluster.slots.move_effects import Log, Record
+from cluster.slots.ranges import bits_to_ranges
 
 
 class OldFiles:
@@ -75,6 +76,9 @@ class OldFiles:
         self.grants = [entry for entry in grants if ctx.data.size_of(entry.slots).keys]
         if self.slots and not may_delete():
             self.outdated, self.grants = 0, []
+        for claim in self.claims.values():
+            if lacking := claim.slots & ctx.owners.mine():
+                ctx.effects.append(Log("warning", _wait_notice(lacking, claim.peer.node_id)))
         self._has_files = True
 
     def advance(self, imports: Iterable[Entry], *, may_record: bool) -> None:
@@ -131,6 +135,16 @@ class OldFiles:
     def _add(self, entry: Entry, text: str) -> None:
         self._ctx.ledger.put(entry)
         self._ctx.effects += [Record(entry), Log("warning", f"My data files are older than a slot migration. {text}")]
+
+
+def _wait_notice(slots: int, source_id: str) -> str:
+    """Return the line for the log. No report lists the move, so only this line explains why requests wait."""
+    ranges = bits_to_ranges(slots)
+    names = " ".join(map(str, ranges[:8])) + (" ..." if len(ranges) > 8 else "")
+    return (
+        f"My data files lack the keys of the slots {names}, which came from {source_id}. Requests for these slots wait "
+        "until that node's shard takes them back. If that shard is gone for good, send CLUSTER FORGET for its nodes."
+    )
 
 
 def _parse_grants(word: str) -> list[Entry]:

@@ -7,7 +7,7 @@ from urllib.parse import quote
 import pytest
 
 from cluster.slots.ledger import ENDED_MAX, Entry, Ledger, Phase, format_entry
-from cluster.slots.move_effects import UNKNOWN, Restrict
+from cluster.slots.move_effects import UNKNOWN, Log, Restrict
 from tests.slots.move_bench import DOUBT_MS, NAME, PEER, SLOTS, Bench
 
 
@@ -129,6 +129,15 @@ def test_such_a_target_serves_nothing_if_the_link_ends_before_its_answer() -> No
     bench.lose_link()
     bench.delete_keys()
     assert (bench.owners.own, bench.engine.restriction.closed) == (SLOTS, SLOTS)
+
+
+@pytest.mark.parametrize(("phases", "count"), [((), 1), ((Phase.SUCCESS,), 0)])
+def test_such_a_target_logs_why_requests_wait(phases: tuple[Phase, ...], count: int) -> None:
+    bench = Bench(SLOTS, *phases)
+    bench.owners.recorded_grants = quote(format_entry(Entry(NAME, False, Phase.COMPLETE, SLOTS, PEER, 0)))
+    bench.engine.files_loaded()
+    lines = [str(effect) for now_ms in (1, 2) for effect in bench.engine.advance(now_ms) if isinstance(effect, Log)]
+    assert sum(PEER.node_id in line and "CLUSTER FORGET" in line for line in lines) == count
 
 
 def test_such_a_target_waits_as_long_as_the_source_cannot_ask() -> None:
