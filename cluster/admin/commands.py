@@ -38,7 +38,7 @@ def _waits_for_loads(runner: _Runner) -> _Runner:
     """Let a command that gives orders wait for each node that loads its data. It would otherwise stop halfway."""
 
     def run(context: Context, arguments: argparse.Namespace) -> bool:
-        context.waits_for_loads = True
+        context.waits_for_loads = not getattr(arguments, "simulate", False)  # A dry run gives no order.
         return runner(context, arguments)
 
     return run

@@ -85,6 +85,14 @@ def test_a_command_waits_for_a_node_that_loads(words: str) -> None:
     after(f"{LOADING}; tool {words}; expect-status 0 'is loading its data. Waiting'")
 
 
+@pytest.mark.parametrize("words", ["check at:node0", "info at:node0", "rebalance at:node0 --simulate"])
+def test_a_command_that_only_reports_does_not_wait_for_a_node_that_loads(words: str) -> None:
+    world = after(f"{LOADING}; tool {words}")
+
+    assert world.tool.has_printed("LOADING")
+    assert not world.tool.has_printed("Waiting up to")
+
+
 def test_add_node_waits_for_a_node_that_begins_to_load_during_the_join() -> None:
     load = "meanwhile until-tool 'Send CLUSTER MEET', new-history node0"
 

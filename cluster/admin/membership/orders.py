@@ -1,4 +1,4 @@
-"""The orders that a second run of a command repeats."""
+"""CLUSTER FORGET in a form that a second run of a command can repeat."""
 
 from __future__ import annotations
 

@@ -44,8 +44,8 @@ def delete_node(context: Context, contact: Address, name: str, moving: MoveOptio
     rows = [row for member in members.values() for row in read_nodes(member.link) if not row.is_in_handshake]
     node_id = _id_of(name, members, rows)
     node = members.pop(node_id, None)
-    if node_id in view.loading_ids:  # As a silent node it would be forgotten, and would stay a replica.
-        raise Refused(f"[ERR] Node {name} loads its data.", hint="Try again after the load, or stop the node first.")
+    if node_id in view.loading_ids:  # The wait is over. As a silent node it would be forgotten, and stay a replica.
+        raise Refused(f"[ERR] Node {name} still loads its data.", hint="Try again after the load, or stop the node.")
     if node is not None and node.slots:
         console.hint("With --move-slots, the other masters get its slots first.")
         raise Refused(f"[ERR] Node {node.address} is not empty! Reshard data away and try again.")
