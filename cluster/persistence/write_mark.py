@@ -3,7 +3,8 @@
 Role        A master that starts without keys lets a replica with keys take over. That is wrong if the keys were deleted
             or have expired, because a stale replica would bring them back. Only the file can tell the two cases apart.
 Format      A snapshot has the aux field WRITTEN_FIELD, with the offset of the replication stream. An append-only file
-            without a snapshot begins with the annotation WRITTEN_ANNOTATION. Redis and older releases skip both.
+            without a snapshot begins with WRITTEN_ANNOTATION, and OFFSET_ANNOTATION with that offset. Redis and older
+            releases skip all three.
 Invariants  A server that has never had a key, a write or a marked file writes no mark. So a master that has lost its
             files still counts as such after it has saved its empty data set.
 """
@@ -20,6 +21,7 @@ from cluster.persistence.rdb_reader import LoadCounts
 
 WRITTEN_FIELD: Final = b"hashslot-written"
 WRITTEN_ANNOTATION: Final = b"#hashslot-written\r\n"
+OFFSET_ANNOTATION: Final = b"#hashslot-offset:"
 _OFFSET_DIGITS_MAX: Final = 18
 
 

@@ -162,3 +162,14 @@ def test_import_does_not_trust_a_durable_master_that_has_marked_its_successor_as
         import 1 --replace
     """
     tell(Story(5, steps_in(steps)))
+
+
+@pytest.mark.parametrize("preamble", ["yes", "no"])
+def test_flushed_keys_stay_deleted_if_a_power_cut_follows_the_rewrite(preamble: str) -> None:
+    """Only the new base of the append-only file shows that the master is further than its replica."""
+    steps = f"""
+        set aof-use-rdb-preamble {preamble}; set appendfsync everysec; cluster 2 2; clients strings; hurry 200; wait 200
+        lock-out node2; writes off; flush node0; send node0 BGREWRITEAOF; wait 20; until node0 no-child
+        cut-power node0; start node0; wait 300; let-in node2; wait 2500; expect node0 master; writes on
+    """
+    tell(Story(1, steps_in(steps)))

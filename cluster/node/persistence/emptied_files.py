@@ -7,25 +7,31 @@ See cluster/persistence/write_mark.py for the mark in the files.
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Final
 
 from cluster.machine import MACHINE
-from cluster.persistence.write_mark import WRITTEN_ANNOTATION
+from cluster.persistence.write_mark import OFFSET_ANNOTATION, WRITTEN_ANNOTATION
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
 
-_HEAD_BYTES: Final = 64
-"""The annotation follows at most a timestamp."""
+_HEAD_BYTES: Final = 96
+"""The annotations follow at most a timestamp."""
+_OFFSET: Final = re.compile(re.escape(WRITTEN_ANNOTATION + OFFSET_ANNOTATION) + rb"(\d{1,18})\r\n")
 
 
 def note_load(server: Server) -> None:
     """Take the mark of an append-only file, and the offset of emptied files, at the end of the start's load."""
     mark, state, cluster = server.saving.saver.write_mark, server.replication.state, server.cluster
     if server.aof_adapter.has_loaded_aof:
-        mark.is_set |= _has_commands(server) or _has_annotation(server) or any(map(len, server.keyspace.databases))
+        head = _head_of_base(server)
+        mark.is_set |= _has_commands(server) or WRITTEN_ANNOTATION in head or any(map(len, server.keyspace.databases))
+        # A power cut after a rewrite can lose the record. The base has the offset of a file without later commands.
+        annotated = _OFFSET.search(head)
+        of_base = 0 if _has_commands(server) else int(annotated[1]) if annotated else mark.loaded_offset
         # Offsets begin at 0 after each start with keys, so a stale replica can be furthest in an earlier history.
-        mark.loaded_offset = max((span.reach for span in state.ancestors), default=0)
+        mark.loaded_offset = max([of_base, *(span.reach for span in state.ancestors)])
     is_master = not state.is_replica if cluster is None else cluster.myself.is_master and cluster.rules.can_lose_data
     if is_master and was_emptied(server) and server.replication.feed.backlog is None:
         # The stream goes on from there, under a new id. From 0, a stale replica would seem to be ahead.
@@ -55,12 +61,12 @@ def _has_commands(server: Server) -> bool:
     return any(folder.size(file.name) for file in folder.manifest.incrs)
 
 
-def _has_annotation(server: Server) -> bool:
+def _head_of_base(server: Server) -> bytes:
     folder = server.aof.folder
     if folder.manifest.base is None:
-        return False
+        return b""
     try:
         with MACHINE.files.open_file(folder.path(folder.manifest.base.name), "rb") as file:
-            return WRITTEN_ANNOTATION in file.read(_HEAD_BYTES)
+            return file.read(_HEAD_BYTES)
     except OSError:
-        return False
+        return b""
