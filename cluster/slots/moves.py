@@ -61,6 +61,11 @@ class Moves:
         return self._ctx.ledger
 
     @property
+    def unfilled(self) -> int:
+        """The slots that the shard has claimed, and whose keys a restart has lost. Their source has the keys."""
+        return self._old_files.unfilled
+
+    @property
     def is_busy(self) -> bool:
         """True while :meth:`advance` has work."""
         ctx = self._ctx

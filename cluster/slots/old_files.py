@@ -54,7 +54,8 @@ class OldFiles:
     @property
     def unfilled(self) -> int:
         """The slots that the shard has claimed, and whose keys the files lack."""
-        return reduce(or_, [entry.slots for entry in self.claims.values()], 0) & self._ctx.owners.mine()
+        claimed = reduce(or_, [entry.slots for entry in self.claims.values()], 0)
+        return claimed and claimed & self._ctx.owners.mine()
 
     @property
     def has_work(self) -> bool:

@@ -77,6 +77,8 @@ def test_a_target_that_has_lost_the_keys_of_its_claim_does_not_pass_the_slots_on
     assert target.claims(0)
 
     assert not target.order("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", third.node_id)
+    assert not target.order("CLUSTER", "SETSLOT", 0, "MIGRATING", third.node_id)
+    assert not target.order("CLUSTER", "SETSLOT", 0, "NODE", third.node_id)
 
     perform(world, "heal; expect-moved")
     assert world.clients.items[0].value_on(target).startswith(b"<1>")
