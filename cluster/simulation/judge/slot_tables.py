@@ -2,6 +2,7 @@
 
 Epochs      A node takes a slot from its rightful master (owners.py) only for a greater config epoch.
             A replica that lags repeats the earlier moves of its own master, as its stream has them.
+            A successor carries out the grant that its master has recorded, also if that master has ended before.
 Successors  A slot has an owner also while the node has heard only the former master, and not yet its successor.
 At rest     The masters have different config epochs.
 """
@@ -14,12 +15,19 @@ from cluster.gossip import nodes
 from cluster.simulation.calm import place_of
 from cluster.simulation.judge.rule import Rule
 from cluster.simulation.machines.node import Node
+from cluster.slots.exports import Export, State
 
 if TYPE_CHECKING:
     from cluster.simulation.world import World
 
 Record: TypeAlias = nodes.Node
 """A node's record of another node, or of itself."""
+
+
+def _carries_out_grant(node: Node, slot: int) -> bool:
+    """Return whether a new master has taken up an export of the slot from the grant in its ledger."""
+    jobs = node.moves.engine.jobs.values()
+    return any(isinstance(job, Export) and job.state is State.RESUMING and job.entry.slots >> slot & 1 for job in jobs)
 
 
 class SlotTables(Rule):
@@ -55,6 +63,8 @@ class SlotTables(Rule):
     def _check_change(self, node: Node, slot: int, former: Record, owner: Record | None) -> None:
         myself = node.state.myself
         if former is myself.master and place_of(node) != place_of(node.master) and owner is not None:
+            return
+        if owner is not None and former is not myself and _carries_out_grant(node, slot):
             return
         if owner is None:
             if former.master is not None and former.master is not myself and self._keeps(former.master, slot):
