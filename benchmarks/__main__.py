@@ -1,4 +1,4 @@
-"""Measure Hashslot and redis-server, and write benchmarks/*.json, benchmarks/RESULTS.md and the figures of README.md.
+"""Measure Hashslot and redis-server, and write benchmarks/results/, benchmarks/RESULTS.md and the figures of README.md.
 
 A complete run takes about 50 minutes on two cores. --quick makes a tenth of the requests, and writes nothing.
 `lost-machine` needs root, `ip` and `etcd`. Without them, a complete run leaves it out and says so.

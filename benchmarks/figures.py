@@ -11,6 +11,8 @@ from typing import Final
 import attrs
 
 FOLDER: Final = Path(__file__).parent
+RESULTS: Final = FOLDER / "results"
+"""The folder with a JSON file for each section, and with the chart."""
 Progress = Callable[[str], None]
 Samples = Sequence[float]
 """The results of all repetitions of a measurement."""
@@ -50,24 +52,24 @@ def medians(ours: Samples, real: Samples) -> str:
 def save(name: str, section: Section, conditions: Mapping[str, object]) -> None:
     """Write a section to its file, with the machine and the versions."""
     text = json.dumps({**attrs.asdict(section), **conditions}, indent=1, ensure_ascii=False)
-    (FOLDER / f"{name}.json").write_text(text + "\n")
+    (RESULTS / f"{name}.json").write_text(text + "\n")
 
 
 def saved(name: str) -> Section:
     """Read a section from its file."""
-    found = json.loads((FOLDER / f"{name}.json").read_text())
+    found = json.loads((RESULTS / f"{name}.json").read_text())
     rows = [Row(**row) for row in found["rows"]]
     return Section(found["command"], found["unit"], rows, found["remark"])
 
 
 def saved_machine(name: str) -> str:
     """Return the machine, the system and the Python with which a section was measured."""
-    return "{machine}, {system}, Python {python}".format_map(json.loads((FOLDER / f"{name}.json").read_text()))
+    return "{machine}, {system}, Python {python}".format_map(json.loads((RESULTS / f"{name}.json").read_text()))
 
 
 def is_saved(name: str, row_name: str) -> bool:
     """Return whether a row was measured."""
-    return (FOLDER / f"{name}.json").exists() and any(row.name == row_name for row in saved(name).rows)
+    return (RESULTS / f"{name}.json").exists() and any(row.name == row_name for row in saved(name).rows)
 
 
 def saved_row(name: str, row_name: str) -> tuple[Section, Row]:

@@ -11,7 +11,7 @@ from typing import Final
 
 from benchmarks import many_nodes
 from benchmarks.chart import chart
-from benchmarks.figures import FOLDER, Row, Samples, Section, is_saved, ratio, saved, saved_machine, saved_row
+from benchmarks.figures import FOLDER, RESULTS, Row, Samples, Section, is_saved, ratio, saved, saved_machine, saved_row
 from tests.support.servers import OurNode
 
 COMPOUND: Final = "transactions, scripts, queues and PUBLISH"
@@ -119,7 +119,7 @@ This page compares Hashslot's speed and memory with those of the real servers. E
 by the real server's, from one run. For a rate (/s) more is better, and for all other figures less is better.
 Where a row names another comparison, such as Valkey, the column "redis-server" has that figure.
 
-![Hashslot's time and memory as multiples of the real server's; the tables below have the figures](results.svg)
+![Hashslot's time and memory as multiples of the real server's; the tables below have the figures](results/results.svg)
 """
 COLUMNS: Final = "| | Hashslot | redis-server | ratio | measured with |\n|---|---|---|---|---|\n"
 METHOD: Final = """
@@ -127,7 +127,7 @@ METHOD: Final = """
 
 `make bench` measures Hashslot's compiled build and redis-server 7.0.15 in turn, on one machine with the same settings,
 and writes this page. Each figure is the median of its repetitions. Clients and servers share two cores.
-`HASHSLOT_PACKAGE=build/compiled python -m benchmarks NAME` repeats one part, and writes `NAME.json`.
+`HASHSLOT_PACKAGE=build/compiled python -m benchmarks NAME` repeats one part, and writes `results/NAME.json`.
 
 Means are geometric. In the everyday cases and those for each command, all servers get the same requests, and only
 the server's processor time counts. Each such case is compared with the best of Redis 7.0, Redis 8.8 and Valkey 9.1.
@@ -140,7 +140,7 @@ Sentinels and of etcd repeat a request after 0.2 s. Sentinel with its default ru
 One more client is unplugged with the master, and goes on writing there. Each acknowledged write is looked up
 afterwards, and the lost ones of all runs are added up. A load above 2 means that other work kept both cores busy.
 
-The JSON files in this folder list the repetitions, further measurements, and the date of each.
+The JSON files in `results/` list the repetitions, further measurements, and the date of each.
 
 ## Machines
 
@@ -159,7 +159,7 @@ def results() -> str:
                 cells = [text.format_map(row.notes), *_cells(row, section.unit), section.command]
                 parts.append(f"| {' | '.join(cells)} |\n")
                 names.append(name)
-    if (FOLDER / "many-nodes.json").exists():
+    if (RESULTS / "many-nodes.json").exists():
         parts.append(many_nodes.page(saved("many-nodes")))
         names.append("many-nodes")
     return "".join([*parts, METHOD, *_machines(names)])
@@ -219,5 +219,5 @@ def conditions(build: str, when: str) -> dict[str, object]:
 
 def write_results() -> None:
     """Write RESULTS.md and its chart."""
-    (FOLDER / "results.svg").write_text(chart())
+    (RESULTS / "results.svg").write_text(chart())
     (FOLDER / "RESULTS.md").write_text(results())

@@ -1,4 +1,4 @@
-"""Tests that README.md and benchmarks/RESULTS.md show the figures of benchmarks/*.json."""
+"""Tests that README.md and benchmarks/RESULTS.md show the figures of benchmarks/results/."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from benchmarks import headlines, report
 from benchmarks.chart import chart
 from benchmarks.command_cases import COMMAND_CASES
 from benchmarks.everyday_cases import CASES
-from benchmarks.figures import FOLDER, ratio, saved, saved_row
+from benchmarks.figures import FOLDER, RESULTS, ratio, saved, saved_row
 from cluster.dialects.table import REDIS_7_0
 from cluster.sessions.records import LENT_BY_REDIS_8_8
 from cluster.sessions.registry import load_command_table, module_commands
@@ -25,7 +25,7 @@ def test_the_readme_shows_the_saved_figures() -> None:
 
 def test_the_results_show_the_saved_figures() -> None:
     assert (FOLDER / "RESULTS.md").read_text() == report.results(), ADVICE
-    assert (FOLDER / "results.svg").read_text() == chart(), ADVICE
+    assert (RESULTS / "results.svg").read_text() == chart(), ADVICE
 
 
 def test_the_everyday_figures_are_of_the_present_cases() -> None:
