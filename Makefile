@@ -1,7 +1,6 @@
 # One command for each chore; every one does the set-up it needs. `make` alone lists them.
 
-PYTHON ?= $(shell for name in python3.11 python3.12 python3.13 python3.14 python3; do \
-	$$name -c "" 2>/dev/null && command -v $$name && break; done)
+PYTHON ?= $(shell .ci/find-python)
 VENV := .venv
 BIN := $(VENV)/bin
 # Test processes at once. With auto, tests/support/tiers.py chooses by the number of cores.
