@@ -79,7 +79,7 @@ def main() -> int:
             failed.append(name)
             continue
         progress_for(name)(f"took {time.monotonic() - began:.0f} s")
-        print("", name, section.command, section.remark, "", *report.table(section), sep="\n", flush=True)
+        print("", name, section.command, section.remark, "", *report.table(section, "peer"), sep="\n", flush=True)
         if not options.quick:
             save(name, section, report.conditions(build, datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%d")))
             write_pages()

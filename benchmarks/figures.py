@@ -20,7 +20,7 @@ Samples = Sequence[float]
 
 @attrs.frozen
 class Row:
-    """One measurement. ``real`` is None if redis-server has no such figure."""
+    """One measurement. ``real`` has the peer's figures, or is None if the row has no peer."""
 
     name: str
     ours: Samples
@@ -40,7 +40,7 @@ class Section:
 
 
 def ratio(row: Row) -> float | None:
-    """Return our median as a share of redis-server's."""
+    """Return our median as a share of the peer's."""
     return statistics.median(row.ours) / statistics.median(row.real) if row.real and row.ours else None
 
 

@@ -35,15 +35,15 @@ SHOWN: Final = {
         ("wait for a `GET`, the slowest of 100 requests", "latency", "GET, -c 50, p99"),
         ("a script with 200,000 calls", "scripts", "read and write strings"),
         ("processor time of `INFO` on a node of a cluster", "monitoring", "INFO default, -P 1"),
-        ("a scrape of `/metrics`, beside one of redis_exporter", "monitoring", "scrape"),
-        ("`JSON.SET` of 1 kB, processor time beside {peer}", "json", "JSON.SET, -P 1"),
-        ("`JSON.GET` of 1 kB, processor time beside {peer}", "json", "JSON.GET, -P 1"),
-        ("tag query with ten results in 100,000 documents, beside ours in 10,000", "search", "tag query"),
+        ("a scrape of `/metrics`, processor time of the server", "monitoring", "scrape"),
+        ("`JSON.SET` of 1 kB, processor time", "json", "JSON.SET, -P 1"),
+        ("`JSON.GET` of 1 kB, processor time", "json", "JSON.GET, -P 1"),
+        ("tag query with ten results in 100,000 documents", "search", "tag query"),
     ),
     "Replicas, durable shards and the plain port": (
         ("`SET` with a replica", "replicated", "SET, -P 1, one replica"),
-        ("`SET` in a durable shard, beside `SET` and `WAIT 1`", "durable", "SET; redis-server: then WAIT 1"),
-        ("`GET` through a replica's plain port, processor time beside HAProxy's way", "passed-on", "GET, -P 1"),
+        ("`SET` in a durable shard", "durable", "SET; redis-server: then WAIT 1"),
+        ("`GET` through a replica's plain port, processor time", "passed-on", "GET, -P 1"),
         ("the same for `SET`", "passed-on", "SET, -P 1"),
         ("`SET` with an append-only file", "replicated", "SET, -P 1, appendonly yes"),
     ),
@@ -68,7 +68,7 @@ SHOWN: Final = {
         ("`RESTORE` of a list of {elements} elements; Valkey {Valkey} ms", "large-values", "RESTORE, list"),
         ("the same for a stream; Valkey {Valkey} ms", "large-values", "RESTORE, stream"),
         ("the same for a hash; Valkey {Valkey} ms", "large-values", "RESTORE, hash"),
-        ("longest wait during a `SET` of 100 MB, beside Valkey", "large-values", "wait, SET"),
+        ("longest wait during a `SET` of 100 MB", "large-values", "wait, SET"),
         ("the same during `RESTORE`", "large-values", "wait, RESTORE"),
         ("the same at a replica", "large-values", "wait, replica"),
         ("the same at the target of a whole move, with large collections", "large-values", "wait, whole move"),
@@ -80,9 +80,9 @@ SHOWN: Final = {
         ("time without writes after a master is killed, Sentinel", "sentinel", "down-after-milliseconds 30000"),
     ),
     "Time without writes after the master's machine is unplugged": (
-        (f"durable shard of three, beside Redis with Sentinel{WORST}", "lost-machine", "three members"),
-        (f"the same beside `down-after-milliseconds 1000`{WORST}", "lost-machine", "beside a hasty Sentinel"),
-        (f"the same beside etcd {{etcd}} in place of redis-server{WORST}", "lost-machine", "beside etcd"),
+        (f"durable shard of three{WORST}", "lost-machine", "three members"),
+        (f"the same{WORST}", "lost-machine", "beside a hasty Sentinel"),
+        (f"the same{WORST}", "lost-machine", "beside etcd"),
         (f"five members{WORST}", "lost-machine", "five members"),
         (f"three members with TLS{WORST}", "lost-machine", "TLS"),
         (f"two shards of three{WORST}", "lost-machine", "two shards"),
@@ -91,7 +91,7 @@ SHOWN: Final = {
     ),
     "Moving slots": (
         ("keys moved by resharding", "resharding", "4,000 slots, 24,000 keys"),
-        ("`reshard` of 200,000 keys, beside valkey-cli with atomic migration", "whole-reshard", "200,000 keys"),
+        ("`reshard` of 200,000 keys", "whole-reshard", "200,000 keys"),
         ("whole move, processor time per million keys; longest wait {wait ms} ms", "whole-moves", "200,000 keys"),
         ("whole move of ten times the keys; longest wait {wait ms} ms", "whole-moves", "2,000,000 keys"),
         ("`CLUSTER SETSLOT`, processor time", "setslot", "2,000 empty slots"),
@@ -100,10 +100,10 @@ SHOWN: Final = {
     "Backup, restore and import": (
         ("`backup` of 100,000 keys; the tool needs {peak MB} MB", "backup-speed", "backup, 100,000 keys"),
         ("`backup` of ten times the keys; {peak MB} MB", "backup-speed", "backup, 1,000,000 keys"),
-        ("`restore` of 100,000 keys, beside redis-cli's import; {peak MB} MB", "backup-speed", "restore, 100,000 keys"),
+        ("`restore` of 100,000 keys; {peak MB} MB", "backup-speed", "restore, 100,000 keys"),
         ("`import` of 100,000 keys; {peak MB} MB", "backup-speed", "import, 100,000 keys"),
-        ("`restore` of a million keys, beside their load; {peak MB} MB", "restore-speed", "restore, 1,000,000 keys"),
-        ("`import` of a million keys, beside their load; {peak MB} MB", "restore-speed", "import, 1,000,000 keys"),
+        ("`restore` of a million keys; {peak MB} MB", "restore-speed", "restore, 1,000,000 keys"),
+        ("`import` of a million keys; {peak MB} MB", "restore-speed", "import, 1,000,000 keys"),
     ),
     "Servers for tests": (
         ("six nodes for a test, the first time", "test-servers", "six nodes, the first of a process"),
@@ -112,21 +112,54 @@ SHOWN: Final = {
 }
 """The rows under each heading: their text, their file, and their name in this file. Braces name a note of the row."""
 
+REDIS: Final = "Redis 7.0"
+VALKEY: Final = "Valkey 9.1"
+BEST: Final = "best of three servers"
+PEER_OF_SECTION: Final = {
+    "everyday": BEST,
+    "every-command": BEST,
+    "json": "{peer}",
+    "search": "Hashslot with 10,000 documents",
+    "durable": f"{REDIS}, `SET` and `WAIT 1`",
+    "passed-on": "HAProxy before Hashslot's master",
+    "large-values": VALKEY,
+    "sentinel": f"{REDIS} with Sentinel",
+    "lost-machine": f"{REDIS} with Sentinel",
+    "resharding": f"{REDIS} with `redis-cli`",
+    "whole-reshard": f"{VALKEY} with `valkey-cli`",
+    "whole-moves": VALKEY,
+    "backup-speed": f"{REDIS}, `import` of `redis-cli`",
+    "restore-speed": "a node of Hashslot that loads the keys",
+}
+"""The peer that gave the second figure of a section, unless that is `REDIS`. Braces name a note of the row."""
+PEER_OF_ROW: Final = {
+    ("monitoring", "scrape"): f"{REDIS} with redis_exporter",
+    ("large-values", "RESTORE, list"): REDIS,
+    ("large-values", "RESTORE, stream"): REDIS,
+    ("large-values", "RESTORE, hash"): REDIS,
+    ("lost-machine", "beside a hasty Sentinel"): f"{REDIS} with Sentinel, `down-after-milliseconds 1000`",
+    ("lost-machine", "beside etcd"): "etcd {etcd}",
+    ("backup-speed", "backup, 100,000 keys"): f"{REDIS}, `backup` of `redis-cli`",
+    ("backup-speed", "backup, 1,000,000 keys"): f"{REDIS}, `backup` of `redis-cli`",
+}
+"""The rows whose peer is not that of their section."""
+
 HEAD: Final = """\
 # Results
 
-This page compares Hashslot's speed and memory with those of the real servers. Each ratio is Hashslot's figure divided
-by the real server's, from one run. For a rate (/s) more is better, and for all other figures less is better.
-Where a row names another comparison, such as Valkey, the column "redis-server" has that figure.
+This page compares Hashslot's speed and memory with those of a peer, which each row names. Each ratio is Hashslot's
+figure divided by the peer's, from one run. For a rate (/s) more is better, and for all other figures less is better.
+Two figures with a slash are Hashslot's and the peer's. The last column has the number of the row's [method](#method).
 
-![Hashslot's time and memory as multiples of the real server's; the tables below have the figures](results/results.svg)
+![Hashslot's time and memory as multiples of the peer's; the tables below have the figures](results/results.svg)
 """
-COLUMNS: Final = "| | Hashslot | redis-server | ratio | measured with |\n|---|---|---|---|---|\n"
+COLUMNS: Final = "| | Hashslot | peer | ratio | the peer is | method |\n|---|---|---|---|---|---|\n"
 METHOD: Final = """
 ## Method
 
-`make bench` measures Hashslot's compiled build and redis-server 7.0.15 in turn, on one machine with the same settings,
+`make bench` measures Hashslot's compiled build and the peer in turn, on one machine with the same settings,
 and writes this page. Each figure is the median of its repetitions. Clients and servers share two cores.
+Redis 7.0 is redis-server 7.0.15.
 `HASHSLOT_PACKAGE=build/compiled python -m benchmarks NAME` repeats one part, and writes `results/NAME.json`.
 
 Means are geometric. In the everyday cases and those for each command, all servers get the same requests, and only
@@ -142,27 +175,43 @@ afterwards, and the lost ones of all runs are added up. A load above 2 means tha
 
 The JSON files in `results/` list the repetitions, further measurements, and the date of each.
 
-## Machines
-
 """
 
 
 def results() -> str:
     """Return the text of RESULTS.md, from the saved sections. It leaves out what was never measured."""
     parts, names = [HEAD], []
+    methods: dict[str, list[str]] = {}
     for heading, rows in SHOWN.items():
         if any(is_saved(name, row_name) for _, name, row_name in rows):
             parts.append(f"\n## {heading}\n\n{COLUMNS}")
         for text, name, row_name in rows:
             if is_saved(name, row_name):
                 section, row = saved_row(name, row_name)
-                cells = [text.format_map(row.notes), *_cells(row, section.unit), section.command]
+                methods.setdefault(section.command, []).append(name)
+                method = list(methods).index(section.command) + 1
+                cells = [text.format_map(row.notes), *_cells(row, section.unit), _peer(name, row), str(method)]
                 parts.append(f"| {' | '.join(cells)} |\n")
                 names.append(name)
     if (RESULTS / "many-nodes.json").exists():
         parts.append(many_nodes.page(saved("many-nodes")))
         names.append("many-nodes")
-    return "".join([*parts, METHOD, *_machines(names)])
+    return "".join([*parts, METHOD, *_methods(methods), *_machines(names)])
+
+
+def _peer(name: str, row: Row) -> str:
+    """Name the peer that gave the second figure of a row of the section ``name``."""
+    if not row.real:
+        return "–"
+    return PEER_OF_ROW.get((name, row.name), PEER_OF_SECTION.get(name, REDIS)).format_map(row.notes)
+
+
+def _methods(methods: dict[str, list[str]]) -> list[str]:
+    """Return the lines of a table that numbers the methods, and names the sections of each."""
+    lines = ["| method | measured with | parts |\n|---|---|---|\n"]
+    for number, (method, names) in enumerate(methods.items(), 1):
+        lines.append(f"| {number} | {method} | {', '.join(f'`{name}`' for name in dict.fromkeys(names))} |\n")
+    return lines
 
 
 def _machines(names: list[str]) -> list[str]:
@@ -171,13 +220,13 @@ def _machines(names: list[str]) -> list[str]:
     for name in dict.fromkeys(names):
         sections.setdefault(saved_machine(name), []).append(f"`{name}`")
     rows = (f"| {machine} | {', '.join(measured)} |\n" for machine, measured in sections.items())
-    return ["| machine | parts |\n|---|---|\n", *rows]
+    return ["\n## Machines\n\n| machine | parts |\n|---|---|\n", *rows]
 
 
-def table(section: Section) -> list[str]:
-    """Return the lines of a table with all rows of a section."""
+def table(section: Section, peer: str = "redis-server") -> list[str]:
+    """Return the lines of a table with all rows of a section. ``peer`` is the title of the second figures."""
     notes = list(dict.fromkeys(title for row in section.rows for title in row.notes))
-    lines = [["", "Hashslot", "redis-server", "ratio", *notes], ["---"] * (4 + len(notes))]
+    lines = [["", "Hashslot", peer, "ratio", *notes], ["---"] * (4 + len(notes))]
     for row in section.rows:
         lines.append([row.name, *_cells(row, section.unit), *(row.notes.get(title, "") for title in notes)])
     return [f"| {' | '.join(line)} |" for line in lines]

@@ -28,6 +28,14 @@ def test_the_results_show_the_saved_figures() -> None:
     assert (RESULTS / "results.svg").read_text() == chart(), ADVICE
 
 
+def test_each_named_peer_belongs_to_a_shown_row() -> None:
+    """A row that has lost its entry, for instance by a new name, would name Redis as its peer."""
+    shown = {(name, row_name) for rows in report.SHOWN.values() for _, name, row_name in rows}
+
+    assert report.PEER_OF_ROW.keys() <= shown
+    assert report.PEER_OF_SECTION.keys() <= {name for name, _ in shown}
+
+
 def test_the_everyday_figures_are_of_the_present_cases() -> None:
     measured = {row.name for row in saved("everyday").rows}
 
