@@ -5,8 +5,8 @@ Keys        Each key has a comment: ``# key <database> "<name>" <number of write
             ``unknown``, and ``unchanged`` with a digest say what has happened to the key at the new master. With
             ``dropped``, the key or one of its fields expired or was evicted at the former master.
 History     ``# history <former id> <offset> <new id> <config epoch>`` names the failover, if the new master knew it.
-End         ``# end <SHA-256 of all lines before it>``. Only comments may follow. Files of old 0.1 builds have neither
-            this line nor the history.
+End         ``# end <SHA-256 of all lines before it>``. Only comments may follow. A file without this line and the
+            history can be listed, but not written back.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The folders of servers and certificates. This package changes only folders that it has made, or found empty.
 
-A file marks each of them. Folders of old 0.1 builds lack the mark, and are recognised by their redis.conf.
+A file marks each of them. A folder without the mark counts too if its redis.conf is one that this package writes.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _MARK: Final = ".hashslot"
 _MARK_TEXT: Final = "Hashslot's servers for tests use this folder. A reset deletes all that it contains.\n"
 _FIRST_DIRECTIVES: Final = ([b"dir", b"bind", b"port"], [b"port", b"bind", b"dir"])
 _FURTHER_DIRECTIVES: Final = {b"enable-debug-command", b"repl-diskless-sync-delay", b"unixsocket"}
-"""These two describe every redis.conf of old 0.1 builds, also after a server has rewritten it."""
+"""These two describe the redis.conf of every own folder without the mark, also after a server has rewritten it."""
 
 
 def is_own(folder: Path) -> bool:

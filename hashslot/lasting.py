@@ -100,7 +100,7 @@ class LastingSentinel(_KeepsData, Sentinel):
 
     def _use_files(self) -> None:
         assert self.folder is not None
-        # An old 0.1 build has put the file beside the servers' folders.
+        # The file lies in the first node's folder, or else beside the servers' folders.
         paths = [path for folder in (self.nodes[0].folder, self.folder) if (path := folder / _ACCESS_FILE).exists()]
         if paths and paths[0].read_text() != self._access_text():
             raise ValueError(f"{self.folder} holds a set with another user, password, service name or use of TLS")

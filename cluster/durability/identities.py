@@ -2,7 +2,7 @@
 
 Keys        Each process has a secret key. A replica sends the key twice: on the bus as the answer to its master's
             LEAD, and on its replication link. The link with that key is the member's link.
-            Old 0.1 builds send no key, and ignore both messages. Their link must come from the node's address.
+            A node without keys ignores both messages. Its link must come from the node's address.
 Limits      The master trusts the bus. Until a member has sent its key in this term, the master trusts its address too.
 Units       Monotonic milliseconds.
 """

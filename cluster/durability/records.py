@@ -79,7 +79,7 @@ class Kind(enum.IntEnum):
     LEFT = 6
     """The sender is not in this shard."""
     STATUS = 7
-    """The answer of any member to an ordered POLL. Old 0.1 builds ignore this kind and the next."""
+    """The answer of any member to an ordered POLL. A node whose kinds end at LEFT ignores this one and the next."""
     MEMBERS = 8
     """The members of the charter have not changed since ``position``."""
     REMOVED = 9

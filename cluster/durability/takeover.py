@@ -66,7 +66,7 @@ class Takeover:
             manual.reset(self._shard.ctx)
 
     def on_note(self, sender: Node, note: Note) -> None:
-        """Note the state of a member. An old 0.1 build sends no STATUS, so its position stands for its data."""
+        """Note the state of a member. If the member sends no STATUS, its position stands for its data."""
         if note.kind in (Kind.LEFT, Kind.MEMBERS):
             return  # Their position is not that of the sender's data.
         if note.kind is Kind.STATUS:

@@ -1,4 +1,4 @@
-"""A replica whose master runs Redis or an old 0.1 build, and has restarted without its data: the replica takes over.
+"""A replica whose master names no risk, as Redis, and has restarted without its data: the replica takes over.
 
 Role        Such a master does not follow lost_data_wait.py. After a start it reports the cluster as down for a moment,
             and an offset that is not greater than this replica's. The replica then refuses snapshots, and asks it for

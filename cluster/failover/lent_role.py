@@ -4,7 +4,7 @@ Role        Redis does not replace a master that returns within the node timeout
             its files and start it, and the replicas copy the backup. Here a replica takes over at the stop
             (planned_stop.py). For the same outcome, the role is only lent until Redis would have replaced the master.
 Loan        The nodes of the shard note the lender in nodes.conf and name it in their messages. The loan ends when the
-            lender is marked as FAIL, or returns without a backup. A successor that runs Redis or an old 0.1 build
+            lender is marked as FAIL, or returns without a backup. A successor that knows no loans, such as Redis,
             names no lender. The time since the stop decides then.
 Backup      The last save of nodes.conf has digests of the data files. Other files at the next start are a backup. So
             are any files beside a nodes.conf in which the lender is still a master, because it was restored too.

@@ -10,7 +10,7 @@ Lacking     A master lacks data if it has loaded no key.
 Limits      The master waits a node timeout for a replica that does not answer. Then it serves. A replica that was
             marked as FAIL before the start costs no more time than a start of Redis. A replica that returns before the
             first write still takes over. FLUSHALL and FLUSHDB end the wait.
-Orders      The order is that of planned_stop.py. Replicas of Redis and of old 0.1 builds get commands instead.
+Orders      The order is that of planned_stop.py. Replicas that lack it, such as Redis, get commands instead.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ Role        On the master: say who could take over, and order a replica to do it
 Successor   The role passes only to a replica that keeps data at least as well as the master (gossip/risks.py). It is
             lent, so that the master can take it back with a backup (lent_role.py).
 Messages    A node that shuts down sets the flag STOPPING in its messages. The order is MFSTART from a master to its
-            replica. Replicas of Redis and of old 0.1 builds get the command ``CLUSTER FAILOVER`` instead.
+            replica. Replicas that lack this order, such as Redis, get the command ``CLUSTER FAILOVER`` instead.
 Invariants  The master pauses writes only when the replica asks for it. A replica may get the order late, when the
             master goes on after all, and must not take over without the writes since then.
 Turns       Each voter has one vote in an epoch. So masters that stop together take turns, in the order of their ids.

@@ -14,9 +14,9 @@ Successor   A master that restarts within the node timeout loses nothing in Redi
             replica reports that it was in step until the crash, and only such a replica is elected early. Its link
             must have ended with the crash, it must have what the master had reported, and it must keep data as well as
             the master (risks.py). A master that has announced its stop has not crashed.
-            Replicas of Redis and of old 0.1 builds report nothing, so their master reports for them while it runs.
+            Some replicas, such as Redis, name no risk and report nothing. Their master reports for them while it runs.
             Their persistence is unknown. A master with an append-only file, which loses nothing, therefore does not.
-Limits      Other nodes of Redis and of old 0.1 builds get no early FAIL message (outgoing.broadcast_fail).
+Limits      Other nodes that name no risk get no early FAIL message (outgoing.broadcast_fail).
             If a master has received data that it has not read, its kernel resets the connection. Its crash then shows
             after the node timeout. This hardly ever happens on connections from the master, which carry only PONGs.
 Safety      A proxy between two nodes can close connections in order too. A master that a majority refuses therefore

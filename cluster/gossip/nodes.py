@@ -40,7 +40,7 @@ class Extensions(enum.Enum):
 
 
 class Condition(enum.IntFlag):
-    """The facts about its data that a node names in every message. Redis and old 0.1 builds name none."""
+    """The facts about its data that a node names in every message. Redis and other nodes without a risk name none."""
 
     HAS_KEYS = 1  # A replica that has keys of its shard.
     WAS_IN_STEP = 2  # A replica that may replace its crashed master before the node timeout (crashes.py).
@@ -157,7 +157,7 @@ class Node:
     is_stopping: bool = False
     """True while it is shutting down, according to its last message."""
     risk: int = 0
-    """The number for what its persistence can lose (risks.py); 0 for Redis and for old 0.1 builds."""
+    """The number for what its persistence can lose (risks.py); 0 if it names none, as Redis."""
     condition: Condition = NO_CONDITION
     lender: int = 0
     """The short id of the node that has lent the role of its shard's master; 0: none."""

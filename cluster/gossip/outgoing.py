@@ -277,9 +277,9 @@ def report_suspicions(ctx: Context, group: int) -> bool:
 def broadcast_fail(ctx: Context, failing: Node) -> None:
     """Tell all reachable nodes to mark ``failing`` as FAIL.
 
-    Before the node timeout, Redis and old 0.1 builds are not told. They would elect a replica that was not in step,
-    and would stay down for two node timeouts if the master returns. The exception is replicas that their master has
-    reported as in step.
+    Before the node timeout, nodes that name no risk, such as Redis, are not told. They would elect a replica that was
+    not in step, and would stay down for two node timeouts if the master returns. The exception is replicas that their
+    master has reported as in step.
     """
     is_early = ctx.has_just_crashed(failing)
     in_step = failing.replicas if Condition.FEEDS_ALL in failing.condition else []

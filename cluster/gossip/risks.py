@@ -14,7 +14,7 @@ from typing import Final
 from cluster.settings import Settings
 
 UNKNOWN: Final = 0
-"""The risk in messages of Redis and of old 0.1 builds. They follow none of the rules about restarts."""
+"""The risk of a node whose messages name none, such as Redis. That node follows none of the rules about restarts."""
 _BY_FSYNC: Final = {"always": 1, "everysec": 2, "no": 3}
 _SAVE_POINTS: Final = 4
 SAVES_AT_STOP: Final = 0xFFFE

@@ -195,7 +195,7 @@ def _set_leader_epoch(_ctx: Context, master: Master, values: list[str]) -> None:
 
 def _add_known_replica(ctx: Context, master: Master, values: list[str]) -> None:
     host, port = values
-    if host or not ctx.state.my_id:  # Old 0.1 builds wrote no host for a name that they could not resolve.
+    if host or not ctx.state.my_id:  # A saved file can have an empty host for an unresolved name.
         _add(ctx, host, port, lambda address: instances.add_replica(ctx, master, address))
 
 

@@ -110,7 +110,7 @@ class Source:
 
 
 class SyncSource(Source):
-    """A master that gives its snapshot as to a replica: Redis, Valkey, or an old Hashslot 0.1."""
+    """A master without REPLCONF BACKUP, such as Redis or Valkey. It gives its snapshot as to a replica."""
 
     def __init__(self, link: Connection, info: dict[str, str], replica_link: Connection) -> None:
         super().__init__(link, info)

@@ -268,7 +268,7 @@ def _own_durable_writes(fact: Facts) -> str:
 
 
 def _plain_ports(facts: Sequence[Facts]) -> Iterator[Finding]:
-    """Name the nodes that lack the plain port of their shard. Redis and old 0.1 builds have no such directive."""
+    """Name the nodes that lack the plain port of their shard. Some servers, such as Redis, have no such directive."""
     for shard in _grouped(facts, lambda fact: fact.node.master_id or fact.node.node_id):
         having = [fact for fact in shard if fact.text(PLAIN_PORT_FIELD)]
         lacking = [fact for fact in shard if not fact.text(PLAIN_PORT_FIELD)]

@@ -58,7 +58,7 @@ def doubt_about_file(content: LostWritesFile) -> str:
     if any(remark.startswith(INCOMPLETE) for remark in content.remarks):
         return "the file is not complete"
     if not content.is_intact:
-        return "the file is damaged, edited, or from an old 0.1 build"
+        return "the file is damaged or edited, or has no checksum"
     if content.history is None:
         return "the new master could not say where the histories part"
     return ""

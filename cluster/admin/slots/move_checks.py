@@ -130,7 +130,7 @@ def _product(info: Mapping[str, str]) -> str:
 def _reads_format(source: ClusterNode, giver: Mapping[str, str], target: ClusterNode, taker: Mapping[str, str]) -> bool:
     written = _REDIS_7_FORMAT if is_hashslot(giver) else _format_of(source, giver)
     if is_hashslot(taker):
-        if _REDIS_8_FORMAT < written <= _REDIS_8_8_FORMAT:  # Old 0.1 builds refuse the version itself.
+        if _REDIS_8_FORMAT < written <= _REDIS_8_8_FORMAT:  # A node without this format refuses its version.
             target.link.send("FUNCTION", "RESTORE", _USELESS_PAYLOAD_OF_8_8)
             return "payload version" not in repr(target.link.receive())
         return written <= _REDIS_8_FORMAT or written == _VALKEY_9_FORMAT

@@ -1,6 +1,6 @@
 """The way of the ledger (cluster/slots/ledger.py) through the stream, the append-only file and snapshots.
 
-Stream      An entry travels as ``PING "hashslot-move <entry>"``, which Redis, Valkey and old 0.1 builds ignore. Only
+Stream      An entry travels as ``PING "hashslot-move <entry>"``, which servers without a ledger ignore. Only
             the PING of a master or of a file counts. A damaged entry is logged and skipped.
 Snapshots   One aux field has all entries, a line for each.
 Valkey      Its masters send CLUSTER SYNCSLOTS ESTABLISH and FINISH, and its snapshots list the open imports.

@@ -1,4 +1,4 @@
-"""Orders to take over, for replicas that run Redis or an old 0.1 build. They are commands, sent with masterauth."""
+"""Orders to take over, as commands with masterauth, for replicas that take none on the bus, such as Redis."""
 
 from __future__ import annotations
 

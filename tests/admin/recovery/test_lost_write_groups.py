@@ -26,7 +26,7 @@ def sealed(content: bytes) -> bytes:
         (sealed(HISTORY + WRITES).replace(b'"1"', b'"2"'), "damaged"),
         (sealed(HISTORY + WRITES) + b'"DEL" "a"\n', "damaged"),
         (HISTORY + WRITES, "damaged"),
-        (WRITES, "old 0.1 build"),
+        (WRITES, "no checksum"),
     ],
 )
 def test_only_a_whole_file_is_written_back(content: bytes, doubt: str) -> None:

@@ -37,7 +37,7 @@ _FILES: Final = (
     {_LAG}; partition node0; cut-power node1; cut-at-bookmark node1 node2 50; {_NO_WITNESS}""",
     f"""# A member that starts from the file in its former dir is no witness.
     change-dir node1; send node1 BGREWRITEAOF; wait 100; {_LAG}; partition node0; kill node1; {_NO_WITNESS}""",
-    """# A member keeps its old file until its new data has a position. Old builds of 0.1 send snapshots without one.
+    """# A member keeps its old file until its new data has a position. A snapshot can come without one.
     misspell node1 node2 durable-bookmark; new-history node0; until node1 node2 loading; cut-power node0
     wait 600; cut-power node1 node2; start node1 node2; expect-commits node1 node2 3000""",
 )
