@@ -19,12 +19,12 @@ import subprocess
 import sys
 import tempfile
 import threading
-import time
 import warnings
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import IO, Any, Final
 
+from hashslot import real_time
 from hashslot.clusters import Cluster
 from hashslot.connection import socket_address
 from hashslot.errors import ReplyError, Unsupported, UnusedFault
@@ -295,7 +295,7 @@ def _end_unless_released() -> None:
         return
     while True:  # Python drops an exception that a signal raises in a finalizer.
         signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
-        time.sleep(1)
+        real_time.sleep(1)
 
 
 def _exit_once(*_: object) -> None:

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 _REAL_TIMEOUT_MS: Final = 500
 _ELECTION_S: Final = 60.0
 """The longest wait for a replica that takes over. On a busy machine, the votes may take many seconds."""
-_REFRESH_S: Final = 0.01
+_REFRESH_PAUSE: Final = "topology_refresh_min_interval"
 
 
 class Cluster(ServerSet):
@@ -98,15 +98,18 @@ class Cluster(ServerSet):
     def client(self, **options: Any) -> RedisCluster:
         """Return a ``redis.cluster.RedisCluster``; ``options`` are its arguments.
 
-        It finds a new master at once. By default, redis-py 8 looks for new masters only once per second.
+        It finds a new master at once, also in frozen time. By default, redis-py 8 looks only once per second.
         """
         from redis.cluster import ClusterNode, RedisCluster
 
         nodes = [ClusterNode(node.host, node.port) for node in self._reachable()]  # type: ignore[no-untyped-call]
         settings = self.nodes[0].access.client_options
-        if "topology_refresh_min_interval" in signature(RedisCluster).parameters:
-            settings["topology_refresh_min_interval"] = _REFRESH_S
-        return RedisCluster(startup_nodes=nodes, **{**settings, **options})
+        if _REFRESH_PAUSE not in signature(RedisCluster).parameters or _REFRESH_PAUSE in options:
+            return RedisCluster(startup_nodes=nodes, **{**settings, **options})
+        client = RedisCluster(startup_nodes=nodes, **{**settings, **options, _REFRESH_PAUSE: 0})
+        # After a failed look, redis-py pauses by time.monotonic. That pause never ends if a test has frozen the time.
+        vars(client.nodes_manager)["_refresh_due"] = lambda *_, **__: True
+        return client
 
     @property
     def url(self) -> str:

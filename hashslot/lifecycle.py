@@ -10,7 +10,6 @@ import os
 import re
 import shutil
 import tempfile
-import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -18,7 +17,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, Self, TypedDict
 
-from hashslot import folders
+from hashslot import folders, real_time
 from hashslot.access import LOGIN_DIRECTIVES, Access, Login, plan_access
 from hashslot.certificates import Certificates, certificates_in
 from hashslot.directives import Directives, quoted, text_of, word_of, write_private
@@ -321,7 +320,7 @@ class Lifecycle(ABC):
 
     def wait_for(self, condition: Callable[[], object], what: str = "a condition", timeout: float = PATIENCE_S) -> None:
         """Wait until ``condition`` returns a true value. An unreachable server counts as "not yet"."""
-        deadline = time.monotonic() + timeout
+        deadline = real_time.monotonic() + timeout
         pause_s = _FIRST_LOOK_S
         problem = ""
         while True:
@@ -335,9 +334,9 @@ class Lifecycle(ABC):
                 for node, status in self.find_ended().items():
                     last_words = "\n".join(node.log.strip().splitlines()[-_LAST_WORDS:])
                     raise StartError(f"{node!r} ended with status {status}:\n{last_words}") from None
-            if time.monotonic() > deadline:
+            if real_time.monotonic() > deadline:
                 raise TimeoutError(f"waited {timeout:g} s for {what}{problem}\n{self.logs()}")
-            time.sleep(pause_s)  # Check less and less often, because each check delays the servers on a busy machine.
+            real_time.sleep(pause_s)  # The pauses grow, because each check delays the servers on a busy machine.
             pause_s = min(pause_s * 1.5, _LAST_LOOK_S)
 
     def _order(self, order: Callable[[], object], condition: Callable[[], object], what: str) -> None:
@@ -351,9 +350,9 @@ class Lifecycle(ABC):
             nonlocal next_s
             if condition():
                 return True
-            if time.monotonic() >= next_s:
+            if real_time.monotonic() >= next_s:
                 order()
-                next_s = time.monotonic() + _ORDER_S
+                next_s = real_time.monotonic() + _ORDER_S
             return False
 
         self.wait_for(is_done, what)

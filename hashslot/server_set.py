@@ -6,14 +6,13 @@ import contextlib
 import json
 import os
 import signal
-import time
 import warnings
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final, Unpack
 
-from hashslot import libraries
+from hashslot import libraries, real_time
 from hashslot.connection import Argument
 from hashslot.errors import ReplyError, UnusedFault
 from hashslot.lifecycle import Options
@@ -407,7 +406,7 @@ class ServerSet(Resettable):
         self._require_hashslot("advance")
         self._ahead_ms = _milliseconds((self._ahead_ms + _milliseconds(seconds)) / 1000)
         self._expect_faults()
-        time.sleep(0.001)  # A key lives through its last millisecond, which must be over after advance(its TTL).
+        real_time.sleep(0.001)  # A key lives through its last millisecond, which must be over after advance(its TTL).
         for node in self._reachable():
             node.order("DEBUG", "FAULT", "CLOCK", self._ahead_ms)
 

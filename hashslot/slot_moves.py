@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Sequence
 from typing import Any, Final
 
 import attrs
 
+from hashslot import real_time
 from hashslot.errors import ReplyError
 from hashslot.server import Server
 
@@ -43,13 +43,13 @@ class SlotMove:
         earlier = _jobs(self.source)
         where = ("SLOTSRANGE", self.slot, self.slot, "NODE", self.ids[self.target.name])
         self.source.call("CLUSTER", "MIGRATESLOTS", *where)
-        deadline = time.monotonic() + _MIGRATE_TIMEOUT_MS / 1000
+        deadline = real_time.monotonic() + _MIGRATE_TIMEOUT_MS / 1000
         while any(
             job[b"state"] not in _END_STATES for end in (self.source, self.target) for job in _jobs(end).values()
         ):
-            if time.monotonic() > deadline:
+            if real_time.monotonic() > deadline:
                 raise TimeoutError(f"slot {self.slot} has not reached {self.target.name}")
-            time.sleep(_POLL_SECONDS)
+            real_time.sleep(_POLL_SECONDS)
         for name, job in _jobs(self.source).items():
             if name not in earlier and job[b"state"] != b"success":
                 raise OSError(f"slot {self.slot} has not moved: {job[b'message'].decode()}")
