@@ -13,7 +13,7 @@ from typing import Final
 
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE_UPDATE, Context
-from cluster.gossip.failure_detector import is_answering
+from cluster.gossip.failure_detector import ANSWER_MS, is_answering
 from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags
 from cluster.gossip.outgoing import ping_unless_pending
 from cluster.gossip.slot_config import set_my_master
@@ -69,10 +69,10 @@ def _migrate_if_my_turn(ctx: Context, my_master: Node, most: int) -> None:
             candidate = min(candidate, *node.replicas, key=lambda replica: replica.node_id)
     if target is None or candidate is not myself or ctx.age_ms(target.orphaned_since_ms) <= MIGRATION_DELAY_MS:
         return
-    if my_master.data_received_ms < target.orphaned_since_ms + MIGRATION_DELAY_MS or not is_answering(ctx, my_master):
-        ping_unless_pending(
-            ctx, my_master
-        )  # If the master is dead, this replica may have the only copy of some writes.
+    since_ms = max(target.orphaned_since_ms + MIGRATION_DELAY_MS, ctx.now_ms - ANSWER_MS)
+    if my_master.data_received_ms < since_ms or not is_answering(ctx, my_master):
+        # If the master is dead, this replica may have the only copy of some writes.
+        ping_unless_pending(ctx, my_master)
     else:
         ctx.log(LogLevel.WARNING, f"Migrating to orphaned master {target.node_id}")
         set_my_master(ctx, target)

@@ -113,6 +113,25 @@ def test_a_replica_stays_while_its_master_is_silent() -> None:
     assert bench.my_master is bench.poor
 
 
+def test_a_replica_asks_its_master_again_if_the_orphan_has_been_one_before() -> None:
+    """As in Redis, the delay counts from the first loss. So an old message of the master can be later than its end."""
+    bench = Scene(cluster_node_timeout=15_000)
+    bench.wait(300)
+    bench.lost.flags &= ~NodeFlags.FAIL
+    peers = [node for node in bench.state.nodes.values() if not node.is_myself]
+    bench.ticks(2 * DELAY_MS, answering=peers)
+    bench.rich.data_received_ms, bench.rich.ping_sent_ms = bench.now_ms - 1000, 0
+
+    bench.lost.flags |= NodeFlags.FAIL
+    bench.state.watch(bench.lost)
+    bench.ticks(300, answering=[node for node in peers if node not in (bench.lost, bench.rich)])
+    assert bench.my_master is bench.rich
+
+    bench.answer(bench.rich)
+    bench.wait(300)
+    assert bench.my_master is bench.poor
+
+
 def test_migration_can_be_turned_off() -> None:
     bench = Scene(cluster_allow_replica_migration=False)
 
