@@ -6,6 +6,7 @@ No majority       A durable master that is cut off marks its replicas as failed,
                   word about them counts only while it serves.
 Promoted replica  A replica that continues the master's history as a master has replaced it.
 Lone master       A master without replicas may have been replaced before the tool began. Its Sentinels must name it.
+                  Behind a port forward they name another address than the user, so the master is asked for its own.
 """
 
 from __future__ import annotations
@@ -16,16 +17,21 @@ from collections import Counter, defaultdict
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
-from cluster.admin.address import Address, parse_port
+from cluster.admin.address import Address, parse_address, parse_port
 from cluster.admin.connection import info_fields, read_info
 from cluster.admin.errors import ConnectionLost, NodeError, Refused
 from cluster.admin.nodes.durable_shards import lacks_majority
+from cluster.admin.nodes.node_config import read_setting
 from cluster.admin.nodes.plain_shards import has_plain_port
 
 if TYPE_CHECKING:
     from cluster.admin.loading.key_router import KeyRouter
 
 NAME_THE_MASTER: Final = "Sentinels may have replaced it, so name the present master when you repeat the command."
+_REACH_THE_MASTER: Final = (
+    "If it is the target, repeat the command from a machine that reaches this address, or when a replica is online.\n"
+    "Otherwise name the present master when you repeat the command."
+)
 _REPLICA: Final = re.compile(r"ip=(.+),port=([1-9]\d{0,4}),state=")
 _HELLO_CHANNEL: Final = "__sentinel__:hello"
 _HELLO_TIMEOUT_S: Final = 5.0
@@ -119,10 +125,8 @@ class Succession:
         link.send("PUBSUB", "NUMSUB", _HELLO_CHANNEL)
         match link.receive():
             case [_, int(count)] if count:
-                named = self._master_in_next_hello()
-                if named is not None and not self._is_target(named):
-                    text = f"[ERR] The Sentinels of the target {router.contact} name {named} as the master."
-                    raise Refused(f"{text} That server may lack the keys.", NAME_THE_MASTER)
+                if (named := self._master_in_next_hello()) is not None:
+                    self._require_target_at(named)
                 self._hello_ms = now_ms()
 
     def _master_in_next_hello(self) -> Address | None:
@@ -139,13 +143,29 @@ class Succession:
                         return Address(host, port)
         raise Refused(f"[ERR] The target {target} has no replica, and its Sentinels are silent.", NAME_THE_MASTER)
 
-    def _is_target(self, address: Address) -> bool:
-        """Return whether the target answers at an address. The user may have named it by another one."""
+    def _require_target_at(self, named: Address) -> None:
+        """Raise Refused unless the target has this address. The user may have named it by another one."""
         router = self._router
-        if address == router.contact:
-            return True
+        if named == router.contact or named in self._own_addresses():
+            return
+        text = f"[ERR] The Sentinels of the target {router.contact} name {named} as the master."
         try:
-            with contextlib.closing(router.new_link(address)) as link:
-                return read_info(link, "server").get("run_id") == router.contact_info.get("run_id")
-        except NodeError:
-            return False
+            with contextlib.closing(router.new_link(named)) as link:
+                run_id = read_info(link, "server").get("run_id")
+        except NodeError as error:
+            text += f" The tool cannot tell whether that is the target. {str(error).removeprefix('[ERR] ')}"
+            raise Refused(text, _REACH_THE_MASTER) from None
+        if run_id != router.contact_info.get("run_id"):
+            raise Refused(f"{text} That server may lack the keys.", NAME_THE_MASTER)
+
+    def _own_addresses(self) -> set[Address | None]:
+        """Return the addresses at which subscribers such as Sentinels reach the target, and the one it announces."""
+        router = self._router
+        link = router.link(router.contact)
+        link.send("CLIENT", "LIST", "TYPE", "pubsub")
+        clients = link.receive()
+        texts = re.findall(r" laddr=(\S+)", clients.decode("utf-8", "replace")) if isinstance(clients, bytes) else []
+        if host := read_setting(link, "replica-announce-ip"):
+            port = parse_port(read_setting(link, "replica-announce-port") or "") or router.contact_info.get("tcp_port")
+            texts.append(f"{host}:{port}")
+        return set(map(parse_address, texts))
