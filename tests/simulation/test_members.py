@@ -9,6 +9,7 @@ from cluster.errors import CommandError
 from cluster.hosts import without_colons
 from cluster.node.forming import LOOKUPS_MAX
 from cluster.simulation.machines.node import DIR, NODES_CONF, PLAIN_PORT, PORT, Node
+from cluster.simulation.machines.tool import contact
 from cluster.simulation.steps.members import move
 from cluster.simulation.story import perform
 from cluster.simulation.world import World
@@ -153,6 +154,9 @@ def test_a_replaced_node_at_the_address_of_its_heir_keeps_its_keys_and_leaves_th
     assert data_of(node) == data != data_of(master)
     assert b"cmdstat_psync:%b," % attempts in master.command("INFO", "commandstats")
     assert not master.replication.feed.replicas
+    world.tool.call("doctor", contact(node))
+    assert "has been replaced by an empty node" in world.tool.lines[-1]
+    assert not any("masterauth" in line for line in world.tool.lines)
     perform(world, f"take-advice; {WHOLE}")
 
 

@@ -55,6 +55,19 @@ def examine(
     return sorted(findings, key=lambda finding: finding.severity is not Severity.ERROR)
 
 
+def _is_replaced(fact: Facts) -> bool:
+    return fact.text("cluster_members_state") == "replaced"
+
+
+def _replaced_members(facts: Sequence[Facts]) -> Iterator[Finding]:
+    for fact in filter(_is_replaced, facts):
+        yield Finding(
+            Severity.ERROR,
+            f"{fact.node.address} has been replaced by an empty node: it keeps its old data, and does not serve",
+            "stop it, copy its files if you need them, empty its directory and start it; then run doctor again",
+        )
+
+
 def _coverage(facts: Sequence[Facts]) -> Iterator[Finding]:
     missing = ALL_SLOTS - {slot for fact in facts for slot in fact.node.slots | fact.moving}
     if missing:
@@ -78,7 +91,7 @@ def _open_slots(facts: Sequence[Facts]) -> Iterator[Finding]:
 
 def _state(facts: Sequence[Facts]) -> Iterator[Finding]:
     for fact in facts:
-        if fact.text("cluster_state") != "ok":
+        if fact.text("cluster_state") != "ok" and not _is_replaced(fact):
             yield Finding(
                 Severity.ERROR,
                 f"{fact.node.address} refuses queries: cluster_state is {fact.text('cluster_state') or 'unknown'}",
@@ -174,7 +187,7 @@ def _replicas(facts: Sequence[Facts]) -> Iterator[Finding]:
     by_id = {fact.node.node_id: fact.node for fact in facts}
     for fact in facts:
         node = fact.node
-        if node.is_master:
+        if node.is_master or _is_replaced(fact):
             continue
         master = by_id.get(node.master_id or "")
         if master is not None and master.address.host == node.address.host and len(hosts) > 1:
@@ -279,6 +292,7 @@ def _erased_keys(facts: Sequence[Facts]) -> Iterator[Finding]:
 
 
 _EXAMINATIONS = (
+    _replaced_members,  # First, because the outdated view of such a node causes further findings.
     _coverage,
     _agreement,
     _open_slots,

@@ -84,6 +84,13 @@ def test_a_node_that_has_stopped_in_its_durable_shard_gets_one_finding(reason: s
     assert finding.severity is Severity.ERROR and remedy in finding.advice
 
 
+def test_a_replaced_member_gets_one_finding() -> None:
+    *others, last = facts_of(healthy())
+    last = with_info(last, "cluster_state:fail", "cluster_members_state:replaced", "master_link_status:down")
+    (finding,) = examine([*others, last])
+    assert finding.severity is Severity.ERROR and "replaced" in finding.text and "empty its directory" in finding.advice
+
+
 @pytest.mark.parametrize("state", ["disk-error", "fail"])
 def test_check_and_doctor_name_a_failing_disk_and_advise_no_takeover(
     state: str, monkeypatch: pytest.MonkeyPatch
