@@ -12,9 +12,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-import hiredis
-
-from hashslot.errors import ReplyError
+from hashslot import resp
 
 REPLY_TIMEOUT_S: Final = 60.0
 """The longest wait for a reply. A server on a busy machine may get no processor time for many seconds."""
@@ -27,7 +25,7 @@ class Connection:
     """One connection, with the replies that have arrived."""
 
     def __init__(self, path: Path) -> None:
-        self._reader = hiredis.Reader(protocolError=ConnectionError, replyError=ReplyError)
+        self._reader = resp.Reader()
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
             self._socket.settimeout(REPLY_TIMEOUT_S)
@@ -39,18 +37,17 @@ class Connection:
 
     def send_all(self, commands: Sequence[Sequence[Argument]]) -> None:
         """Send several commands in one write."""
-        # The stub describes a tuple of one element; the function takes any number.
-        packed = [hiredis.pack_command(tuple(map(as_bytes, command))) for command in commands]  # type: ignore[arg-type]
+        packed = [resp.pack([as_bytes(word) for word in command]) for command in commands]
         self._socket.sendall(b"".join(packed))
 
     def receive(self) -> Any:
         """Return the next reply. An error reply is returned as a ReplyError."""
-        while (reply := self._reader.gets()) is False:
+        while not self._reader.replies:
             received = self._socket.recv(65536)
             if not received:
                 raise ConnectionError("the server closed the connection")
             self._reader.feed(received)
-        return reply
+        return self._reader.replies.popleft()
 
     def is_readable(self, timeout_s: float = 0.0) -> bool:
         """Return whether data or the end of the connection has arrived, or arrives within the timeout."""

@@ -1,6 +1,7 @@
 """The process that starts the servers of one test process. It imports the server once, and forks for each node.
 
 It ends with the test process, even if that is killed. The nodes end then, and their directory is deleted.
+It runs in the environment of the server, which may be another than that of the test process.
 
 Protocol    Each request and each answer is a JSON object on one line, over standard input and output:
             {"start": ["hashslot", "redis.conf"], "log": "log.txt"} → {"result": 4711}, the process id;
@@ -26,6 +27,8 @@ import time
 import traceback
 from collections.abc import Callable
 from typing import Any, Final
+
+from hashslot.children import collect_with_group, end_with_parent
 
 _PARENT_LOOK_S: Final = 1.0
 _POLL_S: Final = 0.001
@@ -83,8 +86,6 @@ def _import_server() -> Callable[[list[str]], int]:
 
 def _start(argv: list[str], log: str, directory: str | None, environment: dict[str, str] | None) -> int:
     """Fork a node. Return its process id."""
-    from cluster.system import end_with_parent  # A failed import reaches the test process as an answer.
-
     run = _import_server() if argv[0] == "hashslot" else functools.partial(os.execv, argv[0])
     pid = os.fork()
     if pid:
@@ -118,8 +119,6 @@ def _start(argv: list[str], log: str, directory: str | None, environment: dict[s
 
 def _wait(pids: list[int], timeout_s: float | None) -> list[int | None]:
     """Wait until nodes end. Return their exit statuses, with None for running nodes."""
-    from cluster.system import collect_with_group
-
     statuses: dict[int, int] = {}
     deadline = None if timeout_s is None else time.monotonic() + timeout_s
     while True:

@@ -8,8 +8,7 @@ import itertools
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final, Self
 
-import hiredis
-
+from hashslot import resp
 from hashslot.passwords import without_passwords
 from hashslot.server import Server
 from hashslot.slots import key_slot
@@ -67,7 +66,7 @@ class Record:
     def __init__(self, servers: Sequence[Server], on_stop: Callable[[Record], None]) -> None:
         self._on_stop = on_stop
         self._commands: list[Command] = []
-        self._readers = {server: hiredis.Reader() for server in servers}
+        self._readers = {server: resp.Reader() for server in servers}
         self._offsets = dict.fromkeys(servers, 0)
         for server in servers:
             with contextlib.suppress(FileNotFoundError):
@@ -120,8 +119,8 @@ class Record:
             file.seek(self._offsets[server])
             reader.feed(file.read())
             self._offsets[server] = file.tell()
-        while entry := reader.gets():
-            unix_us, client_id, trip_us, database, keys, (name, *arguments) = entry
+        while reader.replies:
+            unix_us, client_id, trip_us, database, keys, (name, *arguments) = reader.replies.popleft()
             yield Command(
                 name=name.upper().decode(errors="replace"),
                 arguments=tuple(arguments),

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
+import dataclasses
 import threading
 from collections.abc import Sequence
 from typing import Any, Final
-
-import attrs
 
 from hashslot import real_time
 from hashslot.errors import ReplyError
@@ -20,7 +19,7 @@ _SETSLOT_ATTEMPTS: Final = 10
 """Valkey waits two seconds for its replicas in each attempt, which may be too short on a busy machine."""
 
 
-@attrs.frozen
+@dataclasses.dataclass(frozen=True)
 class SlotMove:
     """The move of one slot from one master to another."""
 
@@ -104,8 +103,10 @@ class SlotTraffic:
     def __init__(self, move: SlotMove) -> None:
         # The thread needs its own connections, because the test's thread uses those of the set.
         twins = {node: node.twin() for node in move.masters}
-        there = attrs.evolve(move, source=twins[move.source], target=twins[move.target], masters=list(twins.values()))
-        self._moves = (there, attrs.evolve(there, source=there.target, target=there.source))
+        there = dataclasses.replace(
+            move, source=twins[move.source], target=twins[move.target], masters=list(twins.values())
+        )
+        self._moves = (there, dataclasses.replace(there, source=there.target, target=there.source))
         self._twins = twins.values()
         self._stops = threading.Event()
         self._thread = threading.Thread(target=self._run, name="hashslot slot traffic", daemon=True)

@@ -101,6 +101,7 @@ def returns_nothing(annotation: ast.expr | None) -> bool:
 
 EXCEPTIONS = {
     "examples/sentinel/sentinel.py": {"/proc/"},  # An example uses nothing from inside the server.
+    "hashslot/children.py": {"prctl", "waitid"},  # The kit may be installed without cluster/system.py.
     "hashslot/connection.py": {"O_PATH", "/proc/"},  # The process of a test must not import cluster/system.py.
     "hashslot/lifecycle.py": {"/proc/"},  # Only recognises such a value of the directive logfile.
 }
