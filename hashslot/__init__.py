@@ -18,6 +18,7 @@ Five kinds of sets, all with the same methods (see ``ServerSet``):
 All take ``directives`` (of redis.conf), ``port``, ``host``, ``directory``, ``password``, ``username``, ``tls``,
 ``server`` and ``version``. The servers are processes. They end with the process that started them, even if that is
 killed. The test process imports nothing of the package ``cluster``, because an application may use that name.
+It needs only the standard library, so the server may be in another environment (see programs.py).
 
 Pytest loads this package in every run. So it imports nothing until one of its classes is used.
 """
@@ -35,6 +36,9 @@ if TYPE_CHECKING:
     from hashslot.server_set import ServerSet
     from hashslot.shard import Shard
     from hashslot.single import Node
+
+__version__ = "0.3.0"
+"""The version of the kit, which is that of the server. The kit may be installed without ``cluster``."""
 
 _MODULES = {
     "Cluster": "clusters",

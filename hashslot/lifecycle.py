@@ -17,7 +17,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, Self, TypedDict
 
-from hashslot import folders, real_time
+from hashslot import folders, programs, real_time
 from hashslot.access import LOGIN_DIRECTIVES, Access, Login, plan_access
 from hashslot.certificates import Certificates, certificates_in
 from hashslot.directives import Directives, quoted, text_of, word_of, write_private
@@ -88,9 +88,9 @@ class Lifecycle(ABC):
     ) -> None:
         self.host = host
         self.directives = {name.replace("_", "-").lower(): value for name, value in (directives or {}).items()}
-        self.server = os.fspath(server or "hashslot")
+        self.server = os.fspath(server or programs.HASHSLOT)
         """The name or path of the servers' program."""
-        self.is_hashslot = self.server == "hashslot"
+        self.is_hashslot = programs.is_hashslot(self.server)
         if version:
             self._require_hashslot(f"version={version!r}")
             self.directives["compatible-with"] = version
@@ -162,8 +162,9 @@ class Lifecycle(ABC):
             return self
         names = self._names()
         self._check_directives(len(names))
-        self._program = self.server if self.is_hashslot else _find_program(self.server)
-        self._processes = fork_server()
+        program = programs.find(self.server)
+        self._program = program.command
+        self._processes = fork_server(program.python)
         try:
             ports = self._borrow_ports(names) if self._lent_ports else self._reserve_ports(len(names))
             self.folder = self._make_folder()
@@ -393,10 +394,3 @@ class Lifecycle(ABC):
             if logged := node.recent_log.splitlines():
                 parts += [f"--- {node.name} {node.address} ---", *(logged[-lines:] if lines else logged)]
         return "\n".join(parts)
-
-
-def _find_program(name: str) -> str:
-    path = shutil.which(os.path.expanduser(name))
-    if path is None:
-        raise StartError(f"the server {name} is not installed, or is no program")
-    return os.path.abspath(path)  # Links are kept, because the name of the program decides what Redis does.

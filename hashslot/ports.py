@@ -7,7 +7,6 @@ the port's name. The kernel releases the lock when the process ends, even if it 
 
 from __future__ import annotations
 
-import fcntl
 import os
 import random
 import socket
@@ -72,6 +71,8 @@ def _try_range(first: int, count: int, host: str, with_bus: bool) -> PortRange |
 
 def _lock(port: int) -> int | None:
     """Lock the file of a port. Return its descriptor, or None if another process has the lock."""
+    import fcntl  # Windows lacks it, and must be able to import this module.
+
     folder = Path(tempfile.gettempdir()) / f"hashslot-test-ports-{os.getuid()}"
     folder.mkdir(mode=0o700, exist_ok=True)
     descriptor = os.open(folder / str(port), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)

@@ -1,6 +1,7 @@
 """The connection from the test process to its fork server, which starts the servers; see fork_server.py.
 
 Each test process has its own fork server, also if it was forked from another one. It starts at the first use.
+A server in another environment gets a further fork server, which runs in that environment.
 """
 
 from __future__ import annotations
@@ -21,10 +22,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from hashslot.errors import StartError
+from hashslot.programs import ROOT, Python
 
-_ROOT: Final = str(Path(__file__).resolve().parent.parent)
 _END_S: Final = 60.0
 _RUN_MODULE: Final = "import sys; sys.path[:] = {first!a} + sys.path + {last!a}; from {module} import main; main()"
+_RUN_FORK_SERVER: Final = "from hashslot.fork_server import main; main()"
 
 
 def python_command(module: str) -> list[str]:
@@ -33,7 +35,7 @@ def python_command(module: str) -> list[str]:
     The process ignores the working directory and variables like PYTHONPATH, where an application may have a module
     ``cluster``. This process's search path comes last, for libraries that are installed nowhere else.
     """
-    first = [] if _ROOT in site.getsitepackages() else [_ROOT]
+    first = [] if str(ROOT) in site.getsitepackages() else [str(ROOT)]
     last = [os.path.abspath(folder) for folder in sys.path]
     return [sys.executable, "-E", "-P", "-c", _RUN_MODULE.format(first=first, last=last, module=module)]
 
@@ -41,15 +43,16 @@ def python_command(module: str) -> list[str]:
 class ForkServer:
     """The connection to one fork server. Its methods may be called from any thread."""
 
-    def __init__(self, build: str = "") -> None:
-        """Start the fork server. With ``build``, it imports the server from that folder."""
+    def __init__(self, build: str = "", *, python: Python | None = None) -> None:
+        """Start the fork server, in ``python`` or in this Python. With ``build``, it imports the server from there."""
+        command = python.command(_RUN_FORK_SERVER) if python else python_command("hashslot.fork_server")
         self.owner = os.getpid()
         self.folder = Path(tempfile.mkdtemp(prefix="hashslot-"))
         """A directory for the servers' files. The fork server deletes it at its end."""
         self._lock = threading.Lock()
         self._requests = 0
         self._process = subprocess.Popen(
-            [*python_command("hashslot.fork_server"), str(self.owner), str(self.folder), build],
+            [*command, str(self.owner), str(self.folder), build],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             cwd="/",
@@ -107,15 +110,14 @@ class ForkServer:
         return answer["result"]
 
 
-_fork_server: ForkServer | None = None
+_fork_servers: dict[Python | None, ForkServer] = {}
 _lock = threading.Lock()
 
 
-def fork_server() -> ForkServer:
-    """Return this process's fork server. Start it if needed."""
-    global _fork_server  # noqa: PLW0603 - one for each process, as the name says
+def fork_server(python: Python | None = None) -> ForkServer:
+    """Return this process's fork server in ``python``, or in this Python. Start it if needed."""
     with _lock:
-        if _fork_server is None or not _fork_server.is_usable:
-            _fork_server = ForkServer()
-            atexit.register(_fork_server.close)
-        return _fork_server
+        if python not in _fork_servers or not _fork_servers[python].is_usable:
+            _fork_servers[python] = ForkServer(python=python)
+            atexit.register(_fork_servers[python].close)
+        return _fork_servers[python]

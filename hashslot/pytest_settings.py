@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import string
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
 import pytest
@@ -78,7 +78,7 @@ class Settings:
         lines = [line.partition(" ") for line in config.getini("hashslot_directives")]
         self._directives = collect((name, value.strip()) for name, _, value in lines)
         self.versions: list[str] = _flag(config, "hashslot_version") or config.getini("hashslot_version")
-        if self._options.get("server", "hashslot") != "hashslot":
+        if self.versions and not takes_versions(self._options):
             self.versions = []  # Another program has its own version.
         environment: list[str] = config.getini("hashslot_environment")
         self._templates = [line.split("=", 1) for line in environment if "=" in line]
@@ -111,7 +111,7 @@ class Settings:
         for marker in markers:
             if version := marker.kwargs.get("version"):
                 return [version] if isinstance(version, str) else list(version)
-            if marker.kwargs.get("server", "hashslot") != "hashslot":
+            if not takes_versions(marker.kwargs):
                 return []
         return self.versions
 
@@ -125,6 +125,13 @@ class Settings:
                 known = ", ".join(f"${each}" for each in environment)
                 raise pytest.UsageError(f"hashslot_environment: {name} can only use {known}") from None
         return variables
+
+
+def takes_versions(options: Mapping[str, Any]) -> bool:
+    """Return whether the option ``server`` stands for Hashslot's server, which is compatible with several versions."""
+    from hashslot import programs  # Only runs that use servers need this module.
+
+    return programs.is_hashslot(os.fspath(options.get("server") or programs.HASHSLOT))
 
 
 def _of_kind(kind: str, options: dict[str, Any]) -> dict[str, Any]:

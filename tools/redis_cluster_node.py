@@ -13,18 +13,40 @@ import sys
 def main() -> None:
     """Run a server, then exit with its exit code."""
     _search_own_modules_first()
+    _refuse_windows()
+    if sys.argv[1:] == ["--version"] and os.environ.get("HASHSLOT_DESCRIBE") == "1":
+        _describe()
+        return
     from cluster.node.__main__ import main as run
 
     run()
 
 
 def cli() -> int:
-    """Run ``redis-cluster-cli``; return its exit status."""
+    """Run ``redis-cluster-cli``, whose other name is ``hashslot``; return its exit status."""
     _search_own_modules_first()
+    _refuse_windows()
     from redis_cluster_cli import main as run
 
     status: int = run()
     return status
+
+
+def _refuse_windows() -> None:
+    if sys.platform == "win32":
+        from hashslot.programs import ON_WINDOWS
+
+        sys.exit(ON_WINDOWS)
+
+
+def _describe() -> None:
+    """Tell a kit in another environment how to import this server; see hashslot/programs.py."""
+    import json
+
+    from cluster import __version__
+
+    path = [os.path.abspath(folder) for folder in sys.path]
+    print(json.dumps({"version": __version__, "python": sys.executable, "path": path}))
 
 
 def _search_own_modules_first() -> None:

@@ -1,0 +1,182 @@
+"""The search for the servers' program, which may be in another environment than the kit.
+
+Order       For the name ``hashslot``: the program in HASHSLOT_SERVER, the server in the kit's own environment, and then
+            each ``redis-cluster-node`` on PATH and in the folders of ``uv tool`` and pipx. Any other name is a program.
+Protocol    The kit runs ``PROGRAM --version`` with HASHSLOT_DESCRIBE=1. Hashslot's installed program then prints a JSON
+            object with its "version", its "python" and that Python's search "path" (tools/redis_cluster_node.py).
+            Other programs ignore the variable. The usual line of a Hashslot server has "(Hashslot 0.2.0,".
+Invariants  The kit runs Hashslot's server only in its own version, because the faults are no stable interface.
+            A process asks each program once. So a test that changes PATH or HOME does not lose the server.
+"""
+
+from __future__ import annotations
+
+import functools
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from hashslot import __version__
+from hashslot.errors import StartError
+
+HASHSLOT: Final = "hashslot"
+"""The name for Hashslot's server, wherever it is installed."""
+ROOT: Final = Path(__file__).resolve().parent.parent
+"""The folder that has this package."""
+ON_WINDOWS: Final = (
+    "Hashslot does not run on Windows, because its servers need fork and Unix sockets. "
+    "Run the tests or the command in WSL 2, or in a Linux container."
+)
+_NODE: Final = "redis-cluster-node"
+_VARIABLE: Final = "HASHSLOT_SERVER"
+_TOOL_FOLDERS: Final = (
+    "$UV_TOOL_BIN_DIR",
+    "$PIPX_BIN_DIR",
+    "$XDG_BIN_HOME",
+    "$XDG_DATA_HOME/../bin",
+    "~/.local/bin",
+    "$PIPX_GLOBAL_BIN_DIR",
+    "/usr/local/bin",
+)
+_INSTALL: Final = (
+    f"Install the server from a checkout of version {__version__}, with one of:\n"
+    "    HASHSLOT_COMPILE=0 uv tool install --force /path/to/checkout\n"
+    "    HASHSLOT_COMPILE=0 pipx install --force /path/to/checkout\n"
+    f"Or set {_VARIABLE} to the path of its program {_NODE}."
+)
+_ANSWER_S: Final = 60.0
+_VERSION_LINE: Final = re.compile(r"\(Hashslot ([^\s,)]+)")
+_DESCRIPTION: Final = re.compile(r'^\{"version": .*\}$', re.MULTILINE)
+
+
+class Python(NamedTuple):
+    """The interpreter of a server in another environment."""
+
+    executable: str
+    path: tuple[str, ...]
+
+    def command(self, code: str) -> list[str]:
+        """Return the command line that runs code there, without the modules and variables of the application."""
+        return [self.executable, "-E", "-P", "-c", f"import sys; sys.path[:] = {self.path!a}; {code}"]
+
+
+class Program(NamedTuple):
+    """A program for the servers, as it has described itself."""
+
+    path: str
+    version: str | None = None
+    """The version of Hashslot, or None for another program."""
+    python: Python | None = None
+    problem: str = "it is not Hashslot's server"
+    """The reason why there is no version."""
+
+    @property
+    def command(self) -> str:
+        """The first word of a node's command line for the fork server, which forks ``hashslot`` from itself."""
+        return HASHSLOT if self.python else self.path
+
+
+OWN: Final = Program(HASHSLOT, __version__)
+"""The server in the kit's own environment."""
+
+
+def find(name: str) -> Program:
+    """Return the program for a value of the option ``server``. Raises StartError if the kit cannot run it."""
+    if sys.platform == "win32":
+        raise StartError(ON_WINDOWS)
+    if name == HASHSLOT:
+        return _find_hashslot()
+    program = _ask(_path_of(name))
+    if program.version not in (None, __version__):
+        raise StartError(f"{_refusal(program)}.\n{_INSTALL}")
+    return program
+
+
+def is_hashslot(name: str) -> bool:
+    """Return whether a value of the option ``server`` stands for Hashslot's server, in any version."""
+    try:
+        return name == HASHSLOT or (sys.platform != "win32" and _ask(_path_of(name)).version is not None)
+    except StartError:
+        return False  # The start reports the missing program.
+
+
+def has_own_server() -> bool:
+    """Return whether the server is installed beside the kit."""
+    return (ROOT / "cluster" / "node" / "__main__.py").is_file()
+
+
+@functools.cache
+def _find_hashslot() -> Program:
+    if named := os.environ.get(_VARIABLE):
+        try:
+            paths = [_path_of(named)]
+        except StartError as failure:
+            raise StartError(f"{_VARIABLE}: {failure}") from None
+        lines = [f"{_VARIABLE} names no server for this kit."]
+    elif has_own_server():
+        return OWN
+    else:
+        paths = list(dict.fromkeys(_installed_programs()))
+        lines = [f"Only Hashslot's kit is in this environment, and no {_NODE} for it is on PATH or in ~/.local/bin."]
+    for program in map(_ask, paths):
+        if program.version == __version__:
+            return program
+        lines.append(f"{_refusal(program)}.")
+    raise StartError("\n".join([*lines, _INSTALL]))
+
+
+def _installed_programs() -> Iterator[str]:
+    of_tools = [os.path.expanduser(os.path.expandvars(folder)) for folder in _TOOL_FOLDERS]
+    for folder in [*os.get_exec_path(), *of_tools]:
+        # A variable without a value leaves a relative path, which depends on the working directory.
+        if os.path.isabs(folder) and (path := shutil.which(os.path.join(os.path.normpath(folder), _NODE))):
+            yield path
+
+
+def _refusal(program: Program) -> str:
+    if program.version is None:
+        return f"{program.path} cannot be used: {program.problem}"
+    return f"{program.path} is Hashslot {program.version}, but the kit is {__version__} and needs the same version"
+
+
+def _path_of(name: str) -> str:
+    path = shutil.which(os.path.expanduser(name))
+    if path is None:
+        raise StartError(f"the server {name} is not installed, or is no program")
+    return os.path.abspath(path)  # Links are kept, because the name of the program decides what Redis does.
+
+
+@functools.cache
+def _ask(path: str) -> Program:
+    """Ask a program what it is."""
+    environment = {name: value for name, value in os.environ.items() if name not in ("PYTHONPATH", "PYTHONHOME")}
+    try:
+        done = subprocess.run(
+            [path, "--version"],
+            env={**environment, "HASHSLOT_DESCRIBE": "1"},
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            errors="replace",
+            timeout=_ANSWER_S,
+            check=False,
+        )
+    except (OSError, subprocess.TimeoutExpired) as failure:
+        return Program(path, problem=f"it does not run ({failure})")
+    if found := _DESCRIPTION.search(done.stdout):
+        described = json.loads(found[0])
+        if described["version"] != __version__:  # Another version may have other fields.
+            return Program(path, described["version"])
+        return Program(path, __version__, Python(described["python"], tuple(described["path"])))
+    if found := _VERSION_LINE.search(done.stdout):
+        return Program(path, found[1])
+    if done.returncode:
+        last_line = done.stderr.strip().rpartition("\n")[2]
+        return Program(path, problem=f"--version ends with status {done.returncode} ({last_line})")
+    return Program(path)
