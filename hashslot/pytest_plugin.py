@@ -8,6 +8,7 @@ Role        One set of each kind lasts for the whole run. ``hashslot_cluster`` a
             set, which replaces that of ``hashslot_environment`` meanwhile. The report of a failed test includes
             what its servers have logged.
 Invariants  A run without these fixtures and without ``hashslot_environment`` starts no process.
+            The plugin works from pytest 6.2 and pluggy 0.13 on. These have no stash, and another form of wrappers.
 """
 
 from __future__ import annotations
@@ -15,11 +16,12 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Generator, Iterator
 from typing import TYPE_CHECKING, Any, Final, cast
+from weakref import WeakKeyDictionary
 
 import pytest
 
 import hashslot
-from hashslot import pytest_settings
+from hashslot import pytest_hooks, pytest_settings
 
 if TYPE_CHECKING:
     from hashslot import Cluster, Node, Replication, Sentinel, ServerSet, Shard
@@ -116,18 +118,18 @@ def _start(kind: str, options: dict[str, Any]) -> ServerSet:
     return servers
 
 
-_SETS: Final = pytest.StashKey[_Sets]()
+_SETS: Final[WeakKeyDictionary[pytest.Config, _Sets]] = WeakKeyDictionary()
 _FIXTURES: Final = frozenset(
     ["hashslot_factory", *(f"hashslot_{scope}{kind}" for scope in ("", "session_") for kind in pytest_settings.KINDS)]
 )
-_IN_USE: Final = pytest.StashKey[list["ServerSet"]]()
+_IN_USE: Final[WeakKeyDictionary[pytest.Item, list[ServerSet]]] = WeakKeyDictionary()
 
 
 def _sets(config: pytest.Config) -> _Sets:
-    if _SETS not in config.stash:
-        config.stash[_SETS] = _Sets(config)
-        config.add_cleanup(config.stash[_SETS].stop)
-    return config.stash[_SETS]
+    if config not in _SETS:
+        _SETS[config] = _Sets(config)
+        config.add_cleanup(_SETS[config].stop)
+    return _SETS[config]
 
 
 # Hooks
@@ -145,7 +147,7 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(_MarkersOfEnvironment())
 
 
-@pytest.hookimpl(wrapper=True, tryfirst=True)
+@pytest_hooks.wrapper(tryfirst=True)
 def pytest_load_initial_conftests(early_config: pytest.Config) -> Generator[None, object, object]:
     """Start the set of ``hashslot_environment`` before conftest.py or another plugin imports the application."""
     flags = early_config.known_args_namespace
@@ -170,14 +172,14 @@ def _start_environment(early_config: pytest.Config) -> None:
         patch.setenv(name, value)
 
 
-@pytest.hookimpl(wrapper=True)
+@pytest_hooks.wrapper()
 def pytest_collection(session: pytest.Session) -> Generator[None, object, object]:
     """Keep the subscriptions that an application makes when it is imported."""
     with _sets(session.config).keeping_clients():
         return (yield)
 
 
-@pytest.hookimpl(wrapper=True)
+@pytest_hooks.wrapper()
 def pytest_fixture_setup(request: pytest.FixtureRequest) -> Generator[None, object, object]:
     """Keep the subscriptions and workers of fixtures that outlast a test."""
     with contextlib.nullcontext() if request.scope == "function" else _sets(request.config).keeping_clients():
@@ -199,7 +201,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
         servers.mark_logs()
 
 
-@pytest.hookimpl(wrapper=True)
+@pytest_hooks.wrapper()
 def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, None, None]:
     """Report the unused faults of a test that has used a fixture of the session."""
     yield
@@ -207,14 +209,14 @@ def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, None, None]:
         servers.report_unused_faults()
 
 
-@pytest.hookimpl(wrapper=True)
+@pytest_hooks.wrapper()
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     """Add to the report of a failed test what the servers have logged since the test began."""
     report = yield
     if report.failed:
-        for servers in dict.fromkeys([*item.stash.get(_IN_USE, []), *_sets(item.config).shared]):
+        for servers in dict.fromkeys([*_IN_USE.get(item, []), *_sets(item.config).shared]):
             if logs := servers.logs(None):
                 report.sections.append((f"hashslot {type(servers).__name__} log", logs))
     return report
@@ -237,7 +239,7 @@ def _provide(kind: str, request: pytest.FixtureRequest, version: str | None) -> 
     """Provide the servers for one test."""
     sets = _sets(request.config)
     with sets.for_test(kind, _options(kind, request, version)) as servers:
-        request.node.stash.setdefault(_IN_USE, []).append(servers)
+        _IN_USE.setdefault(request.node, []).append(servers)
         yield servers
         if servers.is_disturbed and servers in sets.shared:
             servers.reset()  # The next test may use the servers without a fixture.
@@ -267,10 +269,10 @@ def hashslot_factory(request: pytest.FixtureRequest, hashslot_version: str | Non
         name = (kind if isinstance(kind, str) else kind.__name__).lower()
         if name not in pytest_settings.KINDS:
             raise ValueError(f"no kind {kind!r}; there are {', '.join(pytest_settings.KINDS)}")
-        usual = _options(name, request, None if "server" in options else hashslot_version)
+        usual = _options(name, request, hashslot_version if pytest_settings.takes_versions(options) else None)
         directives = {**usual["directives"], **(options.get("directives") or {})}
         servers = stack.enter_context(_start(name, {**usual, **options, "directives": directives}))
-        request.node.stash.setdefault(_IN_USE, []).append(servers)
+        _IN_USE.setdefault(request.node, []).append(servers)
         return servers
 
     with contextlib.ExitStack() as stack:

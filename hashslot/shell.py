@@ -10,6 +10,7 @@ import json
 import os
 import signal
 import subprocess
+import sys
 import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -50,6 +51,8 @@ _COMMON: Final[dict[str, Any]] = {
 }
 _METHODS: Final = {"refuse": "refuse_connections", "lag": "lagging"}
 """The methods whose names differ from those of their commands."""
+_PROGRAMS: Final = {"hashslot": "hashslot", "__main__.py": "python -m hashslot"}
+"""The other names of the CLI, by the file that Python runs."""
 _NOT_FOUND: Final = 127
 _NOT_EXECUTABLE: Final = 126
 
@@ -68,7 +71,7 @@ def run_up(context: Context, arguments: argparse.Namespace) -> bool:
             difference = "" if "kind" in others else f", with another {', '.join(map(_flag, others))}"
             raise Refused(
                 f"[ERR] {background.NAMES[running['kind']]} runs on port {arguments.port}{difference}.",
-                hint=f"Stop it with: redis-cluster-cli down --port {arguments.port}\nOr choose another --port.",
+                hint=f"Stop it with: {_program()} down --port {arguments.port}\nOr choose another --port.",
             )
         status = _ask(arguments, "up")
     _show(context.console, status, arguments.json)
@@ -158,6 +161,11 @@ def _request(given: dict[str, Any], port: int) -> dict[str, Any]:
     return {**defaults, **given, "port": port}
 
 
+def _program() -> str:
+    """Return the CLI's name for a hint. A user of ``python -m hashslot`` may have no redis-cluster-cli on PATH."""
+    return _PROGRAMS.get(os.path.basename(sys.argv[0]), "redis-cluster-cli")
+
+
 def _flag(option: str) -> str:
     return {"directives": "--set", "username": "--user"}.get(option, f"--{option.replace('_', '-')}")
 
@@ -245,7 +253,7 @@ def _ask(arguments: argparse.Namespace, do: str, **request: Any) -> Any:
     except background.NotRunning:
         raise Refused(
             f"[ERR] No servers were started on port {arguments.port}.",
-            hint="Start some with: redis-cluster-cli up",
+            hint=f"Start some with: {_program()} up",
         ) from None
 
 

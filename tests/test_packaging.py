@@ -39,7 +39,7 @@ def test_every_module_is_in_the_wheel(wheel: Path) -> None:
         for package in ("cluster", "hashslot")
         for path in (REPOSITORY / package).rglob(pattern)
     }
-    assert packed == expected | {"redis_cluster_cli.py", "redis_cluster_node.py"}
+    assert packed == expected | {"hashslot_plugin.py", "redis_cluster_cli.py", "redis_cluster_node.py"}
 
 
 @pytest.fixture(scope="module")
@@ -53,12 +53,13 @@ def test_a_fresh_environment_gets_the_commands_and_no_top_level_tools(site: Path
     assert {name for name in left if not name.endswith(".dist-info")} == {
         "cluster",
         "hashslot",
+        "hashslot_plugin.py",
         "redis_cluster_cli.py",
         "redis_cluster_node.py",
     }
 
     programs = site.parents[2] / "bin"
-    for command in ("redis-cluster-node", "redis-cluster-sentinel", "redis-cluster-cli"):
+    for command in ("redis-cluster-node", "redis-cluster-sentinel", "redis-cluster-cli", "hashslot"):
         done = run(str(programs / command), "--version")
         assert done.returncode == 0, done.stdout + done.stderr
         assert cluster.__version__ in done.stdout
