@@ -1,7 +1,8 @@
 """The clocks of a node. The engines (gossip, failover, replication) read none: they get the time as an argument.
 
-``monotonic_ms`` is for elapsed time (time-outs, gossip, links). ``unix_ms`` and ``unix_us`` are for times that other
-machines or later processes read (expiry, CLUSTER NODES, LASTSAVE). Tests of applications can move these two forward.
+``monotonic_ms`` is for elapsed time (time-outs, gossip, links). ``unix_ms`` and ``unix_us`` are the time of the data
+(expiry, streams, TIME). Tests of applications can set and stop that time. ``system_unix_ms`` and ``system_unix_us``
+are for all other dates (gossip, save points, files, logs), which go on meanwhile.
 """
 
 from __future__ import annotations
@@ -12,10 +13,13 @@ from typing import Final
 
 
 class _Shift:
-    """The distance of the node's Unix time from the system's. Compiled code reads a field faster than a global."""
+    """The difference of the data's time from the system's. Compiled code reads a field faster than a global."""
 
     def __init__(self) -> None:
         self.ahead_ms = 0
+        """The lead of a running clock. It may be negative."""
+        self.stopped_us = -1
+        """The Unix time of a stopped clock, or -1."""
 
 
 SHIFT: Final = _Shift()
@@ -56,18 +60,32 @@ def monotonic_us() -> int:
 
 
 def unix_ms() -> int:
-    """Return the milliseconds since 1970, as expiry times are written in files and in commands."""
-    return SOURCE.unix_ns() // 1_000_000 + SHIFT.ahead_ms
-
-
-def system_unix_ms() -> int:
-    """Return :func:`unix_ms` without the shift, for the cluster bus: nodes must not take a shift for silence."""
-    return unix_ms() - SHIFT.ahead_ms
+    """Return the data's milliseconds since 1970, as expiry times are written in files and in commands."""
+    if SHIFT.stopped_us < 0:
+        return SOURCE.unix_ns() // 1_000_000 + SHIFT.ahead_ms
+    return SHIFT.stopped_us // 1000
 
 
 def unix_us() -> int:
-    """Return the microseconds since 1970, for TIME and the log."""
-    return SOURCE.unix_ns() // 1_000 + SHIFT.ahead_ms * 1000
+    """Return the microseconds of the clock that :func:`unix_ms` reads, for TIME."""
+    if SHIFT.stopped_us < 0:
+        return SOURCE.unix_ns() // 1_000 + SHIFT.ahead_ms * 1000
+    return SHIFT.stopped_us
+
+
+def is_shifted() -> bool:
+    """Return whether a test has set or stopped the data's time."""
+    return SHIFT.ahead_ms != 0 or SHIFT.stopped_us >= 0
+
+
+def system_unix_ms() -> int:
+    """Return the system's milliseconds since 1970, which no test changes."""
+    return SOURCE.unix_ns() // 1_000_000
+
+
+def system_unix_us() -> int:
+    """Return the microseconds of the clock that :func:`system_unix_ms` reads."""
+    return SOURCE.unix_ns() // 1_000
 
 
 def stand_still(seconds: float) -> None:

@@ -495,7 +495,7 @@ class Table:
         if key not in self._values:
             return None
         used_ms, counter = self._uses.get(key, self._first_use)
-        return self._clock.now_ms - used_ms if counter is None else 0
+        return max(self._clock.now_ms - used_ms, 0) if counter is None else 0
 
     def frequency(self, key: bytes) -> int | None:
         """Return the counter of a key's uses: one less for each decay period that has passed. None: no such key."""
@@ -504,7 +504,7 @@ class Table:
         used_ms, counter = self._uses.get(key, self._first_use)
         if counter is None:
             return FIRST_COUNT
-        decay, minutes = self._clock.decay_minutes, self._clock.now_ms // 60_000 - used_ms // 60_000
+        decay, minutes = self._clock.decay_minutes, max(self._clock.now_ms // 60_000 - used_ms // 60_000, 0)
         return max(counter - (minutes // decay if decay else 0), 0)
 
     def set_use(self, key: bytes, idle_ms: int | None, frequency: int | None) -> None:

@@ -194,7 +194,7 @@ async def start_cluster(server: Server, nursery: trio.Nursery) -> None:
     listeners = bind_listeners(settings, server.log.warning)
     warn_of_open_bus(settings, [sock.getsockname()[0] for sock in listeners], bus_port(settings), server.log)
     host = ClusterAdapter(server)
-    engine = ClusterEngine(state, settings, host, server.rng, now_ms, clock.unix_ms(), server.report_exception)
+    engine = ClusterEngine(state, settings, host, server.rng, now_ms, clock.system_unix_ms(), server.report_exception)
     server.cluster = state
     server.engine = engine
     secret = MACHINE.process.random_bytes(16).hex()

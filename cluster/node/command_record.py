@@ -47,7 +47,7 @@ class CommandRecord:
         trip = self._trips.get(client.fd)
         if trip is not None and trip.last_request is argv:
             return  # The request was postponed.
-        now_us = clock.unix_us()
+        now_us = clock.system_unix_us()
         began_us = trip.began_us if trip is not None and (trip.goes_on or client.out) else now_us
         has_input = client.parser.pending or any(fcntl.ioctl(client.fd, termios.FIONREAD, bytes(4)))
         self._trips[client.fd] = _RoundTrip(began_us, argv, has_input)

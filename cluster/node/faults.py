@@ -2,7 +2,7 @@
 
 Role        Refuses connections to chosen peers, refuses clients, and delays requests. Gives the cluster engine facts
             that it would otherwise detect after a node timeout. :meth:`Faults.heal` ends all faults.
-            Also moves the clock, and keeps the record of commands. These two go on after ``heal``.
+            Also keeps the record of commands. The record and the time of set_time.py go on after ``heal``.
 Invariants  While there are faults or a record, ``is_active`` is set and all checks are made. On the Unix socket,
             DEBUG and the client named hashslot-control are never refused or delayed, so that a test can end faults.
 """
@@ -16,14 +16,14 @@ from typing import TYPE_CHECKING, Final
 
 from cluster import clock, errors
 from cluster.errors import CommandError
-from cluster.keyspace.expiry import Left, expire_due
+from cluster.node import set_time
 from cluster.node.clients.listening import PausedListener
 from cluster.node.command_faults import LATE_REPLY, CommandFault, CommandFaults, Effect, commands_of, is_upkeep
 from cluster.node.command_record import CommandRecord
 from cluster.replication.state import LinkState
 from cluster.sessions.key_positions import keys_of
 from cluster.sessions.registry import Command
-from cluster.sessions.session import CLIENT_UNBLOCK_KINDS, BlockedState
+from cluster.sessions.session import BlockedState
 
 _ENGINE_ORDERS: Final = frozenset({b"suspect", b"fail", b"elect", b"forgive", b"trust", b"announce"})
 _CONTROL_NAME: Final = b"hashslot-control"
@@ -67,7 +67,9 @@ class Faults:
             self.heal()
         elif name == b"clock":
             (ahead_ms,) = map(_duration_ms, arguments)
-            self._move_clock(ahead_ms)
+            set_time.move_forward(self._server, ahead_ms)
+        elif name == b"time":
+            set_time.set_clock(self._server, arguments)
         elif name == b"record":
             (is_on,) = map(int, arguments)
             self._switch_record(bool(is_on))
@@ -197,26 +199,7 @@ class Faults:
             self._admitted[client.id] = len(client.queued)
             self._server.sessions.unblock(client, None)
 
-    # Time and the record ------------------------------------------------------------------------------------
-
-    def _move_clock(self, ahead_ms: int) -> None:
-        """Set the clock ahead of the system's, and do at once what is due: expire keys, and time out clients."""
-        server = self._server
-        step_ms = ahead_ms - clock.SHIFT.ahead_ms
-        if step_ms < 0 or server.dispatcher.is_in_transaction:
-            raise CommandError(b"ERR The clock only moves forward, and not inside a transaction")
-        clock.SHIFT.ahead_ms = ahead_ms
-        server.keyspace.now_ms = clock.unix_ms()
-        while server.debug.active_expire and expire_due(server.keyspace, _EXPIRE_STEP_US) is not Left.NOTHING:
-            pass
-        server.dispatcher.end_unit(is_atomic=False)
-        self._shorten_waits((*CLIENT_UNBLOCK_KINDS, LATE_REPLY), step_ms)
-
-    def _shorten_waits(self, kinds: tuple[str, ...], by_ms: int) -> None:
-        sessions = self._server.sessions
-        for client in list(sessions.by_id.values()):
-            if client.blocked is not None and client.blocked.kind in kinds:
-                sessions.shorten_wait(client, by_ms)
+    # The record ---------------------------------------------------------------------------------------------
 
     def _switch_record(self, is_on: bool) -> None:
         if is_on and self._record is None:
@@ -256,7 +239,7 @@ class Faults:
             server.bus.refused_ports = frozenset()
         if self._pretends_to_load:
             server.loader.end_loading()
-        self._shorten_waits((LATE_REPLY,), _CENTURY_MS)
+        set_time.shorten_waits(server, (LATE_REPLY,), _CENTURY_MS)
         server.faults = Faults(server, self._record)
         server.conditions.refresh()
 

@@ -93,7 +93,7 @@ class AppendOnlyFile:
         self._is_syncing_ahead = False
         self._ahead_bytes = 0
         """The size of the latest fsync of :meth:`syncs_ahead`; 0 while no rewrite waits."""
-        self._last_sync_unix_s = clock.unix_ms() // 1000
+        self._last_sync_unix_s = clock.system_unix_ms() // 1000
         self._postponed_since_unix_s = 0
         self.delayed_syncs = 0
         self._write_errno = 0
@@ -195,7 +195,7 @@ class AppendOnlyFile:
 
     def _take(self, data: bytes) -> None:
         if self._settings.aof_timestamp_enabled:
-            unix_s = self._keyspace.now_ms // 1000
+            unix_s = (clock.system_unix_ms() if clock.is_shifted() else self._keyspace.now_ms) // 1000
             if unix_s > self._timestamp_unix_s:
                 self._timestamp_unix_s = unix_s
                 data = b"#TS:%d\r\n%b" % (unix_s, data)
@@ -213,7 +213,7 @@ class AppendOnlyFile:
                 return
             policy = self._settings.appendfsync
             if policy == "everysec":
-                if not self.sync_in_progress and clock.unix_ms() // 1000 != self._last_sync_unix_s:
+                if not self.sync_in_progress and clock.system_unix_ms() // 1000 != self._last_sync_unix_s:
                     self._sync()
             elif policy == "always":  # It was something else when the rest was written.
                 self._sync()
@@ -232,7 +232,7 @@ class AppendOnlyFile:
 
     def _may_postpone(self) -> bool:
         """Return True if the write should wait. The kernel would block it while the fsync runs."""
-        unix_s = clock.unix_ms() // 1000
+        unix_s = clock.system_unix_ms() // 1000
         if not self._postponed_since_unix_s:
             self._postponed_since_unix_s = unix_s
             return True
@@ -283,7 +283,7 @@ class AppendOnlyFile:
         return b"aof-write-active-child" if self._host.child_is_active() else b"aof-write-alone"
 
     def _write_failed(self, data: bytes, written: int, problem: int) -> None:
-        unix_s = clock.unix_ms() // 1000
+        unix_s = clock.system_unix_ms() // 1000
         log: Callable[[str, str], object] = self._host.log
         if unix_s - self._last_error_log_unix_s > WRITE_ERROR_LOG_INTERVAL_S:
             self._last_error_log_unix_s = unix_s
@@ -339,9 +339,9 @@ class AppendOnlyFile:
             self._host.note_latency(b"aof-fsync-always", clock.monotonic_us() - began_us)
             self._synced_size = self.incr_size
             self._advance_synced_position()
-            self._last_sync_unix_s = clock.unix_ms() // 1000
+            self._last_sync_unix_s = clock.system_unix_ms() // 1000
         elif policy == "everysec":
-            unix_s = clock.unix_ms() // 1000
+            unix_s = clock.system_unix_ms() // 1000
             if unix_s != self._last_sync_unix_s:  # The clock can be set back.
                 if not self.sync_in_progress:
                     self.sync_in_progress = True
@@ -394,7 +394,7 @@ class AppendOnlyFile:
 
     def _repair(self) -> None:
         """Start the rewrite that repairs a file after a failed fsync, if another attempt is due."""
-        unix_s = clock.unix_ms() // 1000
+        unix_s = clock.system_unix_ms() // 1000
         if unix_s < self._repair_due_unix_s or self._host.child_is_active():
             return
         self._repair_due_unix_s = unix_s + self._repair_interval_s
@@ -486,7 +486,7 @@ class AppendOnlyFile:
                     "above logs for more info about the error.",
                 )
                 return False
-        self._last_sync_unix_s = clock.unix_ms() // 1000
+        self._last_sync_unix_s = clock.system_unix_ms() // 1000
         if self._sync_errno:
             log("warning", "AOF reopen, just ignore the AOF fsync error in bio job")
             self._sync_errno = 0
@@ -521,7 +521,7 @@ class AppendOnlyFile:
         except OSError as failure:
             self._note_sync(self.file_number, failure.errno or errno.EIO)
         else:
-            self._last_sync_unix_s = clock.unix_ms() // 1000
+            self._last_sync_unix_s = clock.system_unix_ms() // 1000
             self._synced_size = self.incr_size
             self._advance_synced_position()
 
@@ -547,7 +547,7 @@ class AppendOnlyFile:
         if self.descriptor >= 0:
             # The old file is needed until the new base exists, and permanently if the rewrite fails.
             self._sync_in_background(self.descriptor, self._note_sync)
-            self._last_sync_unix_s = clock.unix_ms() // 1000
+            self._last_sync_unix_s = clock.system_unix_ms() // 1000
         self.file_number += 1
         self.descriptor = descriptor
         self.incr_size = self._synced_size = self._ahead_bytes = 0

@@ -98,7 +98,7 @@ class AofRewriting:
             path,
             options,
             as_rdb=as_rdb,
-            unix_s=clock.unix_ms() // 1000,
+            unix_s=clock.system_unix_ms() // 1000,
             timestamp=settings.aof_timestamp_enabled,
             log=log,
             progress=progress,
@@ -106,7 +106,7 @@ class AofRewriting:
 
     def order(self) -> bool:
         """Start a rewrite for BGREWRITEAOF; return False on an error. With much to sync, :meth:`cron` forks later."""
-        self.is_preparing, self.started_unix_s = self._aof.has_much_to_sync, clock.unix_ms() // 1000
+        self.is_preparing, self.started_unix_s = self._aof.has_much_to_sync, clock.system_unix_ms() // 1000
         return self.is_preparing or self.start()
 
     def start(self) -> bool:
@@ -130,7 +130,7 @@ class AofRewriting:
             return self._not_started()
         self._host.log("notice", f"Background append only file rewriting started by pid {child.pid}")
         self.scheduled = False
-        self.started_unix_s = clock.unix_ms() // 1000
+        self.started_unix_s = clock.system_unix_ms() // 1000
         self._host.watch_child()
         self._host.file_begun()
         return True
@@ -227,7 +227,7 @@ class AofRewriting:
         if self._aof.state is AofState.WAIT_REWRITE:
             self._aof.drop_buffer()
             self._remove_temporary_incr()
-        self.last_duration_s = clock.unix_ms() // 1000 - self.started_unix_s
+        self.last_duration_s = clock.system_unix_ms() // 1000 - self.started_unix_s
         self.started_unix_s = -1
         if self._aof.state is AofState.WAIT_REWRITE:
             self.scheduled = True
@@ -359,7 +359,7 @@ class AofRewriting:
             self.limit_minutes = 0
             self.limited_until_unix_s = 0
             return False
-        unix_s = clock.unix_ms() // 1000
+        unix_s = clock.system_unix_ms() // 1000
         # A member of a durable shard does not count without a file, so its pauses are seconds instead of minutes.
         is_urgent = self._aof.state is AofState.WAIT_REWRITE and self._host.outlives_disk_errors()
         if self.limited_until_unix_s:

@@ -148,7 +148,7 @@ class SnapshotScheduler:
         """
         options = self.options(self.place()) if has_place else self.options(None, bookmark="", origin="")
         options = attrs.evolve(options, aof_stamp=self.aof_stamp())
-        unix_s = clock.unix_ms() // 1000
+        unix_s = clock.system_unix_ms() // 1000
         self.files_begun += 1
         is_saved = save_file(self.keyspace, self.folder, self.settings.dbfilename, options, unix_s, self.log)
         self.note_own_file()  # A save can fail after it has replaced the file.
@@ -157,7 +157,7 @@ class SnapshotScheduler:
         self.file_on_disk = self.files_begun
         self.saved_changes += self.keyspace.dirty
         self.keyspace.dirty = self.dirty_before_bgsave = 0  # A running child's snapshot has no later changes.
-        self.last_save_unix_s = clock.unix_ms() // 1000
+        self.last_save_unix_s = clock.system_unix_ms() // 1000
         self.last_bgsave_ok = True
         return True
 
@@ -166,7 +166,7 @@ class SnapshotScheduler:
         if self.child is not None:
             return False
         self.saves += 1
-        now_unix_s = clock.unix_ms() // 1000
+        now_unix_s = clock.system_unix_ms() // 1000
         self.dirty_before_bgsave = self.keyspace.dirty
         self.last_bgsave_try_unix_s = now_unix_s
         options = self.options(place or self.place(), family=family, aof_stamp=self.aof_stamp())
@@ -189,7 +189,7 @@ class SnapshotScheduler:
         """Fork a child that writes a snapshot for replicas to ``child.data_fd``. On an error, return None."""
         if self.child is not None:
             return None
-        now_unix_s = clock.unix_ms() // 1000
+        now_unix_s = clock.system_unix_ms() // 1000
         keyspace = self.keyspace
         read_end, write_end = MACHINE.files.pipe()
 
@@ -262,7 +262,7 @@ class SnapshotScheduler:
             self._stream_child_ended(ended)
         if ended.success:
             self.last_cow_bytes = child.cow_peak_bytes
-        self.last_bgsave_duration_s = clock.unix_ms() // 1000 - self.bgsave_started_unix_s
+        self.last_bgsave_duration_s = clock.system_unix_ms() // 1000 - self.bgsave_started_unix_s
         self.bgsave_started_unix_s = -1
         return child, ended
 
@@ -273,7 +273,7 @@ class SnapshotScheduler:
             self.file_on_disk = self._file_of_child
             self.saved_changes += self.dirty_before_bgsave
             self.keyspace.dirty -= self.dirty_before_bgsave
-            self.last_save_unix_s = clock.unix_ms() // 1000
+            self.last_save_unix_s = clock.system_unix_ms() // 1000
             self.last_bgsave_ok = True
         elif ended.signal:
             self.log("warning", f"Background saving terminated by signal {ended.signal}")

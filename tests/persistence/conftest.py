@@ -11,5 +11,5 @@ from cluster import clock
 def now(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     """Stop the clock at a second that the test can set. Otherwise a new second could begin an fsync."""
     time = [1_000_000]
-    monkeypatch.setattr(clock, "unix_ms", lambda: time[0] * 1000)
+    monkeypatch.setattr(clock, "system_unix_ms", lambda: time[0] * 1000)
     return time

@@ -182,7 +182,7 @@ def log(client: Session, argv: list[bytes]) -> bytes:
         entries.clear()
         return OK
     count = max(0, parse_integer(argv[2])) if len(argv) == 3 else _SHOWN_ENTRIES
-    now_ms = clock.unix_ms()
+    now_ms = clock.system_unix_ms()
     return array([_describe_entry(client, entry, now_ms) for entry in entries.entries[:count]])
 
 

@@ -110,7 +110,7 @@ def _report(engine: Moves, entry: Entry, my_id: str) -> dict[str, str | int]:
 
 
 def _unix_s(monotonic_ms: int) -> int:
-    return (clock.unix_ms() - clock.monotonic_ms() + monotonic_ms) // 1000
+    return (clock.system_unix_ms() - clock.monotonic_ms() + monotonic_ms) // 1000
 
 
 def _progress(entry: Entry, job: Job | None) -> dict[str, int]:

@@ -35,6 +35,8 @@ HELP: Final = (
     b"    Not in Redis. End the faults above.",
     b"FAULT CLOCK <milliseconds>",
     b"    Not in Redis. Move the clock forward, until it is that far ahead of the system's.",
+    b"FAULT TIME RUNS <milliseconds>|STOPS <unix-time-microseconds>",
+    b"    Not in Redis. Let the data's clock run that far ahead of the system's (or behind), or stop it at a time.",
     b"FAULT RECORD <0|1>",
     b"    Not in Redis. Append the requests of clients to the file commands.record.",
     b"FAULT SUSPECT|FAIL|FORGIVE <node-id> ...",

@@ -109,7 +109,7 @@ def latency_graph(client: Session, argv: list[bytes]) -> bytes:
     spikes = client.server.latency.events.get(argv[2])
     if spikes is None:
         raise CommandError(b"ERR No samples available for event '%b'" % argv[2].partition(b"\0")[0])
-    now_s = clock.unix_ms() // 1000
+    now_s = clock.system_unix_ms() // 1000
     values = [ms for _second, ms in spikes.samples]
     labels = [_age(now_s - second) for second, _ms in spikes.samples]
     event = argv[2].decode("latin-1")
@@ -221,7 +221,7 @@ def _describe(report: _Report, server: Server, number: int, event: str, spikes: 
     count = len(values)
     average = sum(values) // count
     deviation = sum(abs(value - average) for value in values) // count
-    period = max(clock.unix_ms() // 1000 - spikes.samples[0][0], 1)
+    period = max(clock.system_unix_ms() // 1000 - spikes.samples[0][0], 1)
     line = (
         f"{number}. {event}: {count} latency spikes (average {average}ms, mean deviation {deviation}ms, period "
         f"{period / count:.2f} sec). Worst all time event {spikes.worst_ms}ms."

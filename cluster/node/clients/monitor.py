@@ -43,7 +43,7 @@ class MonitorFeed:
 
     def feed(self, client: Session, argv: list[bytes]) -> None:
         """Send a request that has just run to all clients in MONITOR mode."""
-        now_us = clock.unix_us()
+        now_us = clock.system_unix_us()
         source = f"[{client.db.index} {client.address}] ".encode()
         line = b"+%d.%06d %b%b\r\n" % (now_us // 1_000_000, now_us % 1_000_000, source, b" ".join(map(quoted, argv)))
         for monitor in list(self._clients.values()):

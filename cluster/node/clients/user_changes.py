@@ -153,7 +153,7 @@ class UserChanges:
             subject=subject,
             user_name=session.user.name if user_name is None else user_name,
             client_info=encode_text(server.sessions.describe(session)),
-            at_ms=clock.unix_ms(),
+            at_ms=clock.system_unix_ms(),
         )
         server.statistics.denials[reason] = server.statistics.denials.get(reason, 0) + 1
         server.acl.log.add(entry, server.settings.acllog_max_len)
@@ -245,7 +245,7 @@ class UserChanges:
         self._require_file()
         path = self._server.settings.aclfile
         text = users_text(self._acl.users())
-        temporary = f"{path}.tmp-{MACHINE.process.pid()}-{clock.unix_ms()}"
+        temporary = f"{path}.tmp-{MACHINE.process.pid()}-{clock.system_unix_ms()}"
         replacement = Replacement(path, temporary, has_secrets=True)
         try:
             with replacement as file:

@@ -233,7 +233,7 @@ class Door:
 
     def _new_path(self, suffix: str) -> str:
         taken = {writing.path for writing in self._writings}
-        unix_ms = clock.unix_ms()
+        unix_ms = clock.system_unix_ms()
         while (path := self._path_of(folder.new_name(unix_ms, self._port, suffix))) in taken or _exists(path):
             unix_ms += 1
         return path

@@ -95,7 +95,7 @@ class KeptFiles:
                 free_bytes = MACHINE.files.free_bytes(self._server.settings.dir)
             except OSError:
                 return
-            found = folder.surplus(self.all(), clock.unix_ms() // 1000, free_bytes, needed_bytes)
+            found = folder.surplus(self.all(), clock.system_unix_ms() // 1000, free_bytes, needed_bytes)
             if found is None:
                 return
             self._give_up(*found)

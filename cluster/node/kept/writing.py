@@ -32,7 +32,7 @@ class Writing:
         options = server.saving.saver.options(None, bookmark="", origin="", key_save_delay_us=0, slots=slots)
         if slots:
             options = attrs.evolve(options, ledger=(), indexes=(), functions=())
-        keyspace, unix_s = server.keyspace, clock.unix_ms() // 1000
+        keyspace, unix_s = server.keyspace, clock.system_unix_ms() // 1000
 
         def work(reporter: ChildReporter) -> bool:
             try:

@@ -154,7 +154,8 @@ class MemoryLimit:
 
     def _used(self) -> int:
         """Return the memory that counts towards the limit. The part outside the tables may be some ms old."""
-        if not self._is_current or not 0 <= self._keyspace.now_ms - self._measured_ms < self._current_ms:
+        is_recent = 0 <= self._keyspace.now_ms - self._measured_ms < self._current_ms and clock.SHIFT.stopped_us < 0
+        if not self._is_current or not is_recent:
             return self._measure()
         return self._other_bytes + self._counted_bytes()
 

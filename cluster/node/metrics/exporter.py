@@ -50,7 +50,7 @@ def add_exporter_metrics(page: Page, server: Server) -> None:
     page.parts += [
         f"{BEGINNINGS[field]}{_NUMBERS.get(value, value)}\n" for field, value in fields.items() if field in BEGINNINGS
     ]
-    started_s = (clock.unix_ms() - clock.monotonic_ms() + server.started_ms) // 1000
+    started_s = (clock.system_unix_ms() - clock.monotonic_ms() + server.started_ms) // 1000
     instance = labels(**{name: fields.get(name, "") for name in _INSTANCE_LABELS})
     page.add("redis_up", "Always 1. For a node that is down, Prometheus has up.", 1)
     page.add("redis_instance_info", "Facts about the node.", {instance: 1})

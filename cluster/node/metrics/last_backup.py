@@ -37,7 +37,7 @@ class LastBackup:
 
     def note(self) -> None:
         """Note that a backup is complete now."""
-        self.unix_s = clock.unix_ms() // 1000
+        self.unix_s = clock.system_unix_ms() // 1000
         try:
             descriptor = MACHINE.files.open(self._path(), os.O_WRONLY | os.O_CREAT | _FLAGS, 0o644)
             with MACHINE.files.open_file(descriptor, "wb") as file:

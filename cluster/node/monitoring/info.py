@@ -277,7 +277,7 @@ def _persistence(server: Server, text: list[str]) -> None:
     saver = saving.saver
     child = saver.child
     disk_child = child if child is not None and child.kind is not ChildKind.AOF else None
-    now_s = clock.unix_ms() // 1000
+    now_s = clock.system_unix_ms() // 1000
     text.append(
         f"loading:{int(server.loader.is_loading)}\r\n"
         f"async_loading:{int(loader.progress is not None and loader.progress.is_async)}\r\n"

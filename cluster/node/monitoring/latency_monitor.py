@@ -50,7 +50,7 @@ class LatencyMonitor:
         spikes.worst_ms = max(spikes.worst_ms, duration_ms)
         spikes.total_ms += duration_ms
         spikes.count += 1
-        second = clock.unix_ms() // 1000
+        second = clock.system_unix_ms() // 1000
         if spikes.samples and spikes.samples[-1][0] == second:
             spikes.samples[-1][1] = max(spikes.samples[-1][1], duration_ms)
         else:

@@ -56,7 +56,7 @@ class Log:
     )
 
     def __init__(
-        self, settings: Settings, role: Callable[[], str] = _starting, now_us: Callable[[], int] = clock.unix_us
+        self, settings: Settings, role: Callable[[], str] = _starting, now_us: Callable[[], int] = clock.system_unix_us
     ) -> None:
         self._settings = settings
         self._now_us = now_us

@@ -54,7 +54,7 @@ class SlowLog:
         if run is not None and client.server.settings.dialect.slowlog_names_script_caller:
             client = run.caller
         address = _NO_ADDRESS if client.is_script else client.address
-        entry = SlowEntry(self._next_id, clock.unix_ms() // 1000, amount, shortened(argv), address, client.name)
+        entry = SlowEntry(self._next_id, clock.system_unix_ms() // 1000, amount, shortened(argv), address, client.name)
         self._next_id += 1
         self.entries.appendleft(entry)
         self.text_bytes += entry.text_bytes

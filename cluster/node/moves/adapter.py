@@ -87,7 +87,7 @@ class ServerData:
         return is_saved
 
     def unix_s(self) -> int:
-        return clock.unix_ms() // 1000
+        return clock.system_unix_ms() // 1000
 
 
 class MoveAdapter:

@@ -109,7 +109,7 @@ class LedgerRecords:
         moves.wake()
 
     def _entries_of(self, parser: RdbParser) -> list[Entry]:
-        unix_s = clock.unix_ms() // 1000
+        unix_s = clock.system_unix_ms() // 1000
         entries = [Entry(name, False, Phase.IMPORTING, slots, Peer(), unix_s) for name, slots in parser.slot_imports]
         return entries + self._parse(parser.aux.get(LEDGER_FIELD, b"").splitlines())
 

@@ -217,7 +217,7 @@ class AofLoader:
         )
         policy = server.loader.policy(skips_checksum=server.debug.skip_checksum_validation)
         policy = attrs.evolve(policy, total_bytes=size)
-        parser = RdbParser(server.loader.sink(server.keyspace), policy, clock.unix_ms() // 1000)
+        parser = RdbParser(server.loader.sink(server.keyspace), policy, clock.system_unix_ms() // 1000)
         server.loader.last_load = parser.counts
         return parser
 

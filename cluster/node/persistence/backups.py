@@ -157,7 +157,7 @@ class _Backup:
         server.log.notice(f"Snapshot for a backup by {self._client.address} started by pid {child.pid}")
 
     def _start_child(self) -> ChildProcess:
-        keyspace, unix_s = self._server.keyspace, clock.unix_ms() // 1000
+        keyspace, unix_s = self._server.keyspace, clock.system_unix_ms() // 1000
         # The file names no position in a stream or a durable shard, because it may be loaded anywhere.
         options = self._server.saving.saver.options(None, bookmark="", origin="")
         self._socket, other_end = MACHINE.network.socketpair()

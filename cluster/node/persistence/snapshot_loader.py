@@ -41,7 +41,7 @@ class Loading:
 
     total_bytes: int
     silent_bytes: int
-    started_unix_s: int = attrs.field(factory=lambda: clock.unix_ms() // 1000)
+    started_unix_s: int = attrs.field(factory=lambda: clock.system_unix_ms() // 1000)
     started_ms: int = attrs.field(factory=clock.monotonic_ms)
     loaded_bytes: int = 0
     is_async: bool = False
@@ -169,7 +169,9 @@ class SnapshotLoader:
         loaded_keys = 0
         try:
             progress = self.begin_loading(MACHINE.files.stat(server.saving.path()).st_size)
-            for parser in load_file(server.saving.path(), sink, policy, clock.unix_ms() // 1000, self.slice_keys()):
+            for parser in load_file(
+                server.saving.path(), sink, policy, clock.system_unix_ms() // 1000, self.slice_keys()
+            ):
                 progress.loaded_bytes = parser.offset
                 self.rest_in_load(parser.counts.keys_loaded - loaded_keys, client)
                 loaded_keys = parser.counts.keys_loaded
@@ -212,7 +214,7 @@ class SnapshotLoader:
         expired: list[tuple[int, bytes]] = []
         sink = self.sink(server.keyspace, on_expired=lambda database, key: expired.append((database, key)))
         try:
-            for parser in load_file(path, sink, policy, clock.unix_ms() // 1000, self.slice_keys()):
+            for parser in load_file(path, sink, policy, clock.system_unix_ms() // 1000, self.slice_keys()):
                 progress.loaded_bytes = parser.offset
                 self.last_load = parser.counts
                 await self.delay_load(parser.counts.keys_loaded - loaded_keys)

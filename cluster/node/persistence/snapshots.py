@@ -39,7 +39,7 @@ class Snapshots:
             indexes=lambda: () if server.search is None else server.search.commands(),
             offset=lambda: server.replication.state.master_repl_offset,
             aof_stamp=lambda: server.ignored_files.stamp(),  # noqa: PLW0108 - The server builds that part later.
-            last_save_unix_s=clock.unix_ms() // 1000,
+            last_save_unix_s=clock.system_unix_ms() // 1000,
         )
         self.is_relaying = False
         """True from the fork of a snapshot for replicas until its last byte was handed out (snapshot_sender.py)."""
@@ -156,7 +156,7 @@ class Snapshots:
 
     def check_save_points(self) -> None:
         """Start a snapshot if a save point or BGSAVE SCHEDULE asks for one. The cron calls this ten times a second."""
-        now_unix_s = clock.unix_ms() // 1000
+        now_unix_s = clock.system_unix_ms() // 1000
         if self.is_relaying or self._server.loader.is_loading:
             return
         if self.saver.save_point_due(now_unix_s):

@@ -19,6 +19,7 @@ from cluster import __version__, clock
 from cluster.dialects.table import REDIS_7_0
 from cluster.errors import ConfigError, reason_of
 from cluster.machine import MACHINE
+from cluster.node import set_time
 from cluster.node.clients.listening import raise_descriptor_limit, remove_unix_socket, start_listening
 from cluster.node.clients.migrate_connections import MigrateConnections
 from cluster.node.cluster_mode import join_cluster, leave_cluster, start_cluster
@@ -88,6 +89,7 @@ def _run(options: LaunchOptions, config: Config, on_server: Callable[[Server], N
         daemonize()
     log_start(log, program=options.program, has_arguments=options.has_arguments)
     if MACHINE.process.owns_interpreter:
+        set_time.set_at_start(settings, log)
         raise_descriptor_limit(settings, log)
         gc.collect()  # The garbage of the imports must not be frozen with the program.
     server = Server(config, log)

@@ -189,7 +189,7 @@ class LostWrites:
 
     async def _save(self, lost: LostStream, counts: dict[Key, int], master: NewMaster) -> bool:
         server = self._server
-        seconds, milliseconds = divmod(clock.unix_ms(), 1000)
+        seconds, milliseconds = divmod(clock.system_unix_ms(), 1000)
         moment = time.strftime("%Y%m%d-%H%M%S", time.gmtime(seconds))
         name = f"{PREFIX}{moment}.{milliseconds:03}-{server.settings.port or server.settings.tls_port}.txt"
         path = os.path.join(MACHINE.files.abspath(server.settings.dir), name)

@@ -22,7 +22,7 @@ def save_replaced_data(server: Server) -> bool:
     """Write the data set beside ``dbfilename``, while clients wait. Log the outcome, and return True on success."""
     saver, log = server.saving.saver, server.log
     name = PREFIX + server.settings.dbfilename
-    unix_s = clock.unix_ms() // 1000
+    unix_s = clock.system_unix_ms() // 1000
     if server.settings.rdb_del_sync_files:
         log.warning("No copy of the replaced data is saved, because rdb-del-sync-files is on.")
         return False

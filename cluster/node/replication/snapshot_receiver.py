@@ -157,7 +157,7 @@ class FileReceiver:
         keys, _delay_s = _slice(server)
         sink = server.loader.sink(server.keyspace)
         loaded_keys = 0
-        for parser in load_file(path, sink, server.loader.policy(), clock.unix_ms() // 1000, keys):
+        for parser in load_file(path, sink, server.loader.policy(), clock.system_unix_ms() // 1000, keys):
             server.loader.last_load = parser.counts
             progress.loaded_bytes = parser.offset
             _keys, delay_s = _slice(server)  # The setting may change during the load.
@@ -221,7 +221,7 @@ class DirectReceiver:
         server.log.notice("MASTER <-> REPLICA sync: Loading DB in memory")
         server.loader.begin_loading(size_bytes or 0, is_async=self._swap and self._same_history)
         sink = server.loader.sink(self._keyspace, libraries=self._libraries)
-        self._parser = RdbParser(sink, server.loader.policy(), clock.unix_ms() // 1000)
+        self._parser = RdbParser(sink, server.loader.policy(), clock.system_unix_ms() // 1000)
         server.loader.last_load = self._parser.counts
 
     async def write(self, data: bytes) -> None:
@@ -354,7 +354,7 @@ class _TemporaryFile:
         self._make_room = make_room
         self.size_bytes = 0
         for attempt in range(5):
-            name = f"temp-{clock.unix_ms() // 1000 + attempt}.{MACHINE.process.pid()}.rdb"
+            name = f"temp-{clock.system_unix_ms() // 1000 + attempt}.{MACHINE.process.pid()}.rdb"
             self._path = os.path.join(folder, name)
             try:
                 flags = os.O_CREAT | os.O_WRONLY | os.O_EXCL | os.O_CLOEXEC

@@ -122,7 +122,7 @@ class SentinelAdapter:
             case KillScript():
                 self.scripts.kill(effect.pid)
             case LogDelay():
-                when = time.ctime(clock.unix_ms() // 1000 + effect.wait_ms // 1000)
+                when = time.ctime(clock.system_unix_ms() // 1000 + effect.wait_ms // 1000)
                 self.server.log.warning(f"Next failover delay: I will not start a failover before {when}")
             case Crash():
                 self.server.log.warning("Sentinel CRASH because of SENTINEL simulate-failure")

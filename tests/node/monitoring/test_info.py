@@ -138,7 +138,7 @@ def test_spikes_below_the_threshold_are_not_kept() -> None:
 def test_only_the_last_samples_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
     monitor = LatencyMonitor(Settings(latency_monitor_threshold=1), Statistics(lambda *_: None))
     now_ms = 1_000_000
-    monkeypatch.setattr("cluster.clock.unix_ms", lambda: now_ms)
+    monkeypatch.setattr("cluster.clock.system_unix_ms", lambda: now_ms)
     for number in range(SAMPLES_MAX + 5):
         now_ms = 1_000_000 + 1000 * number
         monitor.note(b"fork", 1000 * (SAMPLES_MAX + 5 - number))

@@ -396,7 +396,7 @@ MUTATIONS = [
     Mutation(
         "idle-end-not-synced",
         "cluster/persistence/aof.py",
-        "if not self.sync_in_progress and clock.unix_ms() // 1000 != self._last_sync_unix_s:",
+        "if not self.sync_in_progress and clock.system_unix_ms() // 1000 != self._last_sync_unix_s:",
         "if False:",
         "the end of the append-only file is synced only by a later write",
         "storage-files",
