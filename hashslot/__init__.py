@@ -20,6 +20,8 @@ All take ``directives`` (of redis.conf), ``port``, ``host``, ``directory``, ``pa
 killed. The test process imports nothing of the package ``cluster``, because an application may use that name.
 It needs only the standard library, so the server may be in another environment (see programs.py).
 
+``Clock`` sets, stops and shifts the time of the test and of all its servers.
+
 Pytest loads this package in every run. So it imports nothing until one of its classes is used.
 """
 
@@ -28,6 +30,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from hashslot.clock import Clock
     from hashslot.clusters import Cluster
     from hashslot.errors import ReplyError, StartError, Unsupported, UnusedFault
     from hashslot.record import Record
@@ -41,6 +44,7 @@ __version__ = "0.3.0"
 """The version of the kit, which is that of the server. The kit may be installed without ``cluster``."""
 
 _MODULES = {
+    "Clock": "clock",
     "Cluster": "clusters",
     "Node": "single",
     "Record": "record",
@@ -56,6 +60,7 @@ _MODULES = {
 }
 
 __all__ = [
+    "Clock",
     "Cluster",
     "Node",
     "Record",

@@ -303,12 +303,18 @@ class Lifecycle(ABC):
         masters = [node for node in nodes if node in self._first_masters()]
         for group in (masters, [node for node in nodes if node not in masters]):
             for node in group:
-                node.pid = self._processes.start(self._command(node), node.folder / LOG_FILE)
+                node.pid = self._processes.start(
+                    self._command(node), node.folder / LOG_FILE, None, self._variables(node)
+                )
                 node.is_paused = False
                 node.own_debug_calls = 0
                 node.hang_up()
             for node in group:
                 self.wait_for(partial(node.call, "PING"), f"{node!r} to start")
+
+    @abstractmethod
+    def _variables(self, node: Server) -> dict[str, str] | None:
+        """Return the environment in which a server starts, or None for the usual one."""
 
     def _command(self, node: Server) -> list[str]:
         return [self._program, str(node.folder / "redis.conf")]

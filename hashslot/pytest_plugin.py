@@ -24,7 +24,7 @@ import hashslot
 from hashslot import pytest_hooks, pytest_settings
 
 if TYPE_CHECKING:
-    from hashslot import Cluster, Node, Replication, Sentinel, ServerSet, Shard
+    from hashslot import Clock, Cluster, Node, Replication, Sentinel, ServerSet, Shard
 
 
 class _Sets:
@@ -241,7 +241,9 @@ def _provide(kind: str, request: pytest.FixtureRequest, version: str | None) -> 
     with sets.for_test(kind, _options(kind, request, version)) as servers:
         _IN_USE.setdefault(request.node, []).append(servers)
         yield servers
-        if servers.is_disturbed and servers in sets.shared:
+        if servers not in sets.shared:
+            servers.clocks.leave()  # Until its next reset, no test uses the set.
+        elif servers.is_disturbed or servers.clocks.ahead_ms:
             servers.reset()  # The next test may use the servers without a fixture.
         servers.report_unused_faults()
 
@@ -277,6 +279,13 @@ def hashslot_factory(request: pytest.FixtureRequest, hashslot_version: str | Non
 
     with contextlib.ExitStack() as stack:
         yield start
+
+
+@pytest.fixture
+def hashslot_clock() -> Iterator[Clock]:
+    """The clock of the test and its servers: ``hashslot.Clock``. The servers follow freezegun and time-machine too."""
+    with hashslot.Clock() as clock:
+        yield clock
 
 
 @pytest.fixture

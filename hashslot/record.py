@@ -27,7 +27,7 @@ class Command:
     keys: tuple[bytes, ...]
     """The keys among the arguments. Those of EXEC are the keys of its transaction."""
     time: float
-    """The server's Unix time in seconds."""
+    """The real Unix time in seconds, also if the test has set the server's clock."""
     server: Server
     database: int
     round_trip: tuple[int, int, int]

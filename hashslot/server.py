@@ -220,14 +220,30 @@ class Server:
     def holds_request(self) -> bool:
         """Wait for the next reply. Return True if the server holds the request back, as during CLIENT PAUSE."""
         assert self._control is not None, "nothing was sent"
-        if self._control.is_readable(_PROMPT_S):
+        return self._holds(self._control)
+
+    def _holds(self, connection: Connection) -> bool:
+        if connection.is_readable(_PROMPT_S):
             return False
         # Unknown commands are answered in a pause too. After two of them, the server has seen the earlier request.
         with contextlib.closing(Connection(self.unix_socket)) as probe:
             for _ in range(2):
                 probe.send_all([("HASHSLOT-PROBE",)])
                 probe.receive()
-        return not self._control.is_readable()
+        return not connection.is_readable()
+
+    def order_aside(self, *command: Argument) -> bool:
+        """Run a harmless DEBUG command on a new connection, from any thread. Return False if the server holds it."""
+        commands = [*self._greeting(), command]
+        with contextlib.closing(Connection(self.unix_socket)) as connection:
+            connection.send_all(commands)
+            if self._holds(connection):
+                return False
+            *_, reply = (connection.receive() for _ in commands)
+        if isinstance(reply, ReplyError):
+            raise reply
+        self.own_debug_calls += 1
+        return True
 
     def receive(self) -> Any:
         """Return the reply to the oldest command whose reply was not returned yet."""
@@ -262,14 +278,17 @@ class Server:
         if self._is_changed or self._unread:
             self.hang_up()
 
+    def _greeting(self) -> list[Sequence[Argument]]:
+        username, password = self.access.operator
+        login = [("AUTH", username or "default", password)] if password else []
+        return [*login, ("CLIENT", "SETNAME", _CONTROL_NAME)]
+
     def _connect(self) -> Connection:
         try:
             connection = Connection(self.unix_socket)
         except OSError as failure:
             raise ConnectionError(f"{self!r} cannot be reached: {failure.strerror or failure}") from None
-        username, password = self.access.operator
-        login = [("AUTH", username or "default", password)] if password else []
-        greeting = [*login, ("CLIENT", "SETNAME", _CONTROL_NAME)]
+        greeting = self._greeting()
         try:
             connection.send_all(greeting)
             for _ in greeting:

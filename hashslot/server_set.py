@@ -14,12 +14,13 @@ from typing import Any, Final, Unpack
 
 from hashslot import libraries, real_time
 from hashslot.connection import Argument
-from hashslot.errors import ReplyError, UnusedFault
+from hashslot.errors import ReplyError, Unsupported, UnusedFault
 from hashslot.lifecycle import Options
 from hashslot.record import Record
 from hashslot.resets import Resettable
 from hashslot.roles import Servers
 from hashslot.server import Server
+from hashslot.server_clocks import ServerClocks
 
 AnyServer = Server | str | int
 """A server, its name, its address or its port."""
@@ -35,8 +36,7 @@ class ServerSet(Resettable):
     def __init__(self, **options: Unpack[Options]) -> None:
         super().__init__(**options)
         self.sentinel_count = 0
-        self._ahead_ms = 0
-        """The time by which the servers' clocks were advanced."""
+        self.clocks = ServerClocks(lambda: self._data_nodes, self._require_hashslot)
         self._records: list[Record] = []
         self._is_partitioned = False
         self._with_faults: set[Server] = set()
@@ -45,18 +45,35 @@ class ServerSet(Resettable):
         """The warnings that are due."""
 
     def _start_anew(self) -> None:
-        self._ahead_ms = 0
+        self.clocks.join()
         self._is_partitioned = False
         super()._start_anew()
+
+    def _variables(self, node: Server) -> dict[str, str] | None:
+        return self.clocks.environment(node)
+
+    def _launch(self, nodes: Sequence[Server]) -> None:
+        super()._launch(nodes)
+        self.clocks.update()
 
     def reset(self) -> None:
         """Return the set to its initial state: empty, without faults, each server in its first role."""
         with self._reporting_faults():
             self._stop_records()
+            self._reset_clocks()
             super().reset()
+
+    def _reset_clocks(self) -> None:
+        """Undo ``advance``. If a server keeps its time, let the reset restart the servers."""
+        self.clocks.join()
+        try:
+            self.is_disturbed = self.is_disturbed or not self.clocks.update()
+        except (ReplyError, Unsupported):  # The test may have left the server in any state.
+            self.is_disturbed = True
 
     def stop(self) -> None:
         """Kill all servers and remove their directories. Keep a directory that the caller has given."""
+        self.clocks.leave()
         with self._reporting_faults():
             self._stop_records()
             super().stop()
@@ -401,14 +418,14 @@ class ServerSet(Resettable):
     def advance(self, seconds: float) -> None:
         """Move the clocks of all servers forward: keys expire, and blocking commands time out.
 
-        The servers' timeouts for one another do not run out, so no failover follows.
+        The servers' timeouts for one another do not run out, so no failover follows. The test's own clock
+        stays; ``Clock`` moves that too.
         """
         self._require_hashslot("advance")
-        self._ahead_ms = _milliseconds((self._ahead_ms + _milliseconds(seconds)) / 1000)
-        self._expect_faults()
+        self.clocks.ahead_ms = _milliseconds((self.clocks.ahead_ms + _milliseconds(seconds)) / 1000)
         real_time.sleep(0.001)  # A key lives through its last millisecond, which must be over after advance(its TTL).
-        for node in self._reachable():
-            node.order("DEBUG", "FAULT", "CLOCK", self._ahead_ms)
+        if not self.clocks.update():
+            raise RuntimeError("a server has not taken the time: it is busy, has paused its clients, or has ended")
 
     def record(self) -> Record:
         """Begin a record of the commands that clients send to the masters and replicas."""
@@ -448,11 +465,9 @@ class ServerSet(Resettable):
 
     def _bring_up_to_date(self, server: Server) -> None:
         """Give a server the orders that it has missed while it was killed or paused."""
-        if server in self._data_nodes:
-            if self._ahead_ms:
-                server.order("DEBUG", "FAULT", "CLOCK", self._ahead_ms)
-            if self._records:
-                server.order("DEBUG", "FAULT", "RECORD", 1)
+        self.clocks.update()
+        if server in self._data_nodes and self._records:
+            server.order("DEBUG", "FAULT", "RECORD", 1)
 
     # Implementation of faults -------------------------------------------------------------------------------
 

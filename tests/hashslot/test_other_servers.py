@@ -57,3 +57,10 @@ def test_three_sentinels_do_not_undo_the_failover_of_one() -> None:
         master = servers.master
         assert servers.fail_over() is not master
         assert master in servers.replicas
+
+
+def test_the_clock_of_another_server_cannot_be_set() -> None:
+    with hashslot.Node(server="redis-server") as server, hashslot.Clock() as clock:
+        assert server.client().ping()
+        with pytest.raises(hashslot.Unsupported, match=r"^setting the clock needs Hashslot's server, not redis-server"):
+            clock.stop()

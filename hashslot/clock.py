@@ -1,0 +1,156 @@
+"""One clock for a test and all its servers."""
+
+from __future__ import annotations
+
+import contextlib
+import datetime
+import functools
+import inspect
+from collections.abc import Callable
+from importlib import import_module
+from typing import Any, Final, Self
+
+from hashslot import freezers, real_time
+from hashslot.errors import ReplyError, Unsupported
+from hashslot.server_clocks import FOLLOWERS, REAL, Setting
+
+Moment = datetime.datetime | datetime.date | str | float
+"""A date, its text in ISO 8601, or a Unix time in seconds. A time without a zone is UTC."""
+_SENDERS: Final = (
+    ("hashslot.server", "Server", "call"),
+    ("redis.connection", "Connection", "send_packed_command"),
+    ("redis.asyncio.connection", "Connection", "send_packed_command"),
+    ("valkey.connection", "Connection", "send_packed_command"),
+    ("valkey.asyncio.connection", "Connection", "send_packed_command"),
+)
+"""The methods that send requests: module, class and name."""
+
+
+class Clock:
+    """The clock of this process and of all its sets. Use it as a context manager, or call ``open`` and ``close``.
+
+    While it is open, the servers follow the test's time. The test changes that time with the methods here, or with
+    freezegun, time-machine or a mock of ``time.time``.
+    """
+
+    def __init__(self) -> None:
+        self._freezer = freezers.Freezer()
+        self._known = REAL
+        self._patches: list[tuple[type, str, Any, Any]] = []
+        """The class, the name, the original and the replacement of each method that sends requests."""
+
+    def __enter__(self) -> Self:
+        return self.open()
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def open(self) -> Self:
+        """Let the servers follow the test's time: now, and before each request of redis-py or valkey-py."""
+        with FOLLOWERS.lock:
+            if FOLLOWERS.source is not None:
+                raise RuntimeError("another Clock is open, and a process has only one time")
+            FOLLOWERS.source = self._read
+        try:
+            self._watch_requests()
+            self.sync()
+        except BaseException:
+            self.close()
+            raise
+        return self
+
+    def close(self) -> None:
+        """Undo the changes of this object to the test's time, and give the servers the real time."""
+        with FOLLOWERS.lock:
+            if FOLLOWERS.source != self._read:
+                return
+            FOLLOWERS.source = None
+            self._freezer.release()
+            while self._patches:
+                owner, name, original, replacement = self._patches.pop()
+                if vars(owner).get(name) is replacement:  # Otherwise another patch lies above this one.
+                    setattr(owner, name, original)
+            with contextlib.suppress(ReplyError, Unsupported):  # A reset restarts a server that keeps its time.
+                FOLLOWERS.update()
+
+    def set(self, moment: Moment, *, running: bool = False) -> None:
+        """Set all clocks to a time in the past or future. They stand still there, unless ``running`` is true."""
+        unix_us = _unix_us(moment)
+        self._change(lambda _now_us, _runs: (unix_us, running))
+
+    def shift(self, by: float | datetime.timedelta) -> None:
+        """Move all clocks by some seconds, also backwards. Stopped clocks stay stopped."""
+        by_us = round((by.total_seconds() if isinstance(by, datetime.timedelta) else by) * 1_000_000)
+        self._change(lambda now_us, runs: (now_us + by_us, runs))
+
+    def stop(self) -> None:
+        """Stop all clocks at their present time."""
+        self._change(lambda now_us, _runs: (now_us, False))
+
+    def resume(self) -> None:
+        """Let all clocks run on from their present time."""
+        self._change(lambda now_us, _runs: (now_us, True))
+
+    def sync(self) -> None:
+        """Hand the test's time to the servers now. Only other clients and other processes need this call."""
+        self._require_open()
+        FOLLOWERS.update()
+
+    def _change(self, plan: Callable[[int, bool], tuple[int, bool]]) -> None:
+        """Set all clocks. ``plan`` maps the Unix time in µs, and whether the clock runs, to their new values."""
+        with FOLLOWERS.lock:
+            self._require_open()
+            self._freezer.require_control()
+            now = self._read()
+            unix_us, runs = plan(real_time.unix_us() + now.number * 1000 if now.runs else now.number, now.runs)
+            if not 0 <= unix_us < _unix_us("9999-01-01"):
+                raise ValueError("the clocks show times from 1970 to 9998")
+            self._freezer.move_to(unix_us, runs=runs)
+            FOLLOWERS.update()
+
+    def _read(self) -> Setting:
+        self._known = freezers.read(self._known)
+        return self._known
+
+    def _require_open(self) -> None:
+        if FOLLOWERS.source != self._read:
+            raise RuntimeError("this Clock is not open: use it in a with statement")
+
+    def _watch_requests(self) -> None:
+        for owner, name in _senders():
+            original = vars(owner)[name]
+            replacement = _after_update(original)
+            setattr(owner, name, replacement)
+            self._patches.append((owner, name, original, replacement))
+
+
+@functools.cache
+def _senders() -> list[tuple[type, str]]:
+    """Return the methods that send requests in the installed libraries, each with the class that defines it."""
+    found = []
+    for module, kind, name in _SENDERS:
+        with contextlib.suppress(ImportError):
+            bases = getattr(import_module(module), kind).__mro__
+            found.append((next(base for base in bases if name in vars(base)), name))
+    return found
+
+
+def _after_update(send: Callable[..., Any]) -> Callable[..., Any]:
+    """Return a method that first hands the test's time to the servers."""
+
+    def method(*arguments: Any, **options: Any) -> Any:
+        FOLLOWERS.update()
+        return send(*arguments, **options)
+
+    async def coroutine(*arguments: Any, **options: Any) -> Any:
+        return await method(*arguments, **options)
+
+    return functools.wraps(send)(coroutine if inspect.iscoroutinefunction(send) else method)
+
+
+def _unix_us(moment: Moment) -> int:
+    if isinstance(moment, int | float):
+        return round(moment * 1_000_000)
+    return freezers.unix_us_of(
+        datetime.datetime.fromisoformat(moment if isinstance(moment, str) else moment.isoformat())
+    )
