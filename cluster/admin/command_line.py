@@ -9,10 +9,12 @@ from __future__ import annotations
 import argparse
 import difflib
 import itertools
+import os
+import sys
 from collections.abc import Collection, Sequence
 from typing import NoReturn
 
-from cluster.admin.command_table import COMMANDS, PROGRAM, TLS_VALUES, common_options
+from cluster.admin.command_table import CHORES, COMMANDS, PROGRAM, TLS_VALUES, common_options
 
 _WRONG_COUNT = "[ERR] Wrong number of arguments for specified --cluster sub command"
 
@@ -28,13 +30,21 @@ class Parser(argparse.ArgumentParser):
         raise CommandLineError(f"[ERR] {message[:1].upper()}{message[1:]}.")
 
 
+def called_name() -> str:
+    """Return the name by which the user has called this tool."""
+    folder, file = os.path.split(sys.argv[0])
+    if (os.path.basename(folder), file) == ("hashslot", "__main__.py"):
+        return "python -m hashslot"
+    return file if file == "hashslot" else PROGRAM
+
+
 def _command_parser(name: str) -> Parser:
     command = COMMANDS[name]
     parser = Parser(
-        prog=f"{PROGRAM} {name}",
-        usage=f"{PROGRAM} {name} [options] {command.synopsis}",
+        prog=f"{called_name()} {name}",
+        usage=f"{called_name()} {name} [options] {command.synopsis}",
         description=f"{command.summary[:1].upper()}{command.summary[1:]}.\n{command.more}".rstrip(),
-        epilog=f"example:\n  {PROGRAM} {command.example}",
+        epilog=f"example:\n  {called_name()} {command.example}",
         formatter_class=argparse.RawDescriptionHelpFormatter,
         parents=[common_options(connects=not command.is_local)],
         conflict_handler="resolve",  # Local commands have their own --key and --tls.
@@ -53,16 +63,16 @@ def parse(argv: Sequence[str]) -> tuple[str, argparse.Namespace]:
         return "run", _parse_run(words[1:])
     keeps_kind = words[:1] == ["up"]
     words = [_modern_spelling(word) for word in _without_node_options(words) if word != "--cluster" or keeps_kind]
-    general = Parser(prog=PROGRAM, add_help=False, parents=[common_options()], allow_abbrev=False)
+    general = Parser(prog=called_name(), add_help=False, parents=[common_options()], allow_abbrev=False)
     general.add_argument("words", nargs=argparse.REMAINDER)
     before = general.parse_args(words)
     if not before.words:
-        raise CommandLineError(f"[ERR] No command given. Try: {PROGRAM} help")
+        raise CommandLineError(f"[ERR] No command given. Try: {called_name()} help")
     name, *rest = before.words
     if name not in COMMANDS:
         raise CommandLineError(_unknown_command(name))
     if name == "run":
-        raise CommandLineError(f"[ERR] Options stand after run. Example: {PROGRAM} {COMMANDS[name].example}")
+        raise CommandLineError(f"[ERR] Options stand after run. Example: {called_name()} {COMMANDS[name].example}")
     parser = _command_parser(name)
     # argparse cannot find options between words that can look like options.
     arguments = parser.parse_args(_options_first(rest)) if name == "call" else parser.parse_intermixed_args(rest)
@@ -129,12 +139,12 @@ def _options_first(words: list[str]) -> list[str]:
 def _check_word_count(name: str, count: int) -> None:
     command = COMMANDS[name]
     if count < command.at_least or (command.at_most is not None and count > command.at_most):
-        raise CommandLineError(f"{_WRONG_COUNT}\nUsage: {PROGRAM} {name} [options] {command.synopsis}")
+        raise CommandLineError(f"{_WRONG_COUNT}\nUsage: {called_name()} {name} [options] {command.synopsis}")
 
 
 def _unknown_command(name: str) -> str:
     close = difflib.get_close_matches(name, [*COMMANDS, "help"], n=1)
-    advice = f"Did you mean '{close[0]}'?" if close else f"Try: {PROGRAM} help"
+    advice = f"Did you mean '{close[0]}'?" if close else f"Try: {called_name()} help"
     return f"Unknown --cluster subcommand '{name}'. {advice}"
 
 
@@ -142,23 +152,20 @@ def _unknown_command(name: str) -> str:
 
 
 def overview() -> str:
-    """Return the help text that lists all commands."""
+    """Return the help text that lists all commands by chore."""
     width = max(len(name) for name in COMMANDS) + 2
-    lines = [
-        f"Usage: {PROGRAM} [-a <password>] [--user <name>] <command> [options] [arguments]",
-        "",
-        "Commands:",
-        *(f"  {name:<{width}}{command.summary}" for name, command in COMMANDS.items() if not command.is_local),
-        f"  {'help':<{width}}show the options of a command: {PROGRAM} help <command>",
-        "",
-        "Servers on this machine, for tests and trials:",
-        *(f"  {name:<{width}}{command.summary}" for name, command in COMMANDS.items() if command.is_local),
+    lines = [f"Usage: {called_name()} [-a <password>] [--user <name>] <command> [options] [arguments]", ""]
+    for chore, names in CHORES.items():
+        lines += [f"{chore}:", *(f"  {name:<{width}}{COMMANDS[name].summary}" for name in names), ""]
+    lines += [
+        "Read more:",
+        f"  {'help':<{width}}show the options of a command: {called_name()} help <command>",
         "",
         "The address can be that of any working node of the cluster. New nodes are named as well.",
         "The options of redis-cli --cluster work too, with their prefix --cluster-.",
         "",
         "Start with:",
-        f"  {PROGRAM} {COMMANDS['create'].example}",
+        *(f"  {called_name()} {COMMANDS[name].example}" for name in ("up", "create")),
     ]
     return "\n".join(lines)
 

@@ -538,7 +538,7 @@ COMMANDS: dict[str, Command] = {
         more="A node is named by its port, its address, or the role it was started in, such as master-2.",
     ),
     "pause": _local("[node]", "stop a server's process, with open connections", "pause 7001", _BY_KEY, _NOTICED),
-    "resume": _local("[node]", "let it go on", "resume 7001"),
+    "resume": _local("[node]", "let a paused server go on", "resume 7001"),
     "restart": _local("[node]", "start a server again, running or killed", "restart 7001", _BY_KEY),
     "partition": _local(
         "node,node ...",
@@ -564,3 +564,20 @@ COMMANDS: dict[str, Command] = {
     "advance": _local("seconds", "move the servers' clocks forward, so that keys expire", "advance 3600"),
     "record": _local("start|show|stop", "list the commands that clients send", "record show --json"),
 }
+
+CHORES: dict[str, tuple[str, ...]] = {
+    "Form a cluster, and change its nodes": ("create", "add-node", "del-node", "meet", "replicate", "hand-over"),
+    "Look at a cluster": ("info", "check", "doctor", "watch", "history"),
+    "Move slots": ("reshard", "rebalance"),
+    "Repair after a failure": ("fix", "lost-writes"),
+    "Back up and load data": ("backup", "restore", "import"),
+    "Configure or stop all nodes": ("call", "set-timeout", "copy-config", "shutdown"),
+    "Run servers on this machine, for tests and trials": ("up", "run", "status", "reset", "down", "record"),
+    "Change the time of these servers": ("advance",),
+    "Fail their processes and their network": ("kill", "restart", "pause", "resume", "partition", "delay", "refuse"),
+    "Have them answer with errors": ("loading", "read-only", "out-of-memory", "without-quorum"),
+    "Fail their next commands": ("fail-next", "slow-next", "lose-reply"),
+    "Disturb their roles and slots": ("fail-over", "lag", "move-slot", "half-migrate"),
+    "End their faults": ("heal",),
+}
+"""The headings of the help, with their commands. Each command stands under one heading."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import re
 
-from cluster.admin.command_table import COMMANDS, PROGRAM, Command, common_options
+from cluster.admin.command_table import CHORES, COMMANDS, PROGRAM, Command, common_options
 from tests.support.pages import REPOSITORY, cells, with_generated
 
 DOCUMENT = REPOSITORY / "docs" / "reference" / "cli.md"
@@ -63,8 +63,13 @@ def entry(name: str, command: Command) -> str:
 def part(*, is_local: bool) -> str:
     """Return an overview of one kind of commands, and their entries."""
     commands = {name: command for name, command in COMMANDS.items() if command.is_local == is_local}
-    rows = [cells(f"[`{name}`](#{name})", marked(command.summary)) for name, command in commands.items()]
-    overview = "\n".join(["| command | purpose |", "|---|---|", *rows])
+    rows = [
+        cells("" if index else chore, f"[`{name}`](#{name})", marked(commands[name].summary))
+        for chore, names in CHORES.items()
+        for index, name in enumerate(names)
+        if name in commands
+    ]
+    overview = "\n".join(["| chore | command | purpose |", "|---|---|---|", *rows])
     return "\n\n".join([overview, *(entry(name, command) for name, command in commands.items())])
 
 

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from cluster import __version__
+from cluster.admin.command_table import CHORES
 from cluster.admin.passwords import shown_arguments
 from tests.support.servers import REPOSITORY, hashslot_cli
 from tools import redis_cluster_cli as cli
@@ -31,6 +32,28 @@ def test_help_lists_every_command(argument: str) -> None:
     assert done.returncode == 0
     assert all(f"  {name} " in done.stdout for name in [*cli.COMMANDS, "help"])
     assert max(len(line) for line in done.stdout.splitlines()[:-1]) <= 100
+
+
+def test_each_command_stands_under_one_chore() -> None:
+    assert sorted(name for names in CHORES.values() for name in names) == sorted(cli.COMMANDS)
+    assert "\n\nMove slots:\n  reshard " in cli.help_text([])
+
+
+@pytest.mark.parametrize(
+    ("path", "name"),
+    [
+        ("/opt/bin/hashslot", "hashslot"),
+        ("/opt/lib/hashslot/__main__.py", "python -m hashslot"),
+        ("/opt/hashslot/redis-cluster-cli", "redis-cluster-cli"),
+    ],
+)
+def test_help_shows_the_name_of_the_call(path: str, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "argv", [path])
+
+    assert cli.help_text([]).startswith(f"Usage: {name} [")
+    assert cli.help_text(["up"]).startswith(f"usage: {name} up [")
+    with pytest.raises(cli.CommandLineError, match=f"Try: {name} help"):
+        cli.parse(["xyzzy"])
 
 
 @pytest.mark.parametrize("name", list(cli.COMMANDS))
