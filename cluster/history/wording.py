@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import Final
 
 from cluster.causes import Cause, Loss
@@ -63,6 +64,18 @@ def headline(event: Event) -> str:
 def summary(event: Event) -> str:
     """Return the headline, and for a failover its cause."""
     return f"{headline(event)}. Cause: {_cause(event)}" if event.kind is Kind.FAILOVER else headline(event)
+
+
+def brief(event: Event) -> str:
+    """Return the headline, and for a failover its duration, cause and loss without their explanations."""
+    if event.kind is not Kind.FAILOVER:
+        return headline(event)
+    # The outage is an upper bound, so it is rounded up.
+    within = "" if event.outage_ms is None else f" within {max(math.ceil(event.outage_ms / 100), 1) / 10:.1f} s"
+    cause = CAUSES[event.cause].partition(" (")[0]
+    is_unknown = event.known_lost_writes is None and event.loss is Loss.POSSIBLE
+    loss = "Writes may be lost" if is_unknown else f"Writes lost: {_lost_writes(event)}"
+    return f"{headline(event)}{within}. Cause: {cause}. {loss}."
 
 
 def sighting(event: Event) -> str:

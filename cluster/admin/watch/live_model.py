@@ -479,9 +479,8 @@ def _timeline_event(event: noted.Event) -> Event:
     has_crashed = event.kind is noted.Kind.STARTED and event.cause is Cause.CRASH
     is_bad = has_crashed or event.kind in (noted.Kind.FAILED, noted.Kind.KEPT)
     is_good = event.kind in (noted.Kind.FAILOVER, noted.Kind.BACK)
-    facts = "".join(f"; {label}: {text}" for label, text in wording.details(event).items())
     severity = Severity.BAD if is_bad else Severity.GOOD if is_good else Severity.NOTE
-    return Event(event.at_ms, severity, printable_name(wording.headline(event) + facts))
+    return Event(event.at_ms, severity, printable_name(wording.brief(event)))
 
 
 def _follows_takeover(then: NodeState, now: NodeState, before: Picture) -> bool:

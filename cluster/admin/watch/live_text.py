@@ -139,7 +139,10 @@ def curve(values: Sequence[int], width: int, rows: int, label: Callable[[int], s
 
 
 def slot_map(picture: Picture, width: int, rows: int) -> list[Line]:
-    """Draw all slots from left to right, row by row, each cell in the colour of its owner."""
+    """Draw all slots from left to right, row by row, each cell in the colour of its owner.
+
+    A range of slots shows the name of its owner once, in the row that has most of the range.
+    """
     labels = _labels(picture.nodes.values())
     cell_count = width * rows
     owners: list[str | None] = []
@@ -150,22 +153,20 @@ def slot_map(picture: Picture, width: int, rows: int) -> list[Line]:
         uncovered = any(picture.owners[slot] is None for slot in slots)
         owners.append(None if uncovered else picture.owners[slots[len(slots) // 2]])
     opened = {slot * cell_count // SLOT_COUNT for slot in picture.open_slots}
-    lines: list[Line] = []
-    for row in range(rows):
-        line: Line = []
-        start = row * width
-        for owner, run in itertools.groupby(range(start, start + width), key=lambda cell: owners[cell]):
-            cells = list(run)
-            node = picture.nodes.get(owner or "")
+    lines: list[Line] = [[] for _ in range(rows)]
+    for owner, run in itertools.groupby(range(cell_count), key=lambda cell: owners[cell]):
+        node = picture.nodes.get(owner or "")
+        pieces = {row: list(cells) for row, cells in itertools.groupby(run, key=lambda cell: cell // width)}
+        widest = max(pieces.values(), key=len)
+        for row, cells in pieces.items():
             if node is None:
-                line.append(("×" * len(cells), BAD))
+                lines[row].append(("×" * len(cells), BAD))
                 continue
             label, filling = labels[node.node_id], " " if node.is_working else "×"
-            text = (label if len(label) < len(cells) else "").center(len(cells), filling)
+            text = (label if cells is widest and len(label) < len(cells) else "").center(len(cells), filling)
             text = "".join("»" if cell in opened else char for cell, char in zip(cells, text, strict=True))
-            line.append((text, f"bold #101418 on {colour_of(node)}" if node.is_working else RED_BAR))
-        lines.append(_cut(line, width))
-    return lines
+            lines[row].append((text, f"bold #101418 on {colour_of(node)}" if node.is_working else RED_BAR))
+    return [_cut(line, width) for line in lines]
 
 
 def _labels(nodes: Iterable[NodeState]) -> dict[str, str]:

@@ -184,6 +184,11 @@ def test_slots_without_owner(watched: Watched) -> None:
     assert row.count("×") == 1
 
 
+@pytest.mark.parametrize(("width", "rows"), [(94, 2), (198, 6)])
+def test_a_range_over_several_rows_names_its_master_once(watched: Watched, width: int, rows: int) -> None:
+    assert " ".join(texts(slot_map(watched.model.picture, width, rows))).split() == ["1", "2", "3"]
+
+
 def test_a_new_node_and_a_forgotten_one(watched: Watched) -> None:
     watched.nodes.append(FakeNode(7))
     assert watched.round() == ["7 joined"]

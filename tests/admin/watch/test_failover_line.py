@@ -1,0 +1,24 @@
+"""The words with which the timeline of ``watch`` tells of a failover."""
+
+from typing import Any
+
+import pytest
+
+from cluster.causes import Cause, Loss
+from cluster.history.events import Event, Kind, Party
+from cluster.history.wording import brief
+
+
+@pytest.mark.parametrize(
+    ("facts", "rest"),
+    [
+        ({"cause": Cause.CRASH, "outage_ms": 501}, " within 0.6 s. Cause: crash. Writes may be lost."),
+        ({"cause": Cause.PLANNED_STOP, "loss": Loss.NONE}, ". Cause: planned stop. Writes lost: none."),
+        ({"lost_writes": 3}, ". Cause: not known. Writes lost: 3 (see lost-writes)."),
+        ({"cause": Cause.RESTORE, "loss": Loss.SINCE_BACKUP}, ". Cause: restore. Writes lost: all since the backup."),
+    ],
+)
+def test_a_failover_has_its_duration_cause_and_loss(facts: dict[str, Any], rest: str) -> None:
+    event = Event(Kind.FAILOVER, 0, Party("new"), Party("old"), voters=(Party("voter"),), **facts)
+
+    assert brief(event) == f"new took over from old{rest}"
