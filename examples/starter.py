@@ -1,17 +1,22 @@
 """The starter of the three examples. Each script takes one of these words:
 
-    start     start the servers that are not running, and wait until all are ready
-    status    show the role of each server
-    stop      stop the servers and keep their data
-    clean     stop the servers and delete their data
+    start [PORT]   start the servers that are not running, and wait until all are ready
+    status         show the role of each server
+    stop           stop the servers and keep their data
+    clean          stop the servers and delete their data
 
 redis-cluster-cli up, status and down do the work. The servers read common.conf, and write to data/<port>/.
+
+If a port is in use, start shifts all ports of the example by the same amount, and the kept data moves with them.
+With PORT, the servers begin at that port, or do not start. The file data/first-port has the choice.
 """
 
 from __future__ import annotations
 
 import contextlib
 import json
+import re
+import socket
 import subprocess
 import sys
 import time
@@ -20,17 +25,32 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hashslot import folders
+from hashslot.ports import BUS_PORT_OFFSET, PortsTaken, is_served, lease_ports
 
 CRASH_TIMEOUT = ("--set", "cluster-crash-timeout=500")
 """The server's default. `up` turns it off, so that tests can restart a master without a failover."""
+HOST = "127.0.0.1"
+STEP = 300
+"""The distance between two choices of ports. The examples begin 100 apart, so their choices never meet."""
+CHOICES = 9
+LAST_PORT = 65_535
+BUILDS = {b"compiled": "compiled", b"plain": "Python"}
+PORTS_IN_FILES = {
+    "nodes.conf": r"^\w{40} \S+",
+    "redis.conf": r'^port \d+|^(?:replicaof|sentinel \S+ \S+) "?127\.0\.0\.1"? \d+',
+}
+"""The parts of a server's files that name ports. Other numbers, such as slots, can look like ports."""
 
 
 @dataclass
 class Example:
-    """A set of servers on this machine."""
+    """A set of servers on this machine. The fields name the usual ports."""
 
     folder: Path
     ports: Sequence[int]
+    """The client port of each server."""
+    further_ports: Sequence[int]
+    """All other ports on which the example listens."""
     options: Sequence[str]
     """The options of redis-cluster-cli up."""
     ready: str
@@ -42,9 +62,72 @@ class Example:
     def data(self) -> Path:
         return self.folder / "data"
 
+    # Ports
+
+    @property
+    def first_port(self) -> int:
+        """The first port of the running servers, or of the kept data."""
+        try:
+            return int((self.data / "first-port").read_text())
+        except (OSError, ValueError):
+            return self.ports[0]
+
+    def ports_from(self, first: int) -> dict[int, int]:
+        """Return the port that replaces each usual one if the servers begin at ``first``."""
+        return {port: port - self.ports[0] + first for port in (*self.ports, *self.further_ports)}
+
+    def folders_from(self, first: int) -> list[Path]:
+        """Return the folder of each server if the servers begin at ``first``."""
+        return [self.data / str(self.ports_from(first)[port]) for port in self.ports]
+
+    def with_real_ports(self, text: str) -> str:
+        """Replace the usual ports in a text by the chosen ones."""
+        return replace_ports(text, self.ports_from(self.first_port))
+
+    def obstacle(self, first: int) -> str:
+        """Return the reason why the servers cannot begin at ``first``, or "" if they can."""
+        for port in self.ports_from(first).values():
+            if not 0 < port <= LAST_PORT:
+                return f"Port {port} does not exist"
+            if is_taken(port):
+                return f"Port {port} is in use"
+        others = set(self.folders_from(first)) - set(self.folders_from(self.first_port))
+        return next((f"{folder} exists already" for folder in sorted(others) if folder.exists()), "")
+
+    def choose_ports(self, wanted: int | None) -> None:
+        """Choose free ports for the stopped servers. Kept data stays on its ports while these are free."""
+        usual = self.ports[0]
+        has_data = any(map(folders.is_own, self.folders_from(self.first_port)))
+        first = wanted if wanted is not None else self.first_port if has_data else usual
+        if obstacle := self.obstacle(first):
+            choices = range(usual, usual + CHOICES * STEP, STEP) if wanted is None else ()
+            free = next((port for port in choices if not self.obstacle(port)), None)
+            if free is None:
+                sys.exit(f"{obstacle}. Choose another first port: make {self.folder.name} PORT=<port>")
+            print(f"{obstacle}, so the servers begin at port {free} instead of {first}.", flush=True)
+            first = free
+        elif wanted is None and first != usual:
+            print(f"The servers begin at port {first} instead of {usual}, as at their last start.", flush=True)
+        if first != self.first_port:
+            self.move_data(first)
+
+    def move_data(self, first: int) -> None:
+        """Rename the folders of the stopped servers, and write the new ports into their files."""
+        former = self.first_port
+        new_ports = dict(zip(self.ports_from(former).values(), self.ports_from(first).values(), strict=True))
+        moves = list(zip(self.folders_from(former), self.folders_from(first), strict=True))
+        for old, new in reversed(moves) if first > former else moves:  # The two ranges can overlap.
+            if folders.is_own(old):
+                old.rename(new)
+                readdress(new, new_ports)
+        self.data.mkdir(exist_ok=True)
+        (self.data / "first-port").write_text(f"{first}\n")
+
+    # Actions
+
     def cli(self, *words: str) -> subprocess.CompletedProcess[str]:
         """Run redis-cluster-cli. With -P, PYTHONPATH chooses the build of the nodes, and not the working directory."""
-        command = [sys.executable, "-P", "-m", "redis_cluster_cli", *words, "--port", str(self.ports[0])]
+        command = [sys.executable, "-P", "-m", "redis_cluster_cli", *words, "--port", str(self.first_port)]
         return subprocess.run(command, check=False, capture_output=True, text=True)
 
     def is_running(self) -> bool:
@@ -54,14 +137,23 @@ class Example:
             return False
         return Path(json.loads(done.stdout)["nodes"][0]["directory"]).parent == self.data.resolve()
 
-    def start(self) -> None:
+    def start(self, wanted: int | None = None) -> None:
         began = time.monotonic()
+        if not self.is_running():
+            self.choose_ports(wanted)
+        elif wanted not in (None, self.first_port):
+            sys.exit(f"The servers run from port {self.first_port} on. Stop them first: make {self.folder.name}-stop")
         include = f'include="{self.folder / "common.conf"}"'
-        done = self.cli("up", *self.options, "--directory", str(self.data), "--set", include)
+        options = [self.with_real_ports(word) if word.isdecimal() else word for word in self.options]
+        done = self.cli("up", *options, "--directory", str(self.data), "--set", include)
         if done.returncode != 0:
             sys.exit((done.stdout + done.stderr).rstrip())
+        if build := build_of(self.first_port):
+            print(f"The servers run the {build} build.")
         print(f"{self.ready}, after {time.monotonic() - began:.1f} seconds")
-        print(f"{done.stdout}\nWhat to try next:{self.hints}")
+        print(f"{done.stdout}\nWhat to try next:{self.with_real_ports(self.hints)}")
+        if self.first_port != self.ports[0]:
+            print(f"Where that page says port {self.ports[0]}, type {self.first_port}. All other ports shift alike.")
 
     def status(self) -> None:
         print(self.cli("status").stdout if self.is_running() else "no node is running\n", end="")
@@ -72,15 +164,59 @@ class Example:
 
     def clean(self) -> None:
         self.stop()
-        for port in self.ports:
-            folders.remove(self.data / str(port))
+        for folder in self.folders_from(self.first_port):
+            folders.remove(folder)
+        (self.data / "first-port").unlink(missing_ok=True)
         with contextlib.suppress(OSError):  # The folder is missing, or has other files.
             self.data.rmdir()
 
     def main(self) -> None:
         """Run the action that the command line names."""
         actions = {"start": self.start, "status": self.status, "stop": self.stop, "clean": self.clean}
-        if len(sys.argv) != 2 or sys.argv[1] not in actions:
-            print(f"{sys.argv[0]} {' | '.join(actions)}\n\n{__doc__}", end="", file=sys.stderr)
-            sys.exit(2)
-        actions[sys.argv[1]]()
+        match sys.argv[1:]:
+            case ["start", port] if port.isdecimal():
+                self.start(int(port))
+            case [word] if word in actions:
+                actions[word]()
+            case _:
+                print(f"{sys.argv[0]} {' | '.join(actions)}\n\n{__doc__}", end="", file=sys.stderr)
+                sys.exit(2)
+
+
+def bus_ports(ports: Sequence[int]) -> list[int]:
+    """Return the ports on which these nodes of a cluster talk to each other."""
+    return [port + BUS_PORT_OFFSET for port in ports]
+
+
+def is_taken(port: int) -> bool:
+    """Return whether a program listens on a port, or another set keeps the port for a killed server."""
+    try:
+        lease_ports(1, HOST, port, with_bus=False).release()
+    except PortsTaken:
+        return True
+    return is_served(HOST, port)  # On macOS, the lease misses a program that listens on all addresses.
+
+
+def replace_ports(text: str, new_ports: dict[int, int]) -> str:
+    """Replace each number of a text that is a key of ``new_ports``."""
+    return re.sub(r"(?<![\w.])\d+(?![\w.])", lambda number: str(new_ports.get(int(number[0]), number[0])), text)
+
+
+def readdress(folder: Path, new_ports: dict[int, int]) -> None:
+    """Write other ports, and the folder's own name, into the files of a stopped server."""
+    for name, pattern in PORTS_IN_FILES.items():
+        if (path := folder / name).exists():
+            text = path.read_text(errors="surrogateescape")
+            text = re.sub(pattern, lambda part: replace_ports(part[0], new_ports), text, flags=re.M)
+            text = re.sub(r'^(dir .*/)\d+("?)$', rf"\g<1>{folder.name}\2", text, flags=re.M)
+            path.write_text(text, errors="surrogateescape")
+
+
+def build_of(port: int) -> str:
+    """Ask a server for its build. Return "" if the server does not tell, as with a password in common.conf."""
+    with contextlib.suppress(OSError), socket.create_connection((HOST, port), timeout=10) as connection:
+        connection.sendall(b"INFO server\r\nQUIT\r\n")
+        with connection.makefile("rb") as replies:
+            if found := re.search(rb"hashslot_build:(\w+)", replies.read()):
+                return BUILDS.get(found[1], "")
+    return ""

@@ -1,5 +1,6 @@
 """Tests of the targets that call make again."""
 
+import os
 import shutil
 import subprocess
 from pathlib import Path
@@ -27,16 +28,60 @@ def test_a_dry_run_starts_nothing(tmp_path: Path, target: str) -> None:
     assert not (tmp_path / "started").exists()
 
 
+def checkout(folder: Path, venv: str = ".venv") -> Path:
+    """Make an installed checkout that can compile. Return its Python, a script that records its calls."""
+    for name in ("cluster/a.py", "setup.py", "pyproject.toml", f"{venv}/.runtime"):
+        (folder / name).parent.mkdir(exist_ok=True)
+        (folder / name).touch()
+        os.utime(folder / name, (2, 2))
+    shutil.copy(REPOSITORY / "Makefile", folder)
+    for name, line in ((".ci/can-compile", ""), (f"{venv}/bin/python", 'echo "$PYTHON|$PYTHONPATH|$*" >> calls')):
+        (folder / name).parent.mkdir()
+        (folder / name).write_text(f"#!/bin/sh\n{line}\n")
+        (folder / name).chmod(0o755)
+    return folder / venv / "bin" / "python"
+
+
+def calls_of(folder: Path, *words: str, **variables: str) -> list[list[str]]:
+    """Run make. Return PYTHON, PYTHONPATH and the arguments of each recorded call."""
+    environment = {"PATH": os.environ["PATH"], **variables}
+    subprocess.run(["make", *words], cwd=folder, env=environment, capture_output=True, check=True)
+    return [line.split("|") for line in (folder / "calls").read_text().splitlines()]
+
+
 def test_six_node_passes_its_variables_on(tmp_path: Path) -> None:
-    """A script stands in for Python and for the inner make, and records what it gets."""
-    program = tmp_path / "own" / "bin" / "python"
-    program.parent.mkdir(parents=True)
-    program.write_text('#!/bin/sh\necho "$PYTHON: $*" >> calls\n')
-    program.chmod(0o755)
-    (tmp_path / "cluster").mkdir()
-    variables = [f"MAKE={program}", "VENV=own", "PYTHON=/opt/Python (3.12)/python"]
-    command = ["make", "-f", str(REPOSITORY / "Makefile"), "six-node", *variables]
-    subprocess.run(command, cwd=tmp_path, capture_output=True, check=True)
-    inner_make = (tmp_path / "calls").read_text().splitlines()[0]
-    assert inner_make.startswith("/opt/Python (3.12)/python: ")
-    assert {"VENV=own", "own/.runtime"} <= set(inner_make.split())
+    """The script also stands in for the inner make."""
+    variables = [f"MAKE={checkout(tmp_path, 'own')}", "VENV=own", "PYTHON=/opt/Python (3.12)/python"]
+    python, _, words = calls_of(tmp_path, "six-node", "HASHSLOT_COMPILE=1", *variables)[0]
+    assert python == "/opt/Python (3.12)/python"
+    assert {"VENV=own", "compiled"} <= set(words.split())
+
+
+@pytest.mark.parametrize("example", ["six-node", "sentinel", "plain-port"])
+@pytest.mark.parametrize(
+    ("built_at", "choice", "is_used"), [(3, "", True), (1, "", False), (None, "", False), (3, "0", False)]
+)
+def test_an_example_runs_a_compiled_build_that_is_up_to_date(
+    tmp_path: Path, example: str, built_at: int | None, choice: str, is_used: bool
+) -> None:
+    checkout(tmp_path)
+    build = tmp_path / "build" / "compiled"
+    if built_at:
+        build.mkdir(parents=True)
+        (build / ".done").touch()
+        os.utime(build / ".done", (built_at, built_at))
+    [(_, path, _)] = calls_of(tmp_path, example, HASHSLOT_COMPILE=choice)
+    assert path == (str(build.resolve()) if is_used else "")
+
+
+def test_only_the_command_line_chooses_the_port(tmp_path: Path) -> None:
+    checkout(tmp_path)
+    assert calls_of(tmp_path, "six-node", PORT="8000")[-1][2].endswith(" start")
+    assert calls_of(tmp_path, "six-node", "PORT=8000")[-1][2].endswith(" start 8000")
+
+
+def test_an_example_installs_no_extra(tmp_path: Path) -> None:
+    checkout(tmp_path)
+    (tmp_path / ".venv" / ".runtime").unlink()
+    installation, _start = calls_of(tmp_path, "six-node")
+    assert installation[2].endswith(" -e . redis>=5")

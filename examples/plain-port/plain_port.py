@@ -6,12 +6,15 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from starter import CRASH_TIMEOUT, Example
+from starter import CRASH_TIMEOUT, Example, bus_ports
 
+PORTS = (7200, 7201, 7202)
+PLAIN_PORTS = (7203, 7204, 7205)
 EXAMPLE = Example(
     Path(__file__).resolve().parent,
-    ports=(7200, 7201, 7202),
-    options=("--shard", *CRASH_TIMEOUT),
+    ports=PORTS,
+    further_ports=(*PLAIN_PORTS, *bus_ports(PORTS)),
+    options=("--shard", "--plain-port", "7203", *CRASH_TIMEOUT),
     ready="each plain port looks like one Redis server that is the master",
     hints="""
   redis-cli -p 7205 -n 1 mset a 1 b 2

@@ -10,6 +10,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import tempfile
 import time
 from pathlib import Path
 
@@ -19,23 +20,32 @@ from starter import Example
 
 HERE = Path(__file__).resolve().parent
 END_SECONDS = 60
+HAS_HAPROXY = shutil.which("haproxy") is not None
 
 
 class SentinelExample(Example):
     """The servers and Sentinels, with HAProxy in front."""
 
-    def start(self) -> None:
+    def start(self, wanted: int | None = None) -> None:
         self.adopt_folders_of_0_1()
-        super().start()
+        super().start(wanted)
         pid_file = self.data / "haproxy.pid"
         if not running_pid(pid_file, "haproxy"):
-            if shutil.which("haproxy") is None:
+            if not HAS_HAPROXY:
                 print("HAProxy is not installed: no common port for clients without Sentinel support.")
                 return
-            command = ["haproxy", "-D", "-f", str(self.folder / "haproxy.cfg"), "-p", str(pid_file)]
-            if subprocess.run(command, check=False, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL).returncode:
-                sys.exit("HAProxy did not start. Is port 7120 or 7121 in use?")
-        print("HAProxy is up: 7120 for reads, 7121 for the master")
+            with tempfile.NamedTemporaryFile("w", suffix=".cfg") as configuration:  # HAProxy reads it only once.
+                configuration.write(self.with_real_ports((self.folder / "haproxy.cfg").read_text()))
+                configuration.flush()
+                command = ["haproxy", "-D", "-f", configuration.name, "-p", str(pid_file)]
+                done = subprocess.run(command, check=False, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+            if done.returncode:
+                sys.exit(self.with_real_ports("HAProxy did not start. Is port 7120 or 7121 in use?"))
+        print(self.with_real_ports("HAProxy is up: 7120 for reads, 7121 for the master"))
+
+    def choose_ports(self, wanted: int | None) -> None:
+        end(self.data / "haproxy.pid", "haproxy")  # If HAProxy has outlived the servers, it holds two of the ports.
+        super().choose_ports(wanted)
 
     def stop(self) -> None:
         if end(self.data / "haproxy.pid", "haproxy"):
@@ -87,6 +97,7 @@ SETTINGS = [line for line in (HERE / "sentinel.conf").read_text().splitlines() i
 EXAMPLE = SentinelExample(
     HERE,
     ports=(7100, 7101, 7102, 7110, 7111, 7112),
+    further_ports=(7120, 7121) if HAS_HAPROXY else (),
     options=("--sentinel", "--sentinel-port", "7110", *(f"--set={line.replace(' ', '=', 1)}" for line in SETTINGS)),
     ready="the master, its replicas and the Sentinels are ready",
     hints="""

@@ -8,14 +8,18 @@ from __future__ import annotations
 
 import sys
 import time
+from pathlib import Path
 
 from redis.backoff import NoBackoff
 from redis.cluster import ClusterNode, RedisCluster
 from redis.exceptions import RedisClusterException, RedisError
 from redis.retry import Retry
 
+# The starter writes this file if it takes other ports than the usual ones.
+PORT_FILE = Path(__file__).with_name("data") / "first-port"
+FIRST_PORT = int(PORT_FILE.read_text()) if PORT_FILE.exists() else 7000
 # One running node is enough to find the others. Several are listed in case one is down.
-SEEDS = [ClusterNode("127.0.0.1", port) for port in (7000, 7001, 7002)]
+SEEDS = [ClusterNode("127.0.0.1", port) for port in range(FIRST_PORT, FIRST_PORT + 3)]
 
 
 def tour() -> None:

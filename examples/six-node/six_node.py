@@ -6,11 +6,13 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from starter import CRASH_TIMEOUT, Example
+from starter import CRASH_TIMEOUT, Example, bus_ports
 
+PORTS = (7000, 7001, 7002, 7003, 7004, 7005)
 EXAMPLE = Example(
     Path(__file__).resolve().parent,
-    ports=(7000, 7001, 7002, 7003, 7004, 7005),
+    ports=PORTS,
+    further_ports=bus_ports(PORTS),
     options=("--masters", "3", "--replicas", "1", *CRASH_TIMEOUT),
     ready="cluster_state:ok on all 6 nodes, replicas in sync",
     hints="""

@@ -10,7 +10,9 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+import redis
 
+from hashslot.ports import BUS_PORT_OFFSET
 from tests.support.tutorials import ExampleTerminal
 
 with_redis_cli = pytest.mark.real_redis
@@ -50,11 +52,56 @@ def test_the_client_of_the_six_nodes(six_node: ExampleTerminal) -> None:
             writer.kill()
 
 
-def test_a_port_in_use_is_named(six_node: ExampleTerminal) -> None:
-    with socket.create_server(("127.0.0.1", six_node.ports[7002])):
-        started = six_node.script("start")
-    assert started.returncode == 1
-    assert six_node.adapt("a port of 7000..7005, or its bus port 10000 above, is in use") in started.stdout
+def taken(port: int) -> socket.socket:
+    return socket.create_server(("127.0.0.1", port))
+
+
+def test_a_port_that_the_user_has_chosen_is_not_changed(six_node: ExampleTerminal) -> None:
+    with taken(six_node.ports[7002]):
+        started = six_node.run("make six-node PORT=7000")
+    assert started.returncode != 0
+    assert six_node.adapt("Port 7002 is in use. Choose another first port") in started.stdout
+    assert not (six_node.example / "data").exists()
+
+
+def test_the_client_and_a_second_start_follow_to_other_ports(six_node: ExampleTerminal) -> None:
+    first = six_node.ports[7000] + six_node.step
+    with taken(six_node.ports[7000]):
+        six_node.check(
+            "make six-node",
+            f"Port 7000 is in use, so the servers begin at port {first} instead of 7000.\n"
+            f"The servers run the Python build.\n…\nredis-cli -c -p {first} …\n…",
+        )
+        six_node.check("python examples/six-node/client.py", f"visits:Bologna = 1 slot 1579 on {first}\n…")
+    six_node.check("make six-node", f"…\n127.0.0.1:{first} … master 0-5460 connected\n…")
+    assert f"The servers run from port {first} on" in six_node.run("make six-node PORT=7000").stdout
+
+
+@pytest.mark.parametrize(
+    ("example", "usual", "blocked", "offset"),
+    [("six-node", 7000, 7004, BUS_PORT_OFFSET), ("plain-port", 7200, 7204, 0), ("sentinel", 7100, 7111, 0)],
+)
+def test_kept_data_moves_to_free_ports(tmp_path: Path, example: str, usual: int, blocked: int, offset: int) -> None:
+    with closing(ExampleTerminal(tmp_path, example)) as terminal:
+        first, second = terminal.ports[usual], terminal.ports[usual] + terminal.step
+
+        def call(port: int, *words: str) -> object:
+            # A durable shard may elect another master after a start. Its plain port finds that master.
+            with redis.Redis("127.0.0.1", port + 3 * (example == "plain-port")) as client:
+                return client.execute_command(*words)
+
+        terminal.check(f"make {example}", "…")
+        call(first, "SET", "hello", "world")
+        terminal.check(f"make {example}-stop", "…")
+
+        with taken(terminal.ports[blocked] + offset):
+            terminal.check(f"make {example}", f"Port … is in use, so the servers begin at port {second} …\n…")
+        assert call(second, "GET", "hello") == b"world"
+        terminal.check(f"make {example}-stop", f"…\n127.0.0.1:{second} stopped\n…")
+
+        terminal.check(f"make {example}", f"The servers begin at port {second} …, as at their last start.\n…")
+        assert call(second, "GET", "hello") == b"world"
+    assert not (terminal.example / "data").exists()
 
 
 @with_redis_cli

@@ -146,16 +146,21 @@ class ExampleTerminal(Terminal):
     def __init__(self, folder: Path, example: str) -> None:
         super().__init__(folder)
         self.example = folder / "examples" / example
-        self._lease = lease_ports(len(_PORTS[example]), "127.0.0.1")
+        self._lease = lease_ports(2 * len(_PORTS[example]), "127.0.0.1")
         self.ports = {old: self._lease[index] for index, old in enumerate(_PORTS[example])}
         """The reserved port for each port of the example."""
+        self.step = len(self.ports)
+        """The distance to the example's second choice of ports, which is reserved too."""
         self.environment["TMPDIR"] = str(folder)  # The example locks its ports there, beside this test's locks.
         self.example.mkdir(parents=True)
         for path in (REPOSITORY / "examples" / example).iterdir():
             if path.is_file():
                 (self.example / path.name).write_text(self.adapt(path.read_text()))
-        for name in ("Makefile", "pyproject.toml", "examples/starter.py"):
+        for name in ("Makefile", "pyproject.toml"):
             shutil.copy(REPOSITORY / name, folder / name)
+        starter = (REPOSITORY / "examples" / "starter.py").read_text()
+        starter = starter.replace("STEP = 300", f"STEP = {self.step}").replace("CHOICES = 9", "CHOICES = 2")
+        (folder / "examples" / "starter.py").write_text(starter)
         (folder / "cluster").mkdir()
         (folder / ".venv" / ".runtime").touch()
         self._add_program(".ci/can-compile", "false")
