@@ -77,6 +77,7 @@ def test_the_client_and_a_second_start_follow_to_other_ports(six_node: ExampleTe
     assert f"The servers run from port {first} on" in six_node.run("make six-node PORT=7000").stdout
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("example", "usual", "blocked", "offset"),
     [("six-node", 7000, 7004, BUS_PORT_OFFSET), ("plain-port", 7200, 7204, 0), ("sentinel", 7100, 7111, 0)],
