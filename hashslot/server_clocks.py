@@ -102,7 +102,7 @@ class ServerClocks:
         with FOLLOWERS.lock:
             FOLLOWERS.sets.add(self)
             wanted = self._wanted(FOLLOWERS.setting()) if node in self._nodes() else REAL
-            self._given[node] = REAL if wanted == REAL else None  # An old server ignores the variable.
+            self._given[node] = REAL if wanted == REAL else None  # A server without DEBUG ignores the variable.
         return None if wanted == REAL else {**os.environ, _VARIABLE: f"{wanted.mode} {wanted.number}"}
 
     def update(self, setting: Setting | None = None) -> bool:
@@ -121,7 +121,7 @@ class ServerClocks:
     def _give(self, node: Server, wanted: Setting) -> bool:
         before, self._given[node] = self._given.get(node, REAL), None
         try:
-            if not _order(node, wanted):
+            if not node.order_aside("DEBUG", "FAULT", "TIME", *wanted):
                 return False
         except OSError:  # The server is starting, or has ended.
             return False
@@ -131,16 +131,6 @@ class ServerClocks:
             if not refusal.text.startswith(_REFUSALS):
                 raise
             self._given[node] = before or REAL
-            need = "setting the clock needs Hashslot 0.3 or later, and the command DEBUG"
-            raise Unsupported(f"{need}; {node!r} answers: {refusal.text}") from None
+            raise Unsupported(f"setting the clock needs DEBUG FAULT TIME; {node!r} answers: {refusal.text}") from None
         self._given[node] = wanted
         return True
-
-
-def _order(node: Server, wanted: Setting) -> bool:
-    try:
-        return node.order_aside("DEBUG", "FAULT", "TIME", *wanted)
-    except ReplyError as refusal:
-        if FOLLOWERS.source is not None or not refusal.text.startswith(_REFUSALS):
-            raise
-    return node.order_aside("DEBUG", "FAULT", "CLOCK", wanted.number)  # Hashslot 0.2 has this order for ``advance``.

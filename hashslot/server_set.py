@@ -53,6 +53,8 @@ class ServerSet(Resettable):
         return self.clocks.environment(node)
 
     def _launch(self, nodes: Sequence[Server]) -> None:
+        for node in nodes:
+            node.pid = 0  # If the start fails, no signal may go to the id of the earlier process.
         super()._launch(nodes)
         self.clocks.update()
 

@@ -9,6 +9,7 @@ import sys
 import threading
 import time
 from collections.abc import Iterator
+from pathlib import Path
 from unittest import mock
 
 import freezegun
@@ -19,6 +20,7 @@ import time_machine
 
 import hashslot
 from hashslot import freezers, real_time
+from tests.support.wheels import run
 
 NEW_YEAR_S = 1_577_836_800
 NEW_YEAR_MS = NEW_YEAR_S * 1000
@@ -241,9 +243,43 @@ def test_mistakes_get_clear_errors(clock: hashslot.Clock, monkeypatch: pytest.Mo
 
 def test_a_server_without_the_order_is_unsupported(clock: hashslot.Clock) -> None:
     with hashslot.Node(directives={"enable-debug-command": "no"}) as node:
-        with pytest.raises(hashslot.Unsupported, match=r"needs Hashslot 0\.3 or later, and the command DEBUG"):
+        with pytest.raises(hashslot.Unsupported, match=r"needs DEBUG FAULT TIME; .* DEBUG command not allowed"):
             clock.set("2020-01-01")
         node.kill(noticed=False)
         with pytest.raises(hashslot.Unsupported):
             node.restart()
         assert is_real(node.node())
+
+
+SUITE = """\
+import os, time
+import freezegun, redis
+
+client, idle = redis.Redis.from_url(os.environ["REDIS_URL"]), []
+
+
+def test_another_set(hashslot_replication):
+    idle.append(hashslot_replication.master)
+
+
+@freezegun.freeze_time("2020-01-01")
+def test_only_sets_in_use_follow():
+    assert client.time() == (time.time(), 0)
+    assert int(idle[0].call("TIME")[0]) > time.time()
+
+
+def test_advance(hashslot_node):
+    hashslot_node.advance(86_400)
+
+
+def test_the_next_test_has_the_real_time():
+    assert abs(client.time()[0] - time.time()) < 3600
+"""
+
+
+@pytest.mark.slow
+def test_a_suite_follows_its_frozen_time_by_its_ini_file(tmp_path: Path) -> None:
+    (tmp_path / "pytest.ini").write_text("[pytest]\nhashslot_environment = node\nusefixtures = hashslot_clock\n")
+    (tmp_path / "test_suite.py").write_text(SUITE)
+    done = run(sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", cwd=tmp_path)
+    assert "4 passed" in done.stdout, done.stdout + done.stderr
