@@ -198,6 +198,13 @@ def test_the_kit_runs_the_server_of_another_environment(python: str, tmp_path: P
     assert "3 passed in" in done.stdout, done.stdout + done.stderr
 
 
+def test_a_wrapper_keeps_its_arguments_and_the_faults(tmp_path: Path) -> None:
+    node = add_program(tmp_path / "node")
+    with hashslot.Node(server=add_program(tmp_path / "wrapper", f'exec "{node}" "$@" --timeout 77')) as servers:
+        assert servers.is_hashslot
+        assert servers.call("CONFIG", "GET", "timeout") == [b"timeout", b"77"]
+
+
 @pytest.mark.newer_servers
 def test_the_kit_alone_runs_another_server(python: str, tmp_path: Path) -> None:
     (tmp_path / "test_project.py").write_text(USED)

@@ -261,7 +261,8 @@ def test_a_keeper_ends_with_its_starter_also_if_python_drops_the_first_exit() ->
 
 def test_ctrl_c_during_up_leaves_nothing(tmp_path: Path) -> None:
     server, note = tmp_path / "never-ready", tmp_path / "pid"
-    server.write_text(f"#!/bin/sh\necho $$ > {note}.part; mv {note}.part {note}; exec sleep 600\n")
+    hang = f"echo $$ > {note}.part; mv {note}.part {note}; exec sleep 600"
+    server.write_text(f'#!/bin/sh\n[ "$1" != --version ] || exit 0\n{hang}\n')
     server.chmod(0o700)
     words = ["up", "--single", "--port", "0", "--server", str(server), "--directory", "data"]
     with tempfile.TemporaryDirectory() as folder:
