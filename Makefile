@@ -190,7 +190,7 @@ docs: $(VENV)/.docs  ## build/site: the manual with a search; fails on a broken 
 reference: $(VENV)/.testing  ## write the generated parts of docs/reference/ anew, after a change of commands, directives, options or docstrings
 	$(BIN)/python -m tests.docs.generate
 
-compiled: $(COMPILED)/.done  ## build/compiled: the same package, what every request passes through compiled by mypyc
+compiled: $(COMPILED)/.done  ## build/compiled: the compiled build, as pip makes it
 
 wheels: | $(BIN)/python  ## dist/: a wheel of the compiled build for each CPython and each cross compiler on this machine
 	@.ci/make-wheels
@@ -250,10 +250,10 @@ $(VENV)/.development: pyproject.toml | $(BIN)/python
 
 $(COMPILED)/.done: $(SOURCES) | $(BIN)/python
 	@rm -rf $(COMPILED)
-	@.ci/make-wheels $(BIN)/python
-	@$(call install-wheel,$(COMPILED))
+	@.ci/install-build $(BIN)/python $(COMPILED)
+	@touch $@
 
 $(TEST_BUILD)/.done: $(SOURCES) | $(BIN)/python
 	@rm -rf $(TEST_BUILD)
-	@.ci/make-test-build $(BIN)/python $(TEST_BUILD)
+	@.ci/install-build $(BIN)/python $(TEST_BUILD) 0
 	@touch $@

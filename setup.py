@@ -6,6 +6,8 @@ cluster/native. Without a compiler, outside Linux, or with ``HASHSLOT_COMPILE=0`
 same source, uncompiled. ``HASHSLOT_COMPILE=1`` compiles on every system, and makes a failure an error. Editable
 installations are not compiled, so that changes take effect. Both builds pass the same tests.
 
+The user waits for pip, so the C compiler does only its cheap optimisations there. ``make wheels`` lets it do all.
+
 Reason: without pipelining and with short values, a request takes longer than in redis-server mainly because of the
 interpreter.
 
@@ -22,9 +24,11 @@ Rules for the compiled modules:
   such as ``Session.begin_command``.
 """
 
+import gc
 import os
 import shlex
 import shutil
+import subprocess
 import sys
 import sysconfig
 from glob import glob
@@ -98,7 +102,7 @@ KERNEL = Extension(
     "cluster.native.kernel",
     sorted(glob("cluster/native/*.c")),
     depends=glob("cluster/native/*.h"),
-    extra_compile_args=["-O2", "-fvisibility=hidden"],
+    extra_compile_args=["-O2", "-fvisibility=hidden", "-fno-plt"],
 )
 """The C that is written by hand; see cluster/native/kernel.py."""
 TYPES = """
@@ -118,8 +122,25 @@ EDITABLE = {"editable_wheel", "develop", "get_requires_for_build_editable"}
 tells what for."""
 CHOICE = os.environ.get("HASHSLOT_COMPILE")
 MUST_COMPILE = CHOICE not in (None, "", "0")
-TEST_FLAGS = ["-O0"] if os.environ.get("HASHSLOT_OPTIMIZE") == "0" else []
-"""The compiler's last flags for mypyc's C in .ci/make-test-build. The kernel is optimised there too."""
+LEVEL = os.environ.get("HASHSLOT_OPTIMIZE") or "1"
+"""The level of optimisation for mypyc's C: 0 for `make test-all`, 2 for `make wheels`. The kernel always has 2."""
+FLAGS = [
+    f"-O{LEVEL}",
+    "-ffp-contract=off",  # A fused multiplication and addition would round geo results differently.
+    "-fno-plt",  # A call of Python's functions saves a jump.
+    "-Wno-all",  # Python's own flags have -Wall. In files of this length, gcc checks almost as long as it optimises.
+]
+"""The compiler's last flags for mypyc's C."""
+SKIPPED_PASSES = [
+    *("tree-dominator-opts", "tree-pta", "tree-fre", "tree-dse", "tree-sra", "tree-bit-ccp", "tree-loop-optimize"),
+    *("tree-sink", "tree-slsr", "tree-reassoc", "ipa-modref", "ipa-pure-const", "inline-functions-called-once"),
+    *("dse", "forward-propagate", "move-loop-invariants", "if-conversion", "if-conversion2", "cprop-registers"),
+]
+"""The parts of gcc's -O1 that find little in mypyc's C, which is mostly calls and checks of their results."""
+GCC_FLAGS = ["-ftrack-macro-expansion=0"]
+"""Further flags that only save time. The build leaves out each one that the compiler does not know."""
+if LEVEL == "1":
+    GCC_FLAGS += [*(f"-fno-{name}" for name in SKIPPED_PASSES), "-freorder-blocks-algorithm=stc"]
 
 
 def reason_for_python_build() -> str | None:
@@ -164,6 +185,35 @@ class BuildOrFallBack(build_ext):
             self.extensions = []
             install_python_build(f"compiling failed: {failure}")
 
+    def build_extensions(self) -> None:
+        known = [flag for flag in GCC_FLAGS if self.try_compiler(flag, "-Werror", "-fsyntax-only", "-xc", os.devnull)]
+        translated = [extension for extension in self.extensions if extension.name != KERNEL.name]
+        for extension in translated:
+            extension.extra_compile_args = [*extension.extra_compile_args, *FLAGS, *known]
+        if loaders := [extension for extension in translated if extension.name.startswith("cluster.")]:
+            self.precompile_header(loaders)
+        super().build_extensions()
+
+    def precompile_header(self, loaders: list[Extension]) -> None:
+        """Let the compiler read Python.h once for all loaders: mypyc's short files, one for each module of a library.
+
+        A compiler that cannot write or use the result reads the header for each file.
+        """
+        folder = Path(self.build_temp, "precompiled")
+        folder.mkdir(parents=True, exist_ok=True)
+        source, result = folder / "source.h", folder / "Python.h.gch"
+        source.write_text("#include <Python.h>\n")
+        result.unlink(missing_ok=True)  # It may be of another Python.
+        flags = [*(f"-I{path}" for path in self.include_dirs), *loaders[0].extra_compile_args]
+        if self.try_compiler(*flags, str(source), "-o", str(result)):
+            for loader in loaders:
+                loader.include_dirs = [str(folder), *loader.include_dirs]
+
+    def try_compiler(self, *arguments: str) -> bool:
+        """Run the C compiler without showing its output. Return whether it has succeeded."""
+        command = [*self.compiler.compiler_so, *arguments]
+        return subprocess.run(command, capture_output=True, check=False).returncode == 0
+
 
 def compiled_modules() -> list[Extension]:
     """Translate the modules to C. An empty list stands for the Python build."""
@@ -187,8 +237,7 @@ def compiled_modules() -> list[Extension]:
             raise
         install_python_build(f"mypyc refused the source: {failure}")
         return []
-    for extension in extensions:  # A fused multiplication and addition would round geo results differently.
-        extension.extra_compile_args = [*extension.extra_compile_args, "-ffp-contract=off", *TEST_FLAGS]
+    gc.freeze()  # Python would need seconds at its exit to free mypy's objects.
     return [*extensions, KERNEL]
 
 

@@ -133,6 +133,36 @@ def test_the_python_build_is_installed_where_nothing_can_be_compiled(
     assert not [name for name in names if name.endswith(".so")]
 
 
+CHOOSY_COMPILER = """#!/bin/sh
+case " $* " in *" -fno-tree-pta "* | *.gch*) exit 1 ;; esac
+echo "$*" >>"$CALLS"
+while [ $# -gt 0 ] && [ "$1" != -o ]; do shift; done
+[ $# = 0 ] || touch "$2"
+"""
+"""A stand-in for a compiler that lacks one of gcc's options, and cannot precompile a header."""
+
+
+def test_pip_optimises_cheaply_with_the_options_that_the_compiler_knows(tmp_path: Path) -> None:
+    copy_sources(tmp_path)
+    shutil.copy(REPOSITORY / "setup.py", tmp_path)
+    compiler, calls = tmp_path / "cc", tmp_path / "calls"
+    compiler.write_text(CHOOSY_COMPILER)
+    compiler.chmod(0o755)
+    done = run(
+        *(sys.executable, "-m", "pip", "wheel", "--no-deps", "--wheel-dir", str(tmp_path / "dist"), str(tmp_path)),
+        CC=str(compiler),
+        CALLS=str(calls),
+        HASHSLOT_COMPILE="1",
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+
+    lines = [line.split() for line in calls.read_text().splitlines()]
+    flags = {Path(words[words.index("-c") + 1]).name: words for words in lines if "-c" in words}
+    levels = {name: [word for word in words if word.startswith("-O")][-1] for name, words in flags.items()}
+    assert (levels["__native_hashslot_requests.c"], levels["module.c"]) == ("-O1", "-O2")
+    assert {"-ffp-contract=off", "-fno-tree-fre"} <= set(flags["__native_hashslot_requests.c"])
+
+
 def test_another_distribution_in_our_folder_is_noticed(tmp_path: Path) -> None:
     """PyPI's package `cluster` has the same import name. pip merges both folders without a warning."""
     shutil.copytree(REPOSITORY / "cluster", tmp_path / "cluster", ignore=shutil.ignore_patterns("__pycache__"))
@@ -155,7 +185,7 @@ def test_the_six_node_example_says_why_it_uses_the_python_build(environment: dic
 
 SLOW_PIP = """#!/bin/sh
 [ "$1" = -m ] || exec echo Python
-[ -z "$HASHSLOT_OPTIMIZE" ] || { echo "a wheel without optimisation" >&2; exit 1; }
+[ "$HASHSLOT_OPTIMIZE" = 2 ] || { echo "a wheel without full optimisation" >&2; exit 1; }
 while [ "$1" != --wheel-dir ]; do shift; done
 for step in "mkdir -p build" "touch build/__native.c" "mkdir build/temp.linux" "touch build/temp.linux/__native.o"; do
     (cd "$3" && $step)
