@@ -15,7 +15,6 @@ import functools
 import os
 import resource
 import select
-import signal
 import socket
 import sys
 from collections.abc import Collection
@@ -43,7 +42,6 @@ OVERCOMMIT: Final = "/proc/sys/vm/overcommit_memory"
 
 _STALLED_RETRANSMISSIONS: Final = 2
 _NO_FULL_SYNC: Final = frozenset({errno.EINVAL, errno.ENOTSUP, errno.ENOTTY})
-_PR_SET_PDEATHSIG: Final = 1
 _PR_SET_THP_DISABLE: Final = 41
 _STAT_ARG_START: Final = 45
 """The place of arg_start behind the program's name in proc_pid_stat(5). arg_end, env_start and env_end follow."""
@@ -283,11 +281,6 @@ def present_processor() -> int | None:
         return None
 
 
-def end_with_parent() -> None:
-    """Let the kernel kill this process when the thread that forked it ends."""
-    _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-
-
 def collect_children(spared: Collection[int]) -> None:
     """Collect the children that have ended, until the next one is in ``spared``. Never waits.
 
@@ -299,26 +292,6 @@ def collect_children(spared: Collection[int]) -> None:
                 if ended.si_pid in spared:
                     return
                 os.waitpid(ended.si_pid, 0)
-
-
-def collect_with_group(pid: int) -> int | None:
-    """Collect a child that has ended, and kill the rest of its process group. Return its exit code, or None."""
-    if sys.platform == "linux":
-        if not os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT):
-            return None
-        _kill_group(pid)  # Until the child is collected, no other group can get its number.
-        _, status = os.waitpid(pid, 0)
-    else:
-        ended, status = os.waitpid(pid, os.WNOHANG)
-        if not ended:
-            return None
-        _kill_group(pid)
-    return os.waitstatus_to_exitcode(status)
-
-
-def _kill_group(group: int) -> None:
-    with contextlib.suppress(ProcessLookupError, PermissionError):  # macOS refuses if the group has only zombies.
-        os.killpg(group, signal.SIGKILL)
 
 
 # The output of ps -----------------------------------------------------------------------------------------------------
