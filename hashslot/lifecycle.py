@@ -90,7 +90,8 @@ class Lifecycle(ABC):
         self.directives = {name.replace("_", "-").lower(): value for name, value in (directives or {}).items()}
         self.server = os.fspath(server or programs.HASHSLOT)
         """The name or path of the servers' program."""
-        self.is_hashslot = programs.is_hashslot(self.server)
+        self._obstacle = programs.obstacle(self.server)
+        self.is_hashslot = not self._obstacle
         if version:
             self._require_hashslot(f"version={version!r}")
             self.directives["compatible-with"] = version
@@ -144,7 +145,7 @@ class Lifecycle(ABC):
 
     def _require_hashslot(self, what: str) -> None:
         if not self.is_hashslot:
-            raise Unsupported(f"{what} needs Hashslot's server, not {self.server}")
+            raise Unsupported(f"{what} {self._obstacle}")
 
     # Start and stop -----------------------------------------------------------------------------------------
 
@@ -163,8 +164,8 @@ class Lifecycle(ABC):
         names = self._names()
         self._check_directives(len(names))
         program = programs.find(self.server)
-        self._program = program.command
-        self._processes = fork_server(program.python)
+        self._program = programs.HASHSLOT if program.is_forked else program.path
+        self._processes = fork_server(program.python if program.is_forked else None)
         try:
             ports = self._borrow_ports(names) if self._lent_ports else self._reserve_ports(len(names))
             self.folder = self._make_folder()

@@ -3,9 +3,12 @@
 Order       For the name ``hashslot``: the program in HASHSLOT_SERVER, the server in the kit's own environment, and then
             each ``redis-cluster-node`` on PATH and in the folders of ``uv tool`` and pipx. Any other name is a program.
 Protocol    The kit runs ``PROGRAM --version`` with HASHSLOT_DESCRIBE=1. Hashslot's installed program then prints a JSON
-            object with its "version", its "python" and that Python's search "path" (tools/redis_cluster_node.py).
+            object with its "version", its own "script", its "python" and that Python's search "path"
+            (tools/redis_cluster_node.py).
             Other programs ignore the variable. The usual line of a Hashslot server has "(Hashslot 0.2.0,".
-Invariants  The kit runs Hashslot's server only in its own version, because the faults are no stable interface.
+Invariants  The kit causes faults only in Hashslot's server of its own version, because they are no stable interface.
+            The search passes over other versions. If the user names one, it runs like redis-server.
+            A wrapper script runs for each node, and so does any program in the option ``server``.
             A process asks each program once. So a test that changes PATH or HOME does not lose the server.
 """
 
@@ -18,6 +21,7 @@ import re
 import shutil
 import subprocess
 import sys
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -75,14 +79,11 @@ class Program(NamedTuple):
     python: Python | None = None
     problem: str = "it is not Hashslot's server"
     """The reason why there is no version."""
-
-    @property
-    def command(self) -> str:
-        """The first word of a node's command line for the fork server, which forks ``hashslot`` from itself."""
-        return HASHSLOT if self.python else self.path
+    is_forked: bool = False
+    """True if the fork server imports the server and forks the nodes. Otherwise it runs ``path`` for each node."""
 
 
-OWN: Final = Program(HASHSLOT, __version__)
+OWN: Final = Program(HASHSLOT, __version__, is_forked=True)
 """The server in the kit's own environment."""
 
 
@@ -92,18 +93,22 @@ def find(name: str) -> Program:
         raise StartError(ON_WINDOWS)
     if name == HASHSLOT:
         return _find_hashslot()
-    program = _ask(_path_of(name))
-    if program.version not in (None, __version__):
-        raise StartError(f"{_refusal(program)}.\n{_INSTALL}")
-    return program
+    return _ask(_path_of(name))._replace(is_forked=False)
 
 
-def is_hashslot(name: str) -> bool:
-    """Return whether a value of the option ``server`` stands for Hashslot's server, in any version."""
+def obstacle(name: str) -> str:
+    """Return why a value of the option ``server`` gives no faults, as the rest of a sentence. Return "" if it does."""
+    if name == HASHSLOT and not os.environ.get(_VARIABLE):
+        return ""
     try:
-        return name == HASHSLOT or (sys.platform != "win32" and _ask(_path_of(name)).version is not None)
-    except StartError:
-        return False  # The start reports the missing program.
+        program = find(name)
+    except StartError:  # The start reports the missing program.
+        return "" if name == HASHSLOT else f"needs Hashslot's server, not {name}"
+    if program.version is None:
+        return f"needs Hashslot's server, not {name}"
+    if program.version != __version__:
+        return f"needs Hashslot {__version__}, the kit's version, but {program.path} is Hashslot {program.version}"
+    return ""
 
 
 def has_own_server() -> bool:
@@ -125,7 +130,7 @@ def _find_hashslot() -> Program:
         paths = list(dict.fromkeys(_installed_programs()))
         lines = [f"Only Hashslot's kit is in this environment, and no {_NODE} for it is on PATH or in ~/.local/bin."]
     for program in map(_ask, paths):
-        if program.version == __version__:
+        if program.version == __version__ or (named and program.version):
             return program
         lines.append(f"{_refusal(program)}.")
     raise StartError("\n".join([*lines, _INSTALL]))
@@ -157,23 +162,26 @@ def _ask(path: str) -> Program:
     """Ask a program what it is."""
     environment = {name: value for name, value in os.environ.items() if name not in ("PYTHONPATH", "PYTHONHOME")}
     try:
-        done = subprocess.run(
-            [path, "--version"],
-            env={**environment, "HASHSLOT_DESCRIBE": "1"},
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            errors="replace",
-            timeout=_ANSWER_S,
-            check=False,
-        )
+        with tempfile.TemporaryDirectory(prefix="hashslot-") as folder:  # A wrapper may write files, such as a profile.
+            done = subprocess.run(
+                [path, "--version"],
+                cwd=folder,
+                env={**environment, "HASHSLOT_DESCRIBE": "1"},
+                stdin=subprocess.DEVNULL,
+                capture_output=True,
+                text=True,
+                errors="replace",
+                timeout=_ANSWER_S,
+                check=False,
+            )
     except (OSError, subprocess.TimeoutExpired) as failure:
         return Program(path, problem=f"it does not run ({failure})")
     if found := _DESCRIPTION.search(done.stdout):
         described = json.loads(found[0])
         if described["version"] != __version__:  # Another version may have other fields.
             return Program(path, described["version"])
-        return Program(path, __version__, Python(described["python"], tuple(described["path"])))
+        python = Python(described["python"], tuple(described["path"]))
+        return Program(path, __version__, python, is_forked=described.get("script") == os.path.realpath(path))
     if found := _VERSION_LINE.search(done.stdout):
         return Program(path, found[1])
     if done.returncode:

@@ -46,7 +46,8 @@ def _describe() -> None:
     from cluster import __version__
 
     path = [os.path.abspath(folder) for folder in sys.path]
-    print(json.dumps({"version": __version__, "python": sys.executable, "path": path}))
+    script = os.path.realpath(sys.argv[0])  # If the kit has started another file, that file is a wrapper.
+    print(json.dumps({"version": __version__, "script": script, "python": sys.executable, "path": path}))
 
 
 def _search_own_modules_first() -> None:

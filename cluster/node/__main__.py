@@ -9,10 +9,17 @@ import sys
 from typing import Final
 
 _SECOND_START: Final = "HASHSLOT_SECOND_START"
+_ON_WINDOWS: Final = (
+    "Hashslot does not run on Windows, because its servers need fork and Unix sockets. "
+    "Run the tests or the command in WSL 2, or in a Linux container."
+)
+"""The message of hashslot/programs.py. The server does not import the kit."""
 
 
 def main() -> None:
     """Run a node, then exit with its exit code."""
+    if sys.platform == "win32":
+        sys.exit(_ON_WINDOWS)
     # The standard library in PYTHONHOME may be that of another Python, and lack modules. A wrapper around Python may
     # set the variable again, so there is only one new start.
     is_second_start = os.environ.pop(_SECOND_START, None) is not None

@@ -51,10 +51,11 @@ def python(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> str:
 
 
 def add_program(path: Path, script: str = "") -> Path:
-    """Write a shell script, by default one that runs the checkout's server."""
+    """Write a shell script. Without one, write the program that an installer makes for the checkout's server."""
     path.parent.mkdir(parents=True, exist_ok=True)
-    server = f'PYTHONPATH="{REPOSITORY}" "{sys.executable}" "{REPOSITORY}/tools/redis_cluster_node.py" "$@"'
-    path.write_text(f"#!/bin/sh\n{script or server}\n")
+    folders = [str(REPOSITORY), str(REPOSITORY / "tools")]
+    server = f"import sys; sys.path[1:1] = {folders}; from redis_cluster_node import main; main()"
+    path.write_text(f"#!/bin/sh\n{script}\n" if script else f"#!{sys.executable}\n{server}\n")
     path.chmod(0o755)
     return path
 
@@ -143,10 +144,9 @@ def test_a_missing_server_is_reported_with_the_command_that_installs_it(python: 
     assert "uv tool install --force /path/to/checkout" in search(tmp_path, python)
 
 
-def test_only_a_server_of_the_same_version_is_taken(python: str, tmp_path: Path) -> None:
+def test_the_search_takes_only_a_server_of_the_same_version(python: str, tmp_path: Path) -> None:
     old = add_program(tmp_path / "bin" / "redis-cluster-node", says("0.2.0"))
-    for name in ("hashslot", str(old)):
-        assert f"{old} is Hashslot 0.2.0, but the kit is {hashslot.__version__}" in search(tmp_path, python, name)
+    assert f"{old} is Hashslot 0.2.0, but the kit is {hashslot.__version__}" in search(tmp_path, python)
     right = add_program(tmp_path / ".local" / "bin" / "redis-cluster-node", says(hashslot.__version__))
     assert search(tmp_path, python) == str(right)
 
@@ -156,12 +156,30 @@ def test_only_a_server_of_the_same_version_is_taken(python: str, tmp_path: Path)
     [
         ("echo 'Redis server v=7.0.15'", "it is not Hashslot's server"),
         ("echo 'No module named trio' >&2; exit 1", "status 1 (No module named trio)"),
-        ('echo \'{"version": "9.0"}\'', "is Hashslot 9.0"),
     ],
 )
 def test_the_variable_wins_and_is_not_passed_over(script: str, complaint: str, python: str, tmp_path: Path) -> None:
     add_program(tmp_path / "bin" / "redis-cluster-node")
     assert complaint in search(tmp_path, python, HASHSLOT_SERVER=str(add_program(tmp_path / "named", script)))
+
+
+@pytest.mark.parametrize("answer", [says("0.2.0"), """echo '{"version": "0.2.0"}'"""], ids=["line", "description"])
+def test_a_named_server_of_another_version_runs_without_faults(answer: str, tmp_path: Path) -> None:
+    node = add_program(tmp_path / "node")
+    old = add_program(tmp_path / "old", f'if [ "$1" = --version ]; then {answer}; else exec "{node}" "$@"; fi')
+    with hashslot.Node(server=old) as servers:
+        assert servers.call("PING") == b"PONG"
+        with pytest.raises(hashslot.Unsupported) as raised:
+            servers.lose_reply()
+    cause = f"needs Hashslot {hashslot.__version__}, the kit's version, but {old} is Hashslot 0.2.0"
+    assert str(raised.value) == f"lose_reply {cause}"
+
+
+def test_the_variable_may_name_another_version(python: str, tmp_path: Path) -> None:
+    old = str(add_program(tmp_path / "old", says("0.2.0")))
+    assert search(tmp_path, python, HASHSLOT_SERVER=old) == old
+    done = run_in(tmp_path, python, "-c", "import hashslot; hashslot.Node().advance(1)", HASHSLOT_SERVER=old)
+    assert f"Unsupported: advance needs Hashslot {hashslot.__version__}" in done.stderr
 
 
 PROJECT = """\
@@ -205,6 +223,22 @@ def test_a_wrapper_keeps_its_arguments_and_the_faults(tmp_path: Path) -> None:
         assert servers.call("CONFIG", "GET", "timeout") == [b"timeout", b"77"]
 
 
+@pytest.mark.parametrize("name", ["bin/redis-cluster-node", "hashslot"], ids=["named", "found"])
+def test_a_wrapper_without_arguments_runs_for_each_node(name: str, python: str, tmp_path: Path) -> None:
+    node, calls = add_program(tmp_path / "node"), tmp_path / "calls"
+    add_program(tmp_path / "bin" / "redis-cluster-node", f'echo "${{1##*/}}" >>"{calls}"; exec "{node}" "$@"')
+    program = f"import hashslot\nwith hashslot.Replication(1, server={name!r}) as servers: servers.advance(1)"
+    done = run_in(tmp_path, python, "-c", program)
+    assert done.returncode == 0, done.stderr
+    assert calls.read_text().split() == ["--version", "redis.conf", "redis.conf"]
+
+
+def test_the_question_leaves_no_file_of_a_wrapper_in_the_project(python: str, tmp_path: Path) -> None:
+    wrapper = str(add_program(tmp_path / "wrapper", f": >profile && {says(hashslot.__version__)}"))
+    assert search(tmp_path, python, HASHSLOT_SERVER=wrapper) == wrapper
+    assert not (tmp_path / "profile").exists()
+
+
 @pytest.mark.newer_servers
 def test_the_kit_alone_runs_another_server(python: str, tmp_path: Path) -> None:
     (tmp_path / "test_project.py").write_text(USED)
@@ -242,9 +276,12 @@ def test_on_windows_only_tests_with_servers_fail(python: str, tmp_path: Path) ->
     assert f"StartError: {ON_WINDOWS}" in done.stdout
 
 
-@pytest.mark.parametrize("function", ["main", "cli"])
-def test_on_windows_the_programs_say_one_thing(function: str, tmp_path: Path) -> None:
-    program = WINDOWS.format(imports="import redis_cluster_node") + f"redis_cluster_node.{function}()"
+@pytest.mark.parametrize(
+    "start",
+    ["redis_cluster_node.main()", "redis_cluster_node.cli()", "runpy.run_module('cluster.node', {}, '__main__')"],
+)
+def test_on_windows_the_programs_say_one_thing(start: str, tmp_path: Path) -> None:
+    program = WINDOWS.format(imports="import redis_cluster_node") + start
     done = run_in(tmp_path, sys.executable, "-c", program, PYTHONPATH=str(REPOSITORY / "tools"))
     assert (done.returncode, done.stderr.strip()) == (1, ON_WINDOWS)
 
