@@ -20,7 +20,7 @@ from hashslot.record import Record
 from hashslot.resets import Resettable
 from hashslot.roles import Servers
 from hashslot.server import Server
-from hashslot.server_clocks import ServerClocks
+from hashslot.server_clocks import FOLLOWERS, ServerClocks
 
 AnyServer = Server | str | int
 """A server, its name, its address or its port."""
@@ -424,8 +424,10 @@ class ServerSet(Resettable):
         stays; ``Clock`` moves that too.
         """
         self._require_hashslot("advance")
-        self.clocks.ahead_ms = _milliseconds((self.clocks.ahead_ms + _milliseconds(seconds)) / 1000)
-        real_time.sleep(0.001)  # A key lives through its last millisecond, which must be over after advance(its TTL).
+        # A key lives through its last millisecond, which must be over after advance(its TTL).
+        by_ms = _milliseconds(seconds) + (0 if FOLLOWERS.setting().runs else 1)
+        self.clocks.ahead_ms = _milliseconds((self.clocks.ahead_ms + by_ms) / 1000)
+        real_time.sleep(0.001)
         if not self.clocks.update():
             raise RuntimeError("a server has not taken the time: it is busy, has paused its clients, or has ended")
 

@@ -537,7 +537,7 @@ class Database:
     def is_expired(self, key: bytes) -> bool:
         """Return True if the key's expiry time has passed. The key may still be stored."""
         at_ms = self.table.expire_at(key)
-        return at_ms is not None and at_ms <= self.keyspace.now_ms
+        return at_ms is not None and at_ms < self.keyspace.now_ms
 
     def random_key(self) -> bytes | None:
         """Return a random visible key, or None. It may be expired if most keys are, and none may be deleted."""

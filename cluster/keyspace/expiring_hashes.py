@@ -116,11 +116,11 @@ class ExpiringHash(HashValue):
         return int(min(times.values()) if isinstance(times, dict) else times.window(0, 1)[1][0])
 
     def due(self, now_ms: int, most: int) -> list[bytes]:
-        """Return up to ``most`` fields whose time has come."""
+        """Return up to ``most`` fields whose time has passed."""
         times = self.times
         if isinstance(times, dict):
-            return [field for field, at_ms in times.items() if at_ms <= now_ms][:most]
-        return times.window(0, min(times.below_score(float(now_ms), True), most))[0]
+            return [field for field, at_ms in times.items() if at_ms < now_ms][:most]
+        return times.window(0, min(times.below_score(float(now_ms), False), most))[0]
 
     def enter(self, schedule: RankedTable, key: bytes) -> None:
         """Join the schedule of the database that stores this hash under ``key``, and leave any other."""

@@ -99,7 +99,7 @@ def is_due_before(keyspace: Keyspace, unix_ms: int) -> bool:
 def _expire_own(keyspace: Keyspace) -> None:
     """Delete the expired keys whose expiry the replica's own clients have set (expireSlaveKeys in expire.c)."""
     heap = keyspace.own_expiries
-    while heap and heap[0][0] <= keyspace.now_ms:
+    while heap and heap[0][0] < keyspace.now_ms:
         at_ms, index, key = heapq.heappop(heap)
         database = keyspace.databases[index]
         if database.expire_at(key) == at_ms:

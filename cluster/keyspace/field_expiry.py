@@ -31,7 +31,7 @@ _PARKED: Final = float(2 * LATEST_MS)
 def is_expired(keyspace: Keyspace, value: ExpiringHash, field: bytes) -> bool:
     """Return True if the present command must not see a field, although it is stored."""
     at_ms = value.expire_at(field)
-    return at_ms is not None and at_ms <= keyspace.now_ms and keyspace.expiry_policy is not ExpiryPolicy.SHOW
+    return at_ms is not None and at_ms < keyspace.now_ms and keyspace.expiry_policy is not ExpiryPolicy.SHOW
 
 
 def live_fields(keyspace: Keyspace, value: ExpiringHash) -> dict[bytes, bytes]:
@@ -139,7 +139,7 @@ def expire_due_fields(keyspace: Keyspace, deadline_us: int) -> bool:
     """Delete the expired fields of a master until the deadline; return whether more may be due."""
     for db in list(keyspace.used.values()):
         schedule = db.field_schedule
-        while schedule is not None and has_field_due_before(db, keyspace.now_ms + 1):
+        while schedule is not None and has_field_due_before(db, keyspace.now_ms):
             name = schedule.window(0, 1)[0][0]
             schedule.discard(name)
             value = _scheduled_hash(db, name)

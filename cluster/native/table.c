@@ -21,6 +21,8 @@
 #define SIZE_SAMPLES 128
 #define RECENT_KEYS 8
 #define TICK_MS 100
+/* Ticks wrap after 13 years. So a step of the clock counts for at most this many, which are 20 months. */
+#define LONGEST_STEP (1 << 29)
 #define MINUTE_MS 60000
 #define FIRST_COUNT 5 /* LFU_INIT_VAL */
 #define MOST_COUNT 255
@@ -145,9 +147,11 @@ static int counter_of(const Clock *clock, const Item *entry)
     return counter > periods ? counter - periods : 0;
 }
 
+/* Return the ticks since the last use. After a step back of the clock, that use may lie in the future, which gives 0. */
 static inline uint32_t idle_ticks(const Clock *clock, const Item *entry)
 {
-    return entry->flags & IS_COUNTER ? 0 : clock->tick - entry->use;
+    uint32_t ticks = clock->tick - entry->use;
+    return entry->flags & IS_COUNTER || ticks > UINT32_MAX - 2 * LONGEST_STEP ? 0 : ticks;
 }
 
 static void set_counter(const Clock *clock, Item *entry, int counter)
@@ -283,7 +287,7 @@ static void drop_expiry(Table *table, Item *entry)
 
 static inline int is_due(const Table *table, const Item *entry)
 {
-    return entry->expiry && EXPIRIES(table)[entry->expiry - 1].at_ms <= table->clock->now_ms;
+    return entry->expiry && EXPIRIES(table)[entry->expiry - 1].at_ms < table->clock->now_ms;
 }
 
 /* Entries ------------------------------------------------------------------------------------------------------------ */
@@ -991,7 +995,7 @@ static PyObject *soonest(Table *table, PyObject *Py_UNUSED(unused))
 
 static PyObject *due(Table *table, PyObject *Py_UNUSED(unused))
 {
-    int is_there = table->in_heap && EXPIRIES(table)[0].at_ms <= table->clock->now_ms;
+    int is_there = table->in_heap && EXPIRIES(table)[0].at_ms < table->clock->now_ms;
     return is_there ? key_of(EXPIRIES(table)[0].entry) : Py_NewRef(Py_None);
 }
 
@@ -1497,8 +1501,9 @@ static int set_clock(Clock *clock, PyObject *value, void *Py_UNUSED(unused))
     long long now_ms = value ? PyLong_AsLongLong(value) : -1;
     if (now_ms == -1 && PyErr_Occurred())
         return -1;
+    int64_t step = now_ms / TICK_MS - clock->now_ms / TICK_MS;
+    clock->tick += (uint32_t)(step > LONGEST_STEP ? LONGEST_STEP : step < -LONGEST_STEP ? -LONGEST_STEP : step);
     clock->now_ms = now_ms;
-    clock->tick = (uint32_t)(now_ms / TICK_MS);
     clock->minute = (uint16_t)(now_ms / MINUTE_MS);
     return 0;
 }

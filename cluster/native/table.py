@@ -7,6 +7,7 @@ Values      Strings are ``bytes`` or ``int``. In C, short ones are a part of the
             a new object. Any other object is stored as it is, and can change in place.
 Memory      A table counts its keys and values. It remembers the keys whose objects it has lent: stored, or returned by
             a method that takes a key. ``memory_bytes`` asks these for their size again, so read it between commands.
+Expiry      A key lives through the millisecond of its expiry time, as with keyIsExpired in Redis's db.c.
 Parking     A parked key keeps its expiry time, but the methods that choose among expiring keys pass it over.
 Order       SCAN follows the hashes of the keys; see scan_order.py.
 Units       Unix ms; bytes.
@@ -166,7 +167,7 @@ class Table:
     def look(self, key: bytes) -> Any:
         """Return the value, None if there is none, or EXPIRED."""
         at_ms = self._expiries.get(key)
-        return EXPIRED if at_ms is not None and at_ms <= self._clock.now_ms else self.peek(key)
+        return EXPIRED if at_ms is not None and at_ms < self._clock.now_ms else self.peek(key)
 
     def read(self, key: bytes) -> Any:
         """Do the same as :meth:`look`, and note a use of the key."""
@@ -202,7 +203,7 @@ class Table:
         else:
             self._note_use(key)
             self.replace(key, value)
-        return at_ms is not None and at_ms <= self._clock.now_ms
+        return at_ms is not None and at_ms < self._clock.now_ms
 
     def replace(self, key: bytes, value: Any) -> bool:
         """Store another value for an existing key, and change nothing else. Return False if there is no such key."""
@@ -451,9 +452,9 @@ class Table:
         return heap[0][1] if heap else None
 
     def due(self) -> bytes | None:
-        """Return the key that expires first if its time has come, or None."""
+        """Return the key that expires first if its time has passed, or None."""
         key = self.soonest()
-        return key if key is not None and self._expiries[key] <= self._clock.now_ms else None
+        return key if key is not None and self._expiries[key] < self._clock.now_ms else None
 
     def _clean_heap(self) -> None:
         self._removed_bytes = 0

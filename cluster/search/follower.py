@@ -80,7 +80,7 @@ class Follower:
     def hide_expired_fields(self) -> None:
         """Index the hashes anew whose expired fields the sweep has not deleted yet. Raises CommandError."""
         schedule, now_ms = self._database.field_schedule, self._database.keyspace.now_ms
-        if schedule is None or self.definition.is_json or not (due := schedule.below_score(float(now_ms), True)):
+        if schedule is None or self.definition.is_json or not (due := schedule.below_score(float(now_ms), False)):
             return
         budget = Budget(TIMEOUT_MS_MAX)
         for key in map(key_of, schedule.window(0, due)[0]):

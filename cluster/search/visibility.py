@@ -45,7 +45,7 @@ def admits_of(database: Database, patterns: list[bytes] | None) -> Callable[[byt
     keyspace = database.keyspace
     if patterns is None and not keyspace.hides_slots:
         soonest_ms = database.table.soonest_ms  # Without the parked keys.
-        if not keyspace.hidden.must_unpark and (soonest_ms is None or soonest_ms > keyspace.now_ms):
+        if not keyspace.hidden.must_unpark and (soonest_ms is None or soonest_ms >= keyspace.now_ms):
             return None
         return lambda key: not database.is_expired(key)
     globs = [Glob(pattern) for pattern in patterns or ()]

@@ -47,7 +47,7 @@ def store(keyspace: Keyspace, keys: Iterable[bytes], at_ms: int | None = None, i
 
 def sweep(keyspace: Keyspace) -> None:
     assert expire_due(keyspace, 10**9) is Left.NOTHING
-    assert not is_due_before(keyspace, keyspace.now_ms + 1)
+    assert not is_due_before(keyspace, keyspace.now_ms)
 
 
 def ask(client: BenchClient, *request: Argument) -> Any:
@@ -93,7 +93,7 @@ def test_the_fields_of_hidden_hashes_expire_when_their_slot_is_shown(bench: Serv
         assert ask(client, "HSETEX", key, "PX", 100, "FIELDS", 1, "field", "text") == 1
     keyspace.hide(A | C)
     assert expiring_hashes(database) == 1
-    keyspace.now_ms += 100
+    keyspace.now_ms += 101
     sweep(keyspace)
     assert (len(database), expiring_hashes(database), has_expiring_fields(keyspace)) == (71, 0, True)
     keyspace.hide(C)
@@ -138,7 +138,7 @@ def test_hidden_keys_keep_their_times_and_all_others_expire(history: list[Any]) 
             keyspace.now_ms += 1
             sweep(keyspace)
             models = [
-                {key: at for key, at in model.items() if not at or at > keyspace.now_ms or hidden >> key_slot(key) & 1}
+                {key: at for key, at in model.items() if not at or at >= keyspace.now_ms or hidden >> key_slot(key) & 1}
                 for model in models
             ]
         for database, model in zip(keyspace.databases, models, strict=True):

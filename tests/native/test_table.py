@@ -195,11 +195,32 @@ def test_keys_expire_in_their_order(module: Any) -> None:
         table.set_expiry(b"%d" % number, 0)
         table.set_expiry(b"%d" % number, NOW_MS + 1 + number)
     assert table.due() is None
-    clock.now_ms += 1000
+    clock.now_ms += 1001
     for number in range(1000):
         assert table.due() == b"%d" % number
         table.remove(table.soonest())
     assert table.due() is None and not len(table)
+
+
+def test_a_key_lives_through_the_millisecond_of_its_expiry_time(module: Any) -> None:
+    clock, table = new(module)
+    table.put(b"k", b"v")
+    table.set_expiry(b"k", NOW_MS)
+    assert (table.read(b"k"), table.due()) == (b"v", None)
+    clock.now_ms += 1
+    assert (table.read(b"k"), table.due()) == (module.EXPIRED, b"k")
+
+
+@pytest.mark.parametrize("days", [1, 365, 7 * 365, 15 * 365])
+def test_no_idle_time_comes_from_a_step_back(module: Any, days: int) -> None:
+    clock, table = new(module)
+    table.put(b"before", b"v")
+    clock.now_ms -= days * 86_400_000
+    table.put(b"after", b"v")
+    clock.now_ms += 5000
+    assert (table.idle_ms(b"before"), table.idle_ms(b"after")) == (0, 5000)
+    clock.now_ms += days * 86_400_000
+    assert table.idle_ms(b"before") == 5000
 
 
 def victims(table: Any, count: int, *, expiring: bool = False, samples: int = 5) -> list[bytes]:
