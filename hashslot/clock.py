@@ -22,15 +22,19 @@ _SENDERS: Final = (
     ("redis.asyncio.connection", "Connection", "send_packed_command"),
     ("valkey.connection", "Connection", "send_packed_command"),
     ("valkey.asyncio.connection", "Connection", "send_packed_command"),
+    ("redis.client", "PubSub", "parse_response"),
+    ("redis.asyncio.client", "PubSub", "parse_response"),
+    ("valkey.client", "PubSub", "parse_response"),
+    ("valkey.asyncio.client", "PubSub", "parse_response"),
 )
-"""The methods that send requests: module, class and name."""
+"""The methods that send requests, or wait for a message such as the event ``expired``: module, class and name."""
 
 
 class Clock:
     """The clock of this process and of all its sets. Use it as a context manager, or call ``open`` and ``close``.
 
     While it is open, the servers follow the test's time. The test changes that time with the methods here, or with
-    freezegun, time-machine or a mock of ``time.time``.
+    freezegun, time-machine or a mock of ``time.time``. A Clock may be opened while another one is open.
     """
 
     def __init__(self) -> None:
@@ -48,9 +52,9 @@ class Clock:
     def open(self) -> Self:
         """Let the servers follow the test's time: now, and before each request of redis-py or valkey-py."""
         with FOLLOWERS.lock:
-            if FOLLOWERS.source is not None:
-                raise RuntimeError("another Clock is open, and a process has only one time")
-            FOLLOWERS.source = self._read
+            if self._read in FOLLOWERS.sources:
+                raise RuntimeError("this Clock is open already")
+            FOLLOWERS.sources.append(self._read)
         try:
             self._watch_requests()
             self.sync()
@@ -60,11 +64,11 @@ class Clock:
         return self
 
     def close(self) -> None:
-        """Undo the changes of this object to the test's time, and give the servers the real time."""
+        """Undo this object's changes to the test's time. If no other Clock is open, give the servers the real time."""
         with FOLLOWERS.lock:
-            if FOLLOWERS.source != self._read:
+            if self._read not in FOLLOWERS.sources:
                 return
-            FOLLOWERS.source = None
+            FOLLOWERS.sources.remove(self._read)
             self._freezer.release()
             while self._patches:
                 owner, name, original, replacement = self._patches.pop()
@@ -113,7 +117,7 @@ class Clock:
         return self._known
 
     def _require_open(self) -> None:
-        if FOLLOWERS.source != self._read:
+        if self._read not in FOLLOWERS.sources:
             raise RuntimeError("this Clock is not open: use it in a with statement")
 
     def _watch_requests(self) -> None:

@@ -319,6 +319,13 @@ def hashslot_shard(request: pytest.FixtureRequest, hashslot_version: str | None)
 
 
 @pytest.fixture(scope="session")
+def hashslot_session_clock() -> Iterator[Clock]:
+    """A clock for the whole run. The servers follow the test's time also between tests, and in wider fixtures."""
+    with hashslot.Clock() as clock:
+        yield clock
+
+
+@pytest.fixture(scope="session")
 def hashslot_session_node(pytestconfig: pytest.Config) -> Node:
     """The set of ``hashslot_node``, without a reset between tests."""
     return cast("Node", _sets(pytestconfig).share("node"))

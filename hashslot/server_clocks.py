@@ -46,12 +46,12 @@ class _Followers:
     def __init__(self) -> None:
         self.lock = threading.RLock()
         self.sets: weakref.WeakSet[ServerClocks] = weakref.WeakSet()
-        self.source: Callable[[], Setting] | None = None
-        """The function that reads the test's time, while a ``Clock`` is open."""
+        self.sources: list[Callable[[], Setting]] = []
+        """The function of each open ``Clock`` that reads the test's time. The oldest one counts."""
 
     def setting(self) -> Setting:
         """Return the time that the servers follow."""
-        return REAL if self.source is None else self.source()
+        return self.sources[0]() if self.sources else REAL
 
     def update(self) -> None:
         """Give all sets the present setting. A set that refuses does not keep it from the others."""

@@ -99,11 +99,13 @@ def test_the_data_follows_a_stopped_clock(node: hashslot.Node, client: redis.Red
     assert client.pttl("lock") == 60_000
 
     clock.shift(59)
-    node.advance(0.999)
+    node.advance(0.998)  # Under a stopped clock, it adds a millisecond.
     assert client.pttl("lock") == 1
     assert client.execute_command("HPTTL", "sessions", "FIELDS", 1, "ann") == [1]
     assert client.xinfo_consumers("jobs", "workers")[0]["idle"] == 59_999
     assert client.eval("return redis.call('TIME')", 0) == [b"%d" % (NEW_YEAR_S + 59), b"999000"]
+    clock.shift(0.001)
+    assert (client.pttl("lock"), client.hgetall("sessions"), client.dbsize()) == (0, {b"ann": b"token"}, 3)
     clock.shift(0.001)
     assert client.dbsize() == 1
 
@@ -111,6 +113,14 @@ def test_the_data_follows_a_stopped_clock(node: hashslot.Node, client: redis.Red
     assert client.xadd("jobs", {"do": "more"}) == b"%d-1" % NEW_YEAR_MS
     assert client.save()
     assert node.call("LASTSAVE") > NEW_YEAR_S + 86_400
+
+
+def test_advance_by_its_ttl_ends_a_key(node: hashslot.Node, client: redis.Redis, clock: hashslot.Clock) -> None:
+    for change in (clock.stop, clock.sync, clock.resume):
+        change()
+        assert client.set("lock", "mine", nx=True, ex=10)
+        node.advance(10)
+        assert client.dbsize() == 0
 
 
 def test_a_step_forward_ends_a_timeout(node: hashslot.Node, client: redis.Redis, clock: hashslot.Clock) -> None:
@@ -152,6 +162,17 @@ def test_the_servers_follow_the_tools_of_the_test(node: hashslot.Node, client: r
     assert client.get("lock") is None
 
 
+@pytest.mark.usefixtures("clock")
+def test_a_subscriber_gets_the_expiry_without_a_further_request(client: redis.Redis) -> None:
+    client.config_set("notify-keyspace-events", "Ex")
+    with time_machine.travel(NEW_YEAR_S, tick=False) as traveller, client.pubsub() as subscriber:
+        subscriber.subscribe("__keyevent@0__:expired")
+        assert subscriber.get_message(timeout=60)["type"] == "subscribe"
+        client.set("lock", "mine", ex=60)
+        traveller.shift(61)
+        assert subscriber.get_message(timeout=60)["data"] == b"lock"
+
+
 def test_a_running_clock_is_not_sent_with_each_request(
     node: hashslot.Node, client: redis.Redis, clock: hashslot.Clock
 ) -> None:
@@ -173,6 +194,19 @@ def test_a_reset_restarts_nothing_and_leaves_no_trace(node: hashslot.Node) -> No
         node.advance(5)
     node.reset()
     assert node.node().pid == pid
+    assert is_real(node.node())
+    assert redis.Connection.send_packed_command is send
+
+
+def test_the_servers_follow_until_the_last_clock_closes(node: hashslot.Node, client: redis.Redis) -> None:
+    send = redis.Connection.send_packed_command
+    with hashslot.Clock(), time_machine.travel(NEW_YEAR_S, tick=False) as traveller:
+        client.set("lock", "mine", ex=60)
+        with hashslot.Clock():
+            traveller.shift(1)
+            assert client.pttl("lock") == 59_000
+        traveller.shift(1)
+        assert client.pttl("lock") == 58_000
     assert is_real(node.node())
     assert redis.Connection.send_packed_command is send
 
@@ -227,8 +261,8 @@ def test_slots_move_whole_under_a_stopped_clock(clock: hashslot.Clock) -> None:
 
 
 def test_mistakes_get_clear_errors(clock: hashslot.Clock, monkeypatch: pytest.MonkeyPatch) -> None:
-    with pytest.raises(RuntimeError, match="another Clock is open"):
-        hashslot.Clock().open()
+    with pytest.raises(RuntimeError, match="is open already"):
+        clock.open()
     with pytest.raises(RuntimeError, match="not open"):
         hashslot.Clock().stop()
     with pytest.raises(ValueError, match="from 1970"):

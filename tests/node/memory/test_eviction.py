@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from cluster import clock
 from cluster.node.clients.connection import Client
 from cluster.node.memory.eviction import time_limit_us
 from cluster.replication.replica import Announcement, Replica, ReplicaState
@@ -297,6 +298,18 @@ def test_the_limit_holds_within_one_pipeline(name: str, policy: str, still_time:
         assert (bench.server.keyspace.evicted_keys > 0) is (policy != "noeviction")
         client.pipeline(*(request for n in range(4, 8) for request in GROWING[name](n)))
         assert used(bench) < bench.server.settings.maxmemory + LARGE_BYTES + MEGABYTE
+
+
+def test_a_stopped_clock_keeps_no_old_measurement(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A measurement counts for some milliseconds of the data's time, which never pass under a stopped clock."""
+    monkeypatch.setattr(clock.SHIFT, "stopped_us", clock.unix_us())
+    with ServerHarness() as bench:
+        client = bench.connect()
+        limit_to(bench, "noeviction", MEGABYTE // 2)
+        assert fill(client, 2) == 0
+        with_buffers = used(bench) + MEGABYTE
+        monkeypatch.setattr(bench.server.memory, "used_bytes", lambda: with_buffers)
+        assert fill(client, 2) == 2
 
 
 def test_the_limit_holds_for_large_requests_between_two_ticks(still_time: StillTime) -> None:
