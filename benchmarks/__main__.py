@@ -2,6 +2,7 @@
 
 A complete run takes about 50 minutes on two cores. --quick makes a tenth of the requests, and writes nothing.
 `lost-machine` needs root, `ip` and `etcd`. Without them, a complete run leaves it out and says so.
+`other-tools` needs a package index.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ from benchmarks import (
     lost_machine,
     many_nodes,
     monitoring,
+    other_tools,
     passed_on,
     persistence,
     publishing,
@@ -90,9 +92,10 @@ def main() -> int:
 
 
 def write_pages() -> None:
-    """Write the saved figures into RESULTS.md and README.md."""
+    """Write the saved figures into RESULTS.md, README.md and the manual."""
     report.write_results()
     headlines.write_readme()
+    other_tools.write_page()
 
 
 def measurements(quick: bool) -> dict[str, Callable[[Progress], Section]]:
@@ -133,6 +136,7 @@ def measurements(quick: bool) -> dict[str, Callable[[Progress], Section]]:
         "backup-speed": lambda progress: backup_speed.measure(1 if quick else 3, scale, progress),
         "restore-speed": lambda progress: backup_speed.measure_restore(few, scale, progress),
         "test-servers": lambda progress: servers_for_tests.measure(few, progress),
+        other_tools.NAME: lambda progress: other_tools.measure(few, progress),
     }
 
 

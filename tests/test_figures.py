@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 import statistics
 
-from benchmarks import headlines, report
+from benchmarks import headlines, other_tools, report
 from benchmarks.chart import chart
 from benchmarks.command_cases import COMMAND_CASES
 from benchmarks.everyday_cases import CASES
@@ -21,6 +21,12 @@ def test_the_readme_shows_the_saved_figures() -> None:
     readme = headlines.README.read_text()
 
     assert readme == headlines.updated(readme), ADVICE
+
+
+def test_the_comparison_of_tools_shows_the_saved_figures() -> None:
+    page = other_tools.PAGE.read_text()
+
+    assert page == other_tools.updated(page), ADVICE
 
 
 def test_the_results_show_the_saved_figures() -> None:

@@ -14,7 +14,10 @@ import pytest
 from tests.support.servers import REPOSITORY
 from tests.support.wheels import build_wheel, run
 
-PAGES = (REPOSITORY / "docs" / "reference" / "testing.md", REPOSITORY / "docs" / "how-to" / "test-with-faults.md")
+PAGES = [
+    REPOSITORY / "docs" / name
+    for name in ("reference/testing.md", "how-to/test-with-faults.md", "how-to/from-other-test-tools.md")
+]
 EXAMPLES = [
     (name, textwrap.dedent(text))
     for page in PAGES
