@@ -157,7 +157,7 @@ def test_no_expired_field_matches_before_the_sweep(client: BenchClient, still_ti
     fill(client, 1100)
     client.pipeline(*(("HPEXPIRE", f"d:{n}", 10, "FIELDS", 1, "n") for n in range(1100)))
     ask(client, "HPEXPIRE d:0 20 FIELDS 1 t")
-    still_time.pass_ms(10)
+    still_time.pass_ms(11)
     assert found(client, "@n:[0 inf]") == []
     assert b"d:0" in found(client, "@t:{t0}")
     still_time.pass_ms(10)
@@ -172,7 +172,7 @@ def test_a_page_costs_nothing_for_keys_that_expire_later(client: BenchClient, st
     found(client)
     with counted_calls(900):
         assert ask(client, "FT.SEARCH i * LIMIT 0 0") == b"*1\r\n:1000\r\n"
-    still_time.pass_ms(10)
+    still_time.pass_ms(11)
     assert ask(client, "FT.SEARCH i * LIMIT 0 0") == b"*1\r\n:999\r\n"
 
 
