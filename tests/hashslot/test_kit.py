@@ -9,6 +9,7 @@ import runpy
 import subprocess
 import sys
 import tarfile
+import tomllib
 import venv
 import zipfile
 from pathlib import Path
@@ -102,6 +103,13 @@ def test_the_kit_imports_no_library_but_those_of_the_application() -> None:
         if libraries := names - {"hashslot", "pytest", "redis", "freezegun", "time_machine"}:
             found[path.name] = libraries
     assert found == of_the_server
+
+
+@pytest.mark.parametrize(("project", "packed"), [(".", ["cluster", "hashslot", "tools"]), ("kit", ["hashslot", "kit"])])
+def test_uv_builds_anew_after_a_change_of_any_module(project: str, packed: list[str]) -> None:
+    keys = tomllib.loads((REPOSITORY / project / "pyproject.toml").read_text())["tool"]["uv"]["cache-keys"]
+    watched = {path.resolve() for key in keys for path in (REPOSITORY / project).glob(key["file"])}
+    assert {path.resolve() for folder in packed for path in (REPOSITORY / folder).rglob("*.py")} - watched == set()
 
 
 def test_the_sdist_gives_the_same_wheel(wheel: Path, tmp_path: Path) -> None:
