@@ -1,18 +1,21 @@
 """Clusters of 10, 30 and 100 real nodes on one machine: Hashslot, redis-server and Valkey, each with its own tool.
 
 Each step has a time limit. A step that reaches it or fails is shown as such, and never as a figure.
+`python -m benchmarks.many_nodes` runs a choice of sizes, servers and parts, prints the table, and writes nothing.
 """
 
 from __future__ import annotations
 
+import argparse
 import re
 import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from typing import Any, Final, TypeAlias
 
 from benchmarks.everyday import processor_ns
@@ -23,13 +26,15 @@ from tests.support.wire import ReplyError
 
 SIZES: Final = (10, 30, 100)
 KINDS: Final[tuple[Kind, ...]] = ("ours", "real", "valkey-9.1")
+PARTS: Final = ("idle", "tool", "failover")
+"""The parts that can follow `create`."""
 NODE_TIMEOUT_MS: Final = 15_000
 """The default of all servers."""
 FAILOVER_TIMEOUT_MS: Final = 5000
 """The node timeout while masters are killed. With the default, one repeated election of redis-server takes a minute."""
 SETTLE_S: Final = 3.5
-IDLE_S: Final = NODE_TIMEOUT_MS / 2000
-"""The time in which a node must hear of each other one."""
+IDLE_S: Final = {NODE_TIMEOUT_MS: 7.5, FAILOVER_TIMEOUT_MS: 5.0}
+"""The length of a measurement at each node timeout: whole rounds, in which a node must hear of each other one."""
 LIMIT_S: Final = 120
 FAILOVER_LIMIT_S: Final = 50
 """Enough for two repeated elections of redis-server."""
@@ -38,20 +43,30 @@ SMALL: Final = 30
 REPLY_S: Final = 10.0
 POLL_S: Final = 0.05
 MANY: Final = 10
+RUNS: Final = 5
+"""The number of times that MANY masters are killed. Redis 7.0 needs half a minute for them, and runs only once."""
 
 FORM: Final = "`create`, until all nodes serve, s"
-IDLE: Final = "processor time of an idle node, ms/s"
-BUS: Final = "sent on the bus by an idle node, kB/s"
+IDLE: Final = "processor time of an idle node, node timeout {} s, ms/s"
+BUS: Final = "sent on the bus by an idle node, node timeout {} s, kB/s"
 CHECK: Final = "`check`, s"
 REBALANCE: Final = "`rebalance` after a master gets the weight 1.25, no keys, s"
 FAILOVER: Final = "a master is killed, until all nodes serve with its successor, s"
-MANY_FAILOVERS: Final = "the same for ten masters at once, s"
-STEPS: Final = (FORM, IDLE, BUS, CHECK, REBALANCE, FAILOVER, MANY_FAILOVERS)
+MANY_FAILOVERS: Final = "the same for ten masters at once, run {}, s"
+STEPS: Final = (
+    FORM,
+    *(step.format(timeout_ms // 1000) for step in (IDLE, BUS) for timeout_ms in IDLE_S),
+    CHECK,
+    REBALANCE,
+    FAILOVER,
+    *(MANY_FAILOVERS.format(run + 1) for run in range(RUNS)),
+)
 CELL: Final = "Hashslot / Redis 7.0 / Valkey 9.1"
 
 Outcome: TypeAlias = float | str
 """A figure, or the words that stand in its place."""
 _NOT_RUN: Final = "–"
+_FAILED: Final = "failed"
 
 
 class _TooLate(Exception):
@@ -65,16 +80,22 @@ class _ForkedNode(OurNode):
     is_forked = True
 
 
-def measure(sizes: Sequence[int], progress: Progress) -> Section:
-    """Take one cluster of each size and kind through all steps."""
-    trials = [_Trial(kind, size, progress) for size in sizes for kind in KINDS]
-    _run([trial for trial in trials if trial.size <= SMALL])
-    for trial in trials:
+def measure(
+    sizes: Sequence[int],
+    progress: Progress,
+    kinds: Collection[Kind] = KINDS,
+    parts: Collection[str] = PARTS,
+    runs: int = RUNS,
+) -> Section:
+    """Take one cluster of each size and kind through the steps of these parts."""
+    trials = {(size, kind): _Trial(kind, size, progress) for size in sizes for kind in kinds}
+    _run([trial for trial in trials.values() if trial.size <= SMALL], parts, runs)
+    for trial in trials.values():
         if trial.size > SMALL:
-            _run([trial])
+            _run([trial], parts, runs)
     rows = []
     for size in sizes:
-        found = [trial.found for trial in trials if trial.size == size]
+        found = [trials[size, kind].found if kind in kinds else {} for kind in KINDS]
         for step in STEPS:
             outcomes = [each.get(step, _NOT_RUN) for each in found]
             ours, real, _ = ([each] if isinstance(each, float) else [] for each in outcomes)
@@ -86,8 +107,10 @@ def measure(sizes: Sequence[int], progress: Progress) -> Section:
         remark=(
             "Half of the nodes are masters. Each server has its own tool, and `valkey-cli` moves slots atomically. "
             "Hashslot's nodes are forked from one process, and share its memory. "
-            f"`cluster-node-timeout` is {NODE_TIMEOUT_MS // 1000} s, and {FAILOVER_TIMEOUT_MS // 1000} s while masters "
-            "are killed. Ten lost masters leave a majority only in the largest cluster. "
+            f"`cluster-node-timeout` is {NODE_TIMEOUT_MS // 1000} s for the tools, "
+            f"and {FAILOVER_TIMEOUT_MS // 1000} s while masters are killed. "
+            "Ten lost masters leave a majority only in the largest cluster. "
+            "Before each run, the killed nodes return as replicas. "
             f"The clusters of up to {SMALL} nodes run side by side, but only one tool works at a time."
         ),
     )
@@ -97,8 +120,9 @@ def page(section: Section) -> str:
     """Return the part of RESULTS.md: a row for each step, and a column for each size."""
     cells = {row.name: row.notes[CELL] for row in section.rows}
     sizes = list(dict.fromkeys(name.partition(": ")[0] for name in cells))
+    steps = dict.fromkeys(name.partition(": ")[2] for name in cells)
     lines = [[CELL, *sizes], ["---"] * (1 + len(sizes))]
-    lines += [[step, *(cells[f"{size}: {step}"] for size in sizes)] for step in STEPS]
+    lines += [[step, *(cells[f"{size}: {step}"] for size in sizes)] for step in steps]
     table = "".join(f"| {' | '.join(line)} |\n" for line in lines).replace(" / ".join([_NOT_RUN] * 3), _NOT_RUN)
     remark = section.remark.replace(". ", ".\n")
     return f"\n## Many nodes\n\n{table}\nEach figure is of {section.command}.\n{remark}\n"
@@ -117,6 +141,7 @@ class _Trial:
         self.kind, self.size, self._progress = kind, size, progress
         self.nodes: list[Server] = []
         self.found: dict[str, Outcome] = {}
+        self._timeout_ms = NODE_TIMEOUT_MS
 
     def note(self, step: str, action: Callable[[], float]) -> bool:
         """Take a step, and return whether it has a figure. No error of one cluster costs the figures of the others."""
@@ -126,7 +151,7 @@ class _Trial:
         except (_TooLate, subprocess.TimeoutExpired) as error:
             self.found[step] = f"over {error.timeout:.0f}"
         except Exception as error:
-            self.found[step] = "failed"
+            self.found[step] = _FAILED
             self._progress(f"{name}: {error!r}")
         self._progress(f"{name}: {step}: {_text(self.found[step])}")
         return isinstance(self.found[step], float)
@@ -146,27 +171,52 @@ class _Trial:
     def rest(self) -> None:
         time.sleep(SETTLE_S)
         traffic: list[float] = []
-        self.note(IDLE, lambda: _idle(self.nodes, traffic))
+        self.note(IDLE.format(self._timeout_ms // 1000), lambda: _idle(self.nodes, IDLE_S[self._timeout_ms], traffic))
         if traffic:
-            self.note(BUS, lambda: traffic[0])
+            self.note(BUS.format(self._timeout_ms // 1000), lambda: traffic[0])
 
     def use_tool(self) -> None:
         self.note(CHECK, lambda: _tool(self.nodes, "check", self.nodes[0].address))
         self.note(REBALANCE, lambda: _rebalance(self.nodes))
 
-    def lose_masters(self) -> None:
-        if self.note(FAILOVER, lambda: _failover(self.nodes, 1)) and self.size // 2 > 2 * MANY:
-            self.note(MANY_FAILOVERS, lambda: _failover(self.nodes, MANY))
+    def shorten_timeout(self) -> bool:
+        """Set the node timeout for the failovers, also for later starts. Return whether all nodes have it."""
+        self._timeout_ms = FAILOVER_TIMEOUT_MS
+        try:
+            for node in self.nodes:
+                node.directives["cluster-node-timeout"] = FAILOVER_TIMEOUT_MS
+                _ask(node, "CONFIG", "SET", "cluster-node-timeout", str(FAILOVER_TIMEOUT_MS))
+        except (OSError, ReplyError) as error:
+            self._progress(f"{self.kind}, {self.size} nodes: {error!r}")
+            return False
+        return True
+
+    def lose_masters(self, runs: int) -> None:
+        counts = {FAILOVER: 1}
+        if self.size // 2 > 2 * MANY:
+            runs = min(runs, 1) if self.kind == "real" else runs
+            counts |= {MANY_FAILOVERS.format(run + 1): MANY for run in range(runs)}
+        killed: set[Server] = set()
+        for step, count in counts.items():
+            self.note(step, partial(_failover, self.nodes, count, killed))
+            if self.found[step] == _FAILED:
+                return
 
 
-def _run(trials: Sequence[_Trial]) -> None:
-    """Take some clusters through all steps: together where they mostly wait, and in turn where a tool works."""
+def _run(trials: Sequence[_Trial], parts: Collection[str], runs: int) -> None:
+    """Take some clusters through the steps: together where they mostly wait, and in turn where a tool works."""
     with ExitStack() as stack, ThreadPoolExecutor(len(trials) or 1) as threads:
         formed = [trial for trial in trials if trial.form(stack)]
-        list(threads.map(_Trial.rest, formed))
-        for trial in formed:
-            trial.use_tool()
-        list(threads.map(_Trial.lose_masters, formed))
+        if "idle" in parts:
+            list(threads.map(_Trial.rest, formed))
+        if "tool" in parts:
+            for trial in formed:
+                trial.use_tool()
+        formed = [trial for trial in formed if trial.shorten_timeout()]
+        if "idle" in parts:
+            list(threads.map(_Trial.rest, formed))
+        if "failover" in parts:
+            list(threads.map(partial(_Trial.lose_masters, runs=runs), formed))
 
 
 @contextmanager
@@ -199,11 +249,11 @@ def _form(nodes: Sequence[Server]) -> float:
     return time.monotonic() - began
 
 
-def _idle(nodes: Sequence[Server], traffic: list[float]) -> float:
+def _idle(nodes: Sequence[Server], idle_s: float, traffic: list[float]) -> float:
     """Return a node's processor time in ms/s. Add its kB/s on the bus to ``traffic``, if the system tells them."""
     sent_before, sent_began = _bus_bytes(nodes), time.monotonic()
     spent_ns, began = sum(map(processor_ns, nodes)), time.monotonic()
-    time.sleep(IDLE_S)
+    time.sleep(idle_s)
     spent_ns, seconds = sum(map(processor_ns, nodes)) - spent_ns, time.monotonic() - began
     if sent := sum(count - sent_before.get(ends, 0) for ends, count in _bus_bytes(nodes).items()):
         traffic.append(sent / 1000 / (time.monotonic() - sent_began) / len(nodes))
@@ -227,31 +277,46 @@ def _rebalance(nodes: Sequence[Server]) -> float:
     return _tool(nodes, "rebalance", nodes[0].address, "--weight", f"{taker}=1.25", *atomic)
 
 
-def _failover(nodes: list[Server], count: int) -> float:
-    """Kill masters that have a replica, and remove them from ``nodes``. Return the time until all nodes serve again."""
-    own_rows = {node: next(row for row in _table(node) if "myself" in row[2]) for node in nodes}
-    by_id = {row[0]: node for node, row in own_rows.items()}
-    shards = [(row[0], row[3]) for row in own_rows.values() if row[3] in by_id][:count]
+def _failover(nodes: Sequence[Server], count: int, killed: set[Server]) -> float:
+    """Kill masters that have a replica, and add them to ``killed``. Return the time until all nodes serve again."""
+    try:
+        by_id, shards = _calm_shards(nodes)
+    except _TooLate:
+        raise AssertionError("the cluster is not ready, so no master was killed") from None
+    # Masters pause between their votes for one shard, so the shards of earlier runs come last.
+    shards = sorted(shards, key=lambda shard: by_id[shard[0]] in killed)[:count]
     assert len(shards) == count, "too few masters have a replica"
     heirs = [by_id[replica_id] for replica_id, _ in shards]
     victims = [by_id[master_id] for _, master_id in shards]
-    for node in nodes:
-        _ask(node, "CONFIG", "SET", "cluster-node-timeout", str(FAILOVER_TIMEOUT_MS))
-    began = time.monotonic()
-    try:
-        _wait_for_each(heirs, lambda node: "master_link_status:up" in _ask(node, "INFO", "replication"), began)
-        # A master of Redis 7.0 can hear of a replica's role long after `create`, and gives it no vote until then.
-        _wait_for_each(nodes, lambda node: _serves(node) and _replicas(node).issuperset(shards), began)
-    except _TooLate:
-        raise AssertionError("the cluster is not ready, so no master was killed") from None
-    time.sleep(FAILOVER_TIMEOUT_MS / 4000)  # The shorter timeout makes many pings due at once.
-    nodes[:] = [node for node in nodes if node not in victims]
+    killed.update(victims)
+    time.sleep(FAILOVER_TIMEOUT_MS / 4000)  # The questions have kept the nodes busy.
     began = time.monotonic()
     _kill(victims)
     _wait_for_each(heirs, lambda node: "role:master" in _ask(node, "INFO", "replication"), began)
     heir_ids = {replica_id for replica_id, _ in shards}
-    _wait_for_each(nodes, lambda node: _serves(node) and heir_ids.issubset(_owners(node)), began)
+    living = [node for node in nodes if node not in victims]
+    _wait_for_each(living, lambda node: _serves(node) and heir_ids.issubset(_owners(node)), began)
     return time.monotonic() - began
+
+
+def _calm_shards(nodes: Sequence[Server]) -> tuple[dict[str, Server], list[tuple[str, str]]]:
+    """Start the killed nodes, and wait until each replica is in sync and all nodes know that. Raises _TooLate.
+
+    Return the nodes by their ids, and the id of each replica with that of its master.
+    """
+    for node in nodes:
+        if not node.running:
+            node.start()
+    began = time.monotonic()
+    _wait_for_each(nodes, _is_calm, began)  # A former master serves only after it has found its successor.
+    own_rows = {node: next(row for row in _table(node) if "myself" in row[2]) for node in nodes}
+    by_id = {row[0]: node for node, row in own_rows.items()}
+    shards = [(row[0], row[3]) for row in own_rows.values() if row[3] in by_id]
+    replicas = [by_id[replica_id] for replica_id, _ in shards]
+    _wait_for_each(replicas, lambda node: "master_link_status:up" in _ask(node, "INFO", "replication"), began)
+    # A master of Redis 7.0 can hear of a replica's role long after `create`, and gives it no vote until then.
+    _wait_for_each(nodes, lambda node: _replicas(node).issuperset(shards), began)
+    return by_id, shards
 
 
 # -- tools and questions ------------------------------------------------------------------------------------------
@@ -297,6 +362,11 @@ def _serves(node: Server) -> bool:
     return parse_info(_ask(node, "CLUSTER", "INFO"))["cluster_state"] == "ok"
 
 
+def _is_calm(node: Server) -> bool:
+    """Return whether a node serves, is connected to all others, and suspects none."""
+    return _serves(node) and all("fail" not in row[2] and row[7] == "connected" for row in _table(node))
+
+
 def _table(node: Server) -> list[list[str]]:
     return [line.split() for line in _ask(node, "CLUSTER", "NODES").splitlines()]
 
@@ -309,3 +379,18 @@ def _owners(node: Server) -> list[str]:
 def _replicas(node: Server) -> set[tuple[str, str]]:
     """Return the id of each replica with that of its master, as a node sees them."""
     return {(row[0], row[3]) for row in _table(node) if row[3] != "-"}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="python -m benchmarks.many_nodes", description=__doc__)
+    parser.add_argument("--sizes", nargs="+", type=int, default=SIZES, metavar="NODES")
+    parser.add_argument("--kinds", nargs="+", choices=KINDS, default=KINDS)
+    parser.add_argument("--parts", nargs="*", choices=PARTS, default=PARTS, help="the parts after create")
+    parser.add_argument("--runs", type=int, choices=range(RUNS + 1), default=RUNS, help="with ten killed masters")
+    options = parser.parse_args()
+    progress = partial(print, file=sys.stderr, flush=True)
+    print(page(measure(options.sizes, progress, options.kinds, options.parts, options.runs)))
+
+
+if __name__ == "__main__":
+    main()
