@@ -235,9 +235,9 @@ $(VENV)/.wheels: pyproject.toml | $(BIN)/python
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile --requirement $@.txt
 	@mv $@.txt $@
 
-# Without its cache, pip writes nothing outside the checkout.
+# Without its cache, pip writes nothing outside the checkout. Python compiles the few modules that the tests import.
 $(VENV)/.testing: pyproject.toml | $(BIN)/python
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-cache-dir -e '.[test]'
+	$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-cache-dir --no-compile -e '.[test]'
 	@touch $@
 
 $(VENV)/.docs: pyproject.toml | $(BIN)/python
