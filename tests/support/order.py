@@ -15,24 +15,25 @@ import pytest
 from tests.support import tiers
 
 LONG_FILES: Final = (
+    "tests/simulation/test_scenarios.py",
+    "tests/persistence/test_hostile_bytes.py",
+    "tests/interop/test_six_node_tools.py",
+    "tests/interop/test_replication_matrix.py",
     "tests/interop/test_sentinel_failover.py",
     "tests/interop/test_sentinel_mixed_quorum.py",
-    "tests/persistence/test_hostile_bytes.py",
     "tests/sentinel/test_failover_stories.py",
     "tests/simulation/test_cluster_stories.py",
-    "tests/simulation/test_scenarios.py",
 )
-"""The files that take half a minute or more, and that the alphabet puts near the end."""
-_SHARE_OF_LONG: Final = 0.4
+"""The files that take half a minute or more, and that the alphabet puts near the end. They begin in this order."""
+_SHARE_OF_LONG: Final = 0.3
 _SHARE_OF_SERVERS: Final = 0.85
 
 
 def in_order(has_servers: Mapping[str, bool]) -> list[str]:
     """Return the files, with each kind spread evenly over the first share of the run."""
-    kinds: dict[float, list[str]] = {}
-    for file in sorted(has_servers):
-        share = _SHARE_OF_LONG if file in LONG_FILES else _SHARE_OF_SERVERS if has_servers[file] else 1.0
-        kinds.setdefault(share, []).append(file)
+    kinds = {_SHARE_OF_LONG: [file for file in LONG_FILES if file in has_servers]}
+    for file in sorted(has_servers.keys() - LONG_FILES):
+        kinds.setdefault(_SHARE_OF_SERVERS if has_servers[file] else 1.0, []).append(file)
     places = {file: share * index / len(files) for share, files in kinds.items() for index, file in enumerate(files)}
     return sorted(places, key=lambda file: (places[file], file))
 

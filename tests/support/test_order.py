@@ -20,6 +20,7 @@ def test_long_files_begin_in_the_first_half() -> None:
     order = in_order(FILES | dict.fromkeys(LONG_FILES, False))
 
     assert set(LONG_FILES) <= set(order[: len(order) // 2])
+    assert tuple(file for file in order if file in LONG_FILES) == LONG_FILES
     assert all((REPOSITORY / file).exists() for file in LONG_FILES)
 
 
