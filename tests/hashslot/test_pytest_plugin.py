@@ -163,6 +163,7 @@ def test_fixtures_markers_and_settings(tmp_path: Path) -> None:
         ("--hashslot-version=redis-1.0", ["ERROR: hashslot:", "compatible-with redis-1.0"]),
     ],
 )
+@pytest.mark.slow
 def test_servers_run_before_the_application_is_imported(tmp_path: Path, option: str, results: list[str]) -> None:
     lease = lease_ports(1, "127.0.0.1")
     port = lease.first + BUS_PORT_OFFSET  # The reservation keeps other tests away from this port too.

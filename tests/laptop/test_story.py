@@ -8,12 +8,15 @@ import sys
 import tempfile
 from pathlib import Path
 
+import pytest
+
 from tests.laptop.imitation import make_python, processes_of
 from tests.support.processes import lives
 from tests.support.servers import REPOSITORY
 from tests.support.waiting import eventually
 
 
+@pytest.mark.slow
 def test_an_application_is_tested_on_a_laptop(tmp_path: Path) -> None:
     python = make_python(tmp_path / "venv", [str(REPOSITORY), str(REPOSITORY / "tools"), *sys.path])
     temporary = tmp_path / ("long" * 20)  # No Unix socket in it has a path that fits into an address.

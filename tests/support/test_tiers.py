@@ -56,6 +56,7 @@ def names_with(result: str, output: str) -> set[str]:
     return {line.split()[1].partition("::test_")[2] for line in output.splitlines() if line.startswith(result)}
 
 
+@pytest.mark.slow
 def test_the_first_tier_has_few_examples_and_no_real_server(tmp_path: Path) -> None:
     output = run_suite(tmp_path)
 
@@ -65,6 +66,7 @@ def test_the_first_tier_has_few_examples_and_no_real_server(tmp_path: Path) -> N
     assert "10 examples" in output
 
 
+@pytest.mark.slow
 def test_the_second_tier_has_the_rest_and_all_examples_and_no_skip_passes_in_ci(tmp_path: Path) -> None:
     (tmp_path / "tests").mkdir()
     (tmp_path / "tests/test_skipped.py").write_text("import pytest; pytest.importorskip('no_such_module')")
