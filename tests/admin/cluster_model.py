@@ -450,11 +450,11 @@ class ModelCluster:
                 node.owners.update(believed)
             else:
                 node.owners.update({slot: owner for slot, owner in believed.items() if owner in node.known})
-        self._gossiped = self._beliefs()
+        self._gossiped = [(epoch, known, owners.copy()) for epoch, known, owners in self._beliefs()]
 
     def _beliefs(self) -> list[tuple[int, set[str], dict[int, str]]]:
         """Return what the result of :meth:`gossip` depends on."""
-        return [(node.epoch, set(node.known), node.owners.copy()) for node in self.nodes]
+        return [(node.epoch, set(node.known), node.owners) for node in self.nodes]
 
     def read(self, key: bytes, start: ModelNode) -> bytes | None:
         """Execute GET as a client that follows redirections, beginning with any node."""

@@ -488,7 +488,7 @@ def test_bytes_that_wait_are_copied_once(parser: RequestParser) -> None:
     assert calls.count < 20 * chunks * per_chunk
 
 
-@pytest.mark.parametrize(
+each_hostile_line = pytest.mark.parametrize(
     "line",
     [
         b'"' + b"\\" * 60000,
@@ -502,14 +502,21 @@ def test_bytes_that_wait_are_copied_once(parser: RequestParser) -> None:
     ],
     ids=["escapes", "backslashes", "escaped quotes", "open", "open single", "open escapes", "unseparated", "empty"],
 )
+
+
+@each_hostile_line
 @pytest.mark.slow
 def test_hostile_quotes_are_looked_at_once(parser: RequestParser, line: bytes) -> None:
-    """The text is a hundred times longer than allowed. A linear check is fast, but trying two ways would take days."""
     assert len(line) < MAX_LINE_BYTES
     with counted_calls() as calls:
         parser.feed(line + b"\r\n")
     assert calls.count < 2 * len(line)
 
+
+@each_hostile_line
+@pytest.mark.slow
+def test_hostile_quotes_are_split_in_linear_time(line: bytes) -> None:
+    """The text is a hundred times longer than allowed. A linear check is fast, but trying two ways would take days."""
     split_inline(line * 100)
 
 

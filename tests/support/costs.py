@@ -11,6 +11,8 @@ code copies.
 from __future__ import annotations
 
 import gc
+import itertools
+import operator
 import sys
 import tracemalloc
 from collections.abc import Callable, Iterable, Iterator
@@ -18,16 +20,19 @@ from contextlib import contextmanager
 from types import FrameType
 from typing import Any
 
-import attrs
-
 from cluster.keyspace.reclaim import RECLAIMER
 
 
-@attrs.define
 class Calls:
-    """The number of calls of Python and C functions."""
+    """A counter for calls of Python and C functions. It creates no numbers, which tracemalloc would trace."""
 
-    count: int = 0
+    def __init__(self, at_most: int) -> None:
+        self._at_most = at_most
+        self.allowed = itertools.repeat(True, at_most)
+
+    @property
+    def count(self) -> int:
+        return self._at_most - operator.length_hint(self.allowed)
 
 
 class TooManyCalls(AssertionError):
@@ -35,15 +40,14 @@ class TooManyCalls(AssertionError):
 
 
 @contextmanager
-def counted_calls(at_most: int | None = None) -> Iterator[Calls]:
+def counted_calls(at_most: int = sys.maxsize) -> Iterator[Calls]:
     """Count the calls in the block. With `at_most`, raise TooManyCalls at the limit, so that a slow test ends."""
-    calls = Calls()
+    calls = Calls(at_most)
+    allowed = calls.allowed
 
     def note(_frame: FrameType, event: str, _argument: Any) -> None:
-        if event in ("call", "c_call"):
-            calls.count += 1
-            if at_most is not None and calls.count > at_most:
-                raise TooManyCalls(f"more than {at_most} calls")
+        if event in {"call", "c_call"} and not next(allowed, False):
+            raise TooManyCalls(f"more than {at_most} calls")
 
     before, was_collecting = sys.getprofile(), gc.isenabled()
     gc.disable()  # A collection would add the calls that free the garbage of earlier tests.

@@ -97,6 +97,10 @@ class FakeFacts:
         return sorted(self.slots_with_keys)
 
 
+def _bits(slots: Iterable[int]) -> int:
+    return int.from_bytes(slots_to_bitmap(slots), "little")
+
+
 class EngineHarness:
     """A ClusterEngine with its effects, collected in ``effects`` in the order in which a shell would perform them."""
 
@@ -112,8 +116,7 @@ class EngineHarness:
         self._checked_version = -1
         state = new_state(MY_ID, START_MS)
         state.myself.config_epoch = state.current_epoch = epoch
-        for slot in slots:
-            state.assign_slot(slot, state.myself)
+        state.assign_slots(_bits(slots), state.myself)
         self._start(state)
 
     def _start(self, state: ClusterState) -> None:
@@ -144,8 +147,7 @@ class EngineHarness:
         self.state.add_node(node)
         if of is not None:
             self.state.set_replica_of(node, of)
-        for slot in slots:
-            self.state.assign_slot(slot, node)
+        self.state.assign_slots(_bits(slots), node)
         self.state.current_epoch = max(self.state.current_epoch, epoch)
         self.state.size = max(1, sum(bool(node.slot_count) for node in self.state.nodes.values()))
         if linked:

@@ -42,11 +42,12 @@ def _own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture(autouse=True)
-def _without_collector(bench: ServerHarness) -> Iterator[None]:
+def _without_collector(bench: ServerHarness, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Turn the garbage collector off, because it would hide the cycles."""
     gc.collect()
     gc.freeze()
     gc.disable()
+    monkeypatch.setattr(gc, "unfreeze", lambda: None)  # Each MEMORY PURGE would examine all of pytest's objects.
     yield
     gc.enable()
 
