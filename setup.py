@@ -6,7 +6,8 @@ cluster/native. Without a compiler, outside Linux, or with ``HASHSLOT_COMPILE=0`
 same source, uncompiled. ``HASHSLOT_COMPILE=1`` compiles on every system, and makes a failure an error. Editable
 installations are not compiled, so that changes take effect. Both builds pass the same tests.
 
-The user waits for pip, so the C compiler does only its cheap optimisations there. ``make wheels`` lets it do all.
+The user waits for pip, so the C compiler does only its cheap optimisations there. ``make wheels`` lets it do all,
+and guides it with a profile.
 
 Reason: without pipelining and with short values, a request takes longer than in redis-server mainly because of the
 interpreter.
@@ -31,6 +32,7 @@ import shutil
 import subprocess
 import sys
 import sysconfig
+import tomllib
 from glob import glob
 from pathlib import Path
 from tempfile import NamedTemporaryFile
@@ -142,6 +144,18 @@ GCC_FLAGS = ["-ftrack-macro-expansion=0"]
 if LEVEL == "1":
     GCC_FLAGS += [*(f"-fno-{name}" for name in SKIPPED_PASSES), "-freorder-blocks-algorithm=stc"]
 
+TRAINER = os.environ.get("HASHSLOT_TRAINER")
+"""The path of .ci/train-build, if gcc is to optimise with a profile of that program's requests."""
+PROFILED = ("hashslot_requests__mypyc", KERNEL.name)
+"""The libraries that gcc compiles twice then. They have two thirds of the time that a request spends in our C."""
+UNPROFILED = "cluster/native/bit_loops.c"
+"""The loader chooses among the versions of this file's functions before gcc's counters can be used."""
+WRITE_PROFILE = ["-fprofile-generate"]
+USE_PROFILE = ["-fprofile-use", "-fprofile-correction", "-fprofile-partial-training", "-Werror=missing-profile"]
+"""With partial training, gcc optimises a function that has not run as it does without a profile."""
+if TRAINER:  # The trainer starts a node.
+    REQUIRED += tomllib.loads(Path("pyproject.toml").read_text())["project"]["dependencies"]
+
 
 def reason_for_python_build() -> str | None:
     """Return why the Python build is installed, or None if the modules are to be compiled."""
@@ -186,13 +200,33 @@ class BuildOrFallBack(build_ext):
             install_python_build(f"compiling failed: {failure}")
 
     def build_extensions(self) -> None:
-        known = [flag for flag in GCC_FLAGS if self.try_compiler(flag, "-Werror", "-fsyntax-only", "-xc", os.devnull)]
+        known = [flag for flag in GCC_FLAGS if self.knows(flag)]
         translated = [extension for extension in self.extensions if extension.name != KERNEL.name]
         for extension in translated:
             extension.extra_compile_args = [*extension.extra_compile_args, *FLAGS, *known]
         if loaders := [extension for extension in translated if extension.name.startswith("cluster.")]:
             self.precompile_header(loaders)
-        super().build_extensions()
+        if TRAINER and translated and self.knows("-fprofile-partial-training"):
+            self.build_with_profile(TRAINER)
+        else:
+            super().build_extensions()
+
+    def build_with_profile(self, trainer: str) -> None:
+        """Compile with counters in the libraries of PROFILED, run the trainer, and compile these libraries again."""
+        libraries = {one.name: one for one in self.extensions}
+        kernel, usual_flags = libraries[KERNEL.name], {name: libraries[name].extra_compile_args for name in PROFILED}
+        kernel.sources = [source for source in kernel.sources if source != UNPROFILED]
+        kernel.extra_objects = self.compiler.compile(
+            [UNPROFILED], self.build_temp, extra_postargs=kernel.extra_compile_args
+        )
+        for flags in (WRITE_PROFILE, USE_PROFILE):
+            for name in PROFILED:
+                libraries[name].extra_compile_args = [*usual_flags[name], *flags]
+                libraries[name].extra_link_args = flags
+                Path(self.get_ext_fullpath(name)).unlink(missing_ok=True)  # setuptools compiles only what is missing.
+            super().build_extensions()
+            if flags is WRITE_PROFILE:
+                subprocess.run([sys.executable, trainer, self.build_lib], check=True)
 
     def precompile_header(self, loaders: list[Extension]) -> None:
         """Let the compiler read Python.h once for all loaders: mypyc's short files, one for each module of a library.
@@ -208,6 +242,10 @@ class BuildOrFallBack(build_ext):
         if self.try_compiler(*flags, str(source), "-o", str(result)):
             for loader in loaders:
                 loader.include_dirs = [str(folder), *loader.include_dirs]
+
+    def knows(self, flag: str) -> bool:
+        """Return whether the C compiler accepts an option."""
+        return self.try_compiler(flag, "-Werror", "-fsyntax-only", "-xc", os.devnull)
 
     def try_compiler(self, *arguments: str) -> bool:
         """Run the C compiler without showing its output. Return whether it has succeeded."""

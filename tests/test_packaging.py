@@ -142,25 +142,48 @@ while [ $# -gt 0 ] && [ "$1" != -o ]; do shift; done
 """A stand-in for a compiler that lacks one of gcc's options, and cannot precompile a header."""
 
 
-def test_pip_optimises_cheaply_with_the_options_that_the_compiler_knows(tmp_path: Path) -> None:
-    copy_sources(tmp_path)
-    shutil.copy(REPOSITORY / "setup.py", tmp_path)
-    compiler, calls = tmp_path / "cc", tmp_path / "calls"
+def calls_of_compiler(folder: Path, **environment: str) -> list[list[str]]:
+    """Build a wheel with the stand-in. Return the words of each call, in their order."""
+    copy_sources(folder)
+    shutil.copy(REPOSITORY / "setup.py", folder)
+    compiler, calls = folder / "cc", folder / "calls"
     compiler.write_text(CHOOSY_COMPILER)
     compiler.chmod(0o755)
     done = run(
-        *(sys.executable, "-m", "pip", "wheel", "--no-deps", "--wheel-dir", str(tmp_path / "dist"), str(tmp_path)),
-        CC=str(compiler),
-        CALLS=str(calls),
-        HASHSLOT_COMPILE="1",
+        *(sys.executable, "-m", "pip", "wheel", "--no-deps", "--wheel-dir", str(folder / "dist"), str(folder)),
+        **{"CC": str(compiler), "CALLS": str(calls), "HASHSLOT_COMPILE": "1", **environment},
     )
     assert done.returncode == 0, done.stdout + done.stderr
+    return [line.split() for line in calls.read_text().splitlines()]
 
-    lines = [line.split() for line in calls.read_text().splitlines()]
-    flags = {Path(words[words.index("-c") + 1]).name: words for words in lines if "-c" in words}
+
+def test_pip_optimises_cheaply_with_the_options_that_the_compiler_knows(tmp_path: Path) -> None:
+    flags = {Path(words[words.index("-c") + 1]).name: words for words in calls_of_compiler(tmp_path) if "-c" in words}
+
     levels = {name: [word for word in words if word.startswith("-O")][-1] for name, words in flags.items()}
     assert (levels["__native_hashslot_requests.c"], levels["module.c"]) == ("-O1", "-O2")
     assert {"-ffp-contract=off", "-fno-tree-fre"} <= set(flags["__native_hashslot_requests.c"])
+
+
+def test_a_wheel_gets_no_library_that_counts_branches(tmp_path: Path) -> None:
+    trainer = tmp_path / "trainer.py"
+    trainer.write_text("import os, trio; print('training', file=open(os.environ['CALLS'], 'a'))")
+
+    calls = calls_of_compiler(tmp_path, HASHSLOT_OPTIMIZE="2", HASHSLOT_TRAINER=str(trainer))
+
+    def outputs(part: list[list[str]], flag: str) -> set[str]:
+        return {words[words.index("-o") + 1] for words in part if flag in words}
+
+    before, after = calls[: calls.index(["training"])], calls[calls.index(["training"]) :]
+    counting = outputs(before, "-fprofile-generate")
+    assert {Path(name).name.partition(".")[0] for name in counting} >= {"kernel", "hashslot_requests__mypyc"}
+    assert outputs(after, "-fprofile-use") == counting
+    assert not outputs(after, "-fprofile-generate")
+
+
+def test_a_node_accepts_the_requests_of_the_trainer() -> None:
+    done = run(sys.executable, str(REPOSITORY / ".ci" / "train-build"), str(REPOSITORY))
+    assert done.returncode == 0, done.stdout + done.stderr
 
 
 def test_another_distribution_in_our_folder_is_noticed(tmp_path: Path) -> None:
@@ -185,7 +208,7 @@ def test_the_six_node_example_says_why_it_uses_the_python_build(environment: dic
 
 SLOW_PIP = """#!/bin/sh
 [ "$1" = -m ] || exec echo Python
-[ "$HASHSLOT_OPTIMIZE" = 2 ] || { echo "a wheel without full optimisation" >&2; exit 1; }
+[ "$HASHSLOT_OPTIMIZE" = 2 ] && [ -f "$HASHSLOT_TRAINER" ] || { echo "a wheel without full optimisation" >&2; exit 1; }
 while [ "$1" != --wheel-dir ]; do shift; done
 for step in "mkdir -p build" "touch build/__native.c" "mkdir build/temp.linux" "touch build/temp.linux/__native.o"; do
     (cd "$3" && $step)
