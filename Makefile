@@ -27,6 +27,8 @@ mutations chaos: MINUTES = 10
 COMPILED := build/compiled
 # The same without the compiler's optimisation, for `make test-all` only.
 TEST_BUILD := build/test-build
+# The same with all of the compiler's optimisation, as in the wheels, for `make bench` only.
+BENCH_BUILD := $(VENV)/optimised
 SOURCES := setup.py pyproject.toml $(shell find cluster -name '*.py' -o -name '*.[ch]')
 install-wheel = $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --target $(1) \
 	--no-index --find-links dist hashslot && touch $(1)/.done
@@ -195,10 +197,16 @@ compiled: $(COMPILED)/.done  ## build/compiled: the compiled build, as pip makes
 wheels: | $(BIN)/python  ## dist/: a wheel of the compiled build for each CPython and each cross compiler on this machine
 	@.ci/make-wheels
 
-bench: $(VENV)/.development redis  ## measure against redis-server and write benchmarks/RESULTS.md and the figures of the README
-	@if command -v cc >/dev/null; then $(MAKE) --no-print-directory compiled; fi
-	@if command -v cc >/dev/null; then HASHSLOT_PACKAGE=$(COMPILED) $(BIN)/python -m benchmarks; \
-	else echo "No C compiler here: measuring the Python build."; $(BIN)/python -m benchmarks; fi
+# .venv may be of a slower Python than the machine's best. Each Python gets an environment and a build of its own.
+bench:  ## measure the wheels' build beside redis-server, and write benchmarks/RESULTS.md and the README's figures; ONLY=everyday
+	@$(MAKE) --no-print-directory VENV=.venvs/bench-$(firstword $(shell echo "$(PYTHON)" | cksum)) bench-in-venv
+
+.PHONY: bench-in-venv
+bench-in-venv: $(VENV)/.development redis
+	@if .ci/can-compile $(BIN)/python; then $(MAKE) --no-print-directory $(BENCH_BUILD)/.done; fi
+	@if .ci/can-compile $(BIN)/python 2>/dev/null; then export HASHSLOT_PACKAGE=$(BENCH_BUILD); \
+		echo "Measuring the compiled build, optimised as for the wheels."; fi; \
+	$(BIN)/python -m benchmarks $(ONLY)
 
 .PHONY: picture
 picture: $(VENV)/.development  ## kill a master of six real nodes, and draw the README's picture of `watch`
@@ -256,4 +264,9 @@ $(COMPILED)/.done: $(SOURCES) | $(BIN)/python
 $(TEST_BUILD)/.done: $(SOURCES) | $(BIN)/python
 	@rm -rf $(TEST_BUILD)
 	@.ci/install-build $(BIN)/python $(TEST_BUILD) 0
+	@touch $@
+
+$(BENCH_BUILD)/.done: $(SOURCES) | $(BIN)/python
+	@rm -rf $(BENCH_BUILD)
+	@.ci/install-build $(BIN)/python $(BENCH_BUILD) 2
 	@touch $@

@@ -15,12 +15,13 @@ import shlex
 import statistics
 import time
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
 import hiredis
 
+from benchmarks import pythons
 from benchmarks.command_cases import COMMAND_CASES
 from benchmarks.everyday_cases import CASES, GROUPS, Case
 from benchmarks.figures import Progress, Row, Section, ratio
@@ -34,6 +35,7 @@ PIPELINES: Final = (1, 16)
 LOADING_PIPELINE: Final = 1000
 SAMPLE_SECONDS: Final = 0.15
 PEERS: Final[Mapping[Kind, str]] = {"real": "Redis 7.0", "redis-8.8": "Redis 8.8", "valkey-9.1": "Valkey 9.1"}
+UNOPTIMISED: Final = f"all cases, -P {PIPELINES[-1]}, Python not optimised"
 METHOD: Final = (
     "The server's processor time for one request, user and system. One node in cluster mode that owns all slots. "
     "Repetitions: {repetitions}, in which all servers get the same requests. Each case is compared with the best of "
@@ -51,14 +53,19 @@ class Batch(NamedTuple):
 
 
 def measure(repetitions: int, scale: float, progress: Progress) -> Section:
-    """Run every everyday case `repetitions` times on all servers, with and without pipelines."""
+    """Run every everyday case `repetitions` times on all servers, with and without pipelines.
+
+    If the machine also has a Python that is not optimised, a second node runs on it, and gives one more mean.
+    """
     numbers = random.Random(1).sample(range(1, NUMBERS + 1), int(NUMBERS * scale))
-    rows = _rows(CASES, numbers, PIPELINES, repetitions, SAMPLE_SECONDS * scale, progress)
+    other = pythons.unoptimised()
+    rows = _rows(CASES, numbers, PIPELINES, repetitions, SAMPLE_SECONDS * scale, progress, other)
     return Section(
         command=f"{CONNECTIONS} connections, the cases of `everyday_cases.py`, beside the best of three servers",
         unit="µs",
         rows=[
             *(row for pipeline in PIPELINES for row in _summary(rows[pipeline], pipeline, GROUPS)),
+            *([_mean(UNOPTIMISED, rows[UNOPTIMISED].values(), {"python": str(other)})] if other else []),
             *(row for pipeline in PIPELINES for row in rows[pipeline].values()),
         ],
         remark=METHOD.format(repetitions=repetitions),
@@ -84,25 +91,33 @@ def _rows(
     repetitions: int,
     seconds: float,
     progress: Progress,
-) -> dict[int, dict[str, Row]]:
-    """Return a row for each pipeline and case, with the real server that needs the least time for it."""
-    rows: dict[int, dict[str, Row]] = {pipeline: {} for pipeline in pipelines}
+    other: pythons.Python | None = None,
+) -> dict[int | str, dict[str, Row]]:
+    """Return a row for each pipeline and case, with the real server that needs the least time for it.
+
+    A node of the `other` Python takes part in the last pipeline. Its rows are under UNOPTIMISED.
+    """
+    rows: dict[int | str, dict[str, Row]] = defaultdict(dict)
     with contextlib.ExitStack() as stack:
-        servers = [stack.enter_context(KINDS[kind](cluster=True)) for kind in ("ours", *PEERS)]
-        for server in servers:
+        ours, *peers = [stack.enter_context(KINDS[kind](cluster=True)) for kind in ("ours", *PEERS)]
+        others = [stack.enter_context(pythons.NodeOfPython(other))] if other else []
+        for server in (ours, *peers, *others):
             own_all_slots(server)
         for name, case in cases.items():
             data = _batches(_runs(case.data, sorted(numbers)), LOADING_PIPELINE) if case.data else []
             runs = _runs(case.requests, numbers)
             for pipeline in pipelines:
                 batches = _batches(runs, pipeline)
-                costs: dict[Kind, list[float]] = defaultdict(list)
+                further = others if pipeline == pipelines[-1] else []
+                costs: dict[Server, list[float]] = defaultdict(list)
                 for _ in range(repetitions):
-                    for kind, cost_us in _costs_us(servers, case, data, batches, seconds):
-                        costs[kind].append(round(cost_us, 3))
-                best = min((kind for kind in PEERS if kind in costs), key=lambda kind: statistics.median(costs[kind]))
-                row = Row(f"{name}, -P {pipeline}", costs["ours"], costs[best], {"best": PEERS[best]})
+                    for server, cost_us in _costs_us([ours, *peers, *further], case, data, batches, seconds):
+                        costs[server].append(round(cost_us, 3))
+                best = min((peer for peer in peers if peer in costs), key=lambda peer: statistics.median(costs[peer]))
+                row = Row(f"{name}, -P {pipeline}", costs[ours], costs[best], {"best": PEERS[best.kind]})
                 rows[pipeline][name] = row
+                for node in further:
+                    rows[UNOPTIMISED][name] = Row(row.name, costs[node], row.real)
                 progress(f"{row.name}: {ratio(row):.2f}")
     return rows
 
@@ -127,7 +142,7 @@ def _batches(runs: Sequence[Batch], pipeline: int) -> list[Batch]:
 
 def _costs_us(
     servers: Iterable[Server], case: Case, data: Sequence[Batch], batches: Sequence[Batch], seconds: float
-) -> Iterator[tuple[Kind, float]]:
+) -> Iterator[tuple[Server, float]]:
     """Yield each server's time for one request. The first runs for `seconds`, and the others get the same requests.
 
     A real server that lacks a command is left out.
@@ -144,7 +159,7 @@ def _costs_us(
                 if server.kind == "ours" or not str(refusal).startswith("ERR unknown"):
                     raise
                 continue
-            yield server.kind, (processor_ns(server) - before_ns) / 1000 / requests
+            yield server, (processor_ns(server) - before_ns) / 1000 / requests
         first_requests = requests
 
 
@@ -183,12 +198,14 @@ def processor_ns(server: Server) -> int:
 def _summary(rows: dict[str, Row], pipeline: int, groups: Mapping[str, Iterable[str]]) -> list[Row]:
     """Return the mean of all cases, the mean of each group, and the case with the greatest ratio."""
     means = [
-        Row(
-            f"{title}, -P {pipeline}",
-            [statistics.geometric_mean(statistics.median(rows[name].ours) for name in names)],
-            [statistics.geometric_mean(statistics.median(rows[name].real or ()) for name in names)],
-        )
+        _mean(f"{title}, -P {pipeline}", [rows[name] for name in names], {})
         for title, names in {"all cases": rows, **groups}.items()
     ]
     worst = max(rows, key=lambda name: ratio(rows[name]) or 0.0)
     return [*means, Row(f"worst case, -P {pipeline}", rows[worst].ours, rows[worst].real, {"case": worst})]
+
+
+def _mean(name: str, rows: Collection[Row], notes: Mapping[str, str]) -> Row:
+    """Return the geometric mean of the medians of the rows."""
+    ours = statistics.geometric_mean(statistics.median(row.ours) for row in rows)
+    return Row(name, [ours], [statistics.geometric_mean(statistics.median(row.real or ()) for row in rows)], notes)

@@ -9,7 +9,7 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
-from benchmarks import many_nodes
+from benchmarks import many_nodes, pythons
 from benchmarks.chart import chart
 from benchmarks.figures import FOLDER, RESULTS, Row, Samples, Section, is_saved, ratio, saved, saved_machine, saved_row
 from tests.support.servers import OurNode
@@ -26,6 +26,7 @@ SHOWN: Final = {
         ("the 48 cases with pipelines of 16 requests", "everyday", "all cases, -P 16"),
         ("of these, transactions, scripts, queues and `PUBLISH`", "everyday", f"{COMPOUND}, -P 16"),
         ("of these, the worst case ({case})", "everyday", "worst case, -P 16"),
+        ("the 48 cases in pipelines with Python {python}", "everyday", "all cases, -P 16, Python not optimised"),
         ("a case for each command that can be repeated, pipelines of 16", "every-command", "all cases, -P 16"),
         ("of these, the worst case (`{case}`)", "every-command", "worst case, -P 16"),
         ("`SET` in cluster mode, pipelines of 16", "cluster-mode", "SET, -P 16"),
@@ -160,7 +161,12 @@ METHOD: Final = """
 `make bench` measures Hashslot's compiled build and the peer in turn, on one machine with the same settings,
 and writes this page. Each figure is the median of its repetitions. Clients and servers share two cores.
 Redis 7.0 is redis-server 7.0.15.
-`HASHSLOT_PACKAGE=build/compiled python -m benchmarks NAME` repeats one part, and writes `results/NAME.json`.
+`make bench ONLY=NAME` repeats one part, and writes `results/NAME.json`.
+
+The build is compiled as for the wheels, with `-O2` and a profile.
+[The build that pip compiles](../docs/reference/builds.md) is a little slower.
+`make bench` prefers a Python that was itself built with optimisation.
+[Machines](#machines) names the Python of each part. The parts with pyenv's Python were measured without a profile.
 
 Means are geometric. In the everyday cases and those for each command, all servers get the same requests, and only
 the server's processor time counts. Each such case is compared with the best of Redis 7.0, Redis 8.8 and Valkey 9.1.
@@ -260,7 +266,7 @@ def conditions(build: str, when: str) -> dict[str, object]:
         "measured": when,
         "machine": f"{os.cpu_count()} cores of {processors[0].partition(':')[2].strip() if processors else '?'}",
         "system": f"{platform.system()} {platform.release()}, {platform.machine()}",
-        "python": platform.python_version(),
+        "python": str(pythons.ask()),
         "redis_server": next((word.partition("=")[2] for word in redis if word.startswith("v=")), "?"),
         "build": build,
     }
