@@ -4,8 +4,9 @@ Invariants  * State is on disk before it is sent: the bus effects of a batch sta
               performed synchronously, fsync included (as in Redis), so that no other batch can come between them.
             * A node survives a failing disk. Changes stay in memory and are saved later. Votes and requests for votes
               are not sent until then, and a client's order that cannot be saved is undone.
-            * A link has one socket, one reader, and at most one write per wake-up. Bytes that the kernel does not take
-              are sent later, in order. Invalid bytes or a broken socket close the link, and never end the node.
+            * One task reads all links, through one poller. The messages of one wake-up are one batch of inputs.
+            * A link has one socket, and at most one write per batch. Bytes that the kernel does not take are sent
+              later, in order. Invalid bytes or a broken socket close the link, and never end the node.
             * With a cluster token, the engine gets no link and no byte before the proof (entrance.py, dialing.py).
             * Every link that the engine knows ends with exactly one of: CloseLink, link_failed, link_closed.
 Source      Redis 7.0.15, cluster.c: clusterInit, clusterAcceptHandler, clusterReadHandler, clusterWriteHandler,
@@ -16,10 +17,11 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import operator
 import os
 import socket
 from collections.abc import Callable, Iterable, Sequence
-from typing import Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 import trio
 
@@ -54,12 +56,18 @@ from cluster.housekeeping import attempt, next_beat
 from cluster.machine import MACHINE
 from cluster.settings import Settings, bus_tokens
 
+if TYPE_CHECKING:
+    from cluster.node.clients.poller import Poller
+
 TICK_MS: Final = 100
 REST_TICK_MS: Final = 1000
 """The time between ticks while the cluster is healthy and nothing changes. It saves an idle node most of its work."""
 SYNC_MS: Final = 1000
 """A save without fsync is on disk after this time at the latest. A failed save is tried again after the same time."""
+LINKS_PER_BATCH: Final = 256
 
+_READABLE: Final = 1
+"""The mask READ of a Poller."""
 _NOT_SAVING: Final = ~(Todo.SAVE_CONFIG | Todo.FSYNC_CONFIG)
 _Outcome = TypeVar("_Outcome")
 
@@ -92,9 +100,10 @@ class ClusterBus:
         nodes_conf: NodesConfFile,
         actions: NodeActions,
         listeners: Sequence[socket.socket],
+        poller: Poller,
         encrypt: Encryption | None = None,
     ) -> None:
-        """Take over a locked ``nodes_conf`` and the ``listeners`` of :func:`bind_listeners`. ``close`` closes both.
+        """Take over a locked ``nodes_conf`` and ``listeners``, and an empty ``poller``. ``close`` closes them.
 
         ``encrypt`` is needed if ``tls-cluster`` can be on.
         """
@@ -109,6 +118,9 @@ class ClusterBus:
         self._probes = Probes(settings)
         self._connections: dict[int, Connection] = {}
         self._to_write: dict[int, Connection] = {}
+        self._poller = poller
+        self._polled: dict[int, Connection] = {}
+        """The connections in the poller, by descriptor."""
         self._nursery: trio.Nursery | None = None
         self._loaded = trio.Event()
         self.has_started = False
@@ -128,6 +140,8 @@ class ClusterBus:
         """The time of the last failed attempt."""
         self.refused_ports: frozenset[int] = frozenset()
         """The bus ports to which connections fail, as behind a firewall (DEBUG FAULT)."""
+        self.around_input: Callable[[Callable[[], None]], None] = operator.call
+        """Calls the function that reads a batch. The node can then send the batch's output for clients at once."""
         self.on_input: Callable[[], None] | None = None
         """Called after messages were processed."""
         self.on_save: Callable[[], None] | None = None
@@ -144,6 +158,7 @@ class ClusterBus:
             try:
                 await self._loaded.wait()
                 self._entrance.open(nursery)
+                nursery.start_soon(self._read_forever)
                 await self._tick_forever()
             finally:
                 self._nursery = None
@@ -169,21 +184,20 @@ class ClusterBus:
     def before_sleep(self) -> None:
         """Finish a batch of inputs: save the state if needed, then send the queued messages."""
         effects = self._engine.before_sleep(clock.monotonic_ms())
-        if effects and not all(map(is_routine, effects)):
-            self.tick_soon()
         is_saved = True
         for effect in effects:
+            if not is_routine(effect):
+                self.tick_soon()
             match effect:
+                case Send():
+                    if is_saved or effect.message.header.type not in NEEDS_DISK:
+                        self._send(effect)
                 case SaveConfig(fsync):
                     is_saved = self._save_or_go_on(fsync=fsync)
-                case Send(_, message) if not is_saved and message.header.type in NEEDS_DISK:
-                    pass
                 case OpenLink(link, host, port):
                     self._open(link, host, port)
                 case CloseLink(link):
                     self._close(link)
-                case Send():
-                    self._send(effect)
                 case _:
                     self._actions.perform((effect,))
         if self._to_write:
@@ -272,6 +286,7 @@ class ClusterBus:
         self._entrance.close()
         for connection in list(self._connections.values()):
             self._close(connection.link)
+        self._poller.close()
         self._probes.close()
         self._nodes_conf.close()
 
@@ -330,7 +345,7 @@ class ClusterBus:
         self._nursery.start_soon(self._connect, connection, host, port)
 
     def _send(self, order: Send) -> None:
-        packets, sizes, kind = b"", self._engine.state.bytes_sent, order.message.type
+        packets, sizes, kind = b"", self._engine.state.bytes_sent, order.message.header.type
         for link in order.links:
             connection = self._connections.get(link.link_id)
             if connection is not None:
@@ -345,6 +360,7 @@ class ClusterBus:
         if connection is None:
             return
         self._to_write.pop(link.link_id, None)
+        self._stop_reading(connection)
         sock, connection.sock = connection.sock, None
         if sock is not None:
             with contextlib.suppress(RuntimeError):  # If trio has ended, no task waits for the socket.
@@ -400,54 +416,95 @@ class ClusterBus:
 
     # -- reading --------------------------------------------------------------------------------------------------
 
-    async def _read_until_closed(self, connection: Connection) -> None:
-        """Pass the messages of a link to the engine until the link is closed."""
-        link, decoder, in_order = connection.link, connection.decoder, False
-        with contextlib.suppress(trio.ClosedResourceError):
-            while (sock := connection.sock) is not None:
-                await MACHINE.loop.wait_readable(sock)
-                try:
-                    chunk = sock.recv(READ_BYTES)
-                except BlockingIOError:
-                    continue
-                except OSError as error:
-                    self._log_io_error("reading from", error)
-                    break
-                if not chunk:
-                    in_order = True
-                    self._actions.log(LogLevel.DEBUG, "I/O error reading from node link: connection closed")
-                    break
-                if not self._receive(connection, chunk):
-                    break
-                if link.node is None and decoder.begins_with(BUS_HEAD):
-                    await trio.sleep(READ_PAUSE_SECONDS)
-        if connection.link.link_id in self._connections:
-            self._end(link, in_order=in_order)
-            self.before_sleep()
+    async def _read_forever(self) -> None:
+        poller_fd = self._poller.fileno()
+        while True:
+            await MACHINE.loop.wait_readable(poller_fd)
+            self.around_input(self._read_batch)
 
-    def _receive_or_end(self, connection: Connection, chunk: bytes) -> None:
-        if chunk and not self._receive(connection, chunk):
+    def _read_batch(self) -> None:
+        """Read once from each link that has bytes or has ended."""
+        for fd, _events in self._poller.poll(0, LINKS_PER_BATCH):
+            connection = self._polled.get(fd)
+            if connection is not None and connection.link.is_open:  # An earlier message of the batch can close it.
+                self._read(connection)
+        self._finish_batch()
+
+    def _read(self, connection: Connection) -> None:
+        assert connection.sock is not None
+        link = connection.link
+        try:
+            chunk = connection.sock.recv(READ_BYTES)
+        except BlockingIOError:
+            return
+        except OSError as error:
+            self._log_io_error("reading from", error)
+            self._end(link)
+            return
+        if not chunk:
+            self._actions.log(LogLevel.DEBUG, "I/O error reading from node link: connection closed")
+            self._end(link, in_order=True)
+        elif not self._receive(connection, chunk):
+            self._end(link)
+        elif link.node is None and connection.decoder.begins_with(BUS_HEAD) and self._nursery is not None:
+            self._stop_reading(connection)
+            self._nursery.start_soon(self._read_probe_later, connection)
+
+    async def _read_probe_later(self, connection: Connection) -> None:
+        await trio.sleep(READ_PAUSE_SECONDS)
+        self._start_reading(connection)
+
+    def _start_reading(self, connection: Connection, early: bytes = b"") -> None:
+        """Add the socket to the poller, unless it is closed. ``early``: the bytes that came with the handshake."""
+        if connection.sock is None:
+            return
+        fd = connection.sock.fileno()
+        try:
+            self._poller.register(fd, _READABLE)
+        except OSError as error:
+            self._log_io_error("reading from", error)
             self._end(connection.link)
             self.before_sleep()
+            return
+        connection.fd, self._polled[fd] = fd, connection
+        if early:
+            if not self._receive(connection, early):
+                self._end(connection.link)
+            self._finish_batch()
+
+    def _stop_reading(self, connection: Connection) -> None:
+        """Take a socket out of the poller. Closing does not do that while a forked process has the socket too."""
+        if self._polled.pop(connection.fd, None) is not None:
+            with contextlib.suppress(OSError):
+                self._poller.unregister(connection.fd)
+        connection.fd = -1
+
+    def _finish_batch(self) -> None:
+        self.before_sleep()
+        if self.on_input is not None:
+            self.on_input()
 
     def _receive(self, connection: Connection, chunk: bytes) -> bool:
-        """Process the bytes of one read. Return False if the link must be closed."""
+        """Pass the messages of one read to the engine. Return False if the link must be closed."""
         link, decoder, seal = connection.link, connection.decoder, connection.seal
         now_ms = clock.monotonic_ms()
         self.keep_alive(now_ms)
-        is_sound = True
         try:
-            for item in decoder.feed(chunk if seal is None else seal.unwrap(chunk)):
+            decoder.add(chunk if seal is None else seal.unwrap(chunk))
+            # If the engine closes the link because of a message, the rest is ignored.
+            while link.is_open and (item := decoder.take()) is not None:
                 if isinstance(item, Discarded):
                     self._discard(item)
                     continue
-                sizes = self._engine.state.bytes_received
-                sizes[item.type] = sizes.get(item.type, 0) + decoder.packet_bytes
-                effects = attempt(self._actions.report_exception, self._engine.on_message, link, item, now_ms)
+                sizes, kind = self._engine.state.bytes_received, item.header.type
+                sizes[kind] = sizes.get(kind, 0) + decoder.packet_bytes
+                try:
+                    effects = self._engine.on_message(link, item, now_ms)
+                except Exception:
+                    self._actions.report_exception()
+                    continue
                 if effects:
                     self._actions.perform(effects)
-                if not link.is_open:
-                    break  # The engine closed the link because of this message, so ignore the rest.
             if decoder.buffered_bytes > MAX_SHORT_PACKET_BYTES and decoder.sender not in self._engine.state.nodes:
                 # The engine would ignore the message, whose rest may take a gigabyte of memory.
                 raise BusError("Received a long message from an unknown node in the Cluster bus.")
@@ -457,11 +514,8 @@ class ClusterBus:
                 self._entrance.refuse(link.peer_ip, port, PEER_DEMANDS)
             elif not decoder.begins_with(MAGIC):  # The peer of another greeting connects again, without a token.
                 self._actions.log(LogLevel.WARNING, str(error))
-            is_sound = False
-        self.before_sleep()
-        if self.on_input is not None:
-            self.on_input()
-        return is_sound
+            return False
+        return True
 
     def pump(self) -> None:
         """Process messages that have arrived, without waiting. Called while a script blocks the event loop.
@@ -478,15 +532,19 @@ class ClusterBus:
 
     def _read_all_links(self) -> None:
         self._entrance.pump()
-        for connection in list(self._connections.values()):
-            sock = connection.sock
-            if sock is None:
+        ready = self._poller.poll(0, LINKS_PER_BATCH)
+        for fd, _events in ready:
+            connection = self._polled.get(fd)
+            if connection is None or connection.sock is None:
                 continue
             try:
-                chunk = sock.recv(READ_BYTES)
+                chunk = connection.sock.recv(READ_BYTES)
             except OSError:
                 continue
-            self._receive_or_end(connection, chunk)
+            if chunk and not self._receive(connection, chunk):
+                self._end(connection.link)
+        if ready:
+            self._finish_batch()
 
     def _discard(self, item: Discarded) -> None:
         self._actions.log(item.level, item.text)
@@ -504,12 +562,7 @@ class ClusterBus:
             return
         link = self._engine.link_accepted(arrival.peer_ip, arrival.local_ip, clock.monotonic_ms())
         connection = self._connections[link.link_id] = Connection(link, arrival.sock)
-        self._nursery.start_soon(self._serve, connection)
-        self._receive_or_end(connection, connection.adopt(arrival.handshake))
-
-    async def _serve(self, connection: Connection) -> None:
-        with connection.scope:
-            await self._read_until_closed(connection)
+        self._start_reading(connection, connection.adopt(arrival.handshake))
 
     async def _connect(self, connection: Connection, host: str, port: int) -> None:
         link = connection.link
@@ -535,8 +588,7 @@ class ClusterBus:
             self.perform(self._engine.link_connected(link, peer_ip, local_ip, clock.monotonic_ms()))
             self._to_write[link.link_id] = connection  # Messages were queued while it was connecting.
             self.before_sleep()
-            self._receive_or_end(connection, early)
-            await self._read_until_closed(connection)
+            self._start_reading(connection, early)
 
     # -- time -----------------------------------------------------------------------------------------------------
 

@@ -23,6 +23,7 @@ class Connection:
     __slots__ = (
         "chunks",
         "decoder",
+        "fd",
         "link",
         "proving",
         "scope",
@@ -38,13 +39,15 @@ class Connection:
         self.link = link
         self.sock = sock
         """None while connecting, and after closing."""
+        self.fd = -1
+        """The descriptor in the bus's poller; -1 while the socket is not read."""
         self.proving: socket.socket | None = None
         """The socket of an outbound link during the handshake of the token."""
         self.seal: Seal | None = None
         self.shared = [NO_TOKEN]
         """The tokens that both ends are known to admit."""
         self.scope = trio.CancelScope()
-        """The scope of the task that connects and then reads."""
+        """The scope of the task that connects."""
         self.decoder = FrameDecoder()
         self.chunks: list[bytes] = []
         """Packets queued since the last write."""

@@ -29,7 +29,6 @@ from cluster.gossip.messages import (
     EMPTY,
     GOSSIP_TYPES,
     MESSAGE_NAMES,
-    NO_MESSAGE_FLAGS,
     PROTOCOL_VERSION,
     Body,
     Empty,
@@ -69,6 +68,7 @@ HEADER_BYTES: Final = HEADER.size
 FRAME_HEAD_BYTES: Final = FRAME_HEAD.size
 PUBLISH_FRAME: Final = Struct(f">4sI{HEADER_BYTES - FRAME_HEAD_BYTES}xII")
 """FRAME_HEAD and PUBLISH_HEAD of a packet."""
+PUBLISH_FRAME_BYTES: Final = PUBLISH_FRAME.size
 HOSTNAME_EXTENSION: Final = 0
 FORGOTTEN_EXTENSION: Final = 2
 SHARD_ID_EXTENSION: Final = 3
@@ -98,6 +98,8 @@ _NO_NODE_ID: Final = bytes(NODE_ID_LENGTH)
 _MESSAGE_TYPES: Final = tuple(MessageType)
 _CONDITIONS: Final = tuple(map(Condition, range(1 << len(Condition))))
 """All sets of known conditions, by value. To look them up is faster than to create them."""
+_node_flags: Final = cache(NodeFlags)
+_message_flags: Final = cache(MessageFlags)
 
 
 @attrs.frozen
@@ -125,7 +127,7 @@ def encode(message: Message) -> bytes:
     match body:
         case Gossip():
             count = len(body.entries)
-            payload = b"".join(map(_encode_entry, body.entries))
+            payload = b"".join([_encode_entry(entry) for entry in body.entries])
             for kind, content in _extensions(body):
                 extensions += 1
                 padded = content + bytes(-len(content) % EXTENSION_ALIGNMENT)
@@ -137,13 +139,11 @@ def encode(message: Message) -> bytes:
                 mflags |= _EXT_DATA
         case Fail():
             payload = _text(body.node_id).ljust(NODE_ID_LENGTH, b"\0")
-        case Publish():
-            payload = _encode_publish(body)
         case Update():
             payload = UPDATE_BODY.pack(body.config_epoch, _text(body.node_id), body.slots)
         case Module():
             payload = MODULE_HEAD.pack(body.module_id, len(body.payload), body.type) + body.payload
-        case Empty():
+        case Empty() | Publish():
             payload = b""
     head = HEADER.pack(
         SIGNATURE,
@@ -170,20 +170,22 @@ def encode(message: Message) -> bytes:
         header.state,
         mflags,
     )
-    parts, after_length = [head, payload], head[FRAME_HEAD_BYTES:]
-    for payload in map(_encode_publish, message.more):
-        parts += FRAME_HEAD.pack(SIGNATURE, HEADER_BYTES + len(payload)), after_length, payload
+    return _encode_run(head, [body, *message.more]) if isinstance(body, Publish) else head + payload
+
+
+def _encode_run(head: bytes, run: list[Publish]) -> bytes:
+    """Return a packet for each publication, with this header and its own length."""
+    after_length = head[FRAME_HEAD_BYTES:]
+    parts: list[bytes] = []
+    sizes, front = (-1, -1), b""
+    for body in run:
+        channel, payload = body.channel, body.payload
+        if (len(channel), len(payload)) != sizes:  # The bytes before the channel depend on nothing else.
+            sizes = len(channel), len(payload)
+            length = PUBLISH_FRAME_BYTES + len(channel) + len(payload)
+            front = FRAME_HEAD.pack(SIGNATURE, length) + after_length + PUBLISH_HEAD.pack(len(channel), len(payload))
+        parts += front, channel, payload
     return b"".join(parts)
-
-
-def _encode_publish(body: Publish) -> bytes:
-    return PUBLISH_HEAD.pack(len(body.channel), len(body.payload)) + body.channel + body.payload
-
-
-@cache
-def _node_flags(value: int) -> NodeFlags:
-    """Return the flags of a node. To look them up is faster than to create them."""
-    return NodeFlags(value)
 
 
 def _encode_entry(entry: GossipEntry) -> bytes:
@@ -232,6 +234,17 @@ def _text(text: str) -> bytes:
 
 def decode(packet: bytes) -> Message | Discarded:
     """Decode one packet. Its length must be that of its length field, and at least HEADER_BYTES."""
+    found = _decode_header(packet)
+    return found if isinstance(found, Discarded) else _with_body(packet, found[0], found[1])
+
+
+def _with_body(packet: bytes, header: Header, counts: tuple[int, int]) -> Message | Discarded:
+    body = _decode_body(packet, header.type, counts[0], counts[1])
+    return body if isinstance(body, Discarded) else Message(header, body)
+
+
+def _decode_header(packet: bytes) -> tuple[Header, tuple[int, int]] | Discarded:
+    """Return the header, and the numbers of gossip entries and of extensions."""
     (
         _signature,
         _length,
@@ -265,12 +278,8 @@ def decode(packet: bytes) -> Message | Discarded:
         )
     if type_number >= MESSAGE_TYPE_COUNT:
         return Discarded(type_number, LogLevel.WARNING, f"Received unknown packet type: {type_number}")
-    kind = _MESSAGE_TYPES[type_number]
-    body = _decode_body(packet, kind, count, extensions if mflags & _EXT_DATA else 0)
-    if isinstance(body, Discarded):
-        return body
     header = Header(
-        type=kind,
+        type=_MESSAGE_TYPES[type_number],
         sender=_identifier(sender),
         current_epoch=current_epoch,
         config_epoch=config_epoch,
@@ -283,13 +292,13 @@ def decode(packet: bytes) -> Message | Discarded:
         bus_port=bus_port,
         plain_port=plain_port,
         my_ip=_c_string(my_ip),
-        mflags=MessageFlags(mflags & _KNOWN_MESSAGE_FLAGS) if mflags else NO_MESSAGE_FLAGS,
+        mflags=_message_flags(mflags & _KNOWN_MESSAGE_FLAGS),
         members=members,
         risk=risk,
         condition=_CONDITIONS[condition % len(_CONDITIONS)],
         lender=lender,
     )
-    return Message(header, body)
+    return header, (count, extensions if mflags & _EXT_DATA else 0)
 
 
 def _decode_body(packet: bytes, kind: MessageType, count: int, extensions: int) -> Body | Discarded:
@@ -448,69 +457,112 @@ def _c_string(field: bytes) -> str:
 class FrameDecoder:
     """Decoder for the byte stream of one link, which can arrive in pieces of any size.
 
-    Iterate over ``feed(chunk)``. Close the link after a BusError: no further packet can be found in the stream.
+    Call ``add``, then ``take`` until it returns None. Close the link after a BusError: no further packet can be found
+    in the stream.
+
+    Known header  A peer's header seldom changes. If a packet has the same bytes as the last valid one from its length
+                  field to its body, it gets the same Header, which is immutable and depends on no other bytes.
     """
 
-    __slots__ = ("_buffer", "packet_bytes")
+    __slots__ = ("_counts", "_data", "_head", "_header", "_later", "_missing_bytes", "_start", "packet_bytes")
 
     def __init__(self) -> None:
-        self._buffer = bytearray()
+        self._data = b""
+        self._start = 0
+        """The position of the next packet in ``_data``."""
+        self._later = bytearray()
+        """The bytes that follow ``_data``. They wait here until they complete a packet, which saves copies."""
+        self._missing_bytes = 0
+        """The size that ``_later`` must reach for that."""
+        self._head = b""
+        """The bytes of ``_header``, without signature and length."""
+        self._header: Header | None = None
+        self._counts = (0, 0)
+        """The numbers of gossip entries and of extensions that these bytes name."""
         self.packet_bytes = 0
         """The size of the packet or run of packets that was decoded last."""
 
     @property
     def buffered_bytes(self) -> int:
         """The number of bytes held of an unfinished packet."""
-        return len(self._buffer)
+        return len(self._data) - self._start + len(self._later)
 
     @property
     def sender(self) -> str:
         """The node id in the unfinished packet, or a part of it if the rest has not arrived."""
-        return _identifier(bytes(self._buffer[_SENDER_START : _SENDER_START + NODE_ID_LENGTH]))
+        start = self._start + _SENDER_START
+        return _identifier(self._data[start : start + NODE_ID_LENGTH])
 
     def begins_with(self, head: bytes) -> bool:
-        """Return whether the unfinished packet begins with these bytes."""
-        return self._buffer.startswith(head)
+        """Return whether the unfinished packet begins with these bytes, which are fewer than those of a header."""
+        return self._data.startswith(head, self._start)
 
     def feed(self, chunk: bytes | bytearray) -> Iterator[Message | Discarded]:
-        """Store ``chunk`` at once and return an iterator over the packets that it completes.
+        """Add ``chunk`` at once, and return an iterator that takes the packets."""
+        self.add(bytes(chunk))
+        return iter(self.take, None)
 
-        The iterator raises BusError where the bytes are no packet.
-        """
-        self._buffer += chunk
-        return self._packets()
+    def add(self, chunk: bytes) -> None:
+        """Store the next bytes of the stream."""
+        if not self._data:
+            self._data = chunk
+            return
+        self._later += chunk
+        if len(self._later) >= self._missing_bytes:
+            self._data += self._later
+            self._later.clear()
+            self._missing_bytes = 0
 
-    def _packets(self) -> Iterator[Message | Discarded]:
-        buffer = self._buffer
-        while len(buffer) >= FRAME_HEAD_BYTES:
-            signature, length = FRAME_HEAD.unpack_from(buffer)
-            if signature != SIGNATURE or not HEADER_BYTES <= length <= MAX_PACKET_BYTES:
-                raise BusError(_BAD_FRAME)
-            if length > MAX_SHORT_PACKET_BYTES and len(buffer) >= FRAME_TYPE.size:
-                if FRAME_TYPE.unpack_from(buffer)[0] not in _LONG_TYPES:
-                    raise BusError(_BAD_FRAME)
-            if len(buffer) < length:
-                return
-            packet = bytes(memoryview(buffer)[:length])
-            del buffer[:length]
-            self.packet_bytes = length
-            item = decode(packet)
-            if isinstance(item, Message) and isinstance(item.body, Publish):
-                self._cut_run(packet[FRAME_HEAD_BYTES:HEADER_BYTES], item.more)
-            yield item
+    def take(self) -> Message | Discarded | None:
+        """Decode the next packet; return None if it is incomplete. Raises BusError where the bytes are no packet."""
+        data, start = self._data, self._start
+        length = _packet_length(data, start)
+        if start + length > len(data):
+            self._data, self._start = data[start:], 0
+            # The beginning of a header is checked as soon as it arrives.
+            self._missing_bytes = start + length - len(data) if len(data) - start >= HEADER_BYTES else 0
+            return None
+        self._start += length
+        item = self._decode(data[start : start + length])
+        if isinstance(item, Message) and isinstance(item.body, Publish):
+            self._cut_run(item.more)
+        self.packet_bytes = self._start - start
+        return item
 
-    def _cut_run(self, after_length: bytes, run: list[Publish]) -> None:
-        """Move the next publications into ``run``, while they are complete and valid, and have this header."""
-        buffer, position = self._buffer, 0
-        while buffer.startswith(after_length, position + FRAME_HEAD_BYTES):
-            start = position + PUBLISH_FRAME.size
-            if start > len(buffer):
-                break
-            signature, length, channel_bytes, payload_bytes = PUBLISH_FRAME.unpack_from(buffer, position)
+    def _decode(self, packet: bytes) -> Message | Discarded:
+        header = self._header
+        if header is None or not packet.startswith(self._head, FRAME_HEAD_BYTES):
+            found = _decode_header(packet)
+            if isinstance(found, Discarded):
+                return found
+            header, self._counts = found
+            self._header, self._head = header, packet[FRAME_HEAD_BYTES:HEADER_BYTES]
+        return _with_body(packet, header, self._counts)
+
+    def _cut_run(self, run: list[Publish]) -> None:
+        """Move the next publications into ``run``, while they are complete and valid, and have the known header."""
+        data, position = self._data, self._start
+        while position + PUBLISH_FRAME_BYTES <= len(data) and data.startswith(self._head, position + FRAME_HEAD_BYTES):
+            frame: tuple[bytes, int, int, int] = PUBLISH_FRAME.unpack_from(data, position)
+            signature, length, channel_bytes, payload_bytes = frame
+            start = position + PUBLISH_FRAME_BYTES
             middle, end = start + channel_bytes, position + length
-            if signature != SIGNATURE or middle + payload_bytes != end or end > len(buffer):
+            if signature != SIGNATURE or middle + payload_bytes != end or end > len(data):
                 break
-            run.append(Publish(bytes(buffer[start:middle]), bytes(buffer[middle:end])))
+            run.append(Publish(data[start:middle], data[middle:end]))
             position = end
-        del buffer[:position]
-        self.packet_bytes += position
+        self._start = position
+
+
+def _packet_length(data: bytes, start: int) -> int:
+    """Return the length of the packet at ``start``, or the least one if it is not known yet. Raises BusError."""
+    if len(data) - start < FRAME_HEAD_BYTES:
+        return HEADER_BYTES
+    frame: tuple[bytes, int] = FRAME_HEAD.unpack_from(data, start)
+    signature, length = frame
+    if signature != SIGNATURE or not HEADER_BYTES <= length <= MAX_PACKET_BYTES:
+        raise BusError(_BAD_FRAME)
+    if length > MAX_SHORT_PACKET_BYTES and len(data) - start >= FRAME_TYPE.size:
+        if FRAME_TYPE.unpack_from(data, start)[0] not in _LONG_TYPES:
+            raise BusError(_BAD_FRAME)
+    return length

@@ -29,6 +29,7 @@ from cluster.gossip.state import new_state
 from cluster.kept_files import Reason
 from cluster.keyspace.effects import Housekeeping
 from cluster.machine import MACHINE
+from cluster.node.clients.poller import new_poller
 from cluster.node.durable.adapter import DurableMode
 from cluster.node.kept.evidence import Evidence
 from cluster.node.monitoring.event_log import EventLog
@@ -200,7 +201,8 @@ async def start_cluster(server: Server, nursery: trio.Nursery) -> None:
     secret = MACHINE.process.random_bytes(16).hex()
     host.durable = DurableMode(server, Durability(engine.context, server.replication.engine, secret))
     server.moves = MoveAdapter(server, engine.context, host.durable.engine)
-    server.bus = ClusterBus(engine, settings, nodes_conf, host, listeners, partial(encrypt_link, server))
+    server.bus = ClusterBus(engine, settings, nodes_conf, host, listeners, new_poller(), partial(encrypt_link, server))
+    server.bus.around_input = server.reactor.call_and_flush
     if settings.cluster_members:
         from cluster.node.forming import FormingAdapter  # noqa: PLC0415  # Other nodes need none of it.
 

@@ -280,6 +280,35 @@ def test_any_split_of_the_stream_gives_the_same_messages(originals: list[Message
     assert decoder.buffered_bytes == 0
 
 
+@given(messages(), st.data())
+def test_a_known_header_changes_no_result(original: Message, data: st.DataObject) -> None:
+    """Each packet is the same one, with at most one other byte. The slots are left out of most draws."""
+    packet = encode(original)
+    places = st.integers(8, 80) | st.integers(HEADER_BYTES - 130, min(HEADER_BYTES + 8, len(packet) - 1))
+    changes = st.lists(
+        st.none() | st.tuples(places | st.integers(8, len(packet) - 1), st.binary(min_size=1, max_size=1))
+    )
+    packets = [packet]
+    for change in data.draw(changes):
+        packets.append(packet if change is None else packet[: change[0]] + change[1] + packet[change[0] + 1 :])
+
+    received: list[Message | Discarded] = []
+    for item in FrameDecoder().feed(b"".join(packets)):
+        received += one_by_one([item]) if isinstance(item, Message) else [item]
+
+    assert received == list(map(decode, packets))
+
+
+@given(st.lists(st.builds(Publish, st.binary(max_size=2), st.binary(max_size=2)), min_size=1))
+def test_a_run_is_encoded_as_its_packets_are(bodies: list[Publish]) -> None:
+    singles = [message(body, MessageType.PUBLISH) for body in bodies]
+
+    packets = [encode(single) for single in singles]
+
+    assert encode(Message(singles[0].header, bodies[0], bodies[1:])) == b"".join(packets)
+    assert list(map(decode, packets)) == singles
+
+
 def test_byte_by_byte() -> None:
     stream = encode(message(Fail(THIRD), MessageType.FAIL)) + encode(message(EMPTY, MessageType.MFSTART))
     decoder = FrameDecoder()

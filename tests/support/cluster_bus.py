@@ -24,6 +24,7 @@ from cluster.gossip.nodes import Link, NodeFlags
 from cluster.gossip.nodes_conf_file import NodesConfFile
 from cluster.gossip.state import ClusterState, new_state
 from cluster.gossip.wire import encode
+from cluster.node.clients.poller import new_poller
 from cluster.settings import Settings
 from tests.support.waiting import PATIENCE
 
@@ -202,7 +203,7 @@ async def running(path: Path, settings: Settings | None = None, *, loaded: bool 
     listener.setblocking(False)
     conf = NodesConfFile(path / "nodes.conf")
     conf.lock()
-    bus = ClusterBus(engine, settings, conf, actions, [listener])
+    bus = ClusterBus(engine, settings, conf, actions, [listener], new_poller())
     async with trio.open_nursery() as nursery:
         await nursery.start(functools.partial(bus.run))
         if loaded:

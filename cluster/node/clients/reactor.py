@@ -404,6 +404,17 @@ class Reactor:
             self.let_tasks_run()
             self._token.run_sync_soon(self._run_requested_flush)
 
+    def call_and_flush(self, work: Callable[[], None]) -> None:
+        """Call ``work``, and flush at once if it requests that. That saves a round of trio's loop."""
+        was_in_pass = self._in_pass
+        self._in_pass = True
+        try:
+            work()
+        finally:
+            self._in_pass = was_in_pass
+        if self._server.passes.has_changes and not was_in_pass:
+            self.output.flush()
+
     def _run_requested_flush(self) -> None:
         # Reset only here: a pass that flushes does not cancel the call that trio has queued.
         self._flush_requested = False
