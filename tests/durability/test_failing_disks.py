@@ -173,14 +173,14 @@ def test_a_rewrite_that_has_failed_before_a_full_copy_is_no_disk_error(fails_aga
     assert member.has_logged("my disk fails") is fails_again
 
 
-def test_no_rewrite_begins_while_writes_wait_for_the_old_file() -> None:
+def test_no_rewrite_begins_while_no_file_takes_the_waiting_writes() -> None:
     """The base and the next file would both have them."""
     shard = ShardHarness(2, **LONG)
     master = shard.nodes[0]
-    write, descriptor = SimulatedFiles.write, master.server.aof.descriptor
+    write = SimulatedFiles.write
 
     def write_others(files: SimulatedFiles, target: int, data: bytes) -> int:
-        if target == descriptor and files.process is master.process:
+        if b"APPEND" in bytes(data) and files.process is master.process:
             raise OSError(errno.EFBIG, "")
         return write(files, target, data)
 
