@@ -12,7 +12,7 @@ EMPTY_DIGEST = bytes(20)
 
 def xor(digest: bytes, data: bytes) -> bytes:
     """Add ``data`` so that the order of additions does not matter."""
-    return bytes(left ^ right for left, right in zip(digest, sha1(data).digest(), strict=True))
+    return (int.from_bytes(digest) ^ int.from_bytes(sha1(data).digest())).to_bytes(len(EMPTY_DIGEST))
 
 
 def mix(digest: bytes, data: bytes) -> bytes:
