@@ -114,7 +114,7 @@ def on_vote(ctx: Context, voter: Node | None, message: Message) -> None:
         return
     if election.is_requested and message.header.current_epoch == election.epoch:
         election.voters.add(voter)
-        election.vote_ms = ctx.now_ms
+        election.vote_ms = voter.answered_ms = ctx.now_ms
         ctx.todo(Todo.HANDLE_FAILOVER)
 
 

@@ -411,6 +411,7 @@ class ClusterBus:
                 await MACHINE.loop.wait_writable(sock)
         connection.waits_for_room = False
         if connection.sock is not None:
+            connection.link.drained_ms = clock.monotonic_ms()
             self._write(connection)
             connection.note_buffer()
 

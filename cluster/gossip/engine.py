@@ -40,13 +40,12 @@ from cluster.gossip.messages import (
     Update,
 )
 from cluster.gossip.nodes import ClusterHealth, Link, Node, NodeFlags
+from cluster.gossip.own_answers import LATE_TICK_MS_MIN, OwnAnswers
 from cluster.gossip.pong_table import FUTURE_TOLERANCE_MS
 from cluster.gossip.state import NOTHING_TO_DO, Backup, Todo
 from cluster.housekeeping import attempt
 from cluster.slots.ranges import is_node_id
 
-LATE_TICK_MS_MIN: Final = 300
-"""Ticks are 100 ms apart. If one comes so long after the last, this process was blocked."""
 NEWS_SAVE_MS: Final = 1000
 """In a large cluster, news of other shards waits for this time after the last save, because a save writes all nodes."""
 EPOCH_LIMIT: Final = 1 << 63
@@ -62,6 +61,7 @@ class GossipEngine:
     def __init__(self, ctx: Context) -> None:
         self.ctx = ctx
         self._heartbeats = Heartbeats(ctx)
+        self._own_answers = OwnAnswers(ctx)
         self._unix_offset_ms = ctx.state.unix_offset_ms
         self._saved_ms = 0
         self.announced_ip = ""
@@ -201,11 +201,14 @@ class GossipEngine:
             if sender is None:
                 return
             if header.type is MessageType.PONG:
-                sender.pong_received_ms = ctx.now_ms
+                sender.pong_received_ms = sender.answered_ms = ctx.now_ms
                 asked_ms, sender.ping_sent_ms = sender.ping_sent_ms, 0
                 ctx.state.pongs.note(sender.node_id, ctx.state.to_unix_ms(ctx.now_ms))
                 sender.answered_link_created_ms = link.created_ms
                 failure_detector.clear_suspicion(ctx, sender)
+        elif sender is not None and header.type is MessageType.PING and sender.answered_ms >= link.created_ms:
+            # This spares a PING in the other direction, unless the sender may have restarted since its last answer.
+            ctx.state.pongs.note(sender.node_id, ctx.state.to_unix_ms(ctx.now_ms))
         if sender is None or sender.is_myself:
             return
         if sender.is_nofailover != (int.__and__(header.flags, _NOFAILOVER) != 0):
@@ -350,6 +353,7 @@ class GossipEngine:
             self._unix_offset_ms = state.unix_offset_ms
             state.pongs.clear()
         has_new_suspect = self._heartbeats.tick(silence.review(ctx, late_ms))
+        attempt(ctx.report_exception, self._own_answers.tick, late_ms)
         crashes.report_for_replicas(ctx)
         for step in (self.start_replication, *ctx.hooks.on_tick):
             attempt(ctx.report_exception, step)
@@ -377,7 +381,7 @@ class GossipEngine:
         master = state.myself.master
         if master is not None and master.is_suspected:
             return ctx.now_ms
-        return self._heartbeats.next_tick_ms()
+        return min(self._heartbeats.next_tick_ms(), self._own_answers.next_tick_ms)
 
     def start_replication(self) -> None:
         """Start replication on a replica where it is off: it has just started, or has just got to know its master."""

@@ -98,6 +98,7 @@ def suspect(ctx: Context, node: Node) -> None:
 def forgive(ctx: Context, node: Node) -> None:
     """Forget every sign that ``node`` is failing, and give it a node timeout for its next answer."""
     node.fail_reports.clear()
+    node.answered_ms = ctx.now_ms
     if node.ping_sent_ms:
         node.ping_sent_ms = ctx.now_ms
     if node.is_suspected:

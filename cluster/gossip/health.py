@@ -3,7 +3,8 @@
 Role        Evaluates coverage and majority, delays a master's return, and notices that this process was blocked.
 Invariants  A master leaves FAIL only when (1) it has been up for WRITABLE_DELAY_MS, (2) it has been in the majority for
             the rejoin delay, and (3) after a restart or a long stall, a majority of masters answered it over links
-            made since. Only this module calls ClusterState.set_health.
+            made since. It is in the majority only by answers to itself (own_answers.py).
+            Only this module calls ClusterState.set_health.
 After a     A majority of masters elects a successor in a new epoch. So if a majority answers and no answer shows a new
 stall or    epoch, there was no election, and the master serves again after EVIDENCE_DELAY_MS. That delay covers two
 restart     successors that no new epoch reveals: one by CLUSTER FAILOVER TAKEOVER, and one whose epoch was in use
@@ -31,6 +32,7 @@ from cluster.gossip.failure_detector import forgive_own_lateness, is_down
 from cluster.gossip.links import close_link
 from cluster.gossip.nodes import ClusterHealth, Node
 from cluster.gossip.outgoing import broadcast_pong, has_pong_table, pong_replicas_of_my_shard
+from cluster.gossip.own_answers import has_own_answers
 from cluster.gossip.state import FOREVER_MS, Backup, Todo
 from cluster.slots.hashing import SLOT_COUNT
 
@@ -63,7 +65,7 @@ def update_health(ctx: Context) -> None:
         return
 
     unreachable = sum(node.is_master and not _is_reachable(ctx, node) for node in _doubtful_owners(ctx))
-    in_majority = len(voters) - unreachable >= state.quorum
+    in_majority = has_own_answers(ctx, voters) and len(voters) - unreachable >= state.quorum
     if not in_majority and (voters or not clock.is_newborn):
         clock.among_minority_ms = ctx.now_ms
     has_right_data = not state.lacks_data and not state.is_held and state.backup is not Backup.SURE
@@ -83,7 +85,7 @@ def trust_configuration(ctx: Context) -> None:
     clock = ctx.state.health_clock
     clock.first_evaluated_ms = clock.first_evaluated_ms or ctx.now_ms
     clock.is_newborn = True
-    clock.evidence_since_ms = clock.among_minority_ms = 0
+    clock.evidence_since_ms = clock.among_minority_ms = clock.unanswered_since_ms = 0
     clock.last_alive_ms = ctx.now_ms  # A stall before this moment does not matter either.
     update_health(ctx)
 

@@ -9,6 +9,10 @@ clusters    So its cost does not grow with the number of nodes. The random ping 
             ping the one that is the same number of places behind them in the order of ids. So every node answers once a
             round, and by pong_table.py the others know that a few rounds later. With targets that each node chooses
             for itself, some would wait for several seconds, and then all nodes would ping them at once.
+Late table  Under load the table comes late, and all nodes look silent at once. Pings to all of them would raise the
+            load and keep the table late. So a node pings only a few of them in a quarter of a node timeout, and the
+            table spreads their answers. The pings on which a failover depends have no limit: those between masters,
+            those within a shard, and those to a node that is reported as failing.
 Source      Redis 7.0.15, clusterCron().
 """
 
@@ -45,6 +49,9 @@ MEMBER_RETRY_MS_MAX: Final = 200
 """The same limit for the members of this node's durable shard, whose writes may wait for the link."""
 REPORTS_PER_TIMEOUT: Final = 8
 """A suspicion that no majority has confirmed is reported to further masters, so often in a node timeout."""
+ALLOWANCE_SHARE: Final = 8
+ALLOWANCES_PER_TIMEOUT: Final = 4
+"""In a large cluster, the pings that can wait go to an eighth of the nodes at most, so often in a node timeout."""
 RANDOM_PING_CANDIDATES: Final = 5
 YOUNG_VIEW_MS: Final = 3000
 """For so long after a node was added, the random ping goes out with every tick, so that a cluster forms sooner."""
@@ -67,6 +74,9 @@ class Heartbeats:
         self._next_report_ms = 0
         """The time at which suspicions are reported to the next group of masters; 0: all of them have the reports."""
         self._report_group = 0
+        self._allowance = 0
+        """The number of pings that can wait and may still go out before ``_next_allowance_ms``."""
+        self._next_allowance_ms = 0
 
     def tick(self, has_new_suspect: bool) -> bool:
         """Do the work that is due. Return whether a node has become PFAIL, here or earlier in this tick."""
@@ -106,7 +116,8 @@ class Heartbeats:
             next_ms = min(next_ms, self._next_look_ms(node))
         for node in self._silent_nodes(next_ms - ctx.node_timeout_ms // 2):
             if not node.ping_sent_ms:
-                next_ms = min(next_ms, self._last_pong_ms(node) + ctx.node_timeout_ms // 2)
+                allowed_ms = self._next_allowance_ms if not self._allowance and self._can_wait(node) else 0
+                next_ms = min(next_ms, max(self._last_pong_ms(node) + ctx.node_timeout_ms // 2, allowed_ms))
         return next_ms
 
     def _next_look_ms(self, node: Node) -> int:
@@ -146,8 +157,33 @@ class Heartbeats:
         if ctx.settings.cluster_link_sendbuf_limit or state.manual.end_ms:
             return list(state.nodes.values())
         nodes = state.watched.copy()
-        nodes.update(dict.fromkeys(self._silent_nodes(ctx.now_ms - self._ping_age_ms)))
-        return list(nodes)
+        can_wait = []
+        for node in self._silent_nodes(ctx.now_ms - self._ping_age_ms):
+            if node not in nodes and self._can_wait(node):
+                can_wait.append(node)
+            else:
+                nodes[node] = None
+        return [*nodes, *self._allowed(can_wait)] if can_wait else list(nodes)
+
+    def _can_wait(self, node: Node) -> bool:
+        """Return whether no failover depends on a PING to this settled node, in a large cluster."""
+        state, myself = self.ctx.state, self.ctx.state.myself
+        if not outgoing.has_pong_table(state) or (myself.slot_count and node.slot_count):
+            return False
+        return node.shard_master is not myself.shard_master
+
+    def _allowed(self, nodes: list[Node]) -> list[Node]:
+        """Return those of the silent nodes for which the allowance is enough: masters first, otherwise at random."""
+        ctx = self.ctx
+        if ctx.now_ms >= self._next_allowance_ms:
+            self._next_allowance_ms = ctx.now_ms + ctx.node_timeout_ms // ALLOWANCES_PER_TIMEOUT
+            self._allowance = len(ctx.state.nodes) // ALLOWANCE_SHARE
+        if 0 < self._allowance < len(nodes):
+            ctx.rng.shuffle(nodes)
+            nodes.sort(key=lambda node: not node.slot_count)
+        allowed = nodes[: self._allowance]
+        self._allowance -= len(allowed)
+        return allowed
 
     @property
     def _ping_age_ms(self) -> int:

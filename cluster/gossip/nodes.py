@@ -104,6 +104,8 @@ class Link:
     """The queued bytes that the kernel has not taken yet (``send-buffer-used``). Written by the adapter."""
     send_buffer_allocated_bytes: int = 0
     """The memory for these bytes, compared with cluster-link-sendbuf-limit. The adapter sets it after each write."""
+    drained_ms: int = 0
+    """The last time at which the full socket took bytes again, so the peer has read some. Written by the adapter."""
     has_write_handler: bool = False
     """True while the adapter waits for the socket to become writable (``events`` of CLUSTER LINKS). Written by it."""
 
@@ -146,6 +148,8 @@ class Node:
     pong_received_ms: int = 0
     """The time of its last PONG, either to this node or, if later, to a peer that reports it in a gossip entry.
     ClusterState.last_pong_ms adds what the table of PONG times says."""
+    answered_ms: int = 0
+    """The time of its last answer to this node itself: a PONG, or a vote (own_answers.py)."""
     data_received_ms: int = 0
     """The time of its last message of any type."""
     answered_link_created_ms: int = 0

@@ -8,8 +8,10 @@ Format      Each node has a field of 16 bits, the first node by id the lowest. A
             The origin follows the clock in steps of ORIGIN_STEP units, so that times of the last 163 seconds fit.
 Arithmetic  All fields are compared at once. With HIGH for the highest bit of every field, ``(x | HIGH) - y`` has this
             bit set in the fields where x >= y. A table of 1,000 nodes is merged in a few microseconds.
-Invariants  A time is that of a PONG which some node received. Passing it on never makes it later, so a dead node's time
-            stays as it is. Times in the future are ignored, as in gossip entries.
+Invariants  A time is that of a PONG or PING which some node received. Passing it on never makes it later, so a dead
+            node's time stays as it is. Times in the future are ignored, as in gossip entries.
+            The table only spares pings. A master's right to serve does not rest on it (own_answers.py), and a late
+            table causes a limited number of pings (heartbeats.py).
 """
 
 from __future__ import annotations
@@ -83,7 +85,7 @@ class PongTable:
         self._times = self._origin = 0
 
     def note(self, node_id: str, unix_ms: int) -> None:
-        """Note a PONG that this node has received now, or that a gossip entry tells of."""
+        """Note a PONG or PING that this node has received now, or a PONG that a gossip entry tells of."""
         if unix_ms // UNIT_MS - self._origin > TIME_MAX:
             self._move_origin(unix_ms)
         position = self.members.positions.get(node_id)

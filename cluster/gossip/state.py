@@ -118,7 +118,7 @@ class ManualFailoverState:
 
 @attrs.define
 class HealthClock:
-    """The times on which ``cluster_state`` depends. Written only by gossip/health.py."""
+    """The times on which ``cluster_state`` depends. Written only by gossip/health.py and own_answers.py."""
 
     started_ms: int = 0
     first_evaluated_ms: int = 0
@@ -130,6 +130,8 @@ class HealthClock:
     """True if the state has been ``ok`` in this process."""
     among_minority_ms: int = 0
     """The last time at which less than a majority of masters was reachable."""
+    unanswered_since_ms: int = 0
+    """If not 0, this master has lost its right to serve until a majority has answered since this time."""
     outbid_ms: int = 0
     """The last time at which this master of a durable shard has kept its slots against a greater epoch."""
     evidence_since_ms: int = 0

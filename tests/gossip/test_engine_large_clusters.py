@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from cluster.gossip.effects import OpenLink, SaveConfig, Send
 from cluster.gossip.engine import NEWS_SAVE_MS
+from cluster.gossip.heartbeats import ALLOWANCE_SHARE, ALLOWANCES_PER_TIMEOUT
 from cluster.gossip.membership import start_handshake
 from cluster.gossip.messages import Gossip, MessageType
 from cluster.gossip.nodes import Node, NodeFlags
@@ -38,11 +39,12 @@ def gossip_to(bench: EngineHarness, peer: Node, members: int, body: Gossip | Non
 def test_a_node_with_the_same_members_gets_all_pong_times_in_place_of_entries() -> None:
     bench, peers = given_crowd()
     bench.answer(peers[5])
+    times = bench.state.pongs.as_sent(bench.state.to_unix_ms(bench.now_ms))
 
     body = gossip_to(bench, peers[0], digest_of(bench))
 
     assert body.entries == ()
-    assert body.pong_times == bench.state.pongs.as_sent(bench.state.to_unix_ms(bench.now_ms))
+    assert body.pong_times == times
 
 
 def test_a_node_of_redis_or_with_other_members_gets_the_entries_of_redis() -> None:
@@ -86,6 +88,8 @@ def test_nodes_that_have_answered_others_get_no_ping() -> None:
     teller, heard, unheard = peers[0], peers[1:50], peers[50:]
     bench.now_ms += LONG_TIMEOUT_MS // 2
     bench.engine.keep_alive(bench.now_ms)
+    for peer in peers[:30]:
+        bench.answer(peer)  # A majority has answered this master itself.
 
     body = Gossip(pong_times=pong_times_of(bench, heard))
     bench.hear(teller, MessageType.PING, body, members=digest_of(bench))
@@ -104,6 +108,55 @@ def test_a_master_pings_all_silent_masters_at_once_so_that_it_notices_a_partitio
     bench.engine.keep_alive(bench.now_ms)
 
     assert receivers(bench.tick(), MessageType.PING) == set(peers)
+
+
+def settle(bench: EngineHarness) -> None:
+    """Let all nodes answer, and let a tick see that."""
+    for node in bench.state.nodes.values():
+        if not node.is_myself:
+            bench.answer(node)
+    bench.ticks(200, answering=bench.state.nodes.values())
+
+
+def test_a_late_table_causes_few_pings_but_all_on_which_a_failover_depends() -> None:
+    bench, masters = given_crowd(20, cluster_node_timeout=LONG_TIMEOUT_MS)
+    strangers = {bench.peer(chr(0x200 + index), of=masters[index % 19]) for index in range(59)}
+    mine = bench.peer("r", of=bench.myself)
+    allowance = len(bench.state.nodes) // ALLOWANCE_SHARE
+    settle(bench)
+    bench.now_ms += LONG_TIMEOUT_MS // 2
+    bench.engine.keep_alive(bench.now_ms)
+
+    first = receivers(bench.tick(), MessageType.PING)
+    assert {*masters, mine} <= first
+    assert allowance <= len(first & strangers) <= allowance + 1, "with the ping of this round"
+
+    assert len(receivers(bench.ticks(500), MessageType.PING)) <= 1
+    later = receivers(bench.tick(LONG_TIMEOUT_MS // ALLOWANCES_PER_TIMEOUT), MessageType.PING)
+    assert allowance <= len(later) <= allowance + 1
+
+
+def test_a_replica_with_a_late_table_pings_masters_first() -> None:
+    bench = EngineHarness(cluster_node_timeout=LONG_TIMEOUT_MS)
+    masters = [bench.peer(chr(0x100 + index), slots=[index], epoch=index + 1) for index in range(6)]
+    for index in range(49):
+        bench.peer(chr(0x200 + index), of=masters[1 + index % 5])
+    bench.replicate(masters[0])
+    settle(bench)
+
+    assert set(masters) <= receivers(bench.tick(LONG_TIMEOUT_MS // 2), MessageType.PING)
+
+
+def test_a_ping_of_a_peer_spares_a_ping_to_it_unless_it_may_have_restarted() -> None:
+    bench, (steady, restarted, *_) = given_crowd()
+    bench.hear(steady, MessageType.PING)
+    bench.now_ms += 300
+
+    for peer in (steady, restarted):
+        bench.hear(peer, MessageType.PING)
+
+    assert bench.state.last_pong_ms(steady) == bench.now_ms
+    assert bench.state.last_pong_ms(restarted) == bench.now_ms - 300
 
 
 def test_a_node_that_is_reported_as_failing_must_answer_itself() -> None:

@@ -56,7 +56,7 @@ def test_a_healthy_cluster_needs_few_pings() -> None:
 
     assert set(kinds) == {MessageType.PING, MessageType.PONG}
     pings = kinds.count(MessageType.PING) / NODES / 2
-    assert pings < NODES / 2, "Without news of others, each node must ping all others twice in a node timeout"
+    assert pings < NODES * 0.7, "Without news of others, each node must ping all others twice in a node timeout"
     assert not any(peer.is_suspected for node in world.nodes for peer in node.state.nodes.values())
 
 

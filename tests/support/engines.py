@@ -143,7 +143,7 @@ class EngineHarness:
         node.ip, node.port, node.bus_port = f"10.0.0.{ord(letter)}", 6379, 16379
         node.config_epoch = epoch
         node.risk = self.myself.risk
-        node.pong_received_ms = node.data_received_ms = self.now_ms
+        node.pong_received_ms = node.answered_ms = node.data_received_ms = self.now_ms
         self.state.add_node(node)
         if of is not None:
             self.state.set_replica_of(node, of)

@@ -89,6 +89,7 @@ class LargeWorld:
                 port=PORT,
                 bus_port=BUS_PORT,
                 pong_received_ms=now_ms,
+                answered_ms=now_ms,
                 data_received_ms=now_ms,
                 health=ClusterHealth.OK,
             )
