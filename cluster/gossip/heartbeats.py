@@ -55,6 +55,8 @@ ALLOWANCES_PER_TIMEOUT: Final = 4
 RANDOM_PING_CANDIDATES: Final = 5
 YOUNG_VIEW_MS: Final = 3000
 """For so long after a node was added, the random ping goes out with every tick, so that a cluster forms sooner."""
+YOUNG_PENDING_MAX: Final = 4
+"""That ping is left out while more nodes than these owe an answer. Their answers bring the same news."""
 
 _URGENT: Final = int(NodeFlags.HANDSHAKE | NodeFlags.PFAIL)
 _NOT_JUDGED: Final = int(NodeFlags.MYSELF | NodeFlags.HANDSHAKE)
@@ -151,6 +153,9 @@ class Heartbeats:
         """Return whether a node was added a moment ago. Nodes in nodes.conf do not count, because all know them."""
         return self._newest_node_ms > self._started_ms and self.ctx.age_ms(self._newest_node_ms) < YOUNG_VIEW_MS
 
+    def _wants_news(self) -> bool:
+        return self._has_young_view() and len(self.ctx.state.watched) <= YOUNG_PENDING_MAX
+
     def _nodes_to_see_to(self) -> list[Node]:
         """Return the nodes that this tick must check."""
         ctx, state = self.ctx, self.ctx.state
@@ -244,7 +249,7 @@ class Heartbeats:
             is_due = ctx.now_ms + EARLY_MS >= self._random_ping_ms
             if is_due:
                 self._random_ping_ms = ctx.now_ms + RANDOM_PING_MS
-            if is_due or self._has_young_view():
+            if is_due or self._wants_news():
                 self._ping_random_node()
             return
         number = state.to_unix_ms(ctx.now_ms) // self._round_ms
@@ -256,7 +261,7 @@ class Heartbeats:
             if node.link is not None and not node.ping_sent_ms:
                 outgoing.send_ping(ctx, node.link, MessageType.PING)
                 return
-        elif not self._has_young_view():
+        elif not self._wants_news():
             return
         self._ping_random_node()
 
@@ -304,7 +309,10 @@ class Heartbeats:
             links.close_link(ctx, link)
             link = None
         if link is not None and not node.ping_sent_ms and ctx.age_ms(self._last_pong_ms(node)) > self._ping_age_ms:
-            outgoing.send_ping(ctx, link, MessageType.PING)
+            if node.connecting_ms == ctx.now_ms:
+                node.ping_sent_ms = ctx.now_ms  # The new link begins with a PING of its own (links.connected).
+            else:
+                outgoing.send_ping(ctx, link, MessageType.PING)
         elif link is not None and state.manual.replica is node and state.manual.end_ms and state.myself.is_master:
             # The replica waits for the offset at which this master paused, so send it with every tick.
             outgoing.send_ping(ctx, link, MessageType.PING)

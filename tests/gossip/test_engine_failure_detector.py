@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.gossip.effects import CloseLink, OpenLink, SaveConfig
-from cluster.gossip.heartbeats import YOUNG_VIEW_MS
+from cluster.gossip.heartbeats import YOUNG_PENDING_MAX, YOUNG_VIEW_MS
 from cluster.gossip.messages import Fail, Gossip, MessageType
 from cluster.gossip.nodes import Node, NodeFlags
 from tests.support.engines import TIMEOUT_MS, EngineHarness, logged, node_id, of_kind, receivers, sent, stranger, third
@@ -38,6 +38,29 @@ def test_while_a_node_is_new_one_is_pinged_with_every_tick() -> None:
     bench.peer("g")
 
     assert len(sent(bench.ticks(1_000, answering=peers), MessageType.PING)) >= 9
+
+
+def test_that_ping_is_left_out_while_many_nodes_owe_an_answer() -> None:
+    bench = EngineHarness(cluster_node_timeout=60_000)
+    bench.tick()
+    for letter in "abcdefghijkl":
+        bench.peer(letter)
+    bench.tick()
+
+    assert len(sent(bench.ticks(2_000), MessageType.PING)) <= YOUNG_PENDING_MAX + 3
+
+
+def test_a_new_link_begins_with_one_ping_and_its_silence_counts_from_the_attempt() -> None:
+    bench = EngineHarness()
+    bench.tick()
+    lost, *reached = (bench.peer(letter, linked=False) for letter in "abcdef")
+    for node in (lost, *reached):
+        node.pong_received_ms = 0
+
+    effects = bench.ticks(100, answering=reached)
+
+    assert len(sent(effects, MessageType.PING)) == len(reached)
+    assert lost.ping_sent_ms == bench.now_ms
 
 
 def test_a_silent_link_is_replaced_after_half_the_node_timeout() -> None:
