@@ -25,7 +25,7 @@ from cluster.gossip import (
     slot_config,
     successor_by_shard_id,
 )
-from cluster.gossip.effects import Effect, LogLevel, PublishLocal, SaveConfig, StartReplication
+from cluster.gossip.effects import Effect, LogLevel, PublishLocal, SaveConfig, Send, StartReplication
 from cluster.gossip.engine_context import SAVE, SAVE_FSYNC, SAVE_UPDATE, Context
 from cluster.gossip.heartbeats import Heartbeats
 from cluster.gossip.messages import (
@@ -48,6 +48,8 @@ from cluster.slots.ranges import is_node_id
 
 NEWS_SAVE_MS: Final = 1000
 """In a large cluster, news of other shards waits for this time after the last save, because a save writes all nodes."""
+MOVES_SAVE_MS: Final = 5000
+"""The same time while other shards move slots and no node is suspected. Each ping of an owner names its slots again."""
 EPOCH_LIMIT: Final = 1 << 63
 
 _NOT_SAVED: Final = ~(SAVE_UPDATE | SAVE_FSYNC)
@@ -128,6 +130,7 @@ class GossipEngine:
         """Store the epochs and the replication offset of a known sender, which every message carries."""
         ctx, state = self.ctx, self.ctx.state
         if header.current_epoch > state.current_epoch:
+            state.former_epoch = slot_config.epoch_for_pings(ctx, sender, header)
             state.current_epoch = header.current_epoch
             state.has_unsaved_epoch = True  # Redis can send an epoch before it is on disk.
             slot_config.save_news_of(ctx, sender, SAVE_FSYNC)
@@ -342,7 +345,7 @@ class GossipEngine:
         self.refresh_myself()
         if state.has_unsaved_news and not outgoing.has_pong_table(state):
             ctx.todo(SAVE)
-        elif state.has_unsaved_news and ctx.age_ms(self._saved_ms) >= NEWS_SAVE_MS:
+        elif state.has_unsaved_news and ctx.age_ms(self._saved_ms) >= self._news_wait_ms():
             ctx.todo(SAVE_FSYNC)
         health.keep_alive(ctx)
         late_ms = ctx.now_ms - state.health_clock.last_tick_ms
@@ -359,6 +362,11 @@ class GossipEngine:
             attempt(ctx.report_exception, step)
         if has_new_suspect or state.health is ClusterHealth.FAIL:
             health.update_health(ctx)
+
+    def _news_wait_ms(self) -> int:
+        state = self.ctx.state
+        is_calm_move = state.former_epoch and not any(node.is_suspected for node in state.watched)
+        return MOVES_SAVE_MS if is_calm_move else NEWS_SAVE_MS
 
     def next_tick_ms(self) -> int:
         """Return the time up to which ticks have nothing to do but the random ping, if no input changes that.
@@ -409,13 +417,18 @@ class GossipEngine:
         # Other work that the hooks added waits for the next call. Saves do not, because the hooks' messages leave now.
         state.todo &= _NOT_SAVED
         effects: list[Effect] = [*ctx.take_local()]
-        if state.has_unsaved_epoch and (ctx.bus_effects or Todo.SAVE_CONFIG in todo):
+        if state.has_unsaved_epoch and (Todo.SAVE_CONFIG in todo or self._sends_unsaved_epoch()):
             todo |= SAVE_FSYNC
         if Todo.SAVE_CONFIG in todo:
             state.has_unsaved_news, state.has_unsaved_epoch, self._saved_ms = False, False, ctx.now_ms
+            state.former_epoch = 0
             effects.append(SaveConfig(fsync=Todo.FSYNC_CONFIG in todo))
         effects.extend(ctx.take_bus())
         return effects
+
+    def _sends_unsaved_epoch(self) -> bool:
+        sends = (effect for effect in self.ctx.bus_effects if isinstance(effect, Send))
+        return any(send.message.header.current_epoch > self.ctx.state.former_epoch for send in sends)
 
     # -- myself -------------------------------------------------------------------------------------
 

@@ -58,7 +58,7 @@ def update_health(ctx: Context) -> None:
         clock.first_evaluated_ms = ctx.now_ms
         # Both delays protect slots that this node owned and that may have a new owner now. A node that starts without
         # knowing any owner of slots cannot have had such slots.
-        clock.is_newborn = not voters
+        clock.is_newborn, clock.may_be_suspected = not voters, bool(voters)
     is_young = not clock.is_newborn and ctx.age_ms(clock.first_evaluated_ms) < WRITABLE_DELAY_MS
     state.size = len(voters)
     if is_master and state.health is ClusterHealth.FAIL and is_young and not _was_surely_not_replaced(ctx, voters):
@@ -67,9 +67,9 @@ def update_health(ctx: Context) -> None:
     unreachable = sum(node.is_master and not _is_reachable(ctx, node) for node in _doubtful_owners(ctx))
     in_majority = has_own_answers(ctx, voters) and len(voters) - unreachable >= state.quorum
     if not in_majority and (voters or not clock.is_newborn):
-        clock.among_minority_ms = ctx.now_ms
+        clock.among_minority_ms, clock.may_be_suspected = ctx.now_ms, True
     has_right_data = not state.lacks_data and not state.is_held and state.backup is not Backup.SURE
-    clock.may_be_suspected |= not in_majority or not has_right_data or clock.evidence_since_ms != 0
+    clock.may_be_suspected |= not has_right_data or clock.evidence_since_ms != 0
     health = ClusterHealth.OK if in_majority and has_right_data and _is_covered(ctx) else ClusterHealth.FAIL
     if health is state.health:
         return

@@ -52,6 +52,7 @@ FORGOTTEN_MAX: Final = 1000
 """The most removed nodes that one message names."""
 
 _NOT_GOSSIPED: Final = int(NodeFlags.MYSELF | NodeFlags.PFAIL | NodeFlags.HANDSHAKE)
+_PINGS: Final = (MessageType.PING, MessageType.PONG)
 _NOT_BROADCAST: Final = int(NodeFlags.MYSELF | NodeFlags.HANDSHAKE)
 
 
@@ -122,10 +123,11 @@ def build_header(
         mflags |= MessageFlags.NO_DATA
     if myself.is_stopping:
         mflags |= MessageFlags.STOPPING
+    names_former = state.former_epoch and state.former_epoch >= slots_owner.config_epoch and kind in _PINGS
     return Header(
         type=kind,
         sender=myself.node_id,
-        current_epoch=state.current_epoch,
+        current_epoch=state.former_epoch if names_former else state.current_epoch,
         config_epoch=slots_owner.config_epoch,
         repl_offset=my_offset(ctx),
         slots=bytes(slots_owner.slots) if slots is None else slots,

@@ -29,10 +29,28 @@ _IS_DURABLE: Final = int(Condition.IS_DURABLE)
 
 def save_news_of(ctx: Context, node: Node, todo: Todo) -> None:
     """Save a change of ``node`` at once. In a large cluster, leave that of another shard to a tick."""
-    if has_pong_table(ctx.state) and node.shard_id != ctx.state.myself.shard_id:
+    if _may_save_later(ctx, node):
         ctx.state.has_unsaved_news = True
     else:
         ctx.todo(todo)
+
+
+def _may_save_later(ctx: Context, node: Node) -> bool:
+    return has_pong_table(ctx.state) and node.shard_id != ctx.state.myself.shard_id
+
+
+def epoch_for_pings(ctx: Context, sender: Node, header: Header) -> int:
+    """Return the epoch that pings go on naming although ``header`` raises the current one; 0: they name the new one.
+
+    A message names only an epoch that is on disk. So each whole move would cost every node a save before its next ping.
+    But a master that takes an epoch for itself tells all nodes, and this node can pass it on after the next save.
+    The epoch of an election is passed on at once, because a returning master looks for it in the answers (health.py).
+    """
+    state = ctx.state
+    is_own_claim = sender.is_master and header.master_id is None and header.config_epoch == header.current_epoch
+    if not is_own_claim or not _may_save_later(ctx, sender):
+        return 0
+    return state.former_epoch if state.has_unsaved_epoch else state.current_epoch
 
 
 def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots: bytes) -> None:

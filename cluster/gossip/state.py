@@ -125,7 +125,7 @@ class HealthClock:
     is_newborn: bool = False
     """True if the first evaluation knew no owner of any slot. Then this node has no slots that it could have lost."""
     may_be_suspected: bool = True
-    """False if at most the slots of other masters were missing since this node last began to serve."""
+    """False if at most the slots of other masters were missing since this node was new, or began to serve."""
     has_been_ok: bool = False
     """True if the state has been ``ok`` in this process."""
     among_minority_ms: int = 0
@@ -190,7 +190,9 @@ class ClusterState:
     has_unsaved_news: bool = False
     """True after a change that a tick saves. It need not be saved sooner, because peers would report it again."""
     has_unsaved_epoch: bool = False
-    """True after a peer has raised ``current_epoch``. It is synced before the next message leaves."""
+    """True after a peer has raised ``current_epoch``. It is synced before a message names it."""
+    former_epoch: int = 0
+    """The synced epoch that PING and PONG name until the next save (slot_config.epoch_for_pings); 0: none."""
     election: ElectionState = attrs.field(factory=ElectionState)
     manual: ManualFailoverState = attrs.field(factory=ManualFailoverState)
     promotions: tuple[Promotion, ...] = ()

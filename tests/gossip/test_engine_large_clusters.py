@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from cluster.gossip.effects import OpenLink, SaveConfig, Send
-from cluster.gossip.engine import NEWS_SAVE_MS
+from cluster.failover.slot_owners import SlotOwners
+from cluster.gossip.effects import Effect, OpenLink, SaveConfig, Send
+from cluster.gossip.engine import MOVES_SAVE_MS, NEWS_SAVE_MS
 from cluster.gossip.heartbeats import ALLOWANCE_SHARE, ALLOWANCES_PER_TIMEOUT
 from cluster.gossip.membership import start_handshake
 from cluster.gossip.messages import Gossip, MessageType
-from cluster.gossip.nodes import Node, NodeFlags
+from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags
 from cluster.gossip.outgoing import PONG_TABLE_NODES_MIN, REPORT_TARGETS, broadcast_pong
 from cluster.gossip.pong_table import PongTimes
+from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import slots_to_bitmap
 from tests.support.engines import TIMEOUT_MS, EngineHarness, of_kind, receivers, sent
 
@@ -279,16 +281,78 @@ def claim(bench: EngineHarness, node: Node, slots: range) -> list[SaveConfig]:
     return of_kind(bench.hear(node, MessageType.PONG, **news), SaveConfig)
 
 
-def test_moves_between_other_shards_share_one_save_before_the_next_message() -> None:
-    bench, peers = given_crowd()
+def epochs_named(effects: list[Effect]) -> set[int]:
+    return {send.message.header.current_epoch for send in of_kind(effects, Send)}
 
+
+def given_moves() -> tuple[EngineHarness, list[Node], int]:
+    """Return a crowd in which one master has taken slots many times since the last save, and the saved epoch."""
+    bench, peers = given_crowd(cluster_node_timeout=60_000)
+    bench.myself.ip = "10.0.0.9"
+    assert claim(bench, bench.peer("h", of=peers[-1]), range(NODES - 1, NODES))
+    saved_epoch = bench.state.current_epoch
     assert not any(claim(bench, peers[0], range(1, end)) for end in range(3, 20))
-
     assert peers[0].slot_count == 18
-    effects = bench.hear(peers[30], MessageType.PING)
-    assert [type(effect) for effect in effects if isinstance(effect, SaveConfig | Send)] == [SaveConfig, Send]
+    return bench, peers, saved_epoch
+
+
+def test_moves_between_other_shards_share_one_save_and_pings_name_the_saved_epoch_until_then() -> None:
+    bench, peers, saved_epoch = given_moves()
+
+    effects = bench.hear(peers[30], MessageType.PING) + bench.ticks(MOVES_SAVE_MS - 100, answering=peers)
+
+    assert not of_kind(effects, SaveConfig)
+    assert epochs_named(effects) == {saved_epoch}
+    assert of_kind(bench.tick(), SaveConfig) == [SaveConfig(fsync=True)]
+    assert epochs_named(bench.hear(peers[30], MessageType.PING)) == {saved_epoch + 17}
+
+
+def test_any_other_message_names_the_epoch_of_a_move_after_a_save() -> None:
+    bench, _, saved_epoch = given_moves()
+
+    bench.engine.publish(b"channel", b"text", False, bench.now_ms)
+    effects = bench.do([])
+
     assert of_kind(effects, SaveConfig) == [SaveConfig(fsync=True)]
-    assert not of_kind(bench.hear(peers[30], MessageType.PING), SaveConfig)
+    assert epochs_named(effects) == {saved_epoch + 17}
+
+
+def test_an_epoch_that_its_sender_has_not_taken_is_saved_and_passed_on_at_once_also_between_moves() -> None:
+    bench, peers, saved_epoch = given_moves()
+    bench.hear(peers[20], MessageType.PONG, current_epoch=saved_epoch + 18)
+    claim(bench, peers[0], range(1, 20))
+
+    effects = bench.hear(peers[30], MessageType.PING)
+
+    assert of_kind(effects, SaveConfig) == [SaveConfig(fsync=True)]
+    assert epochs_named(effects) == {saved_epoch + 19}
+
+
+def test_a_master_that_takes_an_epoch_between_moves_announces_it_as_the_current_one() -> None:
+    bench, _, saved_epoch = given_moves()
+
+    SlotOwners(bench.engine.context).take(1 << 100, None)
+
+    assert epochs_named(bench.do([])) == {saved_epoch + 18}
+
+
+def test_a_failure_between_moves_is_saved_within_a_second() -> None:
+    bench, peers, _ = given_moves()
+
+    bench.engine.declare_failed([peers[40].node_id], bench.now_ms)
+
+    assert SaveConfig(fsync=True) in bench.ticks(NEWS_SAVE_MS, answering=peers[:40])
+
+
+def test_a_new_master_does_not_tell_all_nodes_that_it_begins_to_serve() -> None:
+    bench = EngineHarness()
+    bench.tick()
+    peers = [bench.peer(chr(0x100 + index)) for index in range(NODES)]
+
+    bench.hear(peers[0], MessageType.PONG, config_epoch=1, slots=range(SLOT_COUNT))
+
+    assert bench.state.health is ClusterHealth.OK
+    assert not sent(bench.effects, MessageType.PONG)
 
 
 def test_new_replicas_of_other_shards_are_saved_once_a_second() -> None:
