@@ -143,6 +143,8 @@ class Node:
     """The first slot of each of its ranges, and the slot after the last one."""
     slots_text: str | None = attrs.field(default=None, repr=False)
     """The ranges of its slots as text. None: not formatted since the slots last changed."""
+    known_bits: int | None = attrs.field(default=None, repr=False)
+    """The value of :attr:`slot_bits`. None: not computed since the slots last changed."""
     ping_sent_ms: int = 0
     """The time when the ping that is still unanswered was sent; 0: none is pending."""
     pong_received_ms: int = 0
@@ -284,8 +286,10 @@ class Node:
 
     @property
     def slot_bits(self) -> int:
-        """Its slots as a number."""
-        return int.from_bytes(self.slots, "little")
+        """Its slots as a number. That is kept, because a move compares the slots of all masters many times."""
+        if self.known_bits is None:
+            self.known_bits = int.from_bytes(self.slots, "little")
+        return self.known_bits
 
     def owns(self, slot: int) -> bool:
         """Return whether this node owns ``slot``."""

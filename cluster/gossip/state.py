@@ -407,7 +407,7 @@ class ClusterState:
             node.flags |= NodeFlags.MIGRATE_TO
         node.slot_count += last - first + 1
         node.slot_edges ^= {first, last + 1}
-        node.slots_text = None
+        node.slots_text = node.known_bits = None
         self.routing_version += 1
 
     def assign_slots(self, bits: int, node: Node | None) -> None:
@@ -417,13 +417,13 @@ class ClusterState:
             return
         ranges = bits_to_ranges(bits)
         for owner in filter(None, set().union(*(self.owners[first : last + 1] for first, last in ranges))):
-            self._set_slots(owner, owner.slot_bits & ~bits)
+            self._flip_slots(owner, owner.slot_bits & bits)
         for first, last in ranges:
             self.owners[first : last + 1] = [node] * (last - first + 1)
         if node is not None:
             if not node.slot_count and self._masters_have_replicas():
                 node.flags |= NodeFlags.MIGRATE_TO
-            self._set_slots(node, node.slot_bits | bits)
+            self._flip_slots(node, bits)
         if self.moves.imported:
             for slot in bits_to_slots(bits):
                 self.moves.imported.pop(slot, None)
@@ -431,10 +431,12 @@ class ClusterState:
         self.routing_version += 1
 
     @staticmethod
-    def _set_slots(node: Node, bits: int) -> None:
+    def _flip_slots(node: Node, changed: int) -> None:
+        """Take from ``node`` those of these slots that it has, and give it the others."""
+        bits = node.slot_bits ^ changed
         node.slots, node.slot_count = bytearray(bits.to_bytes(BITMAP_BYTES, "little")), bits.bit_count()
-        node.slot_edges = {edge for first, last in bits_to_ranges(bits) for edge in (first, last + 1)}
-        node.slots_text = None
+        node.slot_edges ^= {edge for first, last in bits_to_ranges(changed) for edge in (first, last + 1)}
+        node.slots_text, node.known_bits = None, bits
 
     def hand_over_slots(self, owner: Node, heir: Node) -> bool:
         """Give all slots of ``owner`` to ``heir``, which has none. Return False if one of them is being moved."""
@@ -446,7 +448,7 @@ class ClusterState:
         heir.slots, owner.slots = owner.slots, NO_SLOTS
         heir.slot_count, owner.slot_count = owner.slot_count, 0
         heir.slot_edges, owner.slot_edges = owner.slot_edges, set()
-        heir.slots_text = owner.slots_text = None
+        heir.slots_text = owner.slots_text = heir.known_bits = owner.known_bits = None
         if self._masters_have_replicas():
             heir.flags |= NodeFlags.MIGRATE_TO
         self.routing_version += 1
@@ -461,7 +463,7 @@ class ClusterState:
         owner.slots[slot >> 3] &= ~(1 << (slot & 7)) & 0xFF
         owner.slot_count -= 1
         owner.slot_edges ^= {slot, slot + 1}
-        owner.slots_text = None
+        owner.slots_text = owner.known_bits = None
         self.routing_version += 1
         self.moves.imported.pop(slot, None)
         if self.not_claimed:

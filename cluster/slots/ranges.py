@@ -105,6 +105,10 @@ def bits_to_slots(bits: int) -> list[int]:
 
 def bits_to_ranges(bits: int) -> list[SlotRange]:
     """Return the ranges of slots that are set in a number."""
+    first = max(lowest_slot(bits), 0)
+    run = bits >> first
+    if run and not run & run + 1:  # One range, as in most moves.
+        return [SlotRange(first, bits.bit_length() - 1)]
     return bitmap_to_ranges(bits.to_bytes(BITMAP_BYTES, "little"))
 
 

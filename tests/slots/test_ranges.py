@@ -15,12 +15,14 @@ from cluster.slots.ranges import (
     SlotRangeError,
     bitmap_to_ranges,
     bitmap_to_slots,
+    bits_to_ranges,
     compress,
     expand,
     is_node_id,
     parse_open_slot,
     parse_piece,
     parse_range,
+    ranges_to_bits,
     slots_to_bitmap,
 )
 
@@ -54,6 +56,11 @@ def test_bitmap_round_trip_and_bit_positions(slots: set[int]) -> None:
     assert {s for s in range(SLOT_COUNT) if bitmap[s // 8] & (1 << (s & 7))} == slots
     assert bitmap_to_slots(bitmap) == sorted(slots)
     assert [slot for start, end in bitmap_to_ranges(bitmap) for slot in range(start, end + 1)] == sorted(slots)
+
+
+@pytest.mark.parametrize("ranges", [[], [(0, 0)], [(0, 16383)], [(16383, 16383)], [(7, 99)], [(7, 8), (10, 99)]])
+def test_ranges_survive_their_form_as_a_number(ranges: list[tuple[int, int]]) -> None:
+    assert bits_to_ranges(ranges_to_bits(ranges)) == ranges
 
 
 def test_the_edges() -> None:

@@ -30,6 +30,8 @@ def inconsistency(state: ClusterState) -> str | None:
         owned = sum(state.owners[first : last + 1].count(node) for first, last in bits_to_ranges(node.slot_bits))
         if not owned == node.slot_count == node.slot_bits.bit_count():
             return f"{node}: bitmap, count and owners differ"
+        if node.slot_bits != int.from_bytes(node.slots, "little"):
+            return f"{node}: its slots as a number are outdated"
         if node.is_master and node.is_replica:
             return f"{node} is both master and replica"
         if node.is_master and node.master is not None:
