@@ -6,6 +6,7 @@ Invariants  The fork of a snapshot and the beginning of the collection of writes
             The child's output is read only while the socket takes it. Writes wait in memory, up to the limit of the
             class replica in client-output-buffer-limit.
 Decisions   A snapshot does not wait for BGSAVE or for a rewrite of the append-only file, and they do not wait for it.
+            Slots without keys need no child. A fork costs the same for them, and is the slowest step of their move.
 Units       Monotonic milliseconds; bytes.
 """
 
@@ -202,12 +203,16 @@ class _Connection:
         return 0 < limit.hard_bytes <= size
 
     def begin_snapshot(self) -> None:
-        """Fork the child, unless the link has ended."""
+        """Fork the child, unless the link has ended or its slots have no keys."""
         server, link, settings = self._server, self.link, self._server.settings
         self.wants_snapshot = False
         if self._life.cancel_called:
             return
         self._ready.add(commands_for(server, link, self._libraries))
+        if not server.keyspace.size_of(link.slots).keys:
+            link.is_snapshot_sent = True
+            self._wake()  # The libraries leave with SNAPSHOT_EOF.
+            return
         order = SlotOrder(link.slots, self._lacked_types, settings.rdb_key_save_delay)
         try:
             self.snapshot = SlotSnapshot(server.keyspace, order)

@@ -173,6 +173,20 @@ def test_the_source_waits_for_the_working_replicas_of_valkey(last_reply: bytes |
     play(story)
 
 
+def test_slots_without_keys_need_no_child_and_their_later_writes_follow() -> None:
+    async def story(source: Source) -> None:
+        await source.establish()
+        source.links.send_snapshot(source.link)
+        source.links.flush()
+        assert source.link.is_snapshot_sent
+        assert source.links._connections[source.link].snapshot is None
+
+        source.client.ask("SET", "key", "value")
+        await source.until(lambda: [b"SET", b"key", b"value"] in source.received)
+
+    play(story)
+
+
 def test_the_fork_waits_for_the_end_of_a_script() -> None:
     async def story(source: Source) -> None:
         await source.establish()
