@@ -14,11 +14,13 @@ from cluster.acl.access import AccessControl
 from cluster.keyspace.keyspace import Keyspace
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.machine import MACHINE
+from cluster.node.clients.line import Line
 from cluster.node.clients.monitor import MonitorFeed
 from cluster.node.clients.pauses import ClientPauses
 from cluster.node.clients.reactor import Reactor
 from cluster.node.clients.sessions import Sessions
 from cluster.node.clients.timers import Timers
+from cluster.node.clients.turns import Turns
 from cluster.node.clients.user_changes import UserChanges
 from cluster.node.conditions import Conditions
 from cluster.node.durable.hooks import ShardHooks
@@ -134,7 +136,9 @@ class Server:
         """Changes to users that affect sessions, and the ACL file (ACL LOAD, ACL SAVE)."""
         self.tls: TlsContexts | None = None
         """The certificates and rules of TLS; None while no setting turns it on."""
-        self.timers = Timers(self.report_exception)
+        self.turns = Turns()
+        self.timers = Timers(self.report_exception, self.turns)
+        self.line = Line(self)
         self.sessions = Sessions(self)
         """The connected clients."""
         self.reactor = Reactor(self)

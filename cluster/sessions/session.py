@@ -116,8 +116,8 @@ class BlockedState:
         """The reason for the wait, one of these.
 
         ``wait``, ``list``, ``zset``, ``stream`` (CLIENT_UNBLOCK_KINDS); ``shutdown``; ``migrate`` (until the target has
-        loaded large values); ``postponed`` (until CLIENT PAUSE or a MIGRATE ends); ``resuming`` (unblocked, but its
-        queued requests still have to run before the loop sleeps); ``late reply`` (DEBUG FAULT); ``import`` (the
+        loaded large values); ``postponed`` (until CLIENT PAUSE or a MIGRATE ends); ``resuming`` (unblocked or put
+        off: its queued requests run before the loop sleeps); ``late reply`` (DEBUG FAULT); ``import`` (the
         connection is the link of a whole move); ``backup`` (until a child has written more of its snapshot);
         ``sharing`` (until other nodes have a change of users, functions or indexes); ``shards`` (until the other
         masters have answered a query).

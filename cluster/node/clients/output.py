@@ -2,6 +2,7 @@
 
 Invariants  A client with unsent output is registered for writing.
             Output written outside a pass (cron, bus) is sent soon, without waiting for a client's request.
+Turns       When the turn is used up, large replies wait for a later pass (turns.py). The replication stream never does.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from typing import TYPE_CHECKING, Final, cast
 from cluster import clock, system
 from cluster.machine import MACHINE
 from cluster.node.clients.connection import Client
+from cluster.node.clients.line import PUT_OFF
 from cluster.node.clients.poller import READ, WRITE
 
 if TYPE_CHECKING:
@@ -21,6 +23,8 @@ if TYPE_CHECKING:
 
 SEND_BYTES_MAX: Final = 1024 * 1024
 """The most that is sent to one client before other clients are served."""
+LARGE_BYTES: Final = 64 * 1024
+"""Sending more than this to one client is a piece of work of its own."""
 
 
 class Output:
@@ -86,18 +90,24 @@ class Output:
                     out.clear()
                     out.append(data)
                 data = out[0]
-                if len(data) > unlimited_bytes and self._refuse_output(client, len(data)):
+                size = len(data)
+                if size > unlimited_bytes and self._refuse_output(client, size):
+                    continue
+                if size > LARGE_BYTES and self._server.turns.is_used_up():
+                    writes -= 1
+                    out.clear()
+                    self._keep_unsent(client, data, 0)
                     continue
                 try:
                     sent = self._send_reply(client.fd, out)
                 except BlockingIOError:
                     sent = 0
                 except OSError:
-                    self._reactor.disconnect(client)
+                    self._lose_output(client)
                     continue
                 sent_total += sent
                 client.sent_bytes += sent
-                if sent < len(data):
+                if sent < size:
                     self._keep_unsent(client, data, sent)
                 elif client.close_after_reply and not client.held_bytes:
                     self._reactor.disconnect(client)
@@ -129,11 +139,20 @@ class Output:
         except BlockingIOError:
             sent = 0
         except OSError:
-            self._reactor.disconnect(client)
+            self._lose_output(client)
             return
         self._count_sent(client, sent)
         if sent < len(data):
             self._keep_unsent(client, data, sent)
+
+    def _lose_output(self, client: Client) -> None:
+        """Disconnect a client whose connection is broken. Its requests that were put off run before that."""
+        if client.blocked is not PUT_OFF or client.close_after_reply:
+            self._reactor.disconnect(client)
+        else:
+            client.out.clear()
+            client.unsent.clear()
+            client.unsent_bytes = 0
 
     def _keep_unsent(self, client: Client, data: bytes, sent: int) -> None:
         client.unsent.append(memoryview(data)[sent:])
@@ -148,9 +167,10 @@ class Output:
         was_idle = not client.unsent
         size = len(out[0]) if len(out) == 1 else sum(map(len, out))
         has_big_value = client.must_queue_output
+        must_wait = size > LARGE_BYTES and client.replica is None and self._server.turns.is_used_up()
         if client.uses_tls:
             has_big_value = size > SEND_BYTES_MAX
-            if was_idle and not has_big_value and client.replica is None:
+            if was_idle and not has_big_value and client.replica is None and not must_wait:
                 self._encrypt_output(client, size)
                 return
         client.unsent_bytes += size
@@ -161,7 +181,11 @@ class Output:
             client.unsent.append(b"".join(out))
         out.clear()
         if was_idle and not self._refuse_output(client, client.unsent_bytes):
-            self.send_unsent(client)
+            if must_wait:
+                client.wants_write = True
+                self._update_events(client)
+            else:
+                self.send_unsent(client)
         if client.unsent and not client.closed:
             self._check_output_limit(client)
 
@@ -182,7 +206,7 @@ class Output:
         except BlockingIOError:
             pass
         except OSError:
-            self._reactor.disconnect(client)
+            self._lose_output(client)
             return
         if sent < len(encrypted):
             # The data counts as unsent until the kernel has taken all of its encrypted bytes.
@@ -209,7 +233,7 @@ class Output:
         except BlockingIOError:
             pass
         except OSError:
-            self._reactor.disconnect(client)
+            self._lose_output(client)
             return
         sent_bytes = SEND_BYTES_MAX - allowed
         self._count_sent(client, sent_bytes)

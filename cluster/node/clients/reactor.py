@@ -11,6 +11,8 @@ Lingering   After a pass, the reactor first waits for the next requests by itsel
             nor with maxmemory-clients, for which it must know when nothing was ready.
 Resting     A replica reads a busy stream from its master once in LINGER_S, and before any client's request. Without
             that, it would wake up for every few commands, and need more time for that than to run them.
+Turns       Passes run in turns (turns.py). While requests are put off (line.py), the reactor alternates: it reads all
+            ready clients into the line, then serves the urgent ones, then the others for one turn.
 Invariants  Only this module and output.py touch the sockets of sessions.
             Clients that use TLS are in a table of their own, so that the others need no check for it.
 """
@@ -30,8 +32,10 @@ from cluster.housekeeping import attempt
 from cluster.machine import MACHINE
 from cluster.node.clients.accepting import Acceptor
 from cluster.node.clients.connection import READ_BYTES_MIN, Client
+from cluster.node.clients.line import PUT_OFF
 from cluster.node.clients.output import Output
 from cluster.node.clients.poller import READ, WRITE, new_poller
+from cluster.node.clients.turns import NEVER_NS
 from cluster.node.tls.socket import TlsSocket
 
 if TYPE_CHECKING:
@@ -65,6 +69,8 @@ class Reactor:
 
     def __init__(self, server: Server) -> None:
         self._server = server
+        self._turns: Final = server.turns
+        self._line: Final = server.line
         self._receive: Callable[[int, int], bytes] = MACHINE.network.receive
         self.poller = new_poller()
         """The poller for the clients, the listeners and the watched sockets."""
@@ -85,6 +91,9 @@ class Reactor:
         self._flush_requested = False
         self._token: trio.lowlevel.TrioToken | None = None
         self._may_linger = False
+        self._is_asleep = False
+        self._serving = trio.CancelScope()
+        """The scope that :meth:`wake` cancels. A scope for each sleep would slow down single requests."""
         self._turn_ns = TURN_NS
         """The time after which the current sequence of passes ends."""
         self.tasks_at_work = 0
@@ -147,34 +156,63 @@ class Reactor:
     async def run(self) -> None:
         """Serve until cancelled."""
         self._token = trio.lowlevel.current_trio_token()
+        while True:
+            self._serving = trio.CancelScope()
+            with self._serving:
+                await self._serve()
+
+    def wake(self) -> None:
+        """End the wait for sockets, because the line has clients."""
+        if self._is_asleep:
+            self._is_asleep = False
+            self._serving.cancel()
+
+    async def _serve(self) -> None:
+        turns, line = self._turns, self._line
+        if turns.owes_break:
+            await turns.wait()
         poll, clock_ns = self.poller.poll, clock.SOURCE.monotonic_ns
         poller_fd = self.poller.fileno()
         client_limit, statistics = self._server.client_limit, self._server.statistics
         turn_began_ns = self._begin_turn()
         events: list[tuple[int, int]] = []
+        is_line_next = False
         while True:
-            if not events:
-                lingers = self._may_linger and not self.tasks_at_work and not client_limit.limit_bytes
-                events = poll(LINGER_S if lingers else 0, EVENTS_MAX)
+            if not events and not is_line_next:
+                is_line_next = line.has_clients
+                lingers = self._may_linger and not (self.tasks_at_work or client_limit.limit_bytes or is_line_next)
+                # The clients in the line may be ready too, and must not hide the others.
+                events = poll(LINGER_S if lingers else 0, EVENTS_MAX + len(self) if is_line_next else EVENTS_MAX)
                 self._may_linger = False
                 if self._resting_fd >= 0:
                     events = self._end_rest(events, lingered=lingers)
-            if not events:
+            if not events and not is_line_next:
                 self._served_fd = -1  # epoll's ready list is empty, and in order of arrival from now on.
+                turns.end(turn_began_ns)  # A long turn has ended below.
+                self._is_asleep = True
                 await MACHINE.loop.wait_readable(poller_fd)
+                self._is_asleep = False
+                if turns.owes_break:
+                    await turns.wait()
                 turn_began_ns = self._begin_turn()
                 continue
             self._may_linger = True
             if self._relayed:
                 events = self._serve_relays(events)
             ended_ns = began_ns = clock_ns()
-            if events:
+            if events or is_line_next:
                 commands = statistics.commands
-                events = self._run_pass(events, began_ns)
+                if events:
+                    events = self._run_pass(events, began_ns)
+                else:
+                    is_line_next = self._serve_line() and line.has_clients
                 ended_ns = clock_ns()
                 statistics.time_pass(ended_ns - began_ns, statistics.commands - commands)
             if ended_ns - turn_began_ns > self._turn_ns:
+                turns.end(ended_ns)
                 await trio.lowlevel.checkpoint()
+                if turns.owes_break:
+                    await turns.wait()
                 turn_began_ns = self._begin_turn()
 
     def _serve_relays(self, events: list[tuple[int, int]]) -> list[tuple[int, int]]:
@@ -195,7 +233,19 @@ class Reactor:
     def _begin_turn(self) -> int:
         """Begin a sequence of passes, after the other trio tasks have run. Return the time."""
         self._turn_ns = SHORT_TURN_NS if self.tasks_at_work else TURN_NS
-        return clock.monotonic_ns()
+        now_ns = clock.monotonic_ns()
+        self._turns.begin(now_ns)
+        return now_ns
+
+    def _serve_line(self) -> bool:
+        """Run a pass for the clients in the line. Return True if it was one for the urgent ones."""
+        self._in_pass = True
+        self._server.passes.begin()
+        self._turns.is_over = False
+        were_urgent = self._line.serve()
+        self._in_pass = False
+        self.output.flush()
+        return were_urgent
 
     def _run_pass(self, events: list[tuple[int, int]], began_ns: int = 0) -> list[tuple[int, int]]:
         """Serve ready clients in order; return the events for which there was no time. ``began_ns``: now, if known."""
@@ -213,6 +263,8 @@ class Reactor:
                 if read_from_server is not None:
                     read_from_server()
                     began_ns = 0  # The clients get their full time.
+        if self._line.has_clients:
+            self._turns.is_over = True  # New requests join the line.
         received = 0
         receive, clock_ns = self._receive, clock.SOURCE.monotonic_ns
         ends_ns = (began_ns or clock_ns()) + PASS_NS
@@ -232,11 +284,13 @@ class Reactor:
                 if (not size or size > SHORT_READ_BYTES) and clock_ns() > ends_ns:
                     break
                 continue
-            if mask != READ:
+            if mask != READ or client.blocked is PUT_OFF:
                 if mask & WRITE:
                     self.output.send_unsent(client)
-                if client.closed or not mask & ~WRITE:
+                if client.closed or not mask & ~WRITE or client.blocked is PUT_OFF:
                     not_read += 1
+                    if mask & WRITE and self._turns.is_used_up():
+                        break
                     continue
             try:
                 data = receive(fd, READ_BYTES_MIN if client.read_bytes == READ_BYTES_MIN else client.read_bytes)
@@ -277,7 +331,11 @@ class Reactor:
 
     def pump(self, busy: Session) -> None:
         """Serve the other ready clients while a command of ``busy`` still runs. The input of ``busy`` waits."""
-        was_in_pass = self._in_pass
+        turns = self._turns
+        was_in_pass, was_over, ends_ns = self._in_pass, turns.is_over, turns.ends_ns
+        turns.is_over, turns.ends_ns = False, NEVER_NS  # A request that is put off could not end the command.
+        while self._line.has_clients:
+            self._serve_line()
         events = []
         for fd, mask in self._serve_relays(self.poller.poll(0, EVENTS_MAX)):
             if (self._clients.get(fd) or self._tls_clients.get(fd)) is not busy:
@@ -288,7 +346,7 @@ class Reactor:
             self._run_pass(events)
         elif self.output.scheduled:
             self.output.flush()
-        self._in_pass = was_in_pass
+        self._in_pass, turns.is_over, turns.ends_ns = was_in_pass, was_over, ends_ns
 
     def _serve_other(self, fd: int, mask: int) -> int:
         """Serve a descriptor that is no client without TLS; return the size of the input that a client sent."""
@@ -325,7 +383,7 @@ class Reactor:
         """Do for a client that uses TLS what :meth:`_run_pass` does for the others; return the size of its input."""
         if mask & WRITE:
             self.output.send_unsent(client)
-        if client.closed or not mask & ~WRITE:
+        if client.closed or not mask & ~WRITE or client.blocked is PUT_OFF:
             return 0
         encryption = client.encryption
         assert encryption is not None
@@ -367,6 +425,8 @@ class Reactor:
         received = 0
         client.large_value_bytes = max(client.large_value_bytes, client.parser.missing_bulk_bytes)
         while not client.closed and client.parser.missing_bulk_bytes and received < READ_BYTES_MAX:
+            if client.blocked is PUT_OFF:
+                break
             try:
                 data = client.sock.recv(min(client.parser.missing_bulk_bytes, READ_BYTES_MAX))
             except BlockingIOError:
@@ -418,7 +478,7 @@ class Reactor:
     def _run_requested_flush(self) -> None:
         # Reset only here: a pass that flushes does not cancel the call that trio has queued.
         self._flush_requested = False
-        self.output.flush()
+        self._turns.run_at_once(self.output.flush)
 
     # Connecting and disconnecting ---------------------------------------------------------------------------
 

@@ -12,6 +12,7 @@ from cluster import clock
 from cluster.node.clients.accepting import address_of
 from cluster.node.clients.client_list import describe, flags_of
 from cluster.node.clients.connection import Client
+from cluster.node.clients.line import PUT_OFF
 from cluster.resp.encode import error
 from cluster.resp.parser import ParserLimits
 from cluster.sessions.session import CLIENT_UNBLOCK_KINDS, BlockedState, ReplyMode, Session
@@ -115,7 +116,9 @@ class Sessions:
             blocked.timer = self._server.timers.call_at(blocked.deadline_ms, lambda: self._time_out(session, blocked))
 
     def cancel_wait(self, session: Session) -> None:
-        """End the wait of a client that leaves, without a reply."""
+        """End the wait of a client that leaves, without a reply. A client in the line keeps its place."""
+        if session.blocked is PUT_OFF:
+            return
         blocked, session.blocked = session.blocked, None
         if blocked is not None:
             blocked.cancel()
@@ -185,11 +188,7 @@ class Sessions:
                     blocked.cancel()
                     self.unblock(client, error(redirection))
                     continue
-            if (
-                blocked is not None
-                and blocked.kind not in ("postponed", "shutdown", "import")
-                and blocked is not _RESUMING
-            ):
+            if blocked is not None and blocked.kind not in ("postponed", "shutdown", "import", "resuming"):
                 blocked.cancel()
                 client.blocked = None
                 if blocked.uncounted is not None:

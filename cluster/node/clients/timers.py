@@ -15,6 +15,7 @@ import attrs
 import trio
 
 from cluster import clock
+from cluster.node.clients.turns import Turns
 
 _CANCELLED_MAX = 64
 """The number of cancelled timers that may always stay in the heap. More may stay while they are at most half of it."""
@@ -50,8 +51,9 @@ class Timers:
     If a callback raises an exception, ``report`` is called while it is being handled, and the other timers go on.
     """
 
-    def __init__(self, report: Callable[[], None]) -> None:
+    def __init__(self, report: Callable[[], None], turns: Turns | None = None) -> None:
         self._report = report
+        self._turns = turns or Turns()
         self._heap: list[tuple[int, int, Timer]] = []
         self._ticket = itertools.count()
         self._cancelled = 0
@@ -87,11 +89,16 @@ class Timers:
             elif wait_ms > 0:
                 with trio.move_on_after(wait_ms / 1000):
                     await self._changed.wait()
-            self.run_due(clock.monotonic_ms())
+            if self._turns.owes_break:
+                await self._turns.wait()
+            now_ns = clock.monotonic_ns()
+            self._turns.begin(now_ns)
+            self.run_due(now_ns // 1_000_000)
+            self._turns.end(clock.monotonic_ns())
             await trio.lowlevel.checkpoint()
 
     def run_due(self, now_ms: int) -> None:
-        """Run the callbacks that are due."""
+        """Run the callbacks that are due, until the turn is used up."""
         while self._heap and self._heap[0][0] <= now_ms:
             _at_ms, _ticket, timer = heapq.heappop(self._heap)
             callback = timer.take()
@@ -102,3 +109,5 @@ class Timers:
                 callback()
             except Exception:
                 self._report()
+            if self._turns.is_used_up():
+                return

@@ -3,6 +3,7 @@
 Invariants  One request runs to completion before the next; its effects are handed to replication as one unit.
 Batches     Consecutive writes that are propagated as they are wait in a batch. The batch is handed over before any
             other effect, before a command that uses more than its keys, and when the client's requests end.
+Turns       When the turn is over, a client's further requests are put off (clients/turns.py, line.py).
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from cluster.housekeeping import attempt
 from cluster.native.kernel import share_names
 from cluster.node.clients.expulsion import drop_large_request, drop_replying_replica, end_after_protocol_error
 from cluster.node.execution.checks import CommandChecks, Redirected
+from cluster.node.execution.handlers import CLOCK_AGE_NS
 from cluster.node.execution.lookahead import FEW, look_ahead
 from cluster.node.execution.slot_maps import SlotMaps
 from cluster.resp.encode import QUEUED, error
@@ -29,6 +31,7 @@ if TYPE_CHECKING:
 
 _BEHIND_LOGIN_BYTES_MAX: Final = 1 << 20
 """The input that a stranger can pile up while its login waits."""
+_ALL: Final = 1 << 60
 
 
 def _next_unless_blocked(client: Client) -> list[bytes] | None:
@@ -44,6 +47,7 @@ class Dispatcher:
         self._conditions: Final = server.conditions
         self._handlers: Final = server.handlers
         self._keyspace: Final = server.keyspace
+        self._turns: Final = server.turns
         share_names(list(server.commands.by_spelling))
         self._replication_state = server.replication.state
         self.slots = SlotMaps(server)
@@ -78,11 +82,14 @@ class Dispatcher:
         elif client.authenticated:
             requests = parser.feed(data)
             if requests:
-                self.run_requests(client, requests, data if parser.is_exact else None)
+                taken = self.run_requests(client, requests, data if parser.is_exact else None, 0)
+                if taken >= 0:
+                    self._put_off(client, requests[taken:])
         else:  # The first request may log the client in, which changes the parser's limits for the next one.
             request = parser.next(data)
             while request is not None and not client.closed:
-                self.run_requests(client, [request])
+                if self.run_requests(client, [request], None, 0) >= 0:
+                    self._put_off(client, [request])
                 if client.close_after_reply:
                     return
                 request = _next_unless_blocked(client)
@@ -109,12 +116,17 @@ class Dispatcher:
             return size > _BEHIND_LOGIN_BYTES_MAX
         return size > self._server.settings.client_query_buffer_limit
 
-    def run_requests(self, client: Client, requests: list[list[bytes]], encoded: bytes | None = None) -> None:
+    def run_requests(
+        self, client: Client, requests: list[list[bytes]], encoded: bytes | None = None, at_least: int = _ALL
+    ) -> int:
         """Run parsed requests in order. The rest waits when the client gets blocked, and is dropped when it closes.
 
         ``encoded`` is the client's input if it contains exactly these requests, in their usual spelling.
+        After ``at_least`` requests, the end of the turn stops the run. Return the index of the first request that is
+        then left to the caller, or -1 if none is.
         """
         self.slots.refresh()
+        left = -1
         count = len(requests)
         seen = 0 if count >= FEW else count
         try:
@@ -124,6 +136,9 @@ class Dispatcher:
                     break
                 if client.close_after_reply or client.closed:
                     break
+                if self._turns.is_over and index >= at_least:
+                    left = index
+                    break
                 if index == seen:
                     seen = look_ahead(requests, index, client.db.table)
                 self._process(client, requests[index])
@@ -131,12 +146,29 @@ class Dispatcher:
             self._handlers.end_series()
             if self._batch_writer is not None:
                 self._end_batch(encoded if len(self._batch) == count else None)
+        return left
 
-    def resume(self, client: Client) -> None:
-        """Run the requests that a client sent while it was blocked."""
+    def _put_off(self, client: Client, requests: list[list[bytes]]) -> None:
+        client.queued.extend(requests)
+        self._server.line.add(client)
+
+    def resume(self, client: Client, *, together: bool = False) -> None:
+        """Run the requests that a client sent while it was blocked, or that were put off.
+
+        ``together`` runs them as one pipeline. That is faster, unless one after the other blocks the client.
+        """
         self._keyspace.now_ms = clock.unix_ms()
+        if together:
+            requests = list(client.queued)
+            client.queued.clear()
+            taken = self.run_requests(client, requests, None, 1)
+            if taken >= 0:
+                self._put_off(client, requests[taken:])
         while client.queued and client.blocked is None and not client.closed and not client.close_after_reply:
-            self.run_requests(client, [client.queued.popleft()])
+            if self._turns.is_over:
+                self._server.line.add(client)
+            else:
+                self.run_requests(client, [client.queued.popleft()])
         if client.blocked is None and not client.closed and not client.close_after_reply:
             self.receive(client, b"")
         if client.out:
@@ -149,7 +181,8 @@ class Dispatcher:
         server = self._server
         if client.replica is not None and server.durable is not None and server.durable.takes_ack(client, argv):
             return
-        self._handlers.renew_time(client)
+        if self._handlers.spent_ns > CLOCK_AGE_NS:
+            self._handlers.renew_time(client)
         client.request = argv
         if client.shows_data and not client.out and client.reply_mode == ReplyMode.ON:
             client.shows_data = False

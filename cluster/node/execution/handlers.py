@@ -4,6 +4,8 @@ Role        Commands of clients, transactions, scripts, the master and the AOF r
 Timing      Reading the clock takes a tenth of a quick command's time. Therefore consecutive calls of the same quick
             command form a series, which is timed as a whole. Each call counts with the average.
             In a pipeline of other short requests, the end of one call is also the beginning of the next.
+Turns       Each reading of the clock also shows whether the turn is over (clients/turns.py). A quick command can be
+            slow, such as LPOP with a large count. So a series looks after its second call, and then after every 32.
 Invariants  An exception other than CommandError is a bug in this program: the log shows its traceback, and the
             caller gets INTERNAL_ERROR.
 """
@@ -33,7 +35,7 @@ _ABANDONED: Final = ABANDONED
 """Each write looks at both, which is faster than asking RECLAIMER."""
 _SERIES_WORDS_MAX: Final = 16
 """A request with more words is timed by itself, because it may be slow."""
-_CLOCK_AGE_NS: Final = 1_000_000
+CLOCK_AGE_NS: Final = 1_000_000
 """The time that commands may take before the next request gets a new time for expiry."""
 
 
@@ -44,6 +46,7 @@ class Handlers:
         self._server: Final = server
         self._conditions: Final = server.conditions
         self._keyspace: Final = server.keyspace
+        self._turns: Final = server.turns
         self._clock_ns = clock.SOURCE.monotonic_ns
         self._now_ns = 0
         """The last reading of the clock. A series began at that time."""
@@ -93,6 +96,8 @@ class Handlers:
             self._series_request = argv
             self._series_calls += 1
             session.commands_run += 1
+            if self._series_calls & 31 == 2 and self._clock_ns() > self._turns.ends_ns:
+                self._turns.is_over = True
             return reply
         if row.is_write and (_WAITING or _ABANDONED):
             RECLAIMER.keep_pace(self._keyspace.table_bytes())
@@ -106,7 +111,7 @@ class Handlers:
 
     def renew_time(self, session: Session) -> None:
         """Set the time of the keyspace if commands have taken long. It stands still in transactions and scripts."""
-        if self.spent_ns > _CLOCK_AGE_NS and not session.in_exec:  # A script's session has in_exec too.
+        if self.spent_ns > CLOCK_AGE_NS and not session.in_exec:  # A script's session has in_exec too.
             self.spent_ns = 0
             self._keyspace.now_ms = clock.unix_ms()
 
@@ -120,6 +125,8 @@ class Handlers:
         """Read the clock. This ends a series."""
         began_ns = self._now_ns
         self._now_ns = self._clock_ns()
+        if self._now_ns > self._turns.ends_ns:
+            self._turns.is_over = True
         row = self._series_row
         if row is None and not self._series_calls:
             return

@@ -486,13 +486,23 @@ class ReplicaLink:
         server.conditions.refresh()
 
     async def _apply(self) -> None:
-        """Run the received commands, a slice at a time."""
+        """Run the received commands, a slice in each turn."""
         self._is_applying = True
         try:
-            while not self._closed and self._apply_slice():
+            while await self._apply_in_turn():
                 await trio.lowlevel.checkpoint()
         finally:
             self._is_applying = False
+
+    async def _apply_in_turn(self) -> bool:
+        turns = self._server.turns
+        if turns.owes_break:
+            await turns.wait()
+        turns.begin(clock.monotonic_ns())
+        try:
+            return not self._closed and self._apply_slice()
+        finally:
+            turns.end(clock.monotonic_ns())
 
     def _apply_slice(self) -> bool:
         """Run received commands for a slice; return whether there may be more. Malformed bytes end the link."""

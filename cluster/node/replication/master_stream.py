@@ -93,7 +93,7 @@ class MasterStream:
                 if self._session.closed:
                     return False  # The command ended the link, or made this node a master.
                 count += 1
-                if count % _LOOK_AT_CLOCK_EVERY == 0 and clock.monotonic_ns() > deadline_ns:
+                if server.turns.is_over or (count % _LOOK_AT_CLOCK_EVERY == 0 and clock.monotonic_ns() > deadline_ns):
                     break
         except StreamError:
             raise
@@ -116,13 +116,13 @@ class MasterStream:
             batch = self._next_writes()
             if not batch:
                 break
-            parser.take_up_to(parser.next_ahead + len(batch))
-            self._server.dispatcher.run_requests(session, batch)
+            left = self._server.dispatcher.run_requests(session, batch, None, 1)
+            parser.take_up_to(parser.next_ahead + (len(batch) if left < 0 else left))
             for argv, reply in zip(batch, session.out, strict=False):  # Each write has one reply.
                 if reply[:1] == b"-":
                     self._report(argv, reply)
             session.out.clear()
-            if session.closed or clock.monotonic_ns() > deadline_ns:
+            if session.closed or self._server.turns.is_over or clock.monotonic_ns() > deadline_ns:
                 return True
         return False
 

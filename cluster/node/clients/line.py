@@ -1,0 +1,71 @@
+"""The line of clients whose requests are put off, because a turn was over (turns.py).
+
+Order       Clients get their turns in the order in which they were put off. While the line has clients, new requests
+            join its end, and so does the rest of a pipeline that has used up a turn. So no client starves.
+Urgent      Replicas go first, and so do the few short requests by which a Sentinel or a probe tests the node.
+Invariants  The reactor does not read from a client in the line. So its input stays bounded, and its requests run even
+            if it has closed the connection.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING, Final
+
+from cluster.sessions.session import BlockedState
+
+if TYPE_CHECKING:
+    from cluster.node.clients.connection import Client
+    from cluster.node.server import Server
+
+PUT_OFF: Final = BlockedState("resuming", None, lambda: None)
+"""The state of a client in the line. Its requests are in ``queued``. It does not count as a blocked client."""
+_URGENT_COMMANDS: Final = frozenset(
+    [
+        *(b"auth", b"hello", b"client", b"ping", b"info", b"role", b"publish", b"subscribe", b"sentinel"),
+        *(b"multi", b"slaveof", b"replicaof", b"config", b"exec"),  # A Sentinel changes a role with these.
+        *(b"replconf", b"psync", b"sync"),
+    ]
+)
+_URGENT_REQUESTS_MAX: Final = 16
+
+
+def _is_urgent(client: Client) -> bool:
+    if client.replica is not None:
+        return True
+    if client.transaction is not None or len(client.queued) > _URGENT_REQUESTS_MAX:
+        return False
+    return all(argv[0].lower() in _URGENT_COMMANDS for argv in client.queued)
+
+
+class Line:
+    """The clients of one server that wait for a turn."""
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self._urgent: deque[Client] = deque()
+        self._others: deque[Client] = deque()
+        self.has_clients = False
+
+    def add(self, client: Client) -> None:
+        """Put off the requests in a client's ``queued``."""
+        client.blocked = PUT_OFF
+        (self._urgent if _is_urgent(client) else self._others).append(client)
+        self.has_clients = True
+        self._server.reactor.wake()
+
+    def serve(self) -> bool:
+        """Run requests until the turn is over. Return True if they were the urgent ones.
+
+        Urgent requests get a pass of their own, so that their replies wait for no slow command.
+        """
+        server = self._server
+        are_urgent = bool(self._urgent)
+        clients = self._urgent if are_urgent else self._others
+        while clients and not server.turns.is_over:
+            client = clients.popleft()
+            if client.blocked is PUT_OFF and not client.closed:
+                client.blocked = None
+                server.dispatcher.resume(client, together=True)
+        self.has_clients = bool(self._urgent or self._others)
+        return are_urgent

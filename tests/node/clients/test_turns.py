@@ -1,0 +1,292 @@
+"""Tests of the rule of turns: only one single command keeps a node from its bus, its replicas and its Sentinels.
+
+The reactor and the timers run under trio. Only slow commands move the clock.
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Callable, Iterator
+from itertools import pairwise
+from typing import Any
+
+import pytest
+import trio
+
+from cluster import clock
+from cluster.node.clients.turns import WORK_NS
+from cluster.node.replication.master_link import ReplicaLink
+from cluster.node.replication.master_stream import MasterStream
+from cluster.replication.replica import Announcement, Replica, ReplicaState
+from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.still_time import StillTime
+from tests.support.wire import encode
+
+SLOW_MS = 400
+NEW_LINK_ROUNDS = 8
+"""The rounds of trio that the stand-in for the bus needs for one answer."""
+
+
+class Scene:
+    """A server whose KEYS, DEL and LPOP are slow, and a stand-in for its bus."""
+
+    def __init__(self, bench: ServerHarness, still_time: StillTime, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.bench, self.server, self._time = bench, bench.server, still_time
+        self.done: list[bytes] = []
+        """The names of the slow pieces of work, in the order in which they ran."""
+        self.after_work: Callable[[], object] = lambda: None
+        self._answers_ms = [clock.monotonic_ms()]
+        for name in (b"keys", b"del", b"lpop"):
+            monkeypatch.setattr(self.server.commands.find(name), "handler", lambda _client, argv: self.work(argv[1]))
+
+    def work(self, name: bytes) -> bytes:
+        self._time.pass_ms(SLOW_MS)
+        self.done.append(name)
+        self.after_work()
+        return b"+%b\r\n" % name
+
+    def client(self, *requests: tuple[str, ...]) -> BenchClient:
+        """Connect a client that has sent these requests."""
+        client = self.bench.connect()
+        client.say(b"".join(encode(*request) for request in requests))
+        return client
+
+    def run(self, pieces: int, *tasks: Any) -> None:
+        """Run the server until so many slow pieces are done, and the replies have left."""
+
+        async def main() -> None:
+            async with trio.open_nursery() as nursery:
+                for task in (self.server.reactor.run, self.server.timers.run, *tasks):
+                    nursery.start_soon(task)
+                for _ in range(1000):
+                    await self._answer()
+                    if len(self.done) >= pieces:
+                        break
+                for _ in range(6):
+                    await self._answer()
+                nursery.cancel_scope.cancel()
+
+        trio.run(main)
+        assert len(self.done) == pieces
+
+    async def _answer(self) -> None:
+        began_ms = clock.monotonic_ms()
+        for _ in range(NEW_LINK_ROUNDS):
+            await trio.lowlevel.checkpoint()
+        if clock.monotonic_ms() == began_ms:
+            self._answers_ms.append(began_ms)
+
+    @property
+    def longest_silence_ms(self) -> int:
+        return max(later - earlier for earlier, later in pairwise(self._answers_ms))
+
+
+@pytest.fixture
+def scene(still_time: StillTime, monkeypatch: pytest.MonkeyPatch) -> Iterator[Scene]:
+    with ServerHarness() as bench:
+        yield Scene(bench, still_time, monkeypatch)
+        assert bench.server.statistics.internal_errors == 0
+
+
+def slow(name: str, count: int, command: str = "KEYS") -> list[tuple[str, ...]]:
+    return [(command, f"{name}{number}") for number in range(count)]
+
+
+def replies(name: str, count: int) -> bytes:
+    return "".join(f"+{name}{number}\r\n" for number in range(count)).encode()
+
+
+def test_the_bus_is_served_between_the_requests_of_many_clients(scene: Scene) -> None:
+    clients = [scene.client(request) for request in slow("a", 30)]
+    scene.run(30)
+    assert scene.longest_silence_ms == SLOW_MS
+    assert b"".join(client.read() for client in clients) == replies("a", 30)
+
+
+@pytest.mark.parametrize(("command", "in_a_row"), [("KEYS", 1), ("LPOP", 2)])
+def test_the_bus_is_served_within_a_pipeline(scene: Scene, command: str, in_a_row: int) -> None:
+    """LPOP counts as quick, so its calls are timed together."""
+    client = scene.client(*slow("a", 12, command))
+    scene.run(12)
+    assert scene.longest_silence_ms == in_a_row * SLOW_MS
+    assert client.read() == replies("a", 12)
+
+
+def test_pipelines_take_turns(scene: Scene) -> None:
+    """The rest of the first one joins the line before the second one is read."""
+    scene.client(*slow("a", 3))
+    scene.client(*slow("b", 3))
+    scene.run(6)
+    assert scene.done == [b"a0", b"a1", b"b0", b"a2", b"b1", b"b2"]
+
+
+def test_a_transaction_is_one_piece(scene: Scene) -> None:
+    scene.client(("MULTI",), *slow("a", 3), ("EXEC",))
+    scene.client(*slow("b", 1))
+    scene.run(4)
+    assert scene.done == [b"a0", b"a1", b"a2", b"b0"]
+
+
+def test_timers_and_clients_take_turns(scene: Scene) -> None:
+    for _ in range(10):
+        scene.server.timers.call_at(clock.monotonic_ms(), lambda: scene.work(b"timer"))  # type: ignore[arg-type]
+    scene.client(*slow("a", 10))
+    scene.run(20)
+    assert scene.longest_silence_ms == SLOW_MS
+    assert 4 <= scene.done[:10].count(b"timer") <= 6
+
+
+def test_the_bus_is_served_between_unblocked_clients(scene: Scene) -> None:
+    """The reactor sleeps when the wait ends, and no socket wakes it."""
+    clients = [scene.client(("BLPOP", "list", "0"), *slow(name, 3)) for name in "abc"]
+    scene.bench.run()
+
+    async def unblock() -> None:
+        for _ in range(5):
+            await trio.lowlevel.checkpoint()
+        for client in clients:
+            scene.server.sessions.unblock(client.session, b"")
+
+    scene.run(9, unblock)
+    assert scene.longest_silence_ms == SLOW_MS
+    assert [client.read() for client in clients] == [replies(name, 3) for name in "abc"]
+
+
+def test_a_request_that_blocks_keeps_the_rest_of_its_pipeline_waiting(scene: Scene) -> None:
+    client = scene.client(*slow("a", 2), ("BLPOP", "list", "0"), ("ECHO", "last"))
+    scene.run(2)
+    assert client.read() == replies("a", 2)
+    scene.bench.connect().ask("RPUSH", "list", "x")
+    assert client.read() == encode("list", "x") + b"$4\r\nlast\r\n"
+
+
+@pytest.mark.parametrize(("requests", "pieces_ahead"), [(["PING"], 0), (["DBSIZE"], 7), (["PING"] * 17, 7)])
+def test_a_sentinel_goes_ahead_of_the_line(scene: Scene, requests: list[str], pieces_ahead: int) -> None:
+    for request in slow("a", 10):
+        scene.client(request)
+    sentinel = scene.bench.connect()
+    unanswered: list[bytes] = []
+
+    def ask_and_listen() -> None:
+        if len(scene.done) == 3:
+            sentinel.say(b"".join(map(encode, requests)))
+        elif len(scene.done) > 3 and not sentinel.session.sent_bytes:
+            unanswered.append(scene.done[-1])
+
+    scene.after_work = ask_and_listen
+    scene.run(10)
+    assert len(unanswered) == pieces_ahead
+    assert sentinel.read().count(b"\r\n") == len(requests)
+
+
+def test_the_acknowledgements_of_a_replica_go_ahead_of_the_line(scene: Scene) -> None:
+    for request in slow("a", 6):
+        scene.client(request)
+    link = scene.bench.connect()
+    replica = link.session.replica = Replica(link.session, Announcement(), ReplicaState.ONLINE, since_ms=0, ack_ms=0)
+    seen: list[int] = []
+
+    def acknowledge() -> None:
+        seen.append(link.session.commands_run)
+        link.say(encode("REPLCONF", "ACK", 0) * 20)
+
+    scene.after_work = acknowledge
+    scene.run(6)
+    assert link.session.replica is replica and seen == [0, 20, 40, 60, 80, 100]
+
+
+def test_the_requests_of_a_client_that_has_left_still_run(scene: Scene) -> None:
+    scene.client(*slow("a", 5)).close()
+    scene.run(5)
+    assert not scene.server.sessions.by_id
+
+
+def test_a_client_in_the_line_is_not_read_and_does_not_count_as_blocked(scene: Scene) -> None:
+    scene.client(*slow("a", 1))
+    scene.client(*slow("b", 1))
+    waiting = scene.client(("ECHO", "1"))
+    seen: list[tuple[int, bool]] = []
+
+    def send_more() -> None:
+        seen.append((waiting.session.received_bytes, waiting.session.is_blocked()))
+        if len(seen) == 1:
+            scene.server.timers.call_at(0, lambda: waiting.say(encode("ECHO", "2")))  # type: ignore[arg-type]
+
+    scene.after_work = send_more
+    scene.run(2)
+    assert seen[1] == (len(encode("ECHO", "1")), False)
+    assert waiting.read() == b"$1\r\n1\r\n$1\r\n2\r\n"
+
+
+def test_a_command_that_serves_other_clients_serves_the_line(scene: Scene) -> None:
+    """A busy script does that. The line may hold the request that ends it."""
+    scene.client(*slow("a", 1))
+    busy, waiting = scene.client(*slow("b", 1)), scene.client(("DBSIZE",))
+    heard: list[bytes] = []
+
+    def pump() -> None:
+        if scene.done[-1] == b"b0":
+            scene.server.reactor.pump(busy.session)
+            heard.append(waiting.read())
+
+    scene.after_work = pump
+    scene.run(2)
+    assert heard == [b":0\r\n"]
+
+
+def test_every_turn_lets_the_node_notice_a_stall(scene: Scene) -> None:
+    """The beginning of a pass calls ``keep_alive``, so no request of a pipeline runs on the knowledge of the first."""
+    ages_ms: list[int] = []
+    scene.after_work = lambda: ages_ms.append(clock.monotonic_ms() - scene.server.passes.now_ms)
+    scene.client(*slow("a", 4))
+    scene.run(4)
+    assert ages_ms == [SLOW_MS] * 4
+
+
+def test_quick_requests_of_many_clients_share_one_pass(scene: Scene) -> None:
+    """So they share one fsync, and one mark of a durable shard."""
+    clients = [scene.client(*[("INCR", "n")] * 10) for _ in range(50)]
+    scene.run(0)
+    assert scene.server.statistics.passes == 1 and clients[-1].read().endswith(b":500\r\n")
+
+
+@pytest.mark.parametrize("parts", [1, 100])
+def test_large_replies_wait_when_the_turn_is_used_up(scene: Scene, still_time: StillTime, parts: int) -> None:
+    value = bytes(100_000 // parts)
+    scene.server.keyspace.databases[0].put(b"big", value)
+    large, small = scene.bench.connect(), scene.bench.connect()
+    turns, reactor = scene.server.turns, scene.server.reactor
+    turns.begin(clock.monotonic_ns())
+    for client in (large, small):
+        client.session.write_scheduled = True
+        reactor.output.scheduled.append(client.session)
+    scene.server.dispatcher.receive(large.session, encode("GET", "big") * parts)
+    scene.server.dispatcher.receive(small.session, encode("PING"))
+    still_time.pass_ms(WORK_NS // 1_000_000 + 1)
+    reactor.output.flush()
+    assert (large.read(), small.read()) == (b"", b"+PONG\r\n")
+    turns.end(clock.monotonic_ns())
+    scene.bench.run()
+    assert large.read() == b"$%d\r\n%b\r\n" % (len(value), value) * parts
+
+
+@pytest.mark.parametrize("command", ["DEL", "KEYS"])
+def test_a_replica_serves_its_bus_between_the_commands_of_its_master(
+    scene: Scene, monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    """Writes such as DEL run in batches, and other commands one by one."""
+    applied: list[bytes] = []
+    monkeypatch.setattr(MasterStream, "_applied", lambda _stream, pieces: applied.extend(pieces))
+    data = b"".join(encode(*request) for request in slow("m", 20, command))
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        session = scene.server.sessions.add(ours)
+        session.is_master_link = session.write_scheduled = True
+        link = ReplicaLink(scene.server, "127.0.0.1", 1)
+        link._stream = MasterStream(scene.server, session)
+        link._stream._parser.feed(data)
+        ahead: list[int] = []
+        scene.after_work = lambda: ahead.append(len(scene.done) - b"".join(applied).count(b"*"))
+        scene.run(20, link._apply)
+    assert scene.longest_silence_ms == SLOW_MS
+    assert b"".join(applied) == data and ahead == [1] * 20
