@@ -54,13 +54,17 @@ class Line:
         self.has_clients = True
         self._server.reactor.wake()
 
+    def has_urgent(self) -> bool:
+        """Return whether the next pass for the line is one for urgent clients."""
+        return bool(self._urgent)
+
     def serve(self) -> bool:
         """Run requests until the turn is over. Return True if they were the urgent ones.
 
         Urgent requests get a pass of their own, so that their replies wait for no slow command.
         """
         server = self._server
-        are_urgent = bool(self._urgent)
+        are_urgent = self.has_urgent()
         clients = self._urgent if are_urgent else self._others
         while clients and not server.turns.is_over:
             client = clients.popleft()

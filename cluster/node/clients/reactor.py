@@ -204,6 +204,8 @@ class Reactor:
                 commands = statistics.commands
                 if events:
                     events = self._run_pass(events, began_ns)
+                    if line.has_clients and line.has_urgent():
+                        self._serve_urgent()
                 else:
                     is_line_next = self._serve_line() and line.has_clients
                 ended_ns = clock_ns()
@@ -236,6 +238,13 @@ class Reactor:
         now_ns = clock.monotonic_ns()
         self._turns.begin(now_ns)
         return now_ns
+
+    def _serve_urgent(self) -> None:
+        """Give the urgent clients a turn at once. After the break, another task may be next with a slow command."""
+        now_ns = clock.monotonic_ns()
+        self._turns.end(now_ns)
+        self._turns.begin(now_ns)
+        self._serve_line()
 
     def _serve_line(self) -> bool:
         """Run a pass for the clients in the line. Return True if it was one for the urgent ones."""

@@ -38,7 +38,7 @@ class Turns:
         self._order = trio.StrictFIFOLock()
 
     def begin(self, now_ns: int) -> None:
-        """Begin a turn. If ``owes_break`` is set, a task calls :meth:`wait` before."""
+        """Begin a turn. While a break is owed, it is over at once: a task calls :meth:`wait` before."""
         self.ends_ns = now_ns + WORK_NS
         self.is_over = self.owes_break
 

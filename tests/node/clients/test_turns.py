@@ -179,6 +179,22 @@ def test_a_sentinel_goes_ahead_of_the_line(scene: Scene, requests: list[str], pi
     assert sentinel.read().count(b"\r\n") == len(requests)
 
 
+def test_a_sentinel_that_was_read_waits_for_no_further_slow_piece(scene: Scene) -> None:
+    """A timer waits for its turn when the pass reads the PING."""
+    scene.client(*slow("a", 1))
+    sentinel = scene.client(("PING",))
+    heard: list[bytes] = []
+
+    def listen() -> None:
+        heard.append(sentinel.read())
+        if len(heard) == 1:
+            scene.server.timers.call_at(0, lambda: scene.work(b"timer"))  # type: ignore[arg-type]
+
+    scene.after_work = listen
+    scene.run(2)
+    assert heard == [b"", b"+PONG\r\n"]
+
+
 def test_the_acknowledgements_of_a_replica_go_ahead_of_the_line(scene: Scene) -> None:
     for request in slow("a", 6):
         scene.client(request)
