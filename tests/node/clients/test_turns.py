@@ -14,6 +14,7 @@ import pytest
 import trio
 
 from cluster import clock
+from cluster.node.clients.reactor import READ_BYTES
 from cluster.node.clients.turns import WORK_NS
 from cluster.node.replication.master_link import ReplicaLink
 from cluster.node.replication.master_stream import MasterStream
@@ -200,6 +201,7 @@ def test_the_acknowledgements_of_a_replica_go_ahead_of_the_line(scene: Scene) ->
         scene.client(request)
     link = scene.bench.connect()
     replica = link.session.replica = Replica(link.session, Announcement(), ReplicaState.ONLINE, since_ms=0, ack_ms=0)
+    link.session.read_bytes = READ_BYTES
     seen: list[int] = []
 
     def acknowledge() -> None:
