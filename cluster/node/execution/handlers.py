@@ -73,7 +73,8 @@ class Handlers:
             if not (shares_time and self.has_just_read):
                 self._read_clock()
             self.has_just_read = False
-            self.renew_time(session)  # The duration of a series is known only now.
+            if self.spent_ns > CLOCK_AGE_NS:  # The duration of a series is known only now.
+                self.renew_time(session)
             if in_series:
                 self._series_row, self._series_session = row, session
         began_ns = self._now_ns
