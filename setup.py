@@ -131,6 +131,7 @@ FLAGS = [
     "-ffp-contract=off",  # A fused multiplication and addition would round geo results differently.
     "-fno-plt",  # A call of Python's functions saves a jump.
     "-Wno-all",  # Python's own flags have -Wall. In files of this length, gcc checks almost as long as it optimises.
+    "-Wno-format-security",  # Red Hat's flags ask for this warning, which gcc refuses without -Wall.
 ]
 """The compiler's last flags for mypyc's C."""
 SKIPPED_PASSES = [

@@ -165,6 +165,32 @@ def test_pip_optimises_cheaply_with_the_options_that_the_compiler_knows(tmp_path
     assert {"-ffp-contract=off", "-fno-tree-fre"} <= set(flags["__native_hashslot_requests.c"])
 
 
+def test_the_compiler_accepts_our_flags_after_those_of_red_hat(tmp_path: Path) -> None:
+    """The machine's compiler builds a project with our setup.py, and one short module for each library."""
+    project = tmp_path / "with space"
+    modules = ("clock", "commands/a", "keyspace/a", "resp/a", "replication/feed")
+    files = {
+        "pyproject.toml": '[project]\nname = "small"\nversion = "1"\n[tool.setuptools]\npackages = ["cluster"]\n',
+        "setup.py": (REPOSITORY / "setup.py").read_text(),
+        "cluster/__init__.py": "",
+        "cluster/native/module.c": "int one(void) { return 1; }\n",
+        **{f"cluster/{name}.py": "def twice(number: int) -> int:\n    return 2 * number\n" for name in modules},
+    }
+    for name, text in files.items():
+        (project / name).parent.mkdir(parents=True, exist_ok=True)
+        (project / name).write_text(text)
+
+    done = run(
+        *(sys.executable, "-m", "pip", "install", "--no-deps", "--target", str(tmp_path / "site"), str(project)),
+        CFLAGS="-O2 -Wall -Werror=format-security",
+        HASHSLOT_COMPILE="1",
+    )
+
+    assert done.returncode == 0, done.stdout + done.stderr
+    program = "from cluster.clock import twice; print(twice(2), type(twice).__name__)"
+    assert run(sys.executable, "-S", "-c", program, cwd=tmp_path / "site").stdout == "4 builtin_function_or_method\n"
+
+
 def test_a_wheel_gets_no_library_that_counts_branches(tmp_path: Path) -> None:
     trainer = tmp_path / "trainer.py"
     trainer.write_text("import os, trio; print('training', file=open(os.environ['CALLS'], 'a'))")
@@ -204,6 +230,12 @@ def test_the_six_node_example_says_why_it_uses_the_python_build(environment: dic
     done = run(str(REPOSITORY / ".ci" / "can-compile"), sys.executable, **environment)
     assert done.returncode == 1
     assert f"Using the Python build, which serves fewer requests per second: {reason}" in done.stderr
+
+
+def test_make_finds_a_compiler_whose_command_has_several_words() -> None:
+    """`env` stands in for ccache."""
+    done = run(str(REPOSITORY / ".ci" / "can-compile"), sys.executable, CC="env cc", HASHSLOT_COMPILE="1")
+    assert (done.returncode, done.stderr) == (0, "")
 
 
 SLOW_PIP = """#!/bin/sh
