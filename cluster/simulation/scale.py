@@ -3,7 +3,8 @@
     python -m cluster.simulation.scale 10 100 --killed 1 49
 
 Role        Starts clusters whose nodes are connected already, counts the bytes on the bus while nothing happens, then
-            kills masters at the same moment. Half of the nodes are masters, each with one replica.
+            kills masters at the same moment, or silences their machines.
+            Half of the nodes are masters, each with one replica.
 Columns     ``detect``  from the failure until the first node marks a killed master as FAIL; ``elect`` until all killed
             masters are replaced; ``agree`` until all nodes know that and serve. ``cpu`` is the processor time for a
             virtual second without events. Below 1000, the simulation is faster than real time.
@@ -64,11 +65,11 @@ def start(nodes: int, seed: int, node_timeout_ms: int) -> LargeWorld:
     return world
 
 
-def measure(nodes: int, killed: int, seed: int, node_timeout_ms: int, quiet_ms: int) -> Measurement:
+def measure(nodes: int, killed: int, seed: int, node_timeout_ms: int, quiet_ms: int, *, is_silent: bool) -> Measurement:
     """Start a cluster, measure it for ``quiet_ms`` without events, kill masters, and measure their replacement."""
     world = start(nodes, seed, node_timeout_ms)
     bytes_per_second, processor_ms = measure_quiet(world, quiet_ms)
-    times_ms = measure_failover(world, killed) if killed else (0, 0, 0)
+    times_ms = measure_failover(world, killed, is_silent=is_silent) if killed else (0, 0, 0)
     return Measurement(nodes, killed, bytes_per_second, *times_ms, processor_ms)
 
 
@@ -88,7 +89,7 @@ def measure_quiet(world: LargeWorld, quiet_ms: int) -> tuple[int, int]:
     return sum(len(encode(message)) for message in sent) * 1000 // quiet_ms // len(world.nodes), processor_ms
 
 
-def measure_failover(world: LargeWorld, killed: int) -> tuple[int, int, int]:
+def measure_failover(world: LargeWorld, killed: int, *, is_silent: bool = False) -> tuple[int, int, int]:
     """Kill masters. Return the times in ms until the first is FAIL, until all are replaced, until all nodes know it."""
     masters = len(world.nodes) // 2
     victims = world.nodes[:killed]
@@ -97,7 +98,7 @@ def measure_failover(world: LargeWorld, killed: int) -> tuple[int, int, int]:
     others = world.nodes[killed:]
     failed_ms = world.now_ms
     for victim in victims:
-        victim.kill()
+        (victim.fall_silent if is_silent else victim.kill)()
     limit_ms = 10 * world.settings.cluster_node_timeout + 60_000
     world.run_until(lambda: any(node.state.nodes[ids[0]].is_fail for node in others), limit_ms)
     detect_ms = world.now_ms - failed_ms
@@ -126,6 +127,7 @@ def main(arguments: list[str]) -> int:
     parser.add_argument(
         "--killed", type=int, nargs="+", default=[1], help="the number of masters to kill at once; 0: none"
     )
+    parser.add_argument("--silent", action="store_true", help="end their machines, which then refuse no connection")
     parser.add_argument("--node-timeout", type=int, default=15_000, help="cluster-node-timeout (default: 15000)")
     parser.add_argument("--seconds", type=int, default=10, help="the virtual time before the failure (default: 10)")
     parser.add_argument("--seed", type=int, default=1)
@@ -134,7 +136,8 @@ def main(arguments: list[str]) -> int:
     for nodes in options.nodes:
         for killed in options.killed:
             if killed <= (nodes // 2 - 1) // 2:  # Otherwise no majority is left to elect successors.
-                result = measure(nodes, killed, options.seed, options.node_timeout, options.seconds * 1000)
+                quiet_ms = options.seconds * 1000
+                result = measure(nodes, killed, options.seed, options.node_timeout, quiet_ms, is_silent=options.silent)
                 print(result, flush=True)
                 gc.unfreeze()
     return 0

@@ -10,7 +10,7 @@ import pytest
 from cluster.gossip import health
 from cluster.gossip.messages import Gossip, Message, MessageType
 from cluster.gossip.nodes import ClusterHealth
-from cluster.gossip.outgoing import PONG_TABLE_NODES_MIN, REPORT_TARGETS
+from cluster.gossip.outgoing import LARGE_REPORT_TARGETS, PONG_TABLE_NODES_MIN
 from cluster.gossip.wire import decode, encode
 from cluster.simulation import scale
 from cluster.simulation.judge.records import inconsistency
@@ -95,7 +95,47 @@ def test_the_loss_of_a_third_of_the_masters_causes_few_messages_with_gossip() ->
     *_, agree_ms = scale.measure_failover(world, lost)
 
     assert agree_ms < 1500
-    assert with_entries < (NODES // 2 - lost) * 3 * REPORT_TARGETS, "A master reports all crashes in two rounds"
+    assert with_entries < (NODES // 2 - lost) * 3 * LARGE_REPORT_TARGETS, "A master reports all crashes in two rounds"
+
+
+@pytest.mark.parametrize("direction", ["both", "outbound", "inbound"])
+@pytest.mark.parametrize("nodes", [NODES - 20, NODES + 2])
+def test_a_master_that_reaches_all_nodes_but_a_majority_of_masters_stops_in_time(nodes: int, direction: str) -> None:
+    masters = nodes // 2
+    world = LargeWorld(1, masters, TIMEOUT_MS)
+    world.run(world.rng.randrange(2000, 3000))
+    master, lost = world.nodes[0], [*world.nodes[masters // 2 : masters], world.nodes[masters]]
+
+    if direction != "inbound":
+        world.cut([master], lost, one_way=True)
+    if direction != "outbound":
+        world.cut(lost, [master], one_way=True)
+
+    world.run(TIMEOUT_MS)
+    assert master.state.health is ClusterHealth.OK
+    world.run(TIMEOUT_MS // 2)
+    assert master.state.health is ClusterHealth.FAIL
+
+
+def test_a_slow_network_stops_no_master_and_adds_few_messages() -> None:
+    def messages(delay_ms_max: int) -> int:
+        world = LargeWorld(1, NODES // 2, TIMEOUT_MS, delay_ms_max)
+        world.run(2 * TIMEOUT_MS)
+        assert not any(node.state.health_clock.among_minority_ms for node in world.nodes)
+        return sum(sum(node.state.messages_sent) for node in world.nodes)
+
+    assert messages(TIMEOUT_MS // 4) < 2 * messages(3)
+
+
+@pytest.mark.parametrize(("delay_ms_max", "limit_ms"), [(3, 500), (300, 6000)])
+def test_ten_silent_machines_are_replaced_with_one_election_each(delay_ms_max: int, limit_ms: int) -> None:
+    world = LargeWorld(1, 22, TIMEOUT_MS, delay_ms_max)
+    world.run(2000)
+
+    *_, agree_ms = scale.measure_failover(world, 10, is_silent=True)
+
+    assert TIMEOUT_MS < agree_ms <= TIMEOUT_MS * 3 // 2 + limit_ms
+    assert {node.state.current_epoch for node in world.nodes[10:]} == {22 + 10}
 
 
 def given_announcers(world: LargeWorld) -> Counter[str]:

@@ -1,8 +1,8 @@
 """The rule about the end of a master's service, in an ordinary shard. It limits the side lines of replies.py.
 
-Warned      A master is *warned* while it does not hear a majority of masters, or reaches a node that knows its
-            successor. It accepts writes for one and a half node timeouts at most: its next ping leaves within half of
-            one, and is then unanswered for a whole one.
+Warned      A master is *warned* while packets do not pass in both directions between it and a majority of masters,
+            or while it reaches a node that knows its successor. It accepts writes for one and a half node timeouts at
+            most, whichever other nodes it reaches (gossip/own_answers.py).
 Start       A master that has not heard a majority since its start accepts no write.
 Early       The others can replace a running master before the node timeout, if it refuses their connections or its
             machine is silent. Such a master stops when they replace it.
@@ -39,8 +39,8 @@ class Service(Rule):
     def poll(self) -> None:
         for node in self.world.nodes:
             is_judged = node.is_ready and node.in_cluster and node.state.myself.slot_count and not node.is_durable
-            is_cut_off = is_judged and not self.world.judge.reach.hears_majority(node)
-            if not is_cut_off:
+            is_cut_off = is_judged and not self.world.judge.reach.talks_to_majority(node)
+            if not is_cut_off or self.world.judge.reach.hears_majority(node):
                 self._unheard.discard(node)
             if is_cut_off or (is_judged and self._can_hear_of_successor(node)):
                 self._warned_ms.setdefault(node, self.world.now_ms)

@@ -1,14 +1,15 @@
 """A thin node: the real cluster engine with ticks and links. Messages travel as objects.
 
-Limits      The only fault is the end of a process. Every change is on disk at once. A replica is up to date while its
-            master runs. The real node (machines/) has all the rest, and is too slow for hundreds of nodes.
+Limits      The only faults are the end of a process, and cuts that never heal. Every change is on disk at once. A
+            replica is up to date while it hears its running master. The real node (machines/) has all the rest, and
+            is too slow for hundreds of nodes.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from cluster.failover.engine import ClusterEngine
 from cluster.gossip.bus import REST_TICK_MS, TICK_MS
@@ -22,9 +23,6 @@ from cluster.simulation.system.host import UNIX_OFFSET_MS
 
 if TYPE_CHECKING:
     from cluster.simulation.large.world import LargeWorld
-
-DELAY_MS_MAX: Final = 3
-"""Each connection has its own delay up to this, so its messages arrive in order."""
 
 
 class ThinNode:
@@ -48,6 +46,11 @@ class ThinNode:
         for link in list(self._peers):
             self._close(link)
 
+    def fall_silent(self) -> None:
+        """End the machine. No connection is closed, and none is refused."""
+        self._world.cut([self], self._world.nodes)
+        self.kill()
+
     def start(self) -> None:
         """Start a process with the nodes.conf of the last one."""
         self._run(parse(format_nodes_conf(self.state), self._scheduler.now_ms).state)
@@ -70,11 +73,11 @@ class ThinNode:
                     for link in links:
                         writes.setdefault(link, []).append(message)
                 case OpenLink(link, host, _):
-                    self._scheduler.after(DELAY_MS_MAX, partial(self._connect, self.engine, link, host))
+                    self._scheduler.after(self._world.delay_ms_max, partial(self._connect, self.engine, link, host))
                 case CloseLink(link):
                     self._close(link)
         for link, messages in writes.items():  # As on the bus, a link's messages leave and arrive together.
-            if link in self._peers:
+            if link in self._peers and self._reaches(self._peers[link][0]):
                 peer, end, delay_ms = self._peers[link]
                 self._scheduler.after(delay_ms, partial(peer._receive, end, list(map(self._world.carry, messages))))
 
@@ -100,14 +103,19 @@ class ThinNode:
     def join(self, link: Link, peer: ThinNode) -> Link:
         """Connect ``link`` at once, and return its other end. Only the peer's engine is told."""
         end = peer.engine.link_accepted(self.ip, peer.ip, self._scheduler.now_ms)
-        delay_ms = self._world.rng.randint(0, DELAY_MS_MAX)
+        delay_ms = self._world.rng.randint(0, self._world.delay_ms_max)
         self._peers[link], peer._peers[end] = (peer, end, delay_ms), (self, link, delay_ms)
         return end
+
+    def _reaches(self, peer: ThinNode) -> bool:
+        return (self, peer) not in self._world.cut_ms
 
     def _connect(self, engine: ClusterEngine, link: Link, host: str) -> None:
         if engine is not self.engine or self.ended_ms or not link.is_open:
             return
         peer, now_ms = self._world.by_ip[host], self._scheduler.now_ms
+        if not (self._reaches(peer) and peer._reaches(self)):
+            return
         self._tick_soon()
         if peer.ended_ms:
             self.finish(engine.link_failed(link, "Connection refused", now_ms, is_refused=True))
@@ -118,7 +126,8 @@ class ThinNode:
     def _close(self, link: Link) -> None:
         if link in self._peers:
             peer, end, delay_ms = self._peers.pop(link)
-            self._scheduler.after(delay_ms, partial(peer._notice_end, end))
+            if self._reaches(peer):
+                self._scheduler.after(delay_ms, partial(peer._notice_end, end))
 
     def _receive(self, link: Link, messages: list[Message]) -> None:
         if link in self._peers:
@@ -135,7 +144,10 @@ class ThinNode:
 
     def master_link_lost_ms(self) -> int:
         master = self.state.myself.master
-        return 0 if master is None else self._world.by_ip[master.ip].ended_ms
+        if master is None:
+            return 0
+        peer = self._world.by_ip[master.ip]
+        return peer.ended_ms or self._world.cut_ms.get((peer, self), 0)
 
     def master_link_age_ms(self, now_ms: int) -> int:
         return now_ms - (self.master_link_lost_ms() or now_ms)

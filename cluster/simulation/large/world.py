@@ -7,7 +7,7 @@ follows. So this module builds the states of the nodes and their connections dir
 from __future__ import annotations
 
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from cluster.gossip.links import adopt_inbound
@@ -26,17 +26,22 @@ from cluster.slots.hashing import SLOT_COUNT
 FIRST_LINK_ID: Final = 1_000_000
 """Links that the engines make themselves have smaller numbers."""
 PONG_AGE_MS_MAX: Final = 1000
+DELAY_MS_MAX: Final = 3
 
 
 class LargeWorld:
     """The simulation of a cluster of thin nodes. The first half are masters, each with one replica."""
 
-    def __init__(self, seed: int, masters: int, node_timeout_ms: int) -> None:
+    def __init__(self, seed: int, masters: int, node_timeout_ms: int, delay_ms_max: int = DELAY_MS_MAX) -> None:
         self.rng = random.Random(seed)
         self.scheduler = Scheduler()
         self.settings = Settings(cluster_enabled=True, port=PORT, cluster_node_timeout=node_timeout_ms)
         self.carry: Callable[[Message], Message] = lambda message: message
         """Called with each message that leaves a node. It returns the message that arrives."""
+        self.delay_ms_max = delay_ms_max
+        """Each connection has its own delay up to this, so its messages arrive in order."""
+        self.cut_ms: dict[tuple[ThinNode, ThinNode], int] = {}
+        """The senders and receivers between which nothing arrives, with the time of the cut."""
         ids = [new_node_id(self.rng) for _ in range(2 * masters)]
         self.nodes = [ThinNode(self, self._state_of(index, ids)) for index in range(len(ids))]
         self.by_ip = {node.ip: node for node in self.nodes}
@@ -56,6 +61,14 @@ class LargeWorld:
     @property
     def now_ms(self) -> int:
         return self.scheduler.now_ms
+
+    def cut(self, senders: Iterable[ThinNode], receivers: Sequence[ThinNode], *, one_way: bool = False) -> None:
+        """Drop all that ``senders`` send to ``receivers``, and unless ``one_way`` also the opposite direction."""
+        for sender in senders:
+            for receiver in receivers:
+                self.cut_ms[sender, receiver] = self.now_ms
+                if not one_way:
+                    self.cut_ms[receiver, sender] = self.now_ms
 
     def run(self, duration_ms: int) -> None:
         """Advance the time."""

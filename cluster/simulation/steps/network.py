@@ -13,10 +13,12 @@ from cluster.simulation.world import World
 _PORTS: Final = {"bus": BUS_PORT, "data": PORT}
 
 
-def cut(world: World, nodes: list[Node]) -> None:
-    """Cut the first machine off from the others of the step."""
+def cut(world: World, nodes: list[Node], direction: str = "both") -> None:
+    """Cut the first machine off from the others of the step: ``outbound``, ``inbound``, or in ``both`` directions."""
     for other in nodes[1:]:
-        world.network.cut |= {(nodes[0].ip, other.ip), (other.ip, nodes[0].ip)}
+        if other is not nodes[0]:
+            pairs = {"outbound": (nodes[0].ip, other.ip), "inbound": (other.ip, nodes[0].ip)}
+            world.network.cut.update(pairs.values() if direction == "both" else [pairs[direction]])
 
 
 def reject(world: World, nodes: list[Node], *options: str) -> None:

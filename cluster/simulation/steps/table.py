@@ -88,6 +88,7 @@ _WORDS: Final[dict[tuple[str, str], Collection[str]]] = {
     ("flush", "options"): ["SYNC", "ASYNC", "sync", "async"],
     ("crash-later", "how"): ["power", "process"],
     ("reject", "options"): ["inbound", "drop", "both"],
+    ("cut", "direction"): ["both", "outbound", "inbound"],
     ("delay", "kind"): MessageType.__members__,
     ("hold-back", "links"): ["moves", "stream"],
     ("fail-call", "call"): OUTCOMES,

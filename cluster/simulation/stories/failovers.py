@@ -20,6 +20,12 @@ _SWITCH_FAILURE: Final = """
     mend; cut node0 node3; delay UPDATE 400; wait 350
     expect node0 not-serving; expect node0 not-master 2000
 """
+_PARTIAL_CUT: Final = """
+    # A master reaches only the replicas of other shards. Their news of the majority does not keep it serving.
+    set cluster-node-timeout 6000; set cluster-allow-replica-migration no; cluster 2 4 4; clients log; wait 1000..4000
+    cut node0 masters replicas0 both|outbound|inbound; wait 8500; hurry 1500 100; wait 1500
+    expect node0 not-serving
+"""
 _RESTART_WITHOUT_NETWORK: Final = f"""
     # After its start, a master serves only when a majority has answered.
     set cluster-node-timeout 4000; {ONE_REPLICA}
@@ -92,6 +98,7 @@ SCENARIOS: Final = {
         "a rack loses its power: a master and a replica", only="three-shards lone-third rack-loss no-chore"
     ),
     "switch-failure": Scenario("a rack is cut off, while its clients go on writing", (_SWITCH_FAILURE,)),
+    "partial-cut": Scenario("a master reaches other replicas, but no majority of masters", (_PARTIAL_CUT,)),
     "restart-without-network": Scenario(
         "a master was replaced, and starts again without a network", (_RESTART_WITHOUT_NETWORK,)
     ),

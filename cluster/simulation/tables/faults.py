@@ -86,6 +86,13 @@ FAULTS: Final = {
     "uneven-links": Fault("skew-links 50|200", "mend", needs="cluster", weight=0.5),
     "ended-proxy": Fault("end-proxy {x}", "mend", needs="cluster", weight=0.4),
     # Elections of ordinary shards
+    "partial-cut": Fault(
+        "cut {x} masters replicas-of-{x} both|outbound|inbound; hurry 2400 200; wait 2400",
+        "mend",
+        "any-ordinary-master",
+        needs="votes",
+        weight=0.7,
+    ),
     "rack-loss": Fault(
         "name {x} any-replica ={x}; cut-power {x}", "start {x}", "any-master", needs=f"votes {_STRONG}", weight=0.5
     ),

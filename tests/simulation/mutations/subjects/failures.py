@@ -29,6 +29,14 @@ MUTATIONS = [
         "switch-failure",
     ),
     Mutation(
+        "serves-on-the-word-of-others",
+        "cluster/gossip/own_answers.py",
+        "        if not self._ring:",
+        "        if True:",
+        "gossip about the majority keeps a master serving that is cut off from it",
+        "partial-cut",
+    ),
+    Mutation(
         "rejoins-at-once",
         "cluster/gossip/health.py",
         "        if is_master and not _may_rejoin(ctx, voters):",
