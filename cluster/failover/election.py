@@ -19,7 +19,8 @@ Delay       Redis waits for 500 to 999 ms, for three reasons. Here a replica wai
 Spec        Redis Cluster specification, "Replica election and promotion"; Redis 7.0.15, clusterHandleSlaveFailover(),
             clusterGetSlaveRank(), clusterLogCantFailover(), clusterFailoverReplaceYourMaster().
 Units       All delays in milliseconds. DELAY = 0 for the first replica of a shard, 500 + random 0…499 + rank * 1000 for
-            the others; + 500 for each failed master whose turn is before. It counts from the latest rival request.
+            the others; + 500 for each failed master whose turn is before. It counts from the latest rival request
+            or promotion.
 """
 
 from __future__ import annotations
@@ -339,7 +340,8 @@ def _is_first_replica(ctx: Context, master: Node) -> bool:
 def _turn_ms(ctx: Context, master: Node, earliest_ms: int = 0) -> int:
     """Return the time of this shard's turn: after the masters with smaller ids that failed with it and can be replaced.
 
-    The turns count from the latest request of another shard, so that slow elections do not overlap more and more.
+    The turns count from the latest request or promotion of another shard, so that slow elections do not overlap. In a
+    large cluster, an election that has begun gets further time.
     """
     election = ctx.state.election
     follows_rival = election.rival_ms >= election.scheduled_ms and election.rival_id < master.node_id
@@ -349,7 +351,10 @@ def _turn_ms(ctx: Context, master: Node, earliest_ms: int = 0) -> int:
         for node in ctx.state.nodes.values()
         if first_id <= node.node_id < master.node_id and node.slot_count and _failed_together(ctx, master, node)
     )
-    return max(earliest_ms, election.rival_ms) + TURN_DELAY_MS * turns
+    rival = ctx.state.find(election.rival_id)
+    is_open = rival is not None and rival.slot_count > 0
+    rival_ms = election.rival_ms + (refusals.extra_time_ms(ctx) if is_open else 0)
+    return max(earliest_ms, rival_ms, election.progress_ms if turns else 0) + TURN_DELAY_MS * turns
 
 
 def _failed_together(ctx: Context, master: Node, other: Node) -> bool:
@@ -377,11 +382,23 @@ def _request_votes(ctx: Context) -> None:
     # If the master is up, masters vote only with this flag, which says that an operator wants the failover.
     mflags = MessageFlags.FORCEACK if state.manual.end_ms else NO_MESSAGE_FLAGS
     header = outgoing.build_header(ctx, MessageType.FAILOVER_AUTH_REQUEST, mflags)
-    outgoing.broadcast(ctx, header, EMPTY)
+    outgoing.send(ctx, [node.link for node in _concerned_nodes(ctx)], header, EMPTY)
     refusals.note_request(ctx, header)
     election.is_requested = True
     election.voters = set()
     ctx.todo(SAVE_UPDATE_FSYNC)
+
+
+def _concerned_nodes(ctx: Context) -> list[Node]:
+    """Return the nodes that get a request for votes. Each of them saves the new epoch.
+
+    In a large cluster, these are only the masters, and the replicas that may soon request votes themselves.
+    """
+    nodes = [node for node in ctx.state.nodes.values() if not node.is_myself and not node.in_handshake]
+    if not outgoing.has_pong_table(ctx.state):
+        return nodes
+    mine = ctx.state.myself.master
+    return [node for node in nodes if node.master in {None, mine} or (node.master and not node.master.is_settled)]
 
 
 def _win(ctx: Context) -> None:

@@ -8,6 +8,7 @@ Redis       A candidate of Redis repeats no request early. So it gets the UPDATE
             that waits for votes sends a ping that leaves out one slot. No node takes over the claims of a replica.
 Invariants  Each repeated request waits twice as long for its votes. So candidates on a slow network do not go on
             outdating each other's requests. The doubling begins anew when a rival wins, because that is progress.
+            A replica whose epoch a rival has won does not wait at all, as in Valkey.
             Rivals that do not win postpone this replica's turn for two node timeouts at most.
 """
 
@@ -24,6 +25,13 @@ from cluster.slots.ranges import BITMAP_BYTES
 
 PATIENCE_MS: Final = 500
 """The time for the votes on a first request, without the election's random delay."""
+SLOW_ELECTION_MS: Final = 1500
+"""The further time that an election gets in a large cluster, where all nodes are busy after a failure."""
+
+
+def extra_time_ms(ctx: Context) -> int:
+    """Return the further time that an election gets before a request competes with it."""
+    return SLOW_ELECTION_MS if outgoing.has_pong_table(ctx.state) else 0
 
 
 def inform_candidate(ctx: Context, candidate: Node, request: Header) -> None:
@@ -45,7 +53,7 @@ def note_request(ctx: Context, request: Header) -> None:
     election = ctx.state.election
     election.repeats = election.repeats + 1 if election.is_requested else 0
     election.claims = (request.config_epoch, request.slots)
-    election.has_asked_for_update = False
+    election.has_asked_for_update = election.is_beaten = False
 
 
 def note_rival(ctx: Context, sender: Node, header: Header) -> None:
@@ -55,6 +63,7 @@ def note_rival(ctx: Context, sender: Node, header: Header) -> None:
         election.repeats = 0
     if master is not None and header.master_id is None:  # A promotion. Its epoch need not be the latest.
         election.progress_ms = ctx.now_ms
+        election.is_beaten |= header.config_epoch == election.epoch
     is_request = header.type is MessageType.FAILOVER_AUTH_REQUEST and header.current_epoch == state.current_epoch
     if is_request and master is not None and master is not state.myself.master:  # A sibling's voters refuse again.
         election.rival_epoch = state.current_epoch
@@ -63,10 +72,11 @@ def note_rival(ctx: Context, sender: Node, header: Header) -> None:
 
 
 def is_overdue(ctx: Context) -> bool:
-    """Return whether the votes on this replica's request should have arrived. Each vote restarts the wait."""
+    """Return whether the votes on this replica's request are late or cannot come. Each vote restarts the wait."""
     election = ctx.state.election
     waited_ms = ctx.age_ms(max(election.start_ms, election.vote_ms))
-    return waited_ms >= (PATIENCE_MS << election.repeats) + election.random_delay_ms
+    patience_ms = (PATIENCE_MS << election.repeats) + election.random_delay_ms
+    return election.is_beaten or waited_ms >= patience_ms + extra_time_ms(ctx)
 
 
 def is_outdated(ctx: Context) -> bool:

@@ -139,7 +139,7 @@ class GossipEngine:
             if sender.is_master:
                 slot_config.save_news_of(ctx, sender, SAVE_FSYNC)
             elif header.master_id is None:  # A replica names the epoch of its master, which nodes.conf has already.
-                ctx.todo(SAVE_FSYNC)  # A failover.
+                slot_config.save_news_of(ctx, sender, SAVE_FSYNC)  # A failover.
         sender.members = header.members
         sender.health = header.state
         sender.has_no_data = MessageFlags.NO_DATA in header.mflags
@@ -375,7 +375,7 @@ class GossipEngine:
         """
         ctx, state = self.ctx, self.ctx.state
         if (
-            state.health is ClusterHealth.FAIL
+            (state.health is ClusterHealth.FAIL and not self._lacks_only_slots_of_others())
             or state.todo
             or (state.has_unsaved_news and not outgoing.has_pong_table(state))
             or state.manual.end_ms
@@ -390,6 +390,11 @@ class GossipEngine:
         if master is not None and master.is_suspected:
             return ctx.now_ms
         return min(self._heartbeats.next_tick_ms(), self._own_answers.next_tick_ms)
+
+    def _lacks_only_slots_of_others(self) -> bool:
+        """Return whether this node of a large cluster only waits for failovers, which messages will tell it."""
+        state = self.ctx.state
+        return outgoing.has_pong_table(state) and not state.health_clock.may_be_suspected
 
     def start_replication(self) -> None:
         """Start replication on a replica where it is off: it has just started, or has just got to know its master."""

@@ -144,10 +144,31 @@ class Heartbeats:
         """Return the time of the next attempt to connect to a node without a link."""
         if not node.connecting_ms or not node.ping_sent_ms:
             return node.connecting_ms
+        if node.refused_since_ms and outgoing.has_pong_table(self.ctx.state) and self._has_only_crashed(node):
+            return node.connecting_ms + self._pause_after_crash_ms(node)
         if node.connecting_ms < node.refused_since_ms + self.ctx.settings.cluster_crash_timeout:
             return node.connecting_ms  # Each tick tries, until it is clear whether the node has crashed.
         longest_ms = MEMBER_RETRY_MS_MAX if node.node_id in self.ctx.state.durable_members else RETRY_MS_MAX
         return node.connecting_ms + min((node.connecting_ms - node.ping_sent_ms) // RETRY_SHARE, longest_ms)
+
+    def _has_only_crashed(self, node: Node) -> bool:
+        """Return whether a node that refuses connections has hung up, and this node's service does not depend on it."""
+        state, clock = self.ctx.state, self.ctx.state.health_clock
+        may_be_cut_off = clock.stop_ms != FOREVER_MS or clock.may_be_suspected
+        return node.has_hung_up and not may_be_cut_off and node.shard_master is not state.myself.shard_master
+
+    def _pause_after_crash_ms(self, node: Node) -> int:
+        """Return the time between two attempts to connect to a crashed node of a large cluster.
+
+        All nodes call it, and an attempt costs more than a message. A master needs only the refusal at the end of the
+        crash timeout. A node that returns calls all others.
+        """
+        ctx = self.ctx
+        timeout_ms = ctx.settings.cluster_crash_timeout
+        if not (timeout_ms and ctx.state.myself.slot_count and node.slot_count) or node.is_suspected:
+            return max(ctx.node_timeout_ms, RETRY_MS_MAX)
+        left_ms = node.refused_since_ms + timeout_ms - node.connecting_ms
+        return min(left_ms if left_ms > 0 else timeout_ms, RETRY_MS_MAX)
 
     def _has_young_view(self) -> bool:
         """Return whether a node was added a moment ago. Nodes in nodes.conf do not count, because all know them."""

@@ -47,6 +47,8 @@ FAIL_NEWS_FACTOR: Final = 2
 REPORT_TARGETS: Final = 8
 """The number of masters to which a new suspicion is reported at once. All masters choose the same ones, so each of them
 can count a majority. If all reported to all, the failure of one master among 500 would cost 250,000 messages."""
+LARGE_REPORT_TARGETS: Final = 3
+"""The same number in a large cluster, where each of these masters sends its FAIL to many nodes."""
 
 FORGOTTEN_MAX: Final = 1000
 """The most removed nodes that one message names."""
@@ -269,8 +271,9 @@ def report_suspicions(ctx: Context, group: int) -> bool:
         and (not node.ping_sent_ms or ctx.now_ms - node.ping_sent_ms < ctx.node_timeout_ms // 2)
     ]
     voters.sort(key=lambda node: node.node_id)
-    end = (group + 1) * REPORT_TARGETS
-    for node in voters[group * REPORT_TARGETS : end]:
+    size = LARGE_REPORT_TARGETS if has_pong_table(ctx.state) else REPORT_TARGETS
+    end = (group + 1) * size
+    for node in voters[end - size : end]:
         assert node.link is not None
         send_ping(ctx, node.link, MessageType.PONG)
     return len(voters) > end

@@ -360,7 +360,8 @@ def learn_role(ctx: Context, node: Node, header: Header) -> None:
     node.durable_claims = header.slots if int.__and__(header.condition, _IS_DURABLE) else b""
     if header.master_id is None:
         if state.turn_into_master(node):
-            ctx.todo(SAVE_UPDATE)
+            ctx.todo(Todo.UPDATE_STATE)
+            save_news_of(ctx, node, SAVE_UPDATE)
         return
     master = state.find(header.master_id)
     if not node.is_replica:

@@ -87,6 +87,8 @@ class ElectionState:
     repeats: int = 0
     """The number of requests that replaced an outdated one."""
     has_asked_for_update: bool = False
+    is_beaten: bool = False
+    """True if a replica of another shard has won ``epoch``."""
     rival_epoch: int = 0
     rival_ms: int = 0
     rival_id: str = ""

@@ -7,10 +7,11 @@ from itertools import pairwise
 
 import pytest
 
-from cluster.failover.refusals import PATIENCE_MS
+from cluster.failover.refusals import PATIENCE_MS, SLOW_ELECTION_MS
 from cluster.gossip.effects import Effect
 from cluster.gossip.messages import EMPTY, Message, MessageType, Update
-from cluster.gossip.nodes import NodeFlags
+from cluster.gossip.nodes import Node, NodeFlags
+from cluster.gossip.outgoing import PONG_TABLE_NODES_MIN
 from cluster.slots.ranges import slots_to_bitmap
 from tests.failover.test_election import Replica
 from tests.failover.test_voting import Voter
@@ -163,6 +164,56 @@ def test_a_repeated_request_waits_for_the_election_of_an_earlier_shard() -> None
 
     assert messages_within(bench, 400, MessageType.FAILOVER_AUTH_REQUEST) == []
     assert messages_within(bench, 100, MessageType.FAILOVER_AUTH_REQUEST)
+
+
+def promote(bench: Replica, replica: Node, epoch: int) -> None:
+    changes = {"master_id": None, "flags": NodeFlags.MASTER, "config_epoch": epoch, "current_epoch": epoch}
+    bench.hear(replica, MessageType.PONG, **changes)
+
+
+def given_earlier_shard(bench: Replica, letter: str, slot: int) -> Node:
+    """Return the replica of a master that has just failed, and whose turn is before that of this shard."""
+    earlier = bench.peer(letter, slots=[slot], epoch=3)
+    earlier.flags |= NodeFlags.FAIL
+    earlier.fail_since_ms = bench.now_ms
+    return bench.peer(chr(0x200 + slot), of=earlier)
+
+
+def test_a_request_whose_epoch_another_shard_has_won_is_repeated_at_once() -> None:
+    bench = given_candidate()
+
+    promote(bench, bench.peer("r", of=bench.c), bench.state.election.epoch)
+
+    assert messages_within(bench, 100, MessageType.FAILOVER_AUTH_REQUEST)
+
+
+def test_the_turn_of_a_shard_begins_when_a_slow_election_before_it_ends() -> None:
+    bench = Replica(cluster_node_timeout=LONG_TIMEOUT_MS)
+    first, _second = given_earlier_shard(bench, "0", third(1)[0]), given_earlier_shard(bench, "1", third(1)[1])
+    bench.master_fails()
+    bench.wait(100)
+    bench.hear(first, MessageType.FAILOVER_AUTH_REQUEST, EMPTY, current_epoch=9)
+    bench.wait(800)
+
+    promote(bench, first, 9)
+
+    assert messages_within(bench, 400, MessageType.FAILOVER_AUTH_REQUEST) == []
+    assert messages_within(bench, 100, MessageType.FAILOVER_AUTH_REQUEST)
+
+
+def test_in_a_large_cluster_a_request_waits_longer_for_a_rival_and_spares_other_replicas() -> None:
+    bench = Replica(cluster_node_timeout=LONG_TIMEOUT_MS)
+    rival = given_earlier_shard(bench, "0", third(1)[0])
+    for index in range(PONG_TABLE_NODES_MIN):
+        bench.peer(chr(0x100 + index), of=bench.b)
+    bench.master_fails()
+    bench.wait(100)
+
+    bench.hear(rival, MessageType.FAILOVER_AUTH_REQUEST, EMPTY, current_epoch=9)
+
+    assert messages_within(bench, SLOW_ELECTION_MS + 400, MessageType.FAILOVER_AUTH_REQUEST) == []
+    told = receivers(bench.wait(100), MessageType.FAILOVER_AUTH_REQUEST)
+    assert told == {bench.master, bench.b, bench.c, rival, rival.master}
 
 
 @pytest.mark.parametrize("do_rivals_win", [False, True])

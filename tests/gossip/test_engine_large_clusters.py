@@ -8,7 +8,7 @@ from cluster.gossip.engine import MOVES_SAVE_MS, NEWS_SAVE_MS
 from cluster.gossip.heartbeats import ALLOWANCE_SHARE, ALLOWANCES_PER_TIMEOUT
 from cluster.gossip.membership import start_handshake
 from cluster.gossip.messages import Gossip, MessageType
-from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags
+from cluster.gossip.nodes import ClusterHealth, Condition, Node, NodeFlags
 from cluster.gossip.outgoing import PONG_TABLE_NODES_MIN, REPORT_TARGETS, broadcast_pong
 from cluster.gossip.pong_table import PongTimes
 from cluster.slots.hashing import SLOT_COUNT
@@ -228,6 +228,27 @@ def test_attempts_to_reach_a_dead_node_become_rare() -> None:
     assert attempts(20) <= 20
 
 
+def test_a_crashed_master_of_a_large_cluster_is_called_twice_and_then_once_in_a_node_timeout() -> None:
+    bench, (crashed, *others) = given_crowd(cluster_node_timeout=LONG_TIMEOUT_MS)
+    heir = bench.peer("h", of=crashed)
+    heir.condition = Condition.WAS_IN_STEP
+    bench.state.health_clock.may_be_suspected = False
+    bench.hear(crashed, MessageType.PING)
+    assert crashed.link is not None and crashed.inbound_link is not None
+    bench.do(bench.engine.link_closed(crashed.inbound_link, bench.now_ms, in_order=True))
+    effects = bench.do(bench.engine.link_closed(crashed.link, bench.now_ms, in_order=True))
+    began_ms, calls_ms = bench.now_ms, []
+
+    while len(calls_ms) < 3:
+        for opened in of_kind(effects, OpenLink):
+            calls_ms.append(bench.now_ms - began_ms)
+            bench.do(bench.engine.link_failed(opened.link, "Connection refused", bench.now_ms, is_refused=True))
+            assert crashed.is_pfail is (len(calls_ms) > 1)
+        effects = bench.ticks(100, answering=[heir, *others])
+
+    assert calls_ms == [0, 500, 500 + LONG_TIMEOUT_MS]
+
+
 def test_a_node_that_returns_is_connected_at_once() -> None:
     bench = EngineHarness()
     peer = bench.peer("a")
@@ -369,12 +390,23 @@ def test_new_replicas_of_other_shards_are_saved_once_a_second() -> None:
     assert not bench.state.has_unsaved_news
 
 
-def test_a_failover_and_news_of_the_own_shard_are_saved_at_once() -> None:
+def test_the_failover_of_another_shard_shares_the_save_of_its_epoch() -> None:
     bench, peers = given_crowd()
-    heir, newcomer = bench.peer("h", of=peers[0]), bench.peer("n")
+    heir = bench.peer("h", of=peers[0])
 
-    assert claim(bench, heir, range(1, 2)) == [SaveConfig(fsync=True)]
+    assert not claim(bench, heir, range(1, 2))
+
+    assert bench.state.owners[1] is heir
+    assert of_kind(bench.hear(peers[30], MessageType.PING), SaveConfig) == [SaveConfig(fsync=True)]
+    assert not bench.state.has_unsaved_news
+
+
+def test_a_failover_and_news_of_the_own_shard_are_saved_at_once() -> None:
+    bench, _ = given_crowd()
+    heir, newcomer = bench.peer("h", of=bench.myself), bench.peer("n")
     assert of_kind(bench.hear(newcomer, MessageType.PONG, master_id=bench.myself.node_id), SaveConfig)
+
+    assert claim(bench, heir, range(1)) == [SaveConfig(fsync=True)]
 
 
 def test_the_loss_of_a_slot_is_synced_at_once_also_if_another_node_brought_the_epoch() -> None:
