@@ -34,7 +34,7 @@ MUTATIONS = [
         "        if not self._ring:",
         "        if True:",
         "gossip about the majority keeps a master serving that is cut off from it",
-        "partial-cut",
+        test="tests/gossip/test_own_answers.py::test_the_word_of_others_does_not_keep_a_master_serving",
     ),
     Mutation(
         "rejoins-at-once",
