@@ -310,7 +310,8 @@ def given_moves() -> tuple[EngineHarness, list[Node], int]:
     """Return a crowd in which one master has taken slots many times since the last save, and the saved epoch."""
     bench, peers = given_crowd(cluster_node_timeout=60_000)
     bench.myself.ip = "10.0.0.9"
-    assert claim(bench, bench.peer("h", of=peers[-1]), range(NODES - 1, NODES))
+    claim(bench, bench.peer("h", of=peers[-1]), range(NODES - 1, NODES))
+    assert of_kind(bench.hear(peers[30], MessageType.PING), SaveConfig)
     saved_epoch = bench.state.current_epoch
     assert not any(claim(bench, peers[0], range(1, end)) for end in range(3, 20))
     assert peers[0].slot_count == 18
