@@ -64,7 +64,8 @@ def write_all(descriptor: int, data: bytes) -> None:
 def write_in_place(descriptor: int, content: bytes, *, fsync: bool) -> None:
     """Overwrite a text file. Raises OSError; if the disk has no room for the content, the old one stays.
 
-    Blank lines fill the place of old content that was longer, until the new content is on disk.
+    Blank lines fill the place of old content that was longer, until the new content is on disk. Otherwise a power cut
+    could leave the old content with the new length. Without ``fsync``, the caller removes them after its own sync.
     """
     old_bytes = MACHINE.files.fstat(descriptor).st_size
     if len(content) > old_bytes:
@@ -77,8 +78,8 @@ def write_in_place(descriptor: int, content: bytes, *, fsync: bool) -> None:
     _write_at(descriptor, content.ljust(old_bytes, b"\n"), 0)
     if fsync:
         MACHINE.files.fsync(descriptor)
-    if len(content) < old_bytes:
-        MACHINE.files.ftruncate(descriptor, len(content))
+        if len(content) < old_bytes:
+            MACHINE.files.ftruncate(descriptor, len(content))
 
 
 def _write_at(descriptor: int, data: bytes, offset: int) -> None:

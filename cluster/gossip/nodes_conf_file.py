@@ -1,10 +1,12 @@
-"""The locked file nodes.conf. A save leaves the complete old or the complete new version, with one exception.
+"""The locked file nodes.conf. A save leaves the complete old or the complete new version, with two exceptions.
 
 Redis always overwrites the file in place. Here that is done only while the content fits into one block. It saves a
-resharding thousands of renames, each of which costs several times an fsync. Larger content is written to a new file,
-which then replaces the old one. Sometimes that is impossible: the file is a mount of its own, the folder is read-only,
-or the disk has no room for a second file. Then the file is overwritten in place too. A power cut at that moment can
-damage it, but the node goes on.
+resharding thousands of renames, each of which costs several times an fsync. The price: a power cut while the file
+grows can keep the new content with the old length.
+
+Larger content is written to a new file, which then replaces the old one. Sometimes that is impossible: the file is a
+mount of its own, the folder is read-only, or the disk has no room for a second file. Then the file is overwritten in
+place too. A power cut at that moment can damage it, but the node goes on.
 """
 
 from __future__ import annotations
@@ -37,7 +39,7 @@ class NodesConfFile:
         self._lock_fd = -1
         """Descriptor of the file that has the name now, open for writing; -1: not locked."""
         self._length = -1
-        """The length of that file, if this object wrote it; -1: not known."""
+        """The length of that file's content, if this object wrote it; -1: not known."""
         self._is_name_durable = False
         """True if that file still has the name after a power cut."""
 
@@ -83,6 +85,8 @@ class NodesConfFile:
         except OSError as error:
             reason = os.strerror(error.errno or 0)
             raise ConfigError(f"Loading the cluster node config from {self.name}: {reason}") from error
+        if content.endswith(b"\0") and content.rstrip(b"\0").endswith(b"\n"):
+            content = content.rstrip(b"\0")  # A power cut has kept the old content with the length of the new one.
         return parse(normalized_text(content).decode("latin-1"), now_ms) if content else None
 
     def save(self, text: str, *, fsync: bool) -> None:
@@ -113,6 +117,8 @@ class NodesConfFile:
             return
         try:
             MACHINE.files.fsync(self._lock_fd)
+            if 0 <= self._length < MACHINE.files.fstat(self._lock_fd).st_size:
+                MACHINE.files.ftruncate(self._lock_fd, self._length)  # The blank lines of write_in_place.
             self._sync_name()
         except OSError:
             self._length = -1  # Another fsync can succeed although pages are lost, so the next save writes a new file.

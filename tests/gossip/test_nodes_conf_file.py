@@ -47,6 +47,28 @@ def test_save_and_load(path: Path, fsync: bool) -> None:
     file.close()
 
 
+def test_the_file_keeps_its_length_until_shorter_content_is_on_disk(path: Path) -> None:
+    file = NodesConfFile(path)
+    file.lock()
+    file.save("longer\n", fsync=True)
+
+    file.save("x\n", fsync=False)
+    assert path.read_text() == "x" + "\n" * 6
+
+    file.sync()
+    assert path.read_text() == "x\n"
+    file.close()
+
+
+def test_old_content_with_the_length_of_a_lost_save_loads(path: Path) -> None:
+    path.write_text(WRITTEN_BY_REDIS + "\0" * 13)
+
+    loaded = NodesConfFile(path).load(NOW_MS)
+
+    assert loaded is not None
+    assert loaded.state.myself.node_id == A
+
+
 def test_the_lock_keeps_others_out_also_after_saves(path: Path) -> None:
     first, second = NodesConfFile(path), NodesConfFile(path)
     first.lock()
@@ -117,6 +139,8 @@ def test_small_saves_overwrite_and_leave_nothing_of_what_was_longer(
     inode = path.stat().st_ino
     for text in ("short\n", WRITTEN_BY_REDIS, "", "x\n"):
         file.save(text, fsync=fsync)
+        if not fsync:
+            file.sync()
         assert path.read_text() == text
         assert path.stat().st_ino == inode
 
@@ -146,6 +170,7 @@ def test_a_file_that_cannot_be_replaced_is_written_in_place(
     file.save("b" * sizes[1], fsync=True)
     assert path.read_text() == "b" * sizes[1] and path.stat().st_ino == inode
     file.save("c" * sizes[0], fsync=False)
+    file.sync()
     assert path.read_text() == "c" * sizes[0]
     assert os.listdir(path.parent) == ["nodes.conf"]
     with pytest.raises(ConfigError, match="already used"):
