@@ -19,7 +19,8 @@ Rules for the compiled modules:
 * Two ``except`` clauses of a function bind one name only if they catch the same class.
 * No constant expression gives a number of thousands of digits, because mypyc writes it out.
 * The annotations of an attrs class name no import under ``TYPE_CHECKING``.
-* Fields hold what their annotations say. attrs' ``field`` therefore stays out of these modules.
+* Fields hold what their annotations say. attrs' ``field`` therefore stays out of these modules. A class that needs it,
+  or whose fields are read often, uses ``record`` and ``field`` of cluster/native/records.py.
 * mypyc takes a field for None after ``x.field = None``, although a call in between may have set it. Reading the field
   then raises TypeError ("None object expected"), in the compiled build only. Put such a reset into a method of its own,
   such as ``Session.begin_command``.
@@ -88,6 +89,24 @@ COMPILED = {
         "cluster/persistence/dump_payload.py",
         "cluster/persistence/rdb_cursor.py",
         "cluster/persistence/rdb_writer.py",
+    ],
+    "bus": [
+        # Every message and every tick runs through these.
+        "cluster/failover/engine.py",
+        "cluster/gossip/bus.py",
+        "cluster/gossip/connection.py",
+        "cluster/gossip/engine.py",
+        "cluster/gossip/engine_context.py",
+        "cluster/gossip/extensions.py",
+        "cluster/gossip/heartbeats.py",
+        "cluster/gossip/membership.py",
+        "cluster/gossip/nodes.py",
+        "cluster/gossip/outgoing.py",
+        "cluster/gossip/own_answers.py",
+        "cluster/gossip/pong_table.py",
+        "cluster/gossip/publication.py",
+        "cluster/gossip/state.py",
+        "cluster/gossip/wire.py",
     ],
 }
 """The files by library. The folders of requests are compiled whole. The libraries are compiled at the same time."""

@@ -183,6 +183,18 @@ def called_names(path: Path) -> list[str]:
     return [ast.unparse(call) for call in calls if isinstance(call, ast.Name | ast.Attribute)]
 
 
+def test_no_compiled_module_calls_attrs_field() -> None:
+    """The compiled module would raise TypeError at its import. cluster/native/records.py has the replacement."""
+    setup = ast.parse((PACKAGE.parent / "setup.py").read_text())
+    values = {ast.unparse(node.targets[0]): node.value for node in setup.body if isinstance(node, ast.Assign)}
+    patterns = [pattern for library in ast.literal_eval(values["COMPILED"]).values() for pattern in library]
+    paths = [path for pattern in patterns for path in PACKAGE.parent.glob(pattern)]
+    compiled = [path for path in paths if not str(path).endswith(ast.literal_eval(values["UNCOMPILED"]))]
+
+    assert PACKAGE / "gossip" / "state.py" in compiled
+    assert [path for path in compiled if "attrs.field(" in path.read_text()] == []
+
+
 def test_only_the_native_folder_knows_which_build_runs() -> None:
     """Other modules use only what the Python kernel has too, so they need not ask for a function in C."""
     in_both_builds = set(runpy.run_path(str(PACKAGE / "native" / "kernel.py"))) - {"IS_COMPILED", "__file__"}

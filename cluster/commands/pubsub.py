@@ -118,7 +118,9 @@ def _pass_on(client: Session, argv: list[bytes], *, is_sharded: bool) -> None:
     engine = client.server.engine
     if engine is None:
         client.db.keyspace.propagate(client.db.index, ReplicasOnly(argv))
-    elif not client.server.shard.holds_message(client, argv[1], argv[2], is_sharded=is_sharded):
+    elif client.server.durable is None or not client.server.shard.holds_message(
+        client, argv[1], argv[2], is_sharded=is_sharded
+    ):
         if len(engine.state.nodes) > 1:
             engine.publish(argv[1], argv[2], is_sharded, client.server.passes.now_ms)
             client.server.passes.has_changes = True

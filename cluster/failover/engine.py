@@ -300,7 +300,7 @@ class ClusterEngine:
 
     def _on_todo(self, todo: Todo) -> None:
         """React to votes and to the offset of a paused master at once, instead of with the next tick."""
-        if not self.state.myself.is_replica:
+        if not todo or not self.state.myself.is_replica:
             return
         if Todo.HANDLE_MANUAL_FAILOVER in todo:
             manual.advance(self._ctx)

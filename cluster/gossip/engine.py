@@ -39,7 +39,7 @@ from cluster.gossip.messages import (
     Publish,
     Update,
 )
-from cluster.gossip.nodes import ClusterHealth, Link, Node, NodeFlags
+from cluster.gossip.nodes import ClusterHealth, Link, Node, NodeFlags, has_flag
 from cluster.gossip.own_answers import LATE_TICK_MS_MIN, OwnAnswers
 from cluster.gossip.pong_table import FUTURE_TOLERANCE_MS
 from cluster.gossip.state import NOTHING_TO_DO, Backup, Todo
@@ -142,8 +142,8 @@ class GossipEngine:
                 slot_config.save_news_of(ctx, sender, SAVE_FSYNC)  # A failover.
         sender.members = header.members
         sender.health = header.state
-        sender.has_no_data = MessageFlags.NO_DATA in header.mflags
-        sender.is_stopping = MessageFlags.STOPPING in header.mflags
+        sender.has_no_data = has_flag(header.mflags, MessageFlags.NO_DATA) != 0
+        sender.is_stopping = has_flag(header.mflags, MessageFlags.STOPPING) != 0
         if sender.is_stopping:
             crashes.withdraw_report(ctx, sender)  # A refusal can arrive before the news of a stop.
         sender.risk, sender.condition, sender.lender = header.risk, header.condition, header.lender
@@ -414,6 +414,8 @@ class GossipEngine:
         todo, state.todo = state.todo, NOTHING_TO_DO
         for hook in ctx.hooks.on_todo:
             hook(todo)
+        if not todo and not state.todo and not state.has_unsaved_epoch:  # Nearly always. No step below would apply.
+            return [*ctx.take_local(), *ctx.take_bus()]
         todo |= state.todo
         if Todo.UPDATE_STATE in todo:
             health.update_health(ctx)

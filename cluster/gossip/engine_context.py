@@ -13,8 +13,6 @@ import random
 from collections.abc import Callable
 from typing import TypeAlias
 
-import attrs
-
 from cluster.gossip.effects import BusEffect, DropShardChannels, LocalEffect, Log, LogLevel, StartReplication
 from cluster.gossip.facts import NodeFacts
 from cluster.gossip.messages import Header, Message, MessageType
@@ -22,6 +20,7 @@ from cluster.gossip.nodes import Link, Node
 from cluster.gossip.profiles import is_word
 from cluster.gossip.state import FOREVER_MS, ClusterState, Todo
 from cluster.housekeeping import ReportException, reraise
+from cluster.native.records import field, record
 from cluster.settings import Settings
 from cluster.shard_rules import ORDINARY, ShardRules
 from cluster.slots.ranges import bitmap_to_slots, bits_to_slots
@@ -30,23 +29,23 @@ Handler: TypeAlias = Callable[[Link, Node | None, Message], None]
 """A function that processes a message after the common checks. The node is the sender; None: it is unknown here."""
 
 
-@attrs.define
+@record(auto_attribs=True)
 class Hooks:
     """Functions that failover adds to gossip's steps. At each event all functions of its list are called in order."""
 
-    on_header: list[Callable[[Node, Header], None]] = attrs.field(factory=list)
+    on_header: list[Callable[[Node, Header], None]] = field(factory=list)
     """Called after the header of a known sender was read, for messages of any type."""
-    on_unknown_ping: list[Callable[[Header], None]] = attrs.field(factory=list)
+    on_unknown_ping: list[Callable[[Header], None]] = field(factory=list)
     """Called for a PING of a node that knows this one, and is not known here."""
-    on_config: list[Callable[[Node, Header], None]] = attrs.field(factory=list)
+    on_config: list[Callable[[Node, Header], None]] = field(factory=list)
     """Called after a PING, PONG or MEET of a known sender has updated its role and slots here."""
-    on_new_master: list[Callable[[], None]] = attrs.field(factory=list)
+    on_new_master: list[Callable[[], None]] = field(factory=list)
     """Called when this node becomes a replica, or turns to another master."""
-    on_promotion: list[Callable[[], None]] = attrs.field(factory=list)
+    on_promotion: list[Callable[[], None]] = field(factory=list)
     """Called when this node has become its shard's master and has the slots, before it tells the other nodes."""
-    on_tick: list[Callable[[], None]] = attrs.field(factory=list)
+    on_tick: list[Callable[[], None]] = field(factory=list)
     """Called by each tick, after links, pings and suspicions, and before the cluster's health is evaluated."""
-    on_todo: list[Callable[[Todo], None]] = attrs.field(factory=list)
+    on_todo: list[Callable[[Todo], None]] = field(factory=list)
     """Called by ``before_sleep`` with the flags it found, before it evaluates the health and saves."""
     wanted_rules: Callable[[], ShardRules] = lambda: ORDINARY
     """Returns the rules that this node's shard has, or is meant to have."""
@@ -62,7 +61,7 @@ class Hooks:
     """Asked before a node is forgotten, or this node leaves its shard. A durable shard that needs it gives an error."""
 
 
-@attrs.define(eq=False)
+@record(auto_attribs=True, eq=False)
 class Context:
     """The state and services that a rule may use."""
 
@@ -72,11 +71,11 @@ class Context:
     rng: random.Random
     now_ms: int
     """The time of the input being processed (monotonic)."""
-    hooks: Hooks = attrs.field(factory=Hooks)
-    handlers: dict[MessageType, Handler] = attrs.field(factory=dict)
-    local_effects: list[LocalEffect] = attrs.field(factory=list)
-    bus_effects: list[BusEffect] = attrs.field(factory=list)
-    freed_slots: list[int] = attrs.field(factory=list)
+    hooks: Hooks = field(factory=Hooks)
+    handlers: dict[MessageType, Handler] = field(factory=dict)
+    local_effects: list[LocalEffect] = field(factory=list)
+    bus_effects: list[BusEffect] = field(factory=list)
+    freed_slots: list[int] = field(factory=list)
     """Slots that this node's shard gave up during this input. Their shard channels are closed with its effects."""
     next_link_id: int = 1
     report_exception: ReportException = reraise

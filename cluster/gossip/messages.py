@@ -16,6 +16,7 @@ import attrs
 from cluster.gossip.nodes import NO_CONDITION, Condition, NodeFlags
 from cluster.gossip.pong_table import PongTimes
 from cluster.gossip.profiles import NO_PROFILE, Profile
+from cluster.gossip.publication import Publish as Publish  # noqa: PLC0414  # All bodies are imported from here.
 from cluster.gossip.state import MESSAGE_TYPE_COUNT
 
 PROTOCOL_VERSION: Final = 1
@@ -146,14 +147,6 @@ class Fail:
     """The body of FAIL: the sender has found that a majority of masters reports this node."""
 
     node_id: str
-
-
-@attrs.frozen
-class Publish:
-    """The body of PUBLISH and PUBLISHSHARD."""
-
-    channel: bytes
-    payload: bytes
 
 
 @attrs.frozen

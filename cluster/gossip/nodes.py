@@ -6,9 +6,8 @@ import enum
 import random
 from typing import Final
 
-import attrs
-
 from cluster.gossip.profiles import NO_PROFILE, Profile
+from cluster.native.records import field, record
 from cluster.shard_rules import DURABLE, ORDINARY, ShardRules
 from cluster.slots.ranges import BITMAP_BYTES
 
@@ -67,6 +66,9 @@ _NOADDR: Final = int(NodeFlags.NOADDR)
 _NOFAILOVER: Final = int(NodeFlags.NOFAILOVER)
 _NOT_SETTLED: Final = int(NodeFlags.NOADDR | NodeFlags.HANDSHAKE | NodeFlags.PFAIL | NodeFlags.FAIL)
 
+has_flag: Final = int.__and__
+"""Called with flags and one flag, it is true as ``flag in flags`` is. That operator calls Python code."""
+
 NO_SLOTS: Final = bytearray(BITMAP_BYTES)
 """The bitmap of all nodes without slots. In a large cluster, bitmaps of their own would take most of the memory."""
 
@@ -78,7 +80,7 @@ class ClusterHealth(enum.IntEnum):
     FAIL = 1
 
 
-@attrs.define(eq=False)
+@record(auto_attribs=True, eq=False)
 class Link:
     """One TCP connection of the bus. The engine creates it; the adapter opens its socket and updates the fields below.
 
@@ -110,7 +112,7 @@ class Link:
     """True while the adapter waits for the socket to become writable (``events`` of CLUSTER LINKS). Written by it."""
 
 
-@attrs.define(eq=False)
+@record(auto_attribs=True, eq=False)
 class Node:
     """A member of the cluster or a peer in handshake, as this node sees it."""
 
@@ -129,21 +131,21 @@ class Node:
     """The id of its shard while it has no master. Empty: the id follows from its node id."""
     master: Node | None = None
     """The master that it replicates. None for a master, and for a replica whose master is not known here."""
-    former_master: Node | None = attrs.field(default=None, repr=False)
+    former_master: Node | None = field(default=None, repr=False)
     """The master that it replicated before its promotion, until successor_by_shard_id.py has judged that change."""
-    replicas: list[Node] = attrs.field(factory=list)
+    replicas: list[Node] = field(factory=list)
     members: int = 0
     """The digest of all nodes that it knows (Header.members); 0 for a node of Redis."""
-    slots: bytearray = attrs.field(default=NO_SLOTS, repr=False)
+    slots: bytearray = field(default=NO_SLOTS, repr=False)
     """Bit ``slot & 7`` of byte ``slot >> 3``, as on the bus. Written only by ClusterState."""
     slot_count: int = 0
-    durable_claims: bytes = attrs.field(default=b"", repr=False)
+    durable_claims: bytes = field(default=b"", repr=False)
     """The slots in its latest message if its shard is durable. No order of an operator changes them."""
-    slot_edges: set[int] = attrs.field(factory=set, repr=False)
+    slot_edges: set[int] = field(factory=set, repr=False)
     """The first slot of each of its ranges, and the slot after the last one."""
-    slots_text: str | None = attrs.field(default=None, repr=False)
+    slots_text: str | None = field(default=None, repr=False)
     """The ranges of its slots as text. None: not formatted since the slots last changed."""
-    known_bits: int | None = attrs.field(default=None, repr=False)
+    known_bits: int | None = field(default=None, repr=False)
     """The value of :attr:`slot_bits`. None: not computed since the slots last changed."""
     ping_sent_ms: int = 0
     """The time when the ping that is still unanswered was sent; 0: none is pending."""
@@ -178,11 +180,11 @@ class Node:
     former_offset: int = 0
     """For this node's master: an offset that it reported well before ``repl_offset`` (crashes.py)."""
     orphaned_since_ms: int = 0
-    fail_reports: dict[Node, int] = attrs.field(factory=dict, repr=False)
+    fail_reports: dict[Node, int] = field(factory=dict, repr=False)
     """The masters that report this node as PFAIL or FAIL, with the time of each one's last report."""
-    link: Link | None = attrs.field(default=None, repr=False)
+    link: Link | None = field(default=None, repr=False)
     """The connection from this node to it. Set as soon as connecting starts."""
-    inbound_link: Link | None = attrs.field(default=None, repr=False)
+    inbound_link: Link | None = field(default=None, repr=False)
     """The connection from it to this node."""
     connecting_ms: int = 0
     """The time of the last attempt to connect."""
@@ -214,7 +216,7 @@ class Node:
     @property
     def rules(self) -> ShardRules:
         """The rules of its shard, according to its latest message."""
-        return DURABLE if Condition.IS_DURABLE in self.condition else ORDINARY
+        return DURABLE if has_flag(self.condition, Condition.IS_DURABLE) else ORDINARY
 
     @property
     def is_master(self) -> bool:

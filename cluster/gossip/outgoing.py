@@ -7,10 +7,10 @@ Source      Redis 7.0.15, clusterBuildMessageHdr(), clusterSendPing(), clusterBr
 
 from __future__ import annotations
 
-import itertools
 import zlib
 from collections.abc import Iterable, Sequence
-from typing import Any, Final
+from functools import cache
+from typing import Final
 
 from cluster.gossip import risks
 from cluster.gossip.effects import Send
@@ -29,6 +29,7 @@ from cluster.gossip.messages import (
     Update,
 )
 from cluster.gossip.nodes import BUS_PORT_INCREMENT, NO_CONDITION, Condition, Extensions, Link, Node, NodeFlags
+from cluster.gossip.pong_table import PongTimes
 from cluster.gossip.profiles import Profile
 from cluster.gossip.state import Backup, ClusterState
 from cluster.settings import Settings
@@ -112,6 +113,11 @@ def _my_condition(ctx: Context) -> Condition:
     return condition | Condition.HAS_KEYS if condition else Condition.HAS_KEYS
 
 
+@cache
+def _flags_in_header(flags: NodeFlags) -> NodeFlags:
+    return flags | NodeFlags.EXTENSIONS_SUPPORTED
+
+
 def build_header(
     ctx: Context, kind: MessageType, mflags: MessageFlags = NO_MESSAGE_FLAGS, slots: bytes | None = None
 ) -> Header:
@@ -134,7 +140,7 @@ def build_header(
         repl_offset=my_offset(ctx),
         slots=bytes(slots_owner.slots) if slots is None else slots,
         master_id=myself.master.node_id if myself.master is not None else None,
-        flags=myself.flags | NodeFlags.EXTENSIONS_SUPPORTED,
+        flags=_flags_in_header(myself.flags),
         state=state.health,
         port=port,
         bus_port=bus_port,
@@ -150,7 +156,7 @@ def build_header(
 
 def send(ctx: Context, links: Iterable[Link | None], header: Header, body: Body) -> None:
     """Queue one message on each link that is open."""
-    open_links = tuple(link for link in links if link is not None and link.is_open)
+    open_links = tuple([link for link in links if link is not None and link.is_open])
     if open_links:
         ctx.bus_effects.append(Send(open_links, Message(header, body)))
         ctx.state.messages_sent[header.type] += len(open_links)
@@ -200,8 +206,7 @@ def send_ping(
     if about:
         named = {entry.node_id for entry in entries}
         entries += [_gossip_entry(ctx, node) for node in dict.fromkeys(about) if node.node_id not in named]
-    hostname = state.myself.hostname or None
-    body = Gossip(tuple(entries), hostname, pong_times=pong_times, **_newer_extensions(ctx, peer))
+    body = _gossip_for(ctx, peer, tuple(entries), pong_times)
     send(ctx, (link,), build_header(ctx, kind, MessageFlags.EXT_DATA, slots), body)
 
 
@@ -211,20 +216,19 @@ def ping_unless_pending(ctx: Context, node: Node) -> None:
         send_ping(ctx, node.link, MessageType.PING)
 
 
-def _newer_extensions(ctx: Context, peer: Node | None) -> dict[str, Any]:
-    """Return the fields of a Gossip that Redis 7.0 does not know, as far as ``peer`` reads them (extensions.py)."""
-    if peer is None or peer.reads is Extensions.REDIS_7:
-        return {}
+def _gossip_for(ctx: Context, peer: Node | None, entries: tuple[GossipEntry, ...], times: PongTimes | None) -> Gossip:
+    """Return the body of a PING, PONG or MEET, with the extensions that ``peer`` reads (extensions.py)."""
     myself = ctx.state.myself
-    fields: dict[str, Any] = {
-        "profile": myself.profile if peer.reads is Extensions.VALKEY else Profile(myself.profile.nodename)
-    }
-    if myself.master is None:  # Peers give a replica the id of its master.
-        fields["shard_id"] = myself.shard_id
+    hostname = myself.hostname or None
+    if peer is None or peer.reads is Extensions.REDIS_7:
+        return Gossip(entries, hostname, (), times)
+    profile = myself.profile if peer.reads is Extensions.VALKEY else Profile(myself.profile.nodename)
+    shard_id = myself.shard_id if myself.master is None else ""  # Peers give a replica the id of its master.
+    forgotten: tuple[tuple[str, int], ...] = ()
     if ctx.state.forgotten and ctx.settings.dialect.spreads_forget:
         left = [(node_id, (until_ms - ctx.now_ms) // 1000) for node_id, until_ms in ctx.state.forgotten.items()]
-        fields["forgotten"] = tuple(entry for entry in left if entry[1] > 0)[-FORGOTTEN_MAX:]
-    return fields
+        forgotten = tuple(entry for entry in left if entry[1] > 0)[-FORGOTTEN_MAX:]
+    return Gossip(entries, hostname, (), times, shard_id, profile, forgotten)
 
 
 def broadcast_pong(ctx: Context) -> None:
@@ -241,7 +245,7 @@ def broadcast_pong(ctx: Context) -> None:
         else:
             send_ping(ctx, node.link, MessageType.PONG)
     for peers in groups.values():
-        body = Gossip((), ctx.state.myself.hostname or None, **_newer_extensions(ctx, peers[0]))
+        body = _gossip_for(ctx, peers[0], (), None)
         send(ctx, [peer.link for peer in peers], build_header(ctx, MessageType.PONG, MessageFlags.EXT_DATA), body)
 
 
@@ -353,7 +357,8 @@ def _gossip_entries(ctx: Context) -> list[GossipEntry]:
         # Neighbours in the table travel together. So one random number serves all entries, and each node is still as
         # likely as any other.
         first = ctx.rng.randrange(len(nodes))
-        for node in itertools.chain(itertools.islice(nodes, first, None), itertools.islice(nodes, first)):
+        for index in range(first - len(nodes), first):
+            node = nodes[index]
             if int.__and__(node.flags, _NOT_GOSSIPED) or (node.link is None and node.slot_count == 0):
                 continue
             if not node.has_address and not node.is_fail:

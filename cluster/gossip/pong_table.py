@@ -25,6 +25,8 @@ from typing import Final
 
 import attrs
 
+from cluster.native.records import field
+
 UNIT_MS: Final = 10
 FIELD_BITS: Final = 16
 TIME_MAX: Final = (1 << 15) - 1
@@ -39,7 +41,7 @@ class PongTimes:
     origin: int
     count: int
     """The number of nodes."""
-    times: int = attrs.field(repr=False)
+    times: int = field(repr=False)
 
 
 @attrs.frozen(eq=False)

@@ -15,12 +15,11 @@ from __future__ import annotations
 import enum
 from typing import Final
 
-import attrs
-
 from cluster.causes import NO_MOTIVE, Motive, Promotion
 from cluster.gossip.move_memory import MoveMemory
 from cluster.gossip.nodes import NO_SLOTS, ClusterHealth, Node, NodeFlags
 from cluster.gossip.pong_table import PongTable, members_of
+from cluster.native.records import field, record
 from cluster.shard_rules import DURABLE, ORDINARY, ShardRules
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import BITMAP_BYTES, bitmap_to_slots, bits_to_ranges, bits_to_slots
@@ -64,7 +63,7 @@ class CantFailover(enum.IntEnum):
     NO_DATA = 5  # Redis has no such reason.
 
 
-@attrs.define
+@record(auto_attribs=True)
 class ElectionState:
     """The progress of this replica's election (``failover_auth_*``). Written only by election.py and refusals.py."""
 
@@ -77,7 +76,7 @@ class ElectionState:
     """True if votes shall be requested at once (DEBUG FAULT)."""
     is_requested: bool = False
     """True after votes for ``epoch`` were requested. Only then do votes count."""
-    voters: set[Node] = attrs.field(factory=set)
+    voters: set[Node] = field(factory=set)
     vote_ms: int = 0
     """The time of the latest vote."""
     rank: int = 0
@@ -99,7 +98,7 @@ class ElectionState:
     cant_failover_logged_ms: int = 0
 
 
-@attrs.define
+@record(auto_attribs=True)
 class ManualFailoverState:
     """A CLUSTER FAILOVER in progress (``mf_*``). Written only by failover/manual.py; gossip reads it for PAUSED."""
 
@@ -118,7 +117,7 @@ class ManualFailoverState:
     began_ms: int = 0
 
 
-@attrs.define
+@record(auto_attribs=True)
 class HealthClock:
     """The times on which ``cluster_state`` depends. Written only by gossip/health.py and own_answers.py."""
 
@@ -152,35 +151,35 @@ class HealthClock:
     """The time at which this master stops serving, unless it can connect to a majority of masters before."""
 
 
-@attrs.define(eq=False)
+@record(auto_attribs=True, eq=False)
 class ClusterState:
     """All that one node knows of the cluster."""
 
     myself: Node
-    nodes: dict[str, Node] = attrs.field(factory=dict)
-    watched: dict[Node, None] = attrs.field(factory=dict, repr=False)
+    nodes: dict[str, Node] = field(factory=dict)
+    watched: dict[Node, None] = field(factory=dict, repr=False)
     """The nodes that ticks must look at. :meth:`watch` adds them, and a tick removes those that have settled."""
-    owners: list[Node | None] = attrs.field(factory=lambda: [None] * SLOT_COUNT, repr=False)
-    importing: dict[int, Node] = attrs.field(factory=dict)
+    owners: list[Node | None] = field(factory=lambda: [None] * SLOT_COUNT, repr=False)
+    importing: dict[int, Node] = field(factory=dict)
     """The slots that this node imports, with the node they come from. Written only by set_importing/close_slots."""
-    migrating: dict[int, Node] = attrs.field(factory=dict)
+    migrating: dict[int, Node] = field(factory=dict)
     """The slots that this node migrates, with the node they go to. Written only by set_migrating/close_slots."""
     import_began_ms: int = 0
     """The time of the last CLUSTER SETSLOT IMPORTING."""
-    moves: MoveMemory = attrs.field(factory=MoveMemory, repr=False)
-    not_claimed: int = attrs.field(default=0, repr=False)
+    moves: MoveMemory = field(factory=MoveMemory, repr=False)
+    not_claimed: int = field(default=0, repr=False)
     """Bit set of slots that their owner no longer claims. UPDATE messages leave them out."""
-    awaited: int = attrs.field(default=0, repr=False)
+    awaited: int = field(default=0, repr=False)
     """Bit set of the importing slots that this node takes as soon as their durable source gives them up."""
-    departed: int = attrs.field(default=0, repr=False)
+    departed: int = field(default=0, repr=False)
     """Bit set of the slots that whole moves have taken from this node's shard (slots/old_files.py). It is saved."""
-    outdated_slots: int = attrs.field(default=0, repr=False)
+    outdated_slots: int = field(default=0, repr=False)
     """Bit set of the slots that this master has lost while it had keys in them (outdated_keys.py). It is saved."""
     has_foreign_master: bool = False
     """True on a replica whose master does not announce its imports, as Redis (outdated_keys.py). It is saved."""
     grants: str = ""
     """The moves that this node's shard has granted and not yet released, as one word of that module. It is saved."""
-    possible_successor: Node | None = attrs.field(default=None, repr=False)
+    possible_successor: Node | None = field(default=None, repr=False)
     """A master that has taken all slots of this node's shard, until successor_by_shard_id.py has judged it."""
     current_epoch: int = 0
     last_vote_epoch: int = 0
@@ -195,8 +194,8 @@ class ClusterState:
     """True after a peer has raised ``current_epoch``. It is synced before a message names it."""
     former_epoch: int = 0
     """The synced epoch that PING and PONG name until the next save (slot_config.epoch_for_pings); 0: none."""
-    election: ElectionState = attrs.field(factory=ElectionState)
-    manual: ManualFailoverState = attrs.field(factory=ManualFailoverState)
+    election: ElectionState = field(factory=ElectionState)
+    manual: ManualFailoverState = field(factory=ManualFailoverState)
     promotions: tuple[Promotion, ...] = ()
     """The last failovers that this process has won (promotions.py)."""
     has_foreign_data: bool = False
@@ -230,17 +229,17 @@ class ClusterState:
     """The state of cluster.forming, as one word for nodes.conf."""
     is_held: bool = False
     """True while this node must not serve, because it is new in its cluster or was replaced (cluster.forming)."""
-    health_clock: HealthClock = attrs.field(factory=HealthClock)
-    forgotten: dict[str, int] = attrs.field(factory=dict)
+    health_clock: HealthClock = field(factory=HealthClock)
+    forgotten: dict[str, int] = field(factory=dict)
     """Node ids that gossip may not add again, each with the time at which that ends (monotonic ms)."""
     unix_offset_ms: int = 0
     """Wall clock minus monotonic clock, as of the last tick."""
-    messages_sent: list[int] = attrs.field(factory=lambda: [0] * MESSAGE_TYPE_COUNT)
-    messages_received: list[int] = attrs.field(factory=lambda: [0] * MESSAGE_TYPE_COUNT)
-    bytes_sent: dict[int, int] = attrs.field(factory=dict)
-    bytes_received: dict[int, int] = attrs.field(factory=dict)
+    messages_sent: list[int] = field(factory=lambda: [0] * MESSAGE_TYPE_COUNT)
+    messages_received: list[int] = field(factory=lambda: [0] * MESSAGE_TYPE_COUNT)
+    bytes_sent: dict[int, int] = field(factory=dict)
+    bytes_received: dict[int, int] = field(factory=dict)
     """The sizes of all packets, by the type of the message. Written by the adapter."""
-    unknown_extensions: set[int] = attrs.field(factory=set)
+    unknown_extensions: set[int] = field(factory=set)
     """The types of extensions about which the log has a warning."""
     pfail_nodes: int = 0
     links_over_buffer_limit: int = 0
@@ -249,7 +248,7 @@ class ClusterState:
     """DEBUG DROP-CLUSTER-PACKET-FILTER: messages of this type are ignored; -1: none."""
     closes_link_on_drop: bool = False
     """DEBUG CLOSE-CLUSTER-LINK-ON-PACKET-DROP: such a message also closes its link."""
-    _pongs: PongTable = attrs.field(factory=lambda: PongTable(members_of(())), repr=False)
+    _pongs: PongTable = field(factory=lambda: PongTable(members_of(())), repr=False)
     _has_new_members: bool = True
     """True if nodes were added or removed since ``_pongs`` was made."""
 

@@ -65,6 +65,7 @@ FRAME_HEAD: Final = Struct(">4sI")
 FRAME_TYPE: Final = Struct(">12xH")
 
 HEADER_BYTES: Final = HEADER.size
+GOSSIP_ENTRY_BYTES: Final = GOSSIP_ENTRY.size
 FRAME_HEAD_BYTES: Final = FRAME_HEAD.size
 PUBLISH_FRAME: Final = Struct(f">4sI{HEADER_BYTES - FRAME_HEAD_BYTES}xII")
 """FRAME_HEAD and PUBLISH_HEAD of a packet."""
@@ -201,21 +202,23 @@ def _encode_entry(entry: GossipEntry) -> bytes:
     )
 
 
-def _extensions(body: Gossip) -> Iterator[tuple[int, bytes]]:
-    """Yield type and content of the extensions that Redis and Valkey define."""
+def _extensions(body: Gossip) -> list[tuple[int, bytes]]:
+    """Return type and content of the extensions that Redis and Valkey define."""
+    found: list[tuple[int, bytes]] = []
     if body.hostname is not None:
-        yield HOSTNAME_EXTENSION, _text(body.hostname) + b"\0"
+        found.append((HOSTNAME_EXTENSION, _text(body.hostname) + b"\0"))
     if body.profile != NO_PROFILE:
         for kind, name in TEXT_EXTENSIONS.items():
             if text := getattr(body.profile, name):
-                yield kind, _text(text[:TEXT_LENGTH_MAX]) + b"\0"
+                found.append((kind, _text(text[:TEXT_LENGTH_MAX]) + b"\0"))
         for kind, name in PORT_EXTENSIONS.items():
             if port := getattr(body.profile, name):
-                yield kind, port.to_bytes(2, "big")
+                found.append((kind, port.to_bytes(2, "big")))
     for node_id, seconds in body.forgotten:
-        yield FORGOTTEN_EXTENSION, FORGOTTEN.pack(_text(node_id), seconds)
+        found.append((FORGOTTEN_EXTENSION, FORGOTTEN.pack(_text(node_id), seconds)))
     if body.shard_id:
-        yield SHARD_ID_EXTENSION, _text(body.shard_id)
+        found.append((SHARD_ID_EXTENSION, _text(body.shard_id)))
+    return found
 
 
 def _encode_pong_times(pongs: PongTimes) -> bytes:
@@ -324,7 +327,7 @@ def _decode_body(packet: bytes, kind: MessageType, count: int, extensions: int) 
 
 def _decode_gossip(packet: bytes, kind: MessageType, count: int, extensions: int) -> Gossip | Discarded:
     length = len(packet)
-    position = HEADER_BYTES + GOSSIP_ENTRY.size * count
+    position = HEADER_BYTES + GOSSIP_ENTRY_BYTES * count
     end_of_entries = position
     hostname: str | None = None
     pong_times: PongTimes | None = None
@@ -352,26 +355,24 @@ def _decode_gossip(packet: bytes, kind: MessageType, count: int, extensions: int
         position += extension_bytes
     if position != length:
         return _wrong_length(kind, length, position)
-    entries = tuple(
-        GossipEntry(
-            _identifier(node_id),
-            ping_sent_s,
-            pong_received_s,
-            _c_string(ip),
-            port,
-            bus_port,
-            _node_flags(flags & _KNOWN_NODE_FLAGS),
-            plain_port,
-        )
-        for node_id, ping_sent_s, pong_received_s, ip, port, bus_port, flags, plain_port in GOSSIP_ENTRY.iter_unpack(
-            memoryview(packet)[HEADER_BYTES:end_of_entries]
-        )
+    entries = tuple([_decode_entry(packet, start) for start in range(HEADER_BYTES, end_of_entries, GOSSIP_ENTRY_BYTES)])
+    return _gossip_with(others, entries, hostname, pong_times)
+
+
+def _decode_entry(packet: bytes, start: int) -> GossipEntry:
+    node_id, ping_sent_s, pong_received_s, ip, port, bus_port, flags, plain_port = GOSSIP_ENTRY.unpack_from(
+        packet, start
     )
-    return Gossip(entries, hostname, pong_times=pong_times, **_decode_newer_extensions(others))
+    flags = _node_flags(flags & _KNOWN_NODE_FLAGS)
+    return GossipEntry(
+        _identifier(node_id), ping_sent_s, pong_received_s, _c_string(ip), port, bus_port, flags, plain_port
+    )
 
 
-def _decode_newer_extensions(extensions: list[tuple[int, bytes]]) -> dict[str, Any]:
-    """Return the fields of a Gossip for the extensions that Redis 7.0 does not know."""
+def _gossip_with(
+    extensions: list[tuple[int, bytes]], entries: tuple[GossipEntry, ...], hostname: str | None, times: PongTimes | None
+) -> Gossip:
+    """Return a Gossip with the extensions that Redis 7.0 does not know."""
     shard_id = ""
     profile: dict[str, Any] = {}
     forgotten, unknown = [], []
@@ -389,12 +390,8 @@ def _decode_newer_extensions(extensions: list[tuple[int, bytes]]) -> dict[str, A
             profile[PORT_EXTENSIONS[kind]] = int.from_bytes(content[:2], "big")
         else:
             unknown.append(kind)
-    return {
-        "shard_id": shard_id,
-        "profile": Profile(**profile) if profile else NO_PROFILE,
-        "forgotten": tuple(forgotten),
-        "unknown_extensions": tuple(unknown),
-    }
+    announced = Profile(**profile) if profile else NO_PROFILE
+    return Gossip(entries, hostname, tuple(unknown), times, shard_id, announced, tuple(forgotten))
 
 
 def _decode_pong_times(content: bytes) -> PongTimes | None:

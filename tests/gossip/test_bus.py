@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import select
 import socket
 from pathlib import Path
 
@@ -20,9 +21,11 @@ from cluster.gossip.effects import (
 from cluster.gossip.messages import Fail, Gossip, Message, MessageType, Publish
 from cluster.gossip.nodes import Link, Node, NodeFlags
 from cluster.gossip.nodes_conf_parser import parse
+from cluster.gossip.probes import BUS_HEAD
 from cluster.gossip.wire import encode
 from cluster.settings import Settings
 from tests.support.cluster_bus import (
+    DEADLINE_S,
     HELLO,
     HELLO_BYTES,
     ME,
@@ -314,3 +317,31 @@ async def test_maxclients_counts_two_links_for_every_other_node(tmp_path: Path) 
         ).state
         bench.engine.state = state
         assert bench.bus.connection_count() == 2
+
+
+@in_trio
+async def test_the_links_that_are_ready_together_are_one_batch(tmp_path: Path) -> None:
+    async with running(tmp_path) as bench:
+        with bench.peer() as first, bench.peer() as second:
+            await until(lambda: len(bench.engine.links) == 2)
+            batches: list[int] = []
+            bench.bus.on_input = lambda: batches.append(len(bench.engine.of("message")))
+            first.send(HELLO_BYTES)
+            second.send(HELLO_BYTES)
+            for connection in bench.bus._connections.values():  # The bus does not run meanwhile.
+                assert select.select([connection.sock], [], [], DEADLINE_S)[0]
+            await until(lambda: batches)
+            assert batches == [2]
+
+
+@in_trio
+async def test_a_probe_is_read_again_after_its_pause(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.gossip.bus.READ_PAUSE_SECONDS", 0.05)
+    async with running(tmp_path) as bench:
+        polled: list[int] = []
+        bench.bus.on_input = lambda: polled.append(len(bench.bus._polled))
+        with bench.peer() as probe:
+            probe.send(BUS_HEAD)
+            await until(lambda: polled)
+            assert polled == [0]
+        await until(lambda: bench.engine.of("closed in order"))
