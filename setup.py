@@ -1,4 +1,4 @@
-"""The compiled build: the modules that every request passes through, compiled from the same typed sources.
+"""The compiled build: the modules that requests and bus messages pass through, compiled from the same typed sources.
 
 ``pip install .`` lets mypyc (a part of mypy) turn the modules below into C extensions where a C compiler and Python's
 headers are installed. The innermost loops of requests, scripts and snapshots are also written in C by hand, in
