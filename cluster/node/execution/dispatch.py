@@ -8,6 +8,7 @@ Turns       When the turn is over, a client's further requests are put off (clie
 
 from __future__ import annotations
 
+from collections import deque
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock
@@ -32,6 +33,9 @@ if TYPE_CHECKING:
 _BEHIND_LOGIN_BYTES_MAX: Final = 1 << 20
 """The input that a stranger can pile up while its login waits."""
 _ALL: Final = 1 << 60
+TOGETHER_MAX: Final = 1024
+"""The most queued requests that run as one pipeline. A blocked client can pile up millions of requests. To copy them
+all would use up every turn."""
 
 
 def _next_unless_blocked(client: Client) -> list[bytes] | None:
@@ -155,24 +159,35 @@ class Dispatcher:
     def resume(self, client: Client, *, together: bool = False) -> None:
         """Run the requests that a client sent while it was blocked, or that were put off.
 
-        ``together`` runs them as one pipeline. That is faster, unless one after the other blocks the client.
+        ``together`` runs them as pipelines. That is faster, unless one after the other blocks the client.
         """
         self._keyspace.now_ms = clock.unix_ms()
         if together:
-            requests = list(client.queued)
-            client.queued.clear()
-            taken = self.run_requests(client, requests, None, 1)
-            if taken >= 0:
-                self._put_off(client, requests[taken:])
+            self._run_together(client)
         while client.queued and client.blocked is None and not client.closed and not client.close_after_reply:
             if self._turns.is_over:
                 self._server.line.add(client)
+            elif together:
+                self._run_together(client)
             else:
                 self.run_requests(client, [client.queued.popleft()])
         if client.blocked is None and not client.closed and not client.close_after_reply:
             self.receive(client, b"")
         if client.out:
             self._server.reactor.output.schedule_write(client)
+
+    def _run_together(self, client: Client) -> None:
+        """Run the first queued requests as a pipeline. Those that do not run return to the front of the queue."""
+        behind = client.queued
+        requests = [behind.popleft() for _ in range(min(len(behind), TOGETHER_MAX))]
+        client.queued = deque()  # A request that blocks the client queues the rest of ``requests``.
+        try:
+            taken = self.run_requests(client, requests, None, 1)
+            if taken >= 0:
+                client.queued.extend(requests[taken:])
+        finally:
+            behind.extendleft(reversed(client.queued))
+            client.queued = behind
 
     # One request --------------------------------------------------------------------------------------------
 

@@ -16,6 +16,7 @@ import trio
 from cluster import clock
 from cluster.node.clients.reactor import READ_BYTES
 from cluster.node.clients.turns import WORK_NS
+from cluster.node.execution import dispatch
 from cluster.node.replication.master_link import ReplicaLink
 from cluster.node.replication.master_stream import MasterStream
 from cluster.replication.replica import Announcement, Replica, ReplicaState
@@ -159,6 +160,37 @@ def test_a_request_that_blocks_keeps_the_rest_of_its_pipeline_waiting(scene: Sce
     assert client.read() == replies("a", 2)
     scene.bench.connect().ask("RPUSH", "list", "x")
     assert client.read() == encode("list", "x") + b"$4\r\nlast\r\n"
+
+
+def test_a_turn_takes_only_a_part_of_a_long_queue_and_keeps_its_order(
+    scene: Scene, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The requests pile up behind a BLPOP. A pause postpones one of them in the middle of a part."""
+    monkeypatch.setattr(dispatch, "TOGETHER_MAX", 4)
+    counts = [("INCR", "n")] * 5
+    client = scene.client(("BLPOP", "list", "0"))
+    scene.bench.run()
+    requests = [*slow("a", 2), *counts, ("CLIENT", "PAUSE", "9000", "WRITE"), *counts, ("ECHO", "last")]
+    client.say(b"".join(encode(*request) for request in requests))
+    scene.bench.run()
+    sizes: list[int] = []
+    run_requests = scene.server.dispatcher.run_requests
+
+    def note_size(session: Any, part: list[list[bytes]], *more: Any) -> int:
+        sizes.append(len(part))
+        return run_requests(session, part, *more)
+
+    monkeypatch.setattr(scene.server.dispatcher, "run_requests", note_size)
+
+    async def unblock() -> None:
+        await trio.lowlevel.checkpoint()  # The reactor has started then.
+        scene.server.sessions.unblock(client.session, b"")
+
+    scene.run(2, unblock)
+    assert client.read() == replies("a", 2) + b":1\r\n:2\r\n:3\r\n:4\r\n:5\r\n+OK\r\n"
+    assert sizes[0] == len(requests) and max(sizes[1:]) == 4  # The first call gets the parsed input.
+    scene.bench.connect().ask("CLIENT", "UNPAUSE")
+    assert client.read() == b":6\r\n:7\r\n:8\r\n:9\r\n:10\r\n$4\r\nlast\r\n"
 
 
 @pytest.mark.parametrize(("requests", "pieces_ahead"), [(["PING"], 0), (["DBSIZE"], 7), (["PING"] * 17, 7)])
