@@ -7,6 +7,8 @@ Turns       When the turn is used up, large replies wait for a later pass (turns
 
 from __future__ import annotations
 
+import contextlib
+import socket
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, cast
 
@@ -150,6 +152,9 @@ class Output:
         if client.blocked is not PUT_OFF or client.close_after_reply:
             self._reactor.disconnect(client)
         else:
+            with contextlib.suppress(OSError):
+                # After an error such as ENOBUFS, a later reply would arrive in place of the lost one.
+                client.sock.shutdown(socket.SHUT_WR)
             client.out.clear()
             client.unsent.clear()
             client.unsent_bytes = 0

@@ -5,6 +5,7 @@ The reactor and the timers run under trio. Only slow commands move the clock.
 
 from __future__ import annotations
 
+import errno
 import socket
 from collections.abc import Callable, Iterator
 from itertools import pairwise
@@ -249,6 +250,21 @@ def test_the_requests_of_a_client_that_has_left_still_run(scene: Scene) -> None:
     scene.client(*slow("a", 5)).close()
     scene.run(5)
     assert not scene.server.sessions.by_id
+
+
+def test_no_later_reply_takes_the_place_of_one_that_could_not_be_sent(scene: Scene) -> None:
+    """Without memory, the kernel refuses one send, and the connection stays open."""
+    output = scene.server.reactor.output
+    send_reply = output._send_reply
+
+    def refuse_once(_fd: int, _out: list[bytes]) -> int:
+        output._send_reply = send_reply
+        raise OSError(errno.ENOBUFS, "No buffer space available")
+
+    output._send_reply = refuse_once
+    client = scene.client(*slow("a", 3))
+    scene.run(3)
+    assert client.read() == b"" and not scene.server.sessions.by_id
 
 
 def test_a_client_in_the_line_is_not_read_and_does_not_count_as_blocked(scene: Scene) -> None:
