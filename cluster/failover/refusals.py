@@ -38,6 +38,7 @@ def inform_candidate(ctx: Context, candidate: Node, request: Header) -> None:
     """Send a refused candidate the epochs that are newer than those of its request."""
     correct_stale_claims(ctx, candidate, request.config_epoch, request.slots)
     if request.current_epoch < ctx.state.current_epoch and candidate.link is not None:
+        ctx.state.former_epoch = 0  # The PONG must name the epoch that has caused the refusal.
         outgoing.send_ping(ctx, candidate.link, MessageType.PONG)
 
 

@@ -445,3 +445,13 @@ def test_a_node_whose_first_ping_came_before_its_introduction_is_seen_to_become_
     bench.do(bench.engine.on_message(link, news, bench.now_ms))
 
     assert known.master is peers[0]
+
+
+def test_a_candidate_that_has_missed_a_move_is_told_its_epoch_at_once() -> None:
+    bench, peers, saved_epoch = given_moves()
+    candidate = bench.peer("r", of=peers[40])
+
+    effects = bench.hear(candidate, MessageType.FAILOVER_AUTH_REQUEST, current_epoch=saved_epoch + 1)
+
+    assert of_kind(effects, SaveConfig) == [SaveConfig(fsync=True)]
+    assert epochs_named(effects) == {saved_epoch + 17}
