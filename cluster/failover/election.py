@@ -398,7 +398,7 @@ def _concerned_nodes(ctx: Context) -> list[Node]:
     if not outgoing.has_pong_table(ctx.state):
         return nodes
     mine = ctx.state.myself.master
-    return [node for node in nodes if node.master in {None, mine} or (node.master and not node.master.is_settled)]
+    return [node for node in nodes if node.master is None or node.master is mine or not node.master.is_settled]
 
 
 def _win(ctx: Context) -> None:
