@@ -224,6 +224,24 @@ class TestWriting:
             await until(lambda: link.send_buffer_bytes == 0 and not link.has_write_handler)
 
     @in_trio
+    async def test_a_link_counts_as_drained_only_when_its_full_socket_takes_bytes_again(self, tmp_path: Path) -> None:
+        async with running(tmp_path) as bench:
+            peer = bench.peer()
+            await until(lambda: bench.engine.of("accepted"))
+            [link] = bench.engine.links
+            long = message(MessageType.PUBLISH, Publish(b"c", bytes(12_000_000)))
+
+            bench.say(Send((link,), HELLO))
+            assert await receive(peer, len(HELLO_BYTES)) == HELLO_BYTES
+            began_ms = clock.monotonic_ms()
+            bench.say(Send((link,), long))
+            assert link.has_write_handler
+            assert link.drained_ms == 0, "a socket with room also takes bytes for a peer that is cut off"
+
+            await receive(peer, len(encode(long)))
+            assert 0 < began_ms <= link.drained_ms <= clock.monotonic_ms()
+
+    @in_trio
     async def test_a_link_that_breaks_under_a_write_is_reported_once(self, tmp_path: Path) -> None:
         async with running(tmp_path) as bench:
             peer = bench.peer()
