@@ -85,9 +85,10 @@ class NodesConfFile:
         except OSError as error:
             reason = os.strerror(error.errno or 0)
             raise ConfigError(f"Loading the cluster node config from {self.name}: {reason}") from error
-        if content.endswith(b"\0") and content.rstrip(b"\0").endswith(b"\n"):
-            content = content.rstrip(b"\0")  # A power cut has kept the old content with the length of the new one.
-        return parse(normalized_text(content).decode("latin-1"), now_ms) if content else None
+        text = normalized_text(content).decode("latin-1")
+        if text.rstrip("\0").endswith("\n"):
+            text = text.rstrip("\0")  # A power cut can keep the old content with the length of the new one.
+        return parse(text, now_ms) if content else None
 
     def save(self, text: str, *, fsync: bool) -> None:
         """Replace the content of the file. With ``fsync`` it is on disk when this returns. Raises OSError."""
