@@ -52,6 +52,8 @@ def note_refusal(ctx: Context, node: Node) -> bool:
     refused_ms = node.connecting_ms - node.refused_since_ms
     if not timeout_ms or node.is_suspected or refused_ms < timeout_ms:
         return False
+    if node.is_stopping:
+        return False  # Its replica may have missed the announcement, and report that it was in step.
     if not (node.has_hung_up and node.has_dropped_link and can_be_replaced(node)):
         return False
     suspect_early(ctx, node, "it refuses connections")
