@@ -83,7 +83,7 @@ plain-port-status: $(VENV)/.runtime  ## who is master and who is replica there
 plain-port-stop:  ## stop them, keeping their data
 	@if [ -x $(BIN)/python ]; then $(BIN)/python examples/plain-port/plain_port.py stop; fi
 
-test: $(VENV)/.testing  ## the tests of all parts, in five minutes; needs no root and no Redis
+test: $(VENV)/.testing  ## the tests of all parts, in some minutes; needs no root and no Redis
 	$(PYTEST) $(PYTEST_ARGS)
 
 test-all: $(VENV)/.development redis $(TEST_BUILD)/.done  ## the rest, after `make test`: real servers, chaos, compiled nodes, more random examples
