@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import re
 from collections.abc import Iterator
 from typing import Any
 
@@ -77,9 +78,12 @@ class HandSource:
 
 
 def stored_keys(node: Server) -> int:
-    """Return the number of keys, hidden ones included. A snapshot has them all."""
+    """Return the number of keys, hidden ones included. A snapshot has them all.
+
+    The pattern is a whole tag, because two bytes alone can occur in the snapshot's times and checksum.
+    """
     node.call("SAVE")
-    return (node.directory / "dump.rdb").read_bytes().count(b"}k")
+    return len(re.findall(rb"\{\d+\}k", (node.directory / "dump.rdb").read_bytes()))
 
 
 def new_cluster(**directives: Any) -> ClusterFixture:
