@@ -92,7 +92,7 @@ class Outcome(NamedTuple):
 
 def tell(story: Story, on_trace: Callable[[str], None] | None = None) -> Outcome:
     """Run a story in a new world, and heal that at the end. Raises AssertionError if the judge objects."""
-    world = World(story.seed, **story.settings)
+    world = World(story.seed, 0, **story.settings)
     skipped: dict[str, None] = {}
 
     def on_skip(step: str, words: list[str]) -> None:

@@ -53,11 +53,14 @@ _OPEN: Final[list[tuple[World, Callable[[], None]]]] = []
 
 
 class World:
-    """One simulation. All that happens in it follows from the seed."""
+    """One simulation. All that happens in it follows from the seed.
+
+    It begins with ``nodes`` running nodes in cluster mode, which do not know each other.
+    """
 
     node_class: type[Node] = Node
 
-    def __init__(self, seed: int, **settings: int | bool | str) -> None:
+    def __init__(self, seed: int, nodes: int = 0, **settings: int | bool | str) -> None:
         close_worlds()
         _OPEN.append((self, stay_on_one_core()))
         seed_trio(seed)
@@ -96,6 +99,8 @@ class World:
         self._waits: dict[Callable[[], None], Callable[[], object]] = {}
         self._names_of_ids: dict[str, str] = {}
         self._indexes = itertools.count()
+        for _ in range(nodes):
+            self.add_node()
 
     # -- machines ---------------------------------------------------------------------------------------
 

@@ -55,8 +55,8 @@ def pretend(patch: pytest.MonkeyPatch, number: int) -> None:
 
 def shown(dialect: str) -> dict[str, Any]:
     """Return the reports, the metrics and the files of a node that has done some work. One file is its log."""
-    world = World(1, compatible_with=dialect, logfile="log", metrics_port=9121, appendonly=True)
-    node = world.add_node()
+    world = World(1, nodes=1, compatible_with=dialect, logfile="log", metrics_port=9121, appendonly=True)
+    node = world.nodes[0]
     world.run(500)
     node.command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
     world.run(2500)
