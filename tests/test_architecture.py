@@ -24,6 +24,7 @@ SHELLS = (
     "gossip/dialing.py",
     "gossip/entrance.py",
     "gossip/nodes_conf_file.py",  # Syncs its file.
+    "gossip/saving.py",
     "gossip/sockets.py",
 )
 

@@ -1,9 +1,8 @@
-"""The cluster bus: sockets, ticks and nodes.conf around the engine.
+"""The cluster bus: links and ticks around the engine. saving.py writes nodes.conf for it.
 
 Invariants  * State is on disk before it is sent: the bus effects of a batch start after its SaveConfig. Effects are
               performed synchronously, fsync included (as in Redis), so that no other batch can come between them.
-            * A node survives a failing disk. Changes stay in memory and are saved later. Votes and requests for votes
-              are not sent until then, and a client's order that cannot be saved is undone.
+            * While the disk fails, votes and requests for votes are not sent, and a client's order is undone.
             * One task reads all links, through one poller. The messages of one wake-up are one batch of inputs.
             * A link has one socket, and at most one write per batch. Bytes that the kernel does not take are sent
               later, in order. Invalid bytes or a broken socket close the link, and never end the node.
@@ -46,10 +45,10 @@ from cluster.gossip.entrance import Arrival, Encryption, Entrance
 from cluster.gossip.handshake import DEMANDING, MAGIC
 from cluster.gossip.messages import Message
 from cluster.gossip.nodes import Link, Node
-from cluster.gossip.nodes_conf import format_nodes_conf, persistent_fields
 from cluster.gossip.nodes_conf_file import NodesConfFile
 from cluster.gossip.probes import BUS_HEAD, READ_PAUSE_SECONDS, Probes
 from cluster.gossip.refusals import PEER_DEMANDS
+from cluster.gossip.saving import StateSaver
 from cluster.gossip.state import ClusterState, Todo
 from cluster.gossip.wire import MAX_SHORT_PACKET_BYTES, Discarded, encode
 from cluster.housekeeping import attempt, next_beat
@@ -62,8 +61,6 @@ if TYPE_CHECKING:
 TICK_MS: Final = 100
 REST_TICK_MS: Final = 1000
 """The time between ticks while the cluster is healthy and nothing changes. It saves an idle node most of its work."""
-SYNC_MS: Final = 1000
-"""A save without fsync is on disk after this time at the latest. A failed save is tried again after the same time."""
 LINKS_PER_BATCH: Final = 256
 
 _READABLE: Final = 1
@@ -109,7 +106,7 @@ class ClusterBus:
         """
         self._engine = engine
         self._settings = settings
-        self._nodes_conf = nodes_conf
+        self.saver: Final = StateSaver(engine.state, settings, nodes_conf, actions)
         self._actions = actions
         self._entrance = Entrance(engine.state, settings, actions, listeners, encrypt, self._admit)
         self._dialer = Dialer(settings, encrypt, self._entrance.refuse)
@@ -125,27 +122,14 @@ class ClusterBus:
         self._loaded = trio.Event()
         self.has_started = False
         """True after ``data_loaded``."""
-        self._written: object = None
-        """The persistent fields that nodes.conf holds; None: not known."""
-        self._durable: object = None
-        """The persistent fields that are surely on disk; None: not known."""
-        self._written_record = self._synced_record = ""
-        """``durable_record`` of the state in nodes.conf, and on disk."""
         self._tick_wait: trio.CancelScope | None = None
         """The scope in which the task of the ticks waits for the next one; None if that comes soon."""
-        self._last_sync_ms = 0
-        self.cannot_save = False
-        """True if the last attempt to save nodes.conf failed."""
-        self._failed_ms = 0
-        """The time of the last failed attempt."""
         self.refused_ports: frozenset[int] = frozenset()
         """The bus ports to which connections fail, as behind a firewall (DEBUG FAULT)."""
         self.around_input: Callable[[Callable[[], None]], None] = operator.call
         """Calls the function that reads a batch. The node can then send the batch's output for clients at once."""
         self.on_input: Callable[[], None] | None = None
         """Called after messages were processed."""
-        self.on_save: Callable[[], None] | None = None
-        """Called when the state may have changed in a way that nodes.conf shows, even if it cannot be saved."""
 
     # -- the node's side ------------------------------------------------------------------------------------------
 
@@ -193,7 +177,7 @@ class ClusterBus:
                     if is_saved or effect.message.header.type not in NEEDS_DISK:
                         self._send(effect)
                 case SaveConfig(fsync):
-                    is_saved = self._save_or_go_on(fsync=fsync)
+                    is_saved = self.saver.save_or_go_on(fsync=fsync)
                 case OpenLink(link, host, port):
                     self._open(link, host, port)
                 case CloseLink(link):
@@ -217,37 +201,26 @@ class ClusterBus:
         todo = self._engine.state.todo
         if Todo.SAVE_CONFIG in todo:
             try:
-                self._save_news(fsync=Todo.FSYNC_CONFIG in todo)
+                self.saver.save_news(fsync=Todo.FSYNC_CONFIG in todo)
             except OSError as error:
                 checkpoint.restore()
-                self._note_failure(error)
+                self.saver.note_failure(error)
                 raise
             self._engine.state.todo &= _NOT_SAVING
         return outcome
 
     def save_config(self, *, fsync: bool) -> None:
         """Write nodes.conf as the state is now. Raises OSError."""
-        self._save(persistent_fields(self._engine.state, self._settings), fsync=fsync)
+        self.saver.save(fsync=fsync)
 
-    def _save(self, content: tuple[object, ...], *, fsync: bool) -> None:
-        self._written = self._durable = None  # Not known if writing fails.
-        self._nodes_conf.save(format_nodes_conf(self._engine.state, self._settings), fsync=fsync)
-        self._written = content
-        self._written_record = self._engine.state.durable_record
-        if self.cannot_save:
-            self.cannot_save = False
-            self._actions.log(LogLevel.WARNING, "The cluster config file can be updated again.")
-        if fsync:
-            self._note_synced()
-
-    def _note_synced(self) -> None:
-        self._durable = self._written
-        self._synced_record = self._written_record
-        self._last_sync_ms = clock.monotonic_ms()
+    @property
+    def cannot_save(self) -> bool:
+        """True if the last attempt to save nodes.conf failed."""
+        return self.saver.has_failed
 
     def has_synced_durable_record(self) -> bool:
         """Return whether term, vote and charter of the durable shard are on disk."""
-        return self._synced_record == self._engine.state.durable_record
+        return self.saver.synced_record == self._engine.state.durable_record
 
     def tokens_changed(self) -> None:
         """Open all links anew, with the tokens of the settings. Raises ConfigError if that would cut off a node.
@@ -288,55 +261,9 @@ class ClusterBus:
             self._close(connection.link)
         self._poller.close()
         self._probes.close()
-        self._nodes_conf.close()
+        self.saver.close()
 
     # -- effects --------------------------------------------------------------------------------------------------
-
-    def _save_news(self, *, fsync: bool) -> None:
-        """Save the state, unless the file holds it already. Raises OSError."""
-        if self.on_save is not None:
-            self.on_save()
-        # The same change often arrives twice, by command and by gossip, and all clients wait during an fsync.
-        content = persistent_fields(self._engine.state, self._settings)
-        if content != (self._durable if fsync else self._written):
-            self._save(content, fsync=fsync)
-
-    def _save_or_go_on(self, *, fsync: bool) -> bool:
-        """Save the state. Return False if that failed; it is tried again within a second."""
-        if self.cannot_save and not fsync and clock.monotonic_ms() - self._failed_ms < SYNC_MS:
-            return False
-        try:
-            self._save_news(fsync=fsync)
-        except OSError as error:
-            self._note_failure(error)
-            return False
-        return True
-
-    def _sync_if_due(self, now_ms: int) -> None:
-        """Sync a save that was made without fsync, or repeat one that failed."""
-        if self.cannot_save:
-            if now_ms - self._failed_ms >= SYNC_MS:
-                self._save_or_go_on(fsync=True)
-            return
-        if not self._has_unsynced_save or now_ms - self._last_sync_ms < SYNC_MS:
-            return
-        try:
-            self._nodes_conf.sync()
-        except OSError as error:
-            self._note_failure(error)
-        else:
-            self._note_synced()
-
-    def _note_failure(self, error: OSError) -> None:
-        self._written = self._durable = None
-        self._failed_ms = clock.monotonic_ms()
-        if not self.cannot_save:
-            self.cannot_save = True
-            self._actions.log(
-                LogLevel.WARNING,
-                f"Can't update cluster config file: {os.strerror(error.errno or 0)}. Until that is possible, this node "
-                "takes no part in elections and refuses clients' changes to the cluster.",
-            )
 
     def _open(self, link: Link, host: str, port: int) -> None:
         if self._nursery is None:
@@ -600,7 +527,7 @@ class ClusterBus:
             # notices the gap.
             now_s = trio.current_time()
             next_s = next_beat(now_s, TICK_MS)
-            rest_ms = 0 if self._has_unsynced_save else self._engine.next_tick_ms() - clock.monotonic_ms()
+            rest_ms = 0 if self.saver.has_work else self._engine.next_tick_ms() - clock.monotonic_ms()
             if rest_ms > TICK_MS:
                 next_s = min(next_beat(now_s, REST_TICK_MS), next_s + rest_ms // TICK_MS * TICK_MS / 1000)
             with trio.CancelScope(deadline=next_s) as self._tick_wait:
@@ -611,10 +538,6 @@ class ClusterBus:
         if self._tick_wait is not None:
             self._tick_wait.deadline = min(self._tick_wait.deadline, next_beat(trio.current_time(), TICK_MS))
             self._tick_wait = None
-
-    @property
-    def _has_unsynced_save(self) -> bool:
-        return self.cannot_save or self._written is not self._durable
 
     def _close_stalled_links(self) -> None:
         """Close the links whose bytes do not arrive. A new link works as soon as a partition ends."""
@@ -634,4 +557,4 @@ class ClusterBus:
         for effect in self._engine.tick(now_ms, clock.system_unix_ms()):
             attempt(self._actions.report_exception, self._actions.perform, (effect,))
         self.before_sleep()
-        self._sync_if_due(now_ms)
+        self.saver.sync_if_due(now_ms)

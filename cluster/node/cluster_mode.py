@@ -217,7 +217,7 @@ async def start_cluster(server: Server, nursery: trio.Nursery) -> None:
             nodes_conf.sync()  # A process that was killed may have left its last save unsynced.
     prepare_sharing(server)
     server.events = EventLog(server, host.durable.engine.shard, MACHINE.files.abspath(path), is_new_node=loaded is None)
-    server.bus.on_save = server.events.look_soon
+    server.bus.saver.on_save = server.events.look_soon
     server.events.start(nursery)
     if not settings.strict_compatibility:
         server.commands.offer(b"cluster|events")

@@ -14,7 +14,7 @@ import trio.testing
 
 from cluster import clock
 from cluster.gossip import bus as bus_module
-from cluster.gossip.bus import SYNC_MS, TICK_MS
+from cluster.gossip.bus import TICK_MS
 from cluster.gossip.effects import (
     Log,
     LogLevel,
@@ -23,6 +23,7 @@ from cluster.gossip.effects import (
 )
 from cluster.gossip.messages import EMPTY, Message, MessageType, Publish
 from cluster.gossip.nodes_conf_parser import parse
+from cluster.gossip.saving import SYNC_MS
 from cluster.gossip.wire import encode
 from tests.support.cluster_bus import (
     HELLO,
