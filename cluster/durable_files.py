@@ -5,7 +5,7 @@ Role        :class:`Replacement` writes the new version to a temporary file, and
             file uses this module.
 In place    Some files can be written, but not replaced: the file is a mount of its own, the folder belongs to another
             user, or the disk has no room for a second file. :func:`write_in_place` overwrites them. A power cut at that
-            moment can damage the file.
+            moment can damage a file of more than one block.
 Invariants  A file is on disk before it gets its final name. A disk error is raised. It is no error if a folder does not
             support fsync (SMB, shared folders of virtual machines): names there are as durable as the system makes
             them.
@@ -64,13 +64,15 @@ def write_all(descriptor: int, data: bytes) -> None:
 def write_in_place(descriptor: int, content: bytes, *, fsync: bool) -> None:
     """Overwrite a text file. Raises OSError; if the disk has no room for the content, the old one stays.
 
-    Blank lines fill the place of old content that was longer, until the new content is on disk. Otherwise a power cut
-    could leave the old content with the new length. Without ``fsync``, the caller removes them after its own sync.
+    A power cut can keep the content without its length, or the reverse. So a file grows by blank lines, which are on
+    disk before longer content is written. Blank lines also fill the place of old content that was longer, until the new
+    content is on disk. Without ``fsync``, the caller removes them after its own sync.
     """
     old_bytes = MACHINE.files.fstat(descriptor).st_size
     if len(content) > old_bytes:
         try:
             _write_at(descriptor, b"\n" * (len(content) - old_bytes), old_bytes)
+            MACHINE.files.fsync(descriptor)
         except OSError:
             with contextlib.suppress(OSError):
                 MACHINE.files.ftruncate(descriptor, old_bytes)

@@ -1,12 +1,12 @@
-"""The locked file nodes.conf. A save leaves the complete old or the complete new version, with two exceptions.
+"""The locked file nodes.conf. A save leaves the complete old or the complete new version, with one exception.
 
 Redis always overwrites the file in place. Here that is done only while the content fits into one block. It saves a
-resharding thousands of renames, each of which costs several times an fsync. The price: a power cut while the file
-grows can keep the new content with the old length.
+resharding thousands of renames, each of which costs several times an fsync. A file that grows in place needs a
+further fsync. So spaces at the end of the last line round the length up, and most saves leave the length as it is.
 
 Larger content is written to a new file, which then replaces the old one. Sometimes that is impossible: the file is a
 mount of its own, the folder is read-only, or the disk has no room for a second file. Then the file is overwritten in
-place too. A power cut at that moment can damage it, but the node goes on.
+place too. The exception: a power cut at that moment can damage a file of more than one block.
 """
 
 from __future__ import annotations
@@ -25,6 +25,8 @@ from cluster.text_files import normalized_text
 
 BLOCK_BYTES: Final = 4096
 """The size that a disk writes in one step. Content within one block is never half old and half new."""
+STEP_BYTES: Final = 512
+"""The length of a file within one block is a multiple of this."""
 
 
 class NodesConfFile:
@@ -92,7 +94,7 @@ class NodesConfFile:
 
     def save(self, text: str, *, fsync: bool) -> None:
         """Replace the content of the file. With ``fsync`` it is on disk when this returns. Raises OSError."""
-        content = text.encode("latin-1", "replace")
+        content = _padded(text.encode("latin-1", "replace"))
         fits_in_place = 0 <= self._length <= BLOCK_BYTES and len(content) <= BLOCK_BYTES
         can_overwrite = (
             fits_in_place
@@ -168,6 +170,13 @@ class NodesConfFile:
             self._lock_fd = -1
         self._length = -1
         self._is_name_durable = False
+
+
+def _padded(content: bytes) -> bytes:
+    """Return the content with spaces before its last line break. Redis skips them too."""
+    if len(content) > BLOCK_BYTES or not content.endswith(b"\n"):
+        return content
+    return content[:-1] + b" " * (-len(content) % STEP_BYTES) + b"\n"
 
 
 def _close_after_fork(reference: weakref.ref[NodesConfFile]) -> None:

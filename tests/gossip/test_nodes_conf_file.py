@@ -6,13 +6,14 @@ import errno
 import itertools
 import multiprocessing
 import os
+import re
 from pathlib import Path
 
 import pytest
 
 from cluster.errors import ConfigError
 from cluster.gossip.nodes_conf import format_nodes_conf
-from cluster.gossip.nodes_conf_file import NodesConfFile
+from cluster.gossip.nodes_conf_file import STEP_BYTES, NodesConfFile
 from cluster.gossip.nodes_conf_parser import parse
 from tests.gossip.test_nodes_conf import NOW_MS, WRITTEN_BY_REDIS, A
 from tests.support.disk_faults import fail
@@ -21,6 +22,11 @@ from tests.support.disk_faults import fail
 @pytest.fixture
 def path(tmp_path: Path) -> Path:
     return tmp_path / "nodes.conf"
+
+
+def text_of(path: Path) -> str:
+    """Return the content without the spaces that round its length up."""
+    return re.sub(" +\n", "\n", path.read_text())
 
 
 def test_no_file_and_an_empty_one_hold_nothing(path: Path) -> None:
@@ -39,7 +45,7 @@ def test_save_and_load(path: Path, fsync: bool) -> None:
     file.save("something much longer than what follows, to be replaced as a whole" * 1000, fsync=fsync)
     file.save(WRITTEN_BY_REDIS, fsync=fsync)
 
-    assert path.read_text() == WRITTEN_BY_REDIS
+    assert text_of(path) == WRITTEN_BY_REDIS
     loaded = file.load(NOW_MS)
     assert loaded is not None
     assert loaded.state.myself.node_id == A
@@ -50,13 +56,66 @@ def test_save_and_load(path: Path, fsync: bool) -> None:
 def test_the_file_keeps_its_length_until_shorter_content_is_on_disk(path: Path) -> None:
     file = NodesConfFile(path)
     file.lock()
-    file.save("longer\n", fsync=True)
+    file.save("y" * STEP_BYTES + "\n", fsync=True)
 
     file.save("x\n", fsync=False)
-    assert path.read_text() == "x" + "\n" * 6
+    assert text_of(path) == "x\n" + "\n" * STEP_BYTES
 
     file.sync()
-    assert path.read_text() == "x\n"
+    assert text_of(path) == "x\n"
+    file.close()
+
+
+@pytest.mark.parametrize("fsync", [False, True])
+def test_a_power_cut_while_the_file_grows_loses_no_vote(
+    path: Path, monkeypatch: pytest.MonkeyPatch, fsync: bool
+) -> None:
+    """The disk can have any content since the last fsync, with any length since then."""
+    file = NodesConfFile(path)
+    file.lock()
+    file.save(WRITTEN_BY_REDIS, fsync=True)
+    unsynced, votes = [path.read_bytes()], set()
+    real_pwrite = os.pwrite
+
+    def pwrite(fd: int, data: bytes, offset: int) -> int:
+        written = real_pwrite(fd, data, offset)
+        unsynced.append(path.read_bytes())
+        for content, other in itertools.product(unsynced, repeat=2):
+            after_cut = path.with_name("after-cut.conf")
+            after_cut.write_bytes(content[: len(other)].ljust(len(other), b"\0"))
+            loaded = NodesConfFile(after_cut).load(NOW_MS)
+            assert loaded is not None
+            votes.add((loaded.state.current_epoch, loaded.state.last_vote_epoch))
+        return written
+
+    def sync(_fd: int) -> None:
+        del unsynced[:-1]
+
+    monkeypatch.setattr(os, "pwrite", pwrite)
+    monkeypatch.setattr(os, "fsync", sync)
+    nodes = WRITTEN_BY_REDIS.partition("vars")[0]
+    for more_bytes in (0, 20, STEP_BYTES, 3 * STEP_BYTES):
+        file.save(nodes + "\n" * more_bytes + "vars currentEpoch 10 lastVoteEpoch 10\n", fsync=fsync)
+
+    assert votes == {(9, 6), (10, 10)}
+    file.close()
+
+
+@pytest.mark.parametrize("fsync", [False, True])
+def test_a_save_that_grows_within_a_step_needs_no_further_call(
+    path: Path, monkeypatch: pytest.MonkeyPatch, fsync: bool
+) -> None:
+    file = NodesConfFile(path)
+    file.lock()
+    file.save("x\n", fsync=True)
+    calls: list[str] = []
+    for name in ("pwrite", "fsync", "ftruncate", "rename"):
+        real = getattr(os, name)
+        monkeypatch.setattr(os, name, lambda *a, real=real, name=name: (calls.append(name), real(*a))[1])
+
+    file.save("y" * (STEP_BYTES - 1) + "\n", fsync=fsync)
+
+    assert calls == ["pwrite"] + ["fsync"] * fsync
     file.close()
 
 
@@ -122,7 +181,7 @@ def test_a_save_that_fails_leaves_the_old_file(path: Path, monkeypatch: pytest.M
             file.save("new" * 1000, fsync=fsync)
     monkeypatch.undo()
 
-    assert path.read_text() == WRITTEN_BY_REDIS
+    assert text_of(path) == WRITTEN_BY_REDIS
     assert [entry.name for entry in path.parent.iterdir()] == ["nodes.conf"]
     with pytest.raises(ConfigError, match="already used"):
         NodesConfFile(path).lock()
@@ -141,15 +200,15 @@ def test_small_saves_overwrite_and_leave_nothing_of_what_was_longer(
         file.save(text, fsync=fsync)
         if not fsync:
             file.sync()
-        assert path.read_text() == text
+        assert text_of(path) == text
         assert path.stat().st_ino == inode
 
     # Killed before the rest is cut off: blank lines, which mean nothing.
-    file.save(WRITTEN_BY_REDIS * 2, fsync=fsync)
+    file.save(WRITTEN_BY_REDIS + "x" * STEP_BYTES + "\n", fsync=fsync)
     monkeypatch.setattr(os, "ftruncate", lambda *_: None)
     file.save(WRITTEN_BY_REDIS, fsync=fsync)
     monkeypatch.undo()
-    assert path.read_text() == WRITTEN_BY_REDIS + "\n" * len(WRITTEN_BY_REDIS)
+    assert text_of(path) == WRITTEN_BY_REDIS + "\n" * STEP_BYTES
     assert format_nodes_conf(parse(path.read_text(), NOW_MS).state) == format_nodes_conf(
         parse(WRITTEN_BY_REDIS, NOW_MS).state
     )
@@ -168,10 +227,10 @@ def test_a_file_that_cannot_be_replaced_is_written_in_place(
     inode = path.stat().st_ino
     fail(monkeypatch, "rename", error)
     file.save("b" * sizes[1], fsync=True)
-    assert path.read_text() == "b" * sizes[1] and path.stat().st_ino == inode
+    assert text_of(path) == "b" * sizes[1] and path.stat().st_ino == inode
     file.save("c" * sizes[0], fsync=False)
     file.sync()
-    assert path.read_text() == "c" * sizes[0]
+    assert text_of(path) == "c" * sizes[0]
     assert os.listdir(path.parent) == ["nodes.conf"]
     with pytest.raises(ConfigError, match="already used"):
         NodesConfFile(path).lock()
@@ -187,9 +246,9 @@ def test_what_a_full_disk_has_no_room_for_leaves_the_old_file(path: Path, monkey
     monkeypatch.setattr(os, "pwrite", lambda fd, data, offset: pwrite(fd, data[: 8192 - offset], offset))
     with pytest.raises(OSError, match="No space left"):
         file.save("b" * 9000, fsync=True)
-    assert path.read_text() == "a" * 5000
+    assert text_of(path) == "a" * 5000
     file.save("b" * 8000, fsync=True)
-    assert path.read_text() == "b" * 8000
+    assert text_of(path) == "b" * 8000
     file.close()
 
 
@@ -204,7 +263,7 @@ def test_a_disk_that_fails_gets_a_new_file(path: Path, monkeypatch: pytest.Monke
         file.sync()
     monkeypatch.undo()
     file.save("new", fsync=True)
-    assert path.read_text() == "new" and path.stat().st_ino != inode
+    assert text_of(path) == "new" and path.stat().st_ino != inode
     file.close()
 
 
@@ -214,7 +273,7 @@ def test_what_does_not_fit_a_block_gets_a_new_file(path: Path) -> None:
     inodes = []
     for text, fsync in (("x", False), ("y" * 4097, False), ("z", False), ("z", True), ("z", False), ("z", True)):
         file.save(text, fsync=fsync)
-        assert path.read_text() == text
+        assert text_of(path) == text
         inodes.append(path.stat().st_ino)
     replaced = [after != before for before, after in itertools.pairwise(inodes)]
     # From a long file to a short one is a new file too: its first block would be neither. The first save that must be
@@ -245,13 +304,13 @@ def test_a_file_that_was_deleted_or_replaced_is_written_anew(path: Path, fsync: 
     file.save("one\n", fsync=True)
     path.unlink()
     file.save("two\n", fsync=fsync)
-    assert path.read_text() == "two\n"
+    assert text_of(path) == "two\n"
 
     other = path.with_name("other")
     other.write_text("restored from a backup\n")
     other.rename(path)
     file.save("three\n", fsync=fsync)
-    assert path.read_text() == "three\n"
+    assert text_of(path) == "three\n"
     with pytest.raises(ConfigError, match="already used"):
         NodesConfFile(path).lock()
     file.close()
@@ -262,7 +321,7 @@ def test_a_durable_save_in_place_is_on_disk_before_the_rest_is_cut_off(
 ) -> None:
     file = NodesConfFile(path)
     file.lock()
-    file.save("something longer\n", fsync=True)
+    file.save("y" * STEP_BYTES + "\n", fsync=True)
     calls: list[str] = []
     for name in ("pwrite", "fsync", "ftruncate", "rename"):
         real = getattr(os, name)
@@ -274,7 +333,7 @@ def test_a_durable_save_in_place_is_on_disk_before_the_rest_is_cut_off(
     monkeypatch.setattr(os, "pwrite", lambda *_: 0)  # The kernel writes nothing into the old file, so it is replaced.
     file.save("y\n", fsync=True)
     assert calls == ["fsync", "rename", "fsync"]
-    assert path.read_text() == "y\n"
+    assert text_of(path) == "y\n"
     file.close()
 
 
@@ -301,7 +360,7 @@ def test_a_symbolic_link_is_followed_and_stays(path: Path, tmp_path: Path) -> No
     file.close()
 
     assert path.is_symlink()
-    assert target.read_text() == "x\n"
+    assert text_of(target) == "x\n"
 
 
 def test_a_directory_that_is_not_there_is_a_config_error(tmp_path: Path) -> None:
