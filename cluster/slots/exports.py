@@ -5,6 +5,7 @@ Steps       The source sends a snapshot of the slots and their later writes, and
             the target's shard has answered DONE.
 Invariants  After the grant, the source serves the slots again only if the target's shard has answered UNKNOWN, or has
             left the cluster. Each attempt has a name of its own, so a late message belongs to no later attempt.
+Last copy   A release with a message is a failure: the new owner may lack the keys. So they go into a kept file first.
 Waits       Before the grant, a slow replica ends the attempt. After it, requests for the slots wait too, so the source
             goes on without that replica after a node timeout. Only the wait for the target's answer has no limit.
 Valkey      Valkey answers neither. Its claim on the bus counts as DONE, and GRANT_MS without one as UNKNOWN.
@@ -325,7 +326,7 @@ class Export(Job):
             return
         moved_on = self.entry.slots & ~self._taken_back
         if moved_on:
-            self._release(moved_on, "Some slots have gone to a third node" if self._taken_back else "")
+            self._release(moved_on, f"{'Some' if self._taken_back else 'The'} slots have gone to a third node")
         else:
             self._try_again(self.problem)
 
@@ -333,6 +334,8 @@ class Export(Job):
         self.close_link()
         epoch = self._ctx.owners.my_epoch()
         self._record(self.entry._replace(phase=Phase.RELEASED, slots=slots, message=message, epoch=epoch))
+        if message:
+            self._log(f"deletes keys that their new owner may lack. {message}.", is_warning=True)
         self._enter(State.DELETING)
 
     def _deleting(self) -> None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import enum
 from functools import reduce
+from operator import or_
 from typing import Final, NamedTuple
 from urllib.parse import quote, unquote
 
@@ -141,6 +142,11 @@ class Ledger:
             if not phases or entry.phase in phases:
                 slots |= entry.slots
         return slots
+
+    def released_by_failures(self) -> int:
+        """Return the slots whose keys the source deletes although their move has failed."""
+        failed = (entry for entry in self.open.values() if entry.phase is Phase.RELEASED and entry.message)
+        return reduce(or_, [entry.slots for entry in failed], 0)
 
     def to_save(self) -> list[Entry]:
         """Return the entries for a snapshot. A source that was away may still ask about a finished import."""

@@ -119,6 +119,8 @@ class Restrict(NamedTuple):
     """All requests for them wait, and get no redirection meanwhile."""
     doomed: int = 0
     """Their keys are deleted in slices, on the replicas too. Then the adapter calls ``Moves.keys_deleted``."""
+    unconfirmed: int = 0
+    """The doomed slots of moves that have failed. No other shard is known to have their keys."""
 
 
 class Log(NamedTuple):

@@ -121,7 +121,7 @@ class Moves:
         mine = ctx.owners.mine() if ledger.open or self._old_files.claims else 0
         hidden = ledger.slots_in(*_HIDDEN) | ledger.slots_in(Phase.COMPLETE) & ~mine | self._old_files.slots
         hidden |= self._old_files.unfilled
-        paused = closed = doomed = 0
+        paused = closed = doomed = unconfirmed = 0
         if ctx.owners.is_master():
             closed = hidden & mine
             for job in self.jobs.values():
@@ -129,8 +129,9 @@ class Moves:
                     paused, closed = paused | job.paused, closed & ~job.paused | job.closed
         if leads:
             doomed = ledger.slots_in(*_DOOMED) & ~ctx.deleted
+            unconfirmed = doomed & ledger.released_by_failures()
         self._note_moves()
-        restriction = Restrict(hidden, paused, closed, doomed)
+        restriction = Restrict(hidden, paused, closed, doomed, unconfirmed)
         if restriction != self.restriction:
             self.restriction = restriction
             ctx.effects.append(restriction)

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.kept_files import State
 from cluster.simulation.clients.connection import Reply
 from cluster.simulation.story import perform
 from cluster.simulation.world import World
+from tests.node.kept.scenes import kept_by, keys_in
 
 pytestmark = pytest.mark.slow
 
@@ -103,3 +105,28 @@ def test_a_target_that_restarts_before_its_save_loses_no_later_write(source_away
     (reply,) = replies
     assert target.command("GET", "{b}moved") == b"old"
     assert target.command("GET", "{b}later") == (None if isinstance(reply, Exception) else b"new")
+
+
+def target_restarted_without_source() -> World:
+    """Return three masters. node1 has the slot of {b} without its key, and node0, which has the key, is frozen."""
+    world = World(0, appendonly=False, save="3600 1", cluster_require_full_coverage=False)
+    perform(world, "cluster 1 1 1")
+    world.nodes[0].command("SET", "{b}moved", "old")
+    perform(world, "send nodes SAVE; child-time 400; migrate node1 3300; until-move import:confirming; wait 50")
+    perform(world, "freeze node0; kill node1; start node1; child-time 10; wait 100")
+    return world
+
+
+def test_a_source_keeps_the_last_copy_in_a_file_if_a_third_master_has_taken_the_slot() -> None:
+    world = target_restarted_without_source()
+    source, target, third = world.nodes
+    assert third.order("CLUSTER", "SETSLOT", 3300, "IMPORTING", target.node_id)
+    assert third.order("CLUSTER", "SETSLOT", 3300, "NODE", third.node_id)
+
+    perform(world, 'wait 500; thaw node0; expect-log node0 "has ended. The slots have gone to a third node" 5000')
+    world.run_until(lambda: [file.state for file in kept_by(source)] == [State.MISSING], 15_000)
+
+    (file,) = kept_by(source)
+    assert keys_in(source, file) == {"{b}moved"}
+    assert source.has_logged(file.name)
+    assert source.command("CLUSTER", "COUNTKEYSINSLOT", 3300) == 0

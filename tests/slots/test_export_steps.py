@@ -236,7 +236,10 @@ def test_the_silence_of_a_failed_master_of_valkey_does_not_give_the_slots_back()
     assert bench.step(2 * GRANT_MS) is State.RESUMING
 
 
-@pytest.mark.parametrize(("of_third", "message"), [(HALF, "Some slots have gone to a third node"), (SLOTS, "")])
+@pytest.mark.parametrize(
+    ("of_third", "message"),
+    [(HALF, "Some slots have gone to a third node"), (SLOTS, "The slots have gone to a third node")],
+)
 def test_the_source_takes_back_no_slot_of_a_third_master(of_third: int, message: str) -> None:
     bench = after_grant(State.GRANTED, messages={wire.UNKNOWN})
     bench.owners.of_peer, bench.owners.of_third = 0, of_third

@@ -219,6 +219,25 @@ def test_the_source_takes_no_slot_back_from_a_third_master() -> None:
     assert (bench.owners.own, bench.engine.restriction.doomed) == (0b0100, 0b1000)
 
 
+@pytest.mark.parametrize(
+    ("answer", "unconfirmed", "end"), [(wire.UNKNOWN, SLOTS, Phase.FAILED), (wire.DONE, 0, Phase.SUCCESS)]
+)
+def test_keys_of_a_third_masters_slots_are_the_last_copy_unless_the_target_has_confirmed_them(
+    answer: bytes, unconfirmed: int, end: Phase
+) -> None:
+    bench = granted()
+    bench.owners.of_peer, bench.owners.of_third = 0, SLOTS
+    bench.hear(answer)
+    successor = Bench()
+    successor.engine.data_replaced(bench.engine.ledger.to_save())
+    successor.run()
+
+    for master in (bench, successor):
+        assert master.engine.restriction == Restrict(hidden=SLOTS, doomed=SLOTS, unconfirmed=unconfirmed)
+        master.delete_keys()
+        assert master.phase is end
+
+
 def test_the_slots_return_when_the_operator_has_forgotten_the_whole_target() -> None:
     bench = granted()
     bench.owners.master = None
@@ -259,7 +278,7 @@ def test_a_source_drops_the_old_keys_of_those_slots_that_have_not_returned() -> 
     bench = Bench(0b0100, Phase.RELEASED, is_export=True)
     bench.owners.epoch = 1
     bench.run()
-    assert (bench.owners.own, bench.engine.restriction) == (0b0100, Restrict(hidden=0b1000, doomed=0b1000))
+    assert (bench.owners.own, bench.engine.restriction) == (0b0100, Restrict(0b1000, doomed=0b1000, unconfirmed=0b1000))
 
 
 def test_a_successor_that_has_missed_the_grant_deletes_its_stale_keys() -> None:

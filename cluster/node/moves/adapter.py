@@ -188,7 +188,7 @@ class MoveAdapter:
         server.keyspace.hide(restriction.hidden)
         server.pauses.pause_slots(restriction.paused, restriction.closed)
         server.dispatcher.slots.restrict(restriction.hidden | restriction.paused | restriction.closed)
-        self.trimming.doom(restriction.doomed)
+        self.trimming.doom(restriction.doomed, restriction.unconfirmed)
         server.blocking.redirect(at_once=True)
         former, self._unread_slots = self._unread_slots, restriction.hidden & ~restriction.paused
         invalidate_slots(server, self._unread_slots & ~former)

@@ -40,15 +40,20 @@ class Trimming:
         """The slots that the present round has not finished."""
         self._timer: Timer | None = None
 
-    def doom(self, slots: int) -> None:
-        """Delete the keys of these slots, in place of the previous ones. Then tell the engine."""
+    def doom(self, slots: int, unconfirmed: int = 0) -> None:
+        """Delete the keys of these slots, in place of the previous ones. Then tell the engine.
+
+        The keys of the ``unconfirmed`` ones among them may be the only copy, so the node first keeps them in a file.
+        """
         if slots == self._doomed:
             return
-        self._doomed, self._left = slots, []
+        new, self._doomed, self._left = slots & ~self._doomed, slots, []
         if self._timer is not None:
             self._timer.cancel()
+        for evidence, some in ((Evidence.NONE, new & unconfirmed), (Evidence.FINISHED_MOVE, new & ~unconfirmed)):
+            if some:
+                self._server.kept.before_erasing(Reason.LOST_SLOTS, evidence, tuple(bits_to_slots(some)))
         if slots:
-            self._server.kept.before_erasing(Reason.LOST_SLOTS, Evidence.FINISHED_MOVE, tuple(bits_to_slots(slots)))
             self._continue_in(1)
 
     def _continue_in(self, wait_ms: int) -> None:
