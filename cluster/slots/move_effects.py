@@ -121,6 +121,8 @@ class Restrict(NamedTuple):
     """Their keys are deleted in slices, on the replicas too. Then the adapter calls ``Moves.keys_deleted``."""
     unconfirmed: int = 0
     """The doomed slots of moves that have failed. No other shard is known to have their keys."""
+    refused: int = 0
+    """The closed slots whose requests get an error, and do not wait."""
 
 
 class Log(NamedTuple):

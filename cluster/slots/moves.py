@@ -131,7 +131,7 @@ class Moves:
             doomed = ledger.slots_in(*_DOOMED) & ~ctx.deleted
             unconfirmed = doomed & ledger.released_by_failures()
         self._note_moves()
-        restriction = Restrict(hidden, paused, closed, doomed, unconfirmed)
+        restriction = Restrict(hidden, paused, closed, doomed, unconfirmed, closed and closed & self._old_files.overdue)
         if restriction != self.restriction:
             self.restriction = restriction
             ctx.effects.append(restriction)

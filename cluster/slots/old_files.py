@@ -11,7 +11,8 @@ Grants      nodes.conf also repeats each grant whose slots are given away, until
 Claims      A target with only snapshots has its claim in nodes.conf before a file has the keys. So nodes.conf repeats
             that import until the save. If the files lack it, the source will take the slots back, and writes to them
             would be lost. So the slots serve no request and do not move on until then. A working source that does not
-            ask within ``doubt_ms`` has forgotten the move, and the slots stay.
+            ask within ``doubt_ms`` has forgotten the move, and the slots stay. Requests wait for a node timeout
+            after the start. Then they get an error, as in Redis while a shard is down.
 Invariants  Other keys in foreign slots stay, as in Redis: they may be the only copy. So do the keys of slots that no
             other master claims. nodes.conf keeps a release until the ledger has it again, so a second start from the
             same files ends the same way.
@@ -44,6 +45,8 @@ class OldFiles:
         """The imports that only nodes.conf has, by name."""
         self._source_works_since_ms: dict[str, int] = {}
         """By the name of a claim."""
+        self._started_ms: int | None = None
+        """The time of the first step after the load."""
         self._has_files = False
 
     @property
@@ -56,6 +59,12 @@ class OldFiles:
         """The slots that the shard has claimed, and whose keys the files lack."""
         claimed = reduce(or_, [entry.slots for entry in self.claims.values()], 0)
         return claimed and claimed & self._ctx.owners.mine()
+
+    @property
+    def overdue(self) -> int:
+        """The unfilled slots, once their requests have waited long enough."""
+        ctx, started_ms = self._ctx, self._started_ms
+        return 0 if started_ms is None or ctx.now_ms - started_ms < ctx.settings.cluster_node_timeout else self.unfilled
 
     @property
     def has_work(self) -> bool:
@@ -90,6 +99,8 @@ class OldFiles:
         ctx = self._ctx
         if not self._has_files or ctx.data.is_loading():
             return
+        if self._started_ms is None:
+            self._started_ms = ctx.now_ms
         self.grants = list(filter(self._is_missed, self.grants))
         while self.grants and may_record:
             self._add(self.grants.pop(), "Asking the target whether it has the keys.")
@@ -139,11 +150,11 @@ class OldFiles:
 
 
 def _wait_notice(slots: int, source_id: str) -> str:
-    """Return the line for the log. No report lists the move, so only this line explains why requests wait."""
+    """Return the line for the log. No report lists the move, so only this line explains why requests wait or fail."""
     ranges = bits_to_ranges(slots)
     names = " ".join(map(str, ranges[:8])) + (" ..." if len(ranges) > 8 else "")
     return (
-        f"My data files lack the keys of the slots {names}, which came from {source_id}. Requests for these slots wait "
+        f"My data files lack the keys of the slots {names}, which came from {source_id}. These slots serve no request "
         "until that node's shard takes them back. If that shard is gone for good, send CLUSTER FORGET for its nodes."
     )
 

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.errors import CommandError
 from cluster.kept_files import State
-from cluster.simulation.clients.connection import Reply
+from cluster.simulation.clients.connection import Reply, Word
 from cluster.simulation.story import perform
 from cluster.simulation.world import World
 from tests.node.kept.scenes import kept_by, keys_in
@@ -130,3 +131,23 @@ def test_a_source_keeps_the_last_copy_in_a_file_if_a_third_master_has_taken_the_
     assert keys_in(source, file) == {"{b}moved"}
     assert source.has_logged(file.name)
     assert source.command("CLUSTER", "COUNTKEYSINSLOT", 3300) == 0
+
+
+def test_a_target_without_the_keys_of_its_claim_holds_requests_only_for_a_node_timeout() -> None:
+    world = target_restarted_without_source()
+    target = world.nodes[1]
+    replies: list[Reply] = []
+    requests: list[list[Word]] = [["GET", "{b}moved"], ["MULTI"], ["SET", "{b}moved", "new"], ["EXEC"]]
+    target.request(requests, replies.extend)
+    world.run(target.settings.cluster_node_timeout // 2)
+    assert not replies
+
+    world.run(target.settings.cluster_node_timeout // 2 + 200)
+
+    assert [str(reply).split()[0] for reply in replies] == ["CLUSTERDOWN", "b'OK'", "CLUSTERDOWN", "EXECABORT"]
+    world.run(3000)
+    with pytest.raises(CommandError, match="CLUSTERDOWN Hash slot not served"):
+        target.command("GET", "{b}moved")
+    assert target.command("SET", "{c}own", "new") == b"OK"
+    perform(world, "thaw node0; expect-moved 8000")
+    assert target.command("GET", "{b}moved") == b"old"

@@ -8,7 +8,7 @@ import pytest
 
 from cluster.slots.ledger import ENDED_MAX, Entry, Ledger, Phase, format_entry
 from cluster.slots.move_effects import UNKNOWN, Log, Restrict
-from tests.slots.move_bench import DOUBT_MS, NAME, PEER, SLOTS, Bench
+from tests.slots.move_bench import DOUBT_MS, NAME, PEER, SLOTS, TIMEOUT_MS, Bench
 
 
 def restarted(*phases: Phase, is_replica: bool = False) -> Bench:
@@ -151,6 +151,16 @@ def test_such_a_target_waits_as_long_as_the_source_cannot_ask() -> None:
     assert bench.engine.restriction.closed == SLOTS
     bench.run(1)
     assert not bench.engine.is_busy
+
+
+def test_such_a_target_refuses_requests_after_a_node_timeout_until_the_source_has_the_slots() -> None:
+    bench = restarted_after_a_claim()
+    bench.run(TIMEOUT_MS - 1)
+    assert bench.engine.restriction == Restrict(hidden=SLOTS, closed=SLOTS)
+    bench.run(1)
+    assert bench.engine.restriction == Restrict(hidden=SLOTS, closed=SLOTS, refused=SLOTS)
+    bench.greet(resumes=True)
+    assert bench.engine.restriction == Restrict()
 
 
 def test_such_a_target_serves_the_slots_of_a_source_that_has_left_the_cluster() -> None:

@@ -24,7 +24,7 @@ from cluster.sessions.registry import Command, Flag
 from cluster.sessions.session import BlockedState
 from cluster.sessions.transactions import discard_transaction
 from cluster.slots.hashing import key_slot
-from cluster.slots.routing import Ask, Request, RoutingPolicy, Serve, route
+from cluster.slots.routing import Ask, Refusal, Request, RoutingPolicy, Serve, route
 
 if TYPE_CHECKING:
     from cluster.node.clients.connection import Client
@@ -258,7 +258,7 @@ class CommandChecks:
         )
 
     def _waits_for_move(self, client: Client, row: Command, argv: list[bytes]) -> bool:
-        """Return whether a request must wait for the switch of a whole move.
+        """Return whether a request must wait for the switch of a whole move. Raises CommandError after too long a wait.
 
         Only the declared keys of a script count. cluster.node.execution.script_calls refuses its other late writes.
         """
@@ -272,7 +272,11 @@ class CommandChecks:
                 return True
             if one.is_write or (one.runs_script and self._flags_of(one, words) & _MAY_REPLICATE):
                 held |= pauses.paused_slots
-        return any(held >> key_slot(key) & 1 for key in self._keys_of(client, row, argv))
+        slots = {key_slot(key) for key in self._keys_of(client, row, argv)}
+        moves = self._server.moves
+        if moves is not None and any(moves.refused_slots >> slot & 1 for slot in slots):
+            raise self._rejected(row, Refusal.SLOT_NOT_SERVED.value)
+        return any(held >> slot & 1 for slot in slots)
 
     def _waits_for_migrate(self, client: Client, row: Command, argv: list[bytes]) -> bool:
         """Return whether a request could change a key that a MIGRATE has sent, and is about to delete.

@@ -107,6 +107,8 @@ class MoveAdapter:
         self._has_new_role = False
         self._unread_slots = 0
         """The hidden slots that no client can read."""
+        self.refused_slots = 0
+        """The closed slots whose requests get an error, and do not wait."""
         self._slots_with_subscribers = 0
         """The closed slots that the shard has given away. Their subscribers stay until the new owner serves."""
 
@@ -187,6 +189,9 @@ class MoveAdapter:
         server = self._server
         server.keyspace.hide(restriction.hidden)
         server.pauses.pause_slots(restriction.paused, restriction.closed)
+        newly_refused, self.refused_slots = restriction.refused & ~self.refused_slots, restriction.refused
+        if newly_refused:
+            server.pauses.retry_postponed()
         server.dispatcher.slots.restrict(restriction.hidden | restriction.paused | restriction.closed)
         self.trimming.doom(restriction.doomed, restriction.unconfirmed)
         server.blocking.redirect(at_once=True)
