@@ -24,6 +24,7 @@ from cluster.persistence.added_types import met_types
 from hashslot.processes import ForkServer
 from tests.persistence.kernel import with_kernel
 from tests.support import processes
+from tests.support.command_tables import copied_table
 from tests.support.real_servers import in_ci, require_newer_servers, require_real_redis
 from tests.support.servers import OurNode, RealRedis
 from tests.support.sessions import BenchClient, ServerHarness
@@ -37,7 +38,7 @@ settings.register_profile("default", _COMMON, derandomize=True, database=None)
 settings.register_profile("explore", _COMMON, derandomize=False)
 # make compat: many more examples for the comparisons with a real server, and new ones in each run.
 settings.register_profile("compat", _COMMON, derandomize=False, max_examples=3000)
-# make test: few examples. make test-all runs the same tests with the default profile.
+# make test: few examples. make test-all draws more for the same tests, and make release has the default profile.
 settings.register_profile(
     "quick",
     settings.get_profile("default"),
@@ -105,6 +106,15 @@ def _tested_build() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         if build := os.environ.get(processes.BUILD_VARIABLE):
             patch.setattr("hashslot.processes.ForkServer", functools.partial(ForkServer, os.path.abspath(build)))
+        yield
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _copied_tables() -> Iterator[None]:
+    """Let the servers in this process copy their command tables."""
+    with pytest.MonkeyPatch.context() as patch:
+        for module in ("cluster.node.server", "cluster.node.sentinel.command_table"):
+            patch.setattr(f"{module}.load_command_table", copied_table)
         yield
 
 
