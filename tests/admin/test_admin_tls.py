@@ -105,6 +105,7 @@ def test_the_cipher_suite_of_tls_1_3_can_be_chosen(node: Address, suite: str) ->
         ({"sni": ""}, "Failed to configure SNI"),
     ],
 )
+@pytest.mark.slow
 def test_options_that_cannot_be_used(node: Address, options: dict[str, str], reason: str) -> None:
     with pytest.raises(TlsError) as failed:
         connect(node, credentials(**options))

@@ -42,6 +42,7 @@ def close_as_idle(node: OurNode) -> None:
     eventually(lambda: b"user=tool" not in node.call("CLIENT", "LIST"))
 
 
+@pytest.mark.slow
 def test_a_request_connects_again_with_the_login_the_database_and_the_name(node: OurNode, link: Connection) -> None:
     close_as_idle(node)  # Before its first use.
     call(link, "SELECT", 3)

@@ -359,6 +359,7 @@ def _cost(client: BenchClient, request: Request) -> tuple[int, int]:
 
 
 @pytest.mark.parametrize(("fill", "requests"), _REQUESTS, ids=[fill.__name__[1:] for fill, _ in _REQUESTS])
+@pytest.mark.slow
 def test_no_cost_grows_that_does_not_grow_in_redis(
     benches: tuple[BenchClient, BenchClient], fill: Callable[[BenchClient, int], None], requests: list[Request]
 ) -> None:

@@ -74,6 +74,7 @@ def test_crashes_are_real_and_in_the_log(node: OurNode, words: list[str], number
 
 @pytest.mark.parametrize(("how", "keys"), [("RESTART", 1), ("CRASH-AND-RECOVER", 0)])
 @pytest.mark.exec_nodes
+@pytest.mark.slow
 def test_a_restart_keeps_process_and_arguments(how: str, keys: int) -> None:
     with OurNode(save="3600 1000") as node:
         run_id, pid = node.info("server")["run_id"], node.info("server")["process_id"]

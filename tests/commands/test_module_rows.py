@@ -83,6 +83,7 @@ def test_under_the_default_only_those_who_name_them_see_them(client: BenchClient
     assert b"json.get" in client.ask("ACL", "CAT", "json")
 
 
+@pytest.mark.slow
 def test_a_node_that_uses_neither_imports_neither() -> None:
     program = """if True:
         import sys

@@ -147,6 +147,7 @@ def shown_by_ps(node: OurNode) -> str:
 
 @pytest.mark.linux
 @pytest.mark.exec_nodes
+@pytest.mark.slow
 def test_ps_shows_what_the_process_is(node: OurNode) -> None:
     assert shown_by_ps(node) == f"redis-cluster-node 127.0.0.1:{node.port}"
     node.call("CONFIG", "SET", "proc-title-template", "{port} is mine")
@@ -155,6 +156,7 @@ def test_ps_shows_what_the_process_is(node: OurNode) -> None:
 
 @pytest.mark.linux
 @pytest.mark.exec_nodes
+@pytest.mark.slow
 def test_a_title_may_be_left_alone() -> None:
     with OurNode(set_proc_title="no") as node:
         assert "-m cluster.node" in shown_by_ps(node)

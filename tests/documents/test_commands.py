@@ -84,6 +84,7 @@ def document(client: BenchClient) -> None:
         ("JSON.DEL k $.none", 0),
     ],
 )
+@pytest.mark.slow
 def test_a_request_that_changes_nothing(bench: ServerHarness, client: BenchClient, request_: str, reply: Any) -> None:
     changes = bench.server.keyspace.dirty
     assert ask(client, request_) == reply

@@ -53,6 +53,7 @@ def repair(shard: ShardHarness, *nodes: Node) -> None:
         (fail_nodes_conf, {"appendonly": False}, "nodes.conf"),
     ],
 )
+@pytest.mark.slow
 def test_a_master_with_a_failing_disk_is_replaced_and_returns_as_a_member(
     fail: Callable[[ShardHarness, Node], None], settings: dict[str, str], name: str
 ) -> None:
@@ -86,6 +87,7 @@ def test_no_role_changes_without_a_majority_of_working_disks(count: int) -> None
 
 
 @pytest.mark.parametrize("load_ms", [0, 500])
+@pytest.mark.slow
 def test_a_restarted_member_joins_a_master_with_a_failing_disk_and_helps_to_replace_it(load_ms: int) -> None:
     """Its vote counts only after the master has answered its greeting. After a slow load, that master has resigned."""
     shard = ShardHarness(3, appendfsync="everysec", **LONG)
@@ -120,6 +122,7 @@ def test_with_appendfsync_always_no_client_gets_a_reply_for_a_write_that_no_disk
 
 
 @pytest.mark.parametrize("cause", ["failed sync", "long stream"])
+@pytest.mark.slow
 def test_a_file_beyond_retries_is_replaced_before_its_member_counts_again(
     cause: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

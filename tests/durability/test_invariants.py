@@ -33,6 +33,7 @@ def log_exceptions(node: Node) -> list[BaseException | None]:
 
 
 @pytest.mark.parametrize("defect", DEFECTS)
+@pytest.mark.slow
 def test_a_false_invariant_ends_a_simulation(defect: str) -> None:
     master = ShardHarness(2).nodes[0]
     DEFECTS[defect](master)

@@ -25,6 +25,7 @@ def ordinary_shard() -> ShardHarness:
 
 
 @pytest.mark.parametrize("mode", ["no", "on-request", "yes"])
+@pytest.mark.slow
 def test_the_switch_is_refused_until_an_absent_node_is_removed(mode: str) -> None:
     shard = ordinary_shard() if mode == "yes" else ShardHarness()
     master, _, absent = shard.nodes
@@ -48,6 +49,7 @@ def test_a_member_refuses_any_value_but_that_of_its_master() -> None:
 
 @pytest.mark.parametrize("mode", ["on-request", "yes"])
 @pytest.mark.parametrize("in_file", ["no", "yes"])
+@pytest.mark.slow
 def test_a_replica_of_an_ordinary_shard_refuses_to_promise(mode: str, in_file: str) -> None:
     replica = ordinary_shard().nodes[1]
     set_mode(replica, in_file)
@@ -62,6 +64,7 @@ def ignored_by(node: Node) -> bytes:
 
 
 @pytest.mark.parametrize("order", ["no", "yes"])
+@pytest.mark.slow
 def test_a_value_without_effect_is_shown_also_after_a_promotion_until_an_order_decides(order: str) -> None:
     shard = ordinary_shard()
     master, heir, _ = shard.nodes

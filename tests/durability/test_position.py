@@ -89,6 +89,7 @@ def test_replicas_that_have_loaded_a_snapshot_need_no_second_one() -> None:
 
 
 @pytest.mark.parametrize("bookmark", ["", "stale", "none {charter}", "{id}:9:9:0 damaged"])
+@pytest.mark.slow
 def test_a_member_keeps_its_old_file_until_its_new_data_has_a_position(
     bookmark: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -156,6 +157,7 @@ def test_restarted_members_continue_the_stream(stop: Callable[[ShardHarness], No
 
 
 @pytest.mark.parametrize("is_torn", [False, True])
+@pytest.mark.slow
 def test_a_former_master_with_an_uncommitted_write_gets_a_copy(is_torn: bool) -> None:
     shard = written_shard()
     master, *replicas = shard.nodes
@@ -228,6 +230,7 @@ def test_the_bookmark_of_an_earlier_release_gives_a_position_but_no_history() ->
 
 
 @pytest.mark.parametrize("mode", ["yes", "no"])
+@pytest.mark.slow
 def test_a_replica_continues_in_the_database_that_its_bookmark_names(mode: str) -> None:
     shard = written_shard()
     replica = shard.nodes[1]

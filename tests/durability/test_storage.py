@@ -87,6 +87,7 @@ def test_a_replica_that_fails_a_command_acknowledges_nothing_until_a_full_synchr
     assert not replica.durability.failed_commands.name
 
 
+@pytest.mark.slow
 def test_the_pause_before_a_full_synchronisation_grows_with_each_failure() -> None:
     shard = ShardHarness()
     replica = shard.nodes[1]

@@ -119,6 +119,7 @@ def test_a_new_replica_takes_over_before_it_is_in_the_shard_only_if_all_members_
     assert taker.state.myself.is_master
 
 
+@pytest.mark.slow
 def test_a_node_that_takes_over_alone_deletes_the_keys_of_its_former_shard() -> None:
     shard = ShardHarness(shards=2)
     taker = next(node for node in shard.nodes if node.state.myself.master is node.state.owners[0])
@@ -187,6 +188,7 @@ def test_no_node_takes_over_while_the_port_of_a_member_accepts_connections() -> 
     take_over_alone(shard, taker)
 
 
+@pytest.mark.slow
 def test_no_node_takes_over_while_a_minority_with_more_data_answers() -> None:
     shard = with_laggards(5, 1)
     *gone, survivor, taker = shard.nodes
@@ -216,6 +218,7 @@ def taken_over_by_laggards(members: int, laggards: int) -> ShardHarness:
     return shard
 
 
+@pytest.mark.slow
 def test_a_member_with_more_data_keeps_it_until_the_operator_gives_it_a_master() -> None:
     shard = taken_over_by_laggards(5, 2)
     former, *_, taker = shard.nodes
@@ -239,6 +242,7 @@ def test_a_member_with_more_data_keeps_it_until_the_operator_gives_it_a_master()
     assert shard.values(former) == [2]
 
 
+@pytest.mark.slow
 def test_the_refusals_of_an_ordinary_shard_name_its_stopped_node_and_the_remedy() -> None:
     shard = taken_over_by_laggards(5, 2)
     former, *absent, helper, taker = shard.nodes
@@ -261,6 +265,7 @@ def test_the_refusals_of_an_ordinary_shard_name_its_stopped_node_and_the_remedy(
     assert taker.command("CONFIG", "SET", "durable-writes", "yes", wait_ms=2000) == b"OK"
 
 
+@pytest.mark.slow
 def test_a_member_with_more_data_replaces_a_taker_that_has_not_served() -> None:
     shard = taken_over_by_laggards(3, 1)
     former, _, taker = shard.nodes
@@ -272,6 +277,7 @@ def test_a_member_with_more_data_replaces_a_taker_that_has_not_served() -> None:
     assert shard.values(taker) == [1]
 
 
+@pytest.mark.slow
 def test_a_master_that_restarts_empty_in_the_middle_of_yes_does_not_erase_its_replicas() -> None:
     shard = in_memory()
     master, *replicas = shard.nodes
@@ -296,6 +302,7 @@ def test_a_majority_that_returns_undoes_a_takeover_that_has_not_served() -> None
 
 
 @pytest.mark.parametrize("values", [[], [1]])
+@pytest.mark.slow
 def test_a_majority_that_was_only_cut_off_goes_on_and_the_taker_returns(values: list[int]) -> None:
     shard = ShardHarness()
     master, _, taker = shard.nodes
@@ -308,6 +315,7 @@ def test_a_majority_that_was_only_cut_off_goes_on_and_the_taker_returns(values: 
     assert master.shard.leads and master.shard.term == 1 and shard.values(taker) == values
 
 
+@pytest.mark.slow
 def test_a_new_shard_that_has_served_stops_beside_a_living_majority_and_keeps_its_data() -> None:
     shard = ShardHarness(5)
     master, _, _, helper, taker = shard.nodes
@@ -349,6 +357,7 @@ def test_a_former_master_with_a_greater_epoch_joins_the_taker() -> None:
     assert taker.shard.leads
 
 
+@pytest.mark.slow
 def test_a_member_with_more_data_stops_also_after_the_taker_has_ended_and_begun_durable_writes() -> None:
     shard = taken_over_by_laggards(5, 2)
     former, second, _, helper, taker = shard.nodes

@@ -16,6 +16,7 @@ PASSWORD = "p@ss w/or:d;\"'\\#ü"
 APP = "app on >secret ~order:* +@read +@write +@connection"
 
 
+@pytest.mark.slow
 def test_a_cluster_with_a_user_and_tls_replicates_and_moves_slots() -> None:
     with hashslot.Cluster(2, 1, username="app", password=PASSWORD, tls=True) as servers:
         servers.client().set("order:17", "paid")
@@ -39,6 +40,7 @@ def test_a_cluster_with_a_user_and_tls_replicates_and_moves_slots() -> None:
         ({"username": "app", "password": "secret", "sentinel_password": "other", "tls": True}, "other"),
     ],
 )
+@pytest.mark.slow
 def test_clients_find_the_master_of_protected_sentinels(options: dict[str, Any], of_sentinels: str | None) -> None:
     with hashslot.Sentinel(1, 1, **options) as servers:
         servers.client().set("order:17", "paid")
@@ -117,6 +119,7 @@ def test_a_directory_may_have_any_name(tmp_path: Path) -> None:
         ({"server": "no-such-server"}, "no-such-server is not installed"),
     ],
 )
+@pytest.mark.slow
 def test_a_hopeless_start_says_why(options: dict[str, Any], reason: str) -> None:
     servers = hashslot.Replication(1, **options)
     with pytest.raises(hashslot.StartError, match=f"(?s){reason}"):

@@ -18,6 +18,7 @@ def named_build() -> str:
 
 
 @pytest.mark.parametrize("start", ["fork", pytest.param("exec", marks=pytest.mark.exec_nodes)])
+@pytest.mark.slow
 def test_a_node_of_the_harness(start: str, node: OurNode) -> None:
     assert node.is_forked == (start == "fork")
     assert node.info("server")["hashslot_build"] == named_build()

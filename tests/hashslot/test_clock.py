@@ -63,6 +63,7 @@ def is_real(server: hashslot.Server) -> bool:
 
 
 @pytest.mark.parametrize("library", ["time_machine", "freezegun"])
+@pytest.mark.slow
 def test_the_clocks_are_set_shifted_resumed_and_stopped_together(
     node: hashslot.Node, clock: hashslot.Clock, library: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -231,6 +232,7 @@ def test_a_server_has_the_time_before_it_loads_its_data(clock: hashslot.Clock) -
 
 
 @pytest.mark.parametrize("set_name", ["Cluster", "Sentinel", "Shard"])
+@pytest.mark.slow
 def test_replicas_agree_and_take_over_under_a_stopped_clock(set_name: str, clock: hashslot.Clock) -> None:
     clock.set("2020-01-01")
     with getattr(hashslot, set_name)() as servers:

@@ -36,6 +36,7 @@ def send(server: hashslot.Server, *command: Any) -> redis.Connection:
     return connection
 
 
+@pytest.mark.slow
 def test_a_write_with_a_lost_reply_is_done_and_replicated(servers: hashslot.Replication, client: redis.Redis) -> None:
     servers.lose_reply(count=4)
     assert client.get("visits") is None
@@ -117,6 +118,7 @@ def test_time_expires_keys_and_wakes_queues(servers: hashslot.Replication, clien
         servers.advance(-1)
 
 
+@pytest.mark.slow
 def test_all_nodes_of_a_cluster_share_the_time_until_a_reset() -> None:
     def days() -> set[int]:
         return {round((int(node.call("TIME")[0]) - began) / 86_400) for node in servers.nodes}

@@ -39,6 +39,7 @@ def client(node: hashslot.Server) -> Iterator[redis.Redis]:
         yield client
 
 
+@pytest.mark.slow
 def test_a_killed_master_is_replaced_and_comes_back_as_replica(
     cluster: hashslot.Cluster, node: hashslot.Server
 ) -> None:
@@ -71,6 +72,7 @@ def test_a_master_cut_off_from_the_others_serves_nothing(
         client.get("order:17")
 
 
+@pytest.mark.slow
 def test_a_delayed_server_answers_late_and_a_pipeline_is_delayed_once(
     cluster: hashslot.Cluster, node: hashslot.Server, client: redis.Redis
 ) -> None:
@@ -89,6 +91,7 @@ def test_a_delayed_server_answers_late_and_a_pipeline_is_delayed_once(
     assert 0.2 <= monotonic() - began < 50 * 0.2
 
 
+@pytest.mark.slow
 def test_a_server_that_refuses_connections_is_there_again_when_healed(
     cluster: hashslot.Cluster, node: hashslot.Server, client: redis.Redis
 ) -> None:
@@ -108,6 +111,7 @@ def test_a_server_that_refuses_connections_is_there_again_when_healed(
         ("out_of_memory", redis.exceptions.OutOfMemoryError),
     ],
 )
+@pytest.mark.slow
 def test_a_state_lasts_until_healed(
     cluster: hashslot.Cluster,
     node: hashslot.Server,
@@ -122,6 +126,7 @@ def test_a_state_lasts_until_healed(
     assert client.set("order:17", "sent")
 
 
+@pytest.mark.slow
 def test_a_lagging_replica_catches_up_when_healed(
     cluster: hashslot.Cluster, node: hashslot.Server, client: redis.Redis
 ) -> None:
@@ -139,6 +144,7 @@ def test_a_lagging_replica_catches_up_when_healed(
         assert reader.get("order:17") == b"delivered"
 
 
+@pytest.mark.slow
 def test_a_half_migrated_slot_answers_ask_and_tryagain(
     cluster: hashslot.Cluster, node: hashslot.Server, client: redis.Redis
 ) -> None:
@@ -155,6 +161,7 @@ def test_a_half_migrated_slot_answers_ask_and_tryagain(
     assert target.client().mget("order:17", "{order:17}:paid", "{order:17}:sent") == [b"paid", b"yes", b"no"]
 
 
+@pytest.mark.slow
 def test_a_slot_moves_while_a_client_writes(cluster: hashslot.Cluster) -> None:
     client = cluster.client()
     with cluster.moving_slot("counter") as traffic:
@@ -164,6 +171,7 @@ def test_a_slot_moves_while_a_client_writes(cluster: hashslot.Cluster) -> None:
     assert client.get("counter") == str(written).encode()
 
 
+@pytest.mark.slow
 def test_a_cluster_in_pieces_serves_nothing_until_healed(cluster: hashslot.Cluster, client: redis.Redis) -> None:
     cluster.without_quorum()
     with pytest.raises(redis.exceptions.ClusterDownError):
@@ -173,6 +181,7 @@ def test_a_cluster_in_pieces_serves_nothing_until_healed(cluster: hashslot.Clust
 
 
 @pytest.mark.parametrize("real", [False, True])
+@pytest.mark.slow
 def test_a_failover_returns_the_new_master(cluster: hashslot.Cluster, node: hashslot.Server, real: bool) -> None:
     (replica,) = cluster.replicas_of(node)
     assert cluster.fail_over(node, real=real) is replica
@@ -188,6 +197,7 @@ def miss_a_command(servers: hashslot.Replication, replica: hashslot.Server) -> N
     servers.wait_for(lambda: "replica_failed_command" in replica.info("replication"))
 
 
+@pytest.mark.slow
 def test_sentinels_replace_a_master_that_is_killed_or_cut_off() -> None:
     with hashslot.Sentinel() as servers:
         client = servers.client(retry=None)
@@ -215,6 +225,7 @@ def test_sentinels_replace_a_master_that_is_killed_or_cut_off() -> None:
             servers.fail_over()
 
 
+@pytest.mark.slow
 def test_a_replicated_master_hands_over_without_losing_a_write() -> None:
     with hashslot.Replication() as servers:
         servers.client().set("order:17", "paid")
@@ -238,6 +249,7 @@ def test_a_paused_server_answers_nothing_until_resumed() -> None:
         assert server.client().ping()
 
 
+@pytest.mark.slow
 def test_roles_are_lists_and_still_numbers(cluster: hashslot.Cluster) -> None:
     assert (cluster.masters, cluster.replicas, cluster.sentinels) == (cluster.nodes[:3], cluster.nodes[3:], [])
     assert cluster.masters + cluster.replicas == cluster.nodes

@@ -141,6 +141,7 @@ def test_removing_one_distribution_leaves_the_other_whole(removed: str, tmp_path
     ("folder", "variable"),
     [("bin", None), (".local/bin", None), ("uv", "UV_TOOL_BIN_DIR"), ("pipx", "PIPX_BIN_DIR")],
 )
+@pytest.mark.slow
 def test_the_server_is_found_in_the_folders_of_tools(
     folder: str, variable: str | None, python: str, tmp_path: Path
 ) -> None:
@@ -172,6 +173,7 @@ def test_the_variable_wins_and_is_not_passed_over(script: str, complaint: str, p
 
 
 @pytest.mark.parametrize("answer", [says("0.2.0"), """echo '{"version": "0.2.0"}'"""], ids=["line", "description"])
+@pytest.mark.slow
 def test_a_named_server_of_another_version_runs_without_faults(answer: str, tmp_path: Path) -> None:
     node = add_program(tmp_path / "node")
     old = add_program(tmp_path / "old", f'if [ "$1" = --version ]; then {answer}; else exec "{node}" "$@"; fi')
@@ -216,6 +218,7 @@ def test_a_program_is_known_by_its_answer(hashslot_factory):
 """
 
 
+@pytest.mark.slow
 def test_the_kit_runs_the_server_of_another_environment(python: str, tmp_path: Path) -> None:
     (tmp_path / "any-name").symlink_to(add_program(tmp_path / ".local" / "bin" / "redis-cluster-node"))
     (tmp_path / "test_project.py").write_text(PROJECT)
@@ -224,6 +227,7 @@ def test_the_kit_runs_the_server_of_another_environment(python: str, tmp_path: P
     assert "3 passed in" in done.stdout, done.stdout + done.stderr
 
 
+@pytest.mark.slow
 def test_a_wrapper_keeps_its_arguments_and_the_faults(tmp_path: Path) -> None:
     node = add_program(tmp_path / "node")
     with hashslot.Node(server=add_program(tmp_path / "wrapper", f'exec "{node}" "$@" --timeout 77')) as servers:
@@ -232,6 +236,7 @@ def test_a_wrapper_keeps_its_arguments_and_the_faults(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["bin/redis-cluster-node", "hashslot"], ids=["named", "found"])
+@pytest.mark.slow
 def test_a_wrapper_without_arguments_runs_for_each_node(name: str, python: str, tmp_path: Path) -> None:
     node, calls = add_program(tmp_path / "node"), tmp_path / "calls"
     add_program(tmp_path / "bin" / "redis-cluster-node", f'echo "${{1##*/}}" >>"{calls}"; exec "{node}" "$@"')
@@ -256,6 +261,7 @@ def test_the_kit_alone_runs_another_server(python: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("is_alone", [True, False], ids=["the kit alone", "with the server"])
+@pytest.mark.slow
 def test_the_package_runs_the_cli(is_alone: bool, python: str, tmp_path: Path) -> None:
     add_program(tmp_path / "bin" / "redis-cluster-node")
     (tmp_path / "cluster.py").write_text("raise RuntimeError('a module of the application')")
@@ -276,6 +282,7 @@ del os.fork, os.getuid, signal.SIGKILL, signal.SIGSTOP, signal.SIGCONT, socket.A
 """The beginning of a program that finds what Windows offers. The standard library has to be imported before."""
 
 
+@pytest.mark.slow
 def test_on_windows_only_tests_with_servers_fail(python: str, tmp_path: Path) -> None:
     (tmp_path / "test_project.py").write_text(f"from hashslot import *\n{UNUSED}{USED}")
     program = WINDOWS.format(imports="import pdb, pytest") + "os.getuid = int; pytest.main(['-q', '-s'])"
@@ -294,6 +301,7 @@ def test_on_windows_the_programs_say_one_thing(start: str, tmp_path: Path) -> No
     assert (done.returncode, done.stderr.strip()) == (1, ON_WINDOWS)
 
 
+@pytest.mark.slow
 def test_a_plugin_that_cannot_be_imported_fails_only_its_users(python: str, tmp_path: Path) -> None:
     (tmp_path / "hashslot.py").write_text('"""A module of the application."""')
     (tmp_path / "test_project.py").write_text(UNUSED + USED)

@@ -6,6 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.support.servers import REPOSITORY
 
 _PROGRAM = """
@@ -38,6 +40,7 @@ def test_the_servers_are_of_the_package_that_the_test_imports(tmp_path: Path) ->
     assert _answer(sys.executable, PYTHONPATH=str(tmp_path)) == "b'PONG'"
 
 
+@pytest.mark.slow
 def test_the_servers_ignore_the_modules_and_variables_of_the_application(tmp_path: Path) -> None:
     for name in ("cluster", "trio"):
         (tmp_path / f"{name}.py").write_text("raise ImportError('a module of the application')")

@@ -53,6 +53,7 @@ def test_no_module_measures_time_with_a_clock_that_tests_freeze() -> None:
     assert users <= {"fork_server.py"}  # It has its own process.
 
 
+@pytest.mark.slow
 def test_a_cluster_with_tls_starts_fails_over_and_times_out_in_frozen_time() -> None:
     with freezegun.freeze_time("2020-01-01"), hashslot.Cluster(3, 1, tls=True) as cluster:
         client = cluster.client()

@@ -87,6 +87,7 @@ def test_kept_clients_stay(server: hashslot.Node, connect: Connect) -> None:
     ],
     ids=lambda value: ", ".join(value) if isinstance(value, list) and isinstance(value[0], str) else "",
 )
+@pytest.mark.slow
 def test_changes_are_undone(server: hashslot.Node, requests: list[str], question: str, answer: Any) -> None:
     for request in requests:
         with contextlib.suppress(ConnectionError, hashslot.ReplyError):  # Redis has no faults.
@@ -129,6 +130,7 @@ def test_a_saved_snapshot_does_not_return(server: hashslot.Node) -> None:
     assert server.call("DBSIZE") == 0
 
 
+@pytest.mark.slow
 def test_sentinels_and_replicas_forget_their_changes(program: str) -> None:
     def settings() -> list[Any]:
         masters = [dict(zip(row[::2], row[1::2], strict=True)) for row in sentinel.call("SENTINEL", "MASTERS")]

@@ -14,6 +14,7 @@ from tests.support.waiting import eventually
 
 
 @pytest.mark.parametrize("set_class", [hashslot.Node, hashslot.Replication, hashslot.Sentinel, hashslot.Cluster])
+@pytest.mark.slow
 def test_a_set_starts_serves_and_leaves_nothing(set_class: type[hashslot.ServerSet]) -> None:
     with set_class() as servers:
         pids, folder = [node.pid for node in servers.nodes], servers.folder
@@ -33,6 +34,7 @@ def test_a_set_starts_serves_and_leaves_nothing(set_class: type[hashslot.ServerS
 
 
 @pytest.mark.parametrize("directives", [{}, {"appendonly": "yes"}, {"durable-writes": "yes"}], ids=str)
+@pytest.mark.slow
 def test_every_node_of_a_healthy_cluster_names_all_replicas_to_clients(directives: dict[str, str]) -> None:
     def listed() -> list[set[int]]:
         return [{port for _, port, *_ in node.call("CLUSTER", "SLOTS")[0][2:]} for node in cluster.nodes]
@@ -46,6 +48,7 @@ def test_every_node_of_a_healthy_cluster_names_all_replicas_to_clients(directive
         assert listed() == [ports] * 3
 
 
+@pytest.mark.slow
 def test_a_successor_serves_at_once_in_a_cluster_that_has_just_started() -> None:
     with hashslot.Cluster() as cluster:
         cluster.kill(cluster.master_of("order:17"))
@@ -87,6 +90,7 @@ def test_a_server_that_disconnected_all_clients_can_be_asked() -> None:
 
 
 @pytest.mark.linux
+@pytest.mark.slow
 def test_servers_end_with_the_process_that_forked_them() -> None:
     with hashslot.Node() as server:
         pid, folder = server.nodes[0].pid, server.folder
@@ -99,6 +103,7 @@ def test_servers_end_with_the_process_that_forked_them() -> None:
         assert server.call("PING") == b"PONG"
 
 
+@pytest.mark.slow
 def test_a_server_returns_after_debug_restart() -> None:
     with hashslot.Node() as server:
         server.call("SET", "order:17", "paid")

@@ -112,6 +112,7 @@ def test_a_password(shell: Shell) -> None:
     assert started["environment"]["REDIS_URL"] == f"redis://:secret@127.0.0.1:{shell.port}"
 
 
+@pytest.mark.slow
 def test_sentinels(shell: Shell) -> None:
     started = shell.run("up", "--sentinel", "--replicas", "1")
 
@@ -123,6 +124,7 @@ def test_sentinels(shell: Shell) -> None:
     assert [node["role"] for node in shell.run("restart", "master")["nodes"][:2]] == ["replica", "master"]
 
 
+@pytest.mark.slow
 def test_sentinels_with_old_files_refuse_another_password(shell: Shell, tmp_path: Path) -> None:
     words = ("up", "--sentinel", "--sentinels", "1", "--replicas", "0", "--directory", str(tmp_path), "--password")
     shell.run(*words, "secret")
@@ -131,6 +133,7 @@ def test_sentinels_with_old_files_refuse_another_password(shell: Shell, tmp_path
     assert states(shell.run(*words, "secret")) == ["running"] * 2
 
 
+@pytest.mark.slow
 def test_what_is_refused(shell: Shell) -> None:
     assert "There is at least one master" in shell.fails("up", "--masters", "0")
     assert "Not a directive with its value: maxmemory" in shell.fails("up", "--set", "maxmemory")
@@ -171,6 +174,7 @@ def test_a_single_server_with_faults_time_and_a_record(shell: Shell) -> None:
     assert client.incrby("visits") == 1
 
 
+@pytest.mark.slow
 def test_slots_and_masters_change_by_key(shell: Shell) -> None:
     shell.run("up", "--masters", "2")
     with redis.Redis("127.0.0.1", shell.port, socket_timeout=60) as first:
@@ -183,6 +187,7 @@ def test_slots_and_masters_change_by_key(shell: Shell) -> None:
     assert roles == ["master", "replica", "replica", "master"]
 
 
+@pytest.mark.slow
 def test_run_gives_its_program_servers_and_returns_the_status() -> None:
     program = f'echo "$REDIS_URL $*"; {shlex.join(CLI)} status --json; exit 3'
     done = hashslot_cli("run", "--single", "--", "sh", "-c", program, "sh", "--cluster", "--", "--help", "-p")
@@ -209,6 +214,7 @@ def test_run_hides_passwords_and_escape_sequences_and_reports_unused_faults() ->
     assert "[WARNING] The fault lose_reply() on <node" in done.stderr
 
 
+@pytest.mark.slow
 def test_run_adds_its_authority_to_those_of_node_js(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "company.crt").write_text("of the company")
     monkeypatch.setenv("NODE_EXTRA_CA_CERTS", str(tmp_path / "company.crt"))
@@ -217,6 +223,7 @@ def test_run_adds_its_authority_to_those_of_node_js(tmp_path: Path, monkeypatch:
 
 
 @pytest.mark.parametrize(("number", "status"), [(signal.SIGTERM, 143), (signal.SIGKILL, -9)])
+@pytest.mark.slow
 def test_the_servers_end_with_run(number: int, status: int) -> None:
     command = [*CLI, "run", "--single", "--", "sh", "-c", "echo $REDIS_URL; exec cat"]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as run:

@@ -78,6 +78,7 @@ def test_it_becomes_dense_at_the_limit_and_stays_so() -> None:
 
 
 @pytest.mark.parametrize("count", [10, 1000, 20_000, 100_000])
+@pytest.mark.slow
 def test_the_estimate_is_as_near_as_it_should_be(count: int) -> None:
     content = hll.new()
     add_all(content, [b"%d" % number for number in range(count)])

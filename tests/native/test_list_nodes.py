@@ -52,6 +52,7 @@ def test_a_listpack_becomes_the_nodes_that_marshal_writes(count: int) -> None:
     assert next(remaining, None) is None and all(64 <= size <= 128 for _node, size in nodes)
 
 
+@pytest.mark.slow
 def test_a_damaged_listpack_gives_no_nodes() -> None:
     intact = encode_listpack(TEXTS * 9)
     for place in range(len(intact)):

@@ -140,6 +140,7 @@ def test_places_are_numbered_without_gaps(module: Any) -> None:
     assert Counter(table.member_at(place) for place in range(100)) == Counter(table)
 
 
+@pytest.mark.slow
 def test_all_memory_is_counted(module: Any) -> None:
     with traced_memory() as allocated:
         tables = [module.MemberTable(), module.MemberTable(True), module.RankedTable()]

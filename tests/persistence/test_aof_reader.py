@@ -70,6 +70,7 @@ def test_a_file_that_was_cut_ends_with_its_last_whole_command(commands: list[lis
 
 
 @given(st.lists(command, min_size=1, max_size=8), st.data())
+@pytest.mark.slow
 def test_a_changed_byte_is_noticed_or_is_a_byte_of_a_word(commands: list[list[bytes]], data: st.DataObject) -> None:
     """There is no other exception, and the commands before the damage are read correctly."""
     text = bytearray(b"".join(encode(*each) for each in commands))

@@ -264,6 +264,7 @@ def test_what_is_saved_while_a_child_is_at_work_is_subtracted_once(tmp_path: Pat
 
 
 @pytest.mark.parametrize(("number", "counts_as_failure"), [(signal.SIGUSR1, False), (signal.SIGKILL, True)])
+@pytest.mark.slow
 def test_a_killed_child_leaves_nothing_behind(tmp_path: Path, number: int, counts_as_failure: bool) -> None:
     keyspace = given_keyspace(100_000)
     saver, lines = given_saver(tmp_path, keyspace)

@@ -216,6 +216,7 @@ def test_every_prefix_falls_short(code: RdbType, data: bytes, value_kind: ValueK
 
 @pytest.mark.parametrize(("code", "data", "value_kind", "expected"), SAMPLES, ids=NAMES)
 @given(choices=st.data())
+@pytest.mark.slow
 def test_mutations_load_or_raise(
     code: RdbType, data: bytes, value_kind: ValueKind, expected: Any, choices: st.DataObject
 ) -> None:

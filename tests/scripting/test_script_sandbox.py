@@ -215,6 +215,7 @@ def test_bytecode_is_not_loaded(lua: LuaEngine) -> None:
         "bit.x = 1", "for _, t in pairs(_G) do if type(t) == 'table' then t.x = 1 end end",
     ],
 )  # fmt: skip
+@pytest.mark.slow
 def test_nothing_shared_can_be_changed(lua: LuaEngine, attempt: str) -> None:
     before = value(
         lua, "local n = 0 for _ in pairs(_G) do n = n + 1 end for _ in pairs(redis) do n = n + 1 end return n"
@@ -296,6 +297,7 @@ BRIM = FILL + "pcall(function() while true do t[#t + 1] = {} end end) "
         BRIM + "redis.log(redis.LOG_WARNING, 'x') return redis.sha1hex('x')",
     ],
 )
+@pytest.mark.slow
 def test_a_script_that_uses_up_its_memory_fails_and_nothing_else_does(small: LuaEngine, body: str) -> None:
     outcome = run(small, body)
 

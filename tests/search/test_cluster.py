@@ -108,6 +108,7 @@ def test_dd_deletes_on_all_shards_and_their_replicas(monkeypatch: pytest.MonkeyP
     assert [(names(node), ask(node, ["DBSIZE"])) for node in world.nodes] == [([], 1), ([], 0)] * 2
 
 
+@pytest.mark.slow
 def test_definitions_reach_later_nodes_and_a_dropped_index_stays_away() -> None:
     world = start(cluster_require_full_coverage=False)
     first, second, away = world.nodes
@@ -145,6 +146,7 @@ def test_results_have_each_document_once_while_slots_move(way: str) -> None:
 
 
 @pytest.mark.parametrize("way", ["whole", "key by key", "deletion"])
+@pytest.mark.slow
 def test_the_indexes_of_masters_and_replicas_follow_the_keys_of_a_slot(way: str) -> None:
     world = start(2, 1, compatible_with="valkey-9.1")
     source, target = world.nodes[:2]
@@ -287,6 +289,7 @@ def test_nodes_can_ask_with_the_user_that_the_error_names() -> None:
 
 
 @pytest.mark.parametrize("master", ["without slots", "that has started empty"])
+@pytest.mark.slow
 def test_the_flush_of_a_master_that_serves_no_keys_drops_no_index(master: str) -> None:
     world = start(2, 1, appendonly=False, save="")
     first, flushed, *_ = world.nodes

@@ -198,6 +198,7 @@ def test_a_query_leaves_no_cycle(client: BenchClient) -> None:
 @pytest.mark.parametrize(
     "words", [["|".join(["-x*"] * 1000), "LIMIT", 0, 0], ["x", "LIMIT", 0, 1]], ids=["match", "score"]
 )
+@pytest.mark.slow
 def test_the_time_limit_ends_the_work(client: BenchClient, still_time: StillTime, words: list[Any]) -> None:
     ask(client, "FT.CREATE i SCHEMA t TEXT")
     client.pipeline(*(("HSET", n, "t", "x") for n in range(3000)))
@@ -436,6 +437,7 @@ def test_a_tag_query_and_a_write_cost_the_same_in_ten_times_the_documents(client
     assert counts[1] < counts[0] * 1.2
 
 
+@pytest.mark.slow
 def test_the_counted_memory_is_close_to_the_real_one_and_returns(
     bench: ServerHarness, client: BenchClient, still_time: StillTime
 ) -> None:

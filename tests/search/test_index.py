@@ -136,6 +136,7 @@ def random_query(rng: random.Random, depth: int) -> tuple[str, Test]:
 
 @settings(max_examples=examples(50))
 @given(st.integers(0, 2**32))
+@pytest.mark.slow
 def test_every_query_finds_what_a_scan_finds(seed: int) -> None:
     rng = random.Random(seed)
     index = new_index()
@@ -201,6 +202,7 @@ def filled(count: int) -> Index:
         b"@g:{group5}=>[KNN 3 @v $q]",
     ],
 )
+@pytest.mark.slow
 def test_a_query_costs_by_its_result(text: bytes) -> None:
     costs = []
     for index in filled(200), filled(2000):

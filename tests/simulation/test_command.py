@@ -166,6 +166,7 @@ def test_a_failure_shows_the_end_of_a_trace_that_goes_to_a_file(
     assert "STEP kill node0" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_no_fixed_or_drawn_story_has_a_mistake() -> None:
     assert {*BEGINNINGS, *BEFORE_MACHINES, *NEED_CLUSTER, *GIVEN_NAMES} <= set(STEPS)
     options = parser().parse_args([])

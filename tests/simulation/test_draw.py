@@ -64,6 +64,7 @@ def test_a_scenario_draws_only_its_rows_from_the_tables_that_it_names() -> None:
 
 @pytest.mark.parametrize("step", ["migrate-from m", "expect-best-heir m", "evict source|target"])
 @pytest.mark.parametrize("first", [0, 5000])
+@pytest.mark.slow
 def test_consecutive_seeds_try_a_chore_whose_set_up_is_rare(step: str, first: int) -> None:
     assert any(step in draw(seed, [], Wishes()) for seed in range(first, first + 60))
 

@@ -36,6 +36,7 @@ def test_each_episode_of_the_dense_scenario_has_many_faults() -> None:
         ("partition node1; send node1 CLUSTER FAILOVER TAKEOVER; expect node1 leading 2500", "always", True),
     ],
 )
+@pytest.mark.slow
 def test_the_promise_ends_only_where_the_manual_says(steps: str, appendfsync: str, ends: bool) -> None:
     world = shard(appendfsync=appendfsync)
     perform(world, steps)

@@ -29,6 +29,7 @@ def resting(beginning: str) -> World:
         ("set appendfsync always", "stop node0; erase", ["other files"]),
     ],
 )
+@pytest.mark.slow
 def test_an_end_loses_writes_only_in_the_window_of_its_files(files: str, end: str, windows: list[str]) -> None:
     """A power cut sometimes spares what was not synced, so the test tries some seeds."""
     steps = steps_in(f"{files}; servers 1; {WRITES}; {end} node0")

@@ -41,6 +41,7 @@ def view_of(node: ThinNode) -> dict[str, object]:
     }
 
 
+@pytest.mark.slow
 def test_a_healthy_cluster_needs_few_pings() -> None:
     world = given_cluster()
     kinds: list[MessageType] = []
@@ -60,6 +61,7 @@ def test_a_healthy_cluster_needs_few_pings() -> None:
     assert not any(peer.is_suspected for node in world.nodes for peer in node.state.nodes.values())
 
 
+@pytest.mark.slow
 def test_masters_that_die_together_are_replaced_and_return() -> None:
     world = given_cluster()
     victims, heirs = world.nodes[:3], world.nodes[NODES // 2 :][:3]

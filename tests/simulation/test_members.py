@@ -57,6 +57,7 @@ def lose_disks(*nodes: Node) -> None:
         perform(node.world, f"kill {node}; erase {node}; start {node}")
 
 
+@pytest.mark.slow
 def test_six_members_form_the_cluster_of_create_in_spite_of_the_delay_for_copies() -> None:
     world = machines(6, 1, repl_diskless_sync_delay=5)
     for node, zone in zip(world.nodes, "aabbcc", strict=True):
@@ -81,6 +82,7 @@ def test_six_members_form_the_cluster_of_create_in_spite_of_the_delay_for_copies
         ("node0 cluster-replicas 2", "has other values of cluster-members or cluster-replicas"),
     ],
 )
+@pytest.mark.slow
 def test_a_node_names_the_cause_for_which_no_cluster_forms(step: str, words: str) -> None:
     world = machines(3, 0)
 
@@ -112,6 +114,7 @@ def test_a_resolver_that_hangs_costs_few_threads_and_does_not_delay_the_stop() -
     perform(world, "terminate node0; expect node0 not-running 500")
 
 
+@pytest.mark.slow
 def test_a_master_without_a_copy_takes_its_slots_again_and_its_former_self_keeps_its_keys() -> None:
     world = formed(3, 0)
     node = world.nodes[1]
@@ -161,6 +164,7 @@ def test_a_replaced_node_at_the_address_of_its_heir_keeps_its_keys_and_leaves_th
     perform(world, f"take-advice; {WHOLE}")
 
 
+@pytest.mark.slow
 def test_a_plain_client_of_a_replica_waits_while_an_empty_node_has_the_address_of_the_master() -> None:
     world = formed(3, 2, cluster_plain_port=PLAIN_PORT)
     master, replica, _ = world.nodes
@@ -173,6 +177,7 @@ def test_a_plain_client_of_a_replica_waits_while_an_empty_node_has_the_address_o
     assert replies == [b"OK"]
 
 
+@pytest.mark.slow
 def test_a_node_that_was_reset_stays_outside_until_its_directory_is_empty() -> None:
     world = formed(3, 2)
     node = world.nodes[2]
@@ -205,6 +210,7 @@ def test_the_loss_of_most_disks_waits_for_a_takeover(count: int, replicas: int, 
     perform(world, f"{WHOLE}; expect-no-loss")
 
 
+@pytest.mark.slow
 def test_a_survivor_that_has_forgotten_all_others_takes_new_members() -> None:
     world = formed(3, 2)
     survivor, *lost = world.nodes
@@ -237,6 +243,7 @@ def test_a_node_that_was_removed_in_its_absence_says_so() -> None:
 @pytest.mark.parametrize(
     ("files", "with_cluster"), [({"appendfsync": "everysec"}, False), ({"appendonly": "no", "save": "3600 1"}, True)]
 )
+@pytest.mark.slow
 def test_a_durable_shard_returns_from_a_regular_stop_without_one_disk(
     files: dict[str, str], with_cluster: bool
 ) -> None:
@@ -266,6 +273,7 @@ def test_a_cluster_made_by_hand_gets_the_list_node_by_node_and_then_heals() -> N
     perform(world, f"{WHOLE}; expect-no-loss")
 
 
+@pytest.mark.slow
 def test_in_a_list_of_addresses_an_empty_node_finds_its_former_self_after_a_swap() -> None:
     world = machines(3, 2)
     give_list(world.nodes, " ".join(f"{node.ip}:{PORT}" for node in world.nodes))

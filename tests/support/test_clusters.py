@@ -26,6 +26,7 @@ def test_a_line_of_cluster_nodes_is_read() -> None:
     assert [sorted(slots) for slots in (view.slots, view.migrating, view.importing)] == [[0, 1, 7], [77], [93]]
 
 
+@pytest.mark.slow
 def test_a_cluster_is_formed_and_written_to(kind: Kind) -> None:
     with ClusterFixture(masters=3, replicas=1, kind=kind) as cluster:
         master = cluster.calm().master_of(0)

@@ -57,6 +57,7 @@ def test_help_shows_the_name_of_the_call(path: str, name: str, monkeypatch: pyte
 
 
 @pytest.mark.parametrize("name", list(cli.COMMANDS))
+@pytest.mark.slow
 def test_help_of_a_command(name: str) -> None:
     done = hashslot_cli("help", name)
 
@@ -143,6 +144,7 @@ def test_ways_to_start_it(command: list[str], tmp_path: Path) -> None:
         (["--yes"], "[ERR] No command given. Try: redis-cluster-cli help"),
     ],
 )
+@pytest.mark.slow
 def test_what_cannot_be_understood(words: list[str], complaint: str) -> None:
     done = hashslot_cli(*words)
 
@@ -303,6 +305,7 @@ def test_suggested_commands_ask_for_a_password_that_was_typed(options: list[str]
 @pytest.mark.linux
 @pytest.mark.parametrize("closed", ["<&-", ">&-", "2>&-", "<&- >&- 2>&-", ">/dev/full", "2>/dev/full"])
 @pytest.mark.parametrize(("words", "status"), [("help", 0), ("check 127.0.0.1:1", 1), ("check", 1)])
+@pytest.mark.slow
 def test_without_its_standard_streams_it_does_what_it_can(closed: str, words: str, status: int) -> None:
     program = f"unset PYTHONUNBUFFERED; {sys.executable} tools/redis_cluster_cli.py {words}"
     done = subprocess.run(

@@ -92,6 +92,7 @@ def watched(port: int) -> list[str]:
     return [event.text for event in model.report().events]
 
 
+@pytest.mark.slow
 def test_a_node_keeps_its_events_over_restarts_and_no_name_controls_the_terminal() -> None:
     with OurNode(cluster=True) as node:
         path = Path(node.call("CONFIG", "GET", "dir")[1].decode(), "nodes.conf.events")

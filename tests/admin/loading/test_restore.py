@@ -137,6 +137,7 @@ def test_an_interrupted_restore_removes_its_bar(servers: Servers, file: Path, mo
         (("FUNCTION", "LOAD", LIBRARIES[0] + " "), "other code in the function library 'first'"),
     ],
 )
+@pytest.mark.slow
 def test_only_replace_overwrites(servers: Servers, file: Path, command: tuple[Any, ...], cause: str) -> None:
     target = servers.target
     run(target, [("SET", "b", 2), ("FUNCTION", "LOAD", LIBRARIES[1]), command])
@@ -152,6 +153,7 @@ def test_only_replace_overwrites(servers: Servers, file: Path, command: tuple[An
     )
 
 
+@pytest.mark.slow
 def test_all_checks_come_before_the_first_write(servers: Servers, file: Path, tmp_path: Path) -> None:
     source, master = servers.source, servers.cluster.nodes[0]
     master.call("SET", "b", "old")

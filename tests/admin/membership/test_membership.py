@@ -40,6 +40,7 @@ def test_meet_makes_everybody_known_to_everybody() -> None:
     )
 
 
+@pytest.mark.slow
 def test_a_member_that_is_removed_during_the_wait_is_not_met_again() -> None:
     cluster = three_masters()
     removed, newcomer = cluster.nodes[2:]

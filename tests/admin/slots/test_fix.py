@@ -237,6 +237,7 @@ def test_a_migration_is_finished_with_the_copies_of_the_source() -> None:
 
 
 @pytest.mark.parametrize(("replace", "search"), [(False, False), (True, False), (False, True)])
+@pytest.mark.slow
 def test_stale_copies_get_neither_the_slot_nor_the_keys_and_are_named(replace: bool, search: bool) -> None:
     cluster = three_masters()
     one, two, _ = cluster.nodes
@@ -341,6 +342,7 @@ def test_check_names_an_open_whole_move_and_finds_no_fault_in_its_slots(state: s
     assert person.seen.count(f"*** Slots [{SLOT}] are moving as a whole from {A} to {B} ({state}).\n") == is_open
 
 
+@pytest.mark.slow
 def test_fix_repairs_other_slots_and_leaves_those_of_a_whole_move_alone() -> None:
     cluster = three_masters()
     granted(cluster)

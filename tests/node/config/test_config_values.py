@@ -238,6 +238,7 @@ def test_every_row_is_a_field_and_every_field_a_row() -> None:
 
 
 @pytest.mark.parametrize("row", TABLE, ids=lambda row: row.name)
+@pytest.mark.slow
 def test_defaults_are_read_back_from_what_is_shown_and_written(row: Directive) -> None:
     default = getattr(Settings(dir="/"), row.attribute)
     shown = row.kind.show(default)

@@ -294,6 +294,7 @@ def test_the_file_of_lost_slots_is_on_the_disk_before_their_deletion() -> None:
     assert keys_in(master, only_file(scene, master)) == names("old", 20)
 
 
+@pytest.mark.slow
 def test_a_file_that_cannot_be_compared_is_an_alarm() -> None:
     scene = Scene.of_cluster(replicas=0)
     master = scene.master
@@ -350,6 +351,7 @@ def test_a_former_master_is_no_evidence_once_the_replica_follows_its_successor()
     assert only_file(scene, replica).missing == 5
 
 
+@pytest.mark.slow
 def test_a_master_that_has_lost_its_last_slot_is_no_proof_for_its_replica() -> None:
     """That master erases its keys too, and keeps nothing if it saves nothing."""
     scene = Scene.of_cluster(masters=2)

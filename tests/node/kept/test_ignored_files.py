@@ -254,6 +254,7 @@ def test_the_new_aof_has_the_ledger_of_the_snapshot() -> None:
 @pytest.mark.parametrize("has_note", [True, False], ids=["own folder", "folder of 0.2"])
 @pytest.mark.parametrize("is_copied", [False, True], ids=["in place", "copied"])
 @pytest.mark.parametrize(("how", "appendonly"), [("shut_down", True), ("kill", True), ("shut_down", False)])
+@pytest.mark.slow
 def test_an_ordinary_restart_keeps_nothing(how: str, appendonly: bool, is_copied: bool, has_note: bool) -> None:
     story = Story()
     story.send("SET job 1", "SET order paid", "BGSAVE", "DEL job")
@@ -318,6 +319,7 @@ def put_an_own_backup_back(story: Story) -> None:
 @pytest.mark.parametrize(
     "cause", [run_without_aof, turn_the_aof_off, put_a_foreign_snapshot_in, put_an_own_backup_back]
 )
+@pytest.mark.slow
 def test_a_snapshot_with_keys_that_the_aof_never_had_is_kept_once(
     cause: Callable[[Story], None], has_note: bool
 ) -> None:

@@ -140,6 +140,7 @@ def test_without_eviction_what_needs_memory_is_refused() -> None:
 
 
 @pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-lfu", "allkeys-random", "volatile-ttl", "volatile-lru"])
+@pytest.mark.slow
 def test_evicting_makes_room(policy: str) -> None:
     with ServerHarness() as bench:
         client = bench.connect()

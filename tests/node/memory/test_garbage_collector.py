@@ -63,6 +63,7 @@ def test_what_is_new_is_collected_every_second(collector: Collector) -> None:
     assert cycle() is None
 
 
+@pytest.mark.slow
 def test_much_data_is_not_looked_at_again(collector: Collector) -> None:
     frozen = gc.get_freeze_count()
     cycle = Cycle()

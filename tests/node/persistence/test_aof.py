@@ -214,6 +214,7 @@ def test_a_rewrite_on_a_full_disk_changes_nothing(node: OurNode) -> None:
 
 
 @pytest.mark.parametrize("preamble", ["yes", "no"])
+@pytest.mark.slow
 def test_what_is_written_during_rewrites_counts_once(preamble: str) -> None:
     """As in Redis's test integration/aof-race, writes are neither lost between the two files nor in both of them."""
     with OurNode(appendonly="yes", aof_use_rdb_preamble=preamble, auto_aof_rewrite_percentage=0) as node:

@@ -56,6 +56,7 @@ NECESSARY = {
 
 @pytest.mark.linux
 @pytest.mark.parametrize("limits", ["getrlimit64", "setrlimit64"])
+@pytest.mark.slow
 def test_a_node_starts_and_saves_without_any_optional_call(limits: str) -> None:
     failing = dict.fromkeys([*OPTIONAL, limits], errno.EPERM)
     with FailingNode(
@@ -72,6 +73,7 @@ def test_a_node_starts_and_saves_without_any_optional_call(limits: str) -> None:
 
 @pytest.mark.linux
 @pytest.mark.parametrize("cluster", [False, True])
+@pytest.mark.slow
 def test_nodes_find_one_another_without_options_of_their_connections(cluster: bool) -> None:
     with FailingNode(fail={}, cluster=cluster) as master, FailingNode(fail={}, cluster=cluster) as other:
         for node in (master, other):
@@ -91,6 +93,7 @@ def test_nodes_find_one_another_without_options_of_their_connections(cluster: bo
 
 
 @pytest.mark.linux
+@pytest.mark.slow
 def test_a_node_outlives_every_call_that_fails_for_a_while() -> None:
     with FailingNode(fail={}) as node, node.raw() as connection:
         connection.call("PING")
@@ -127,6 +130,7 @@ def test_a_limit_that_cannot_be_read_is_taken_for_1024(monkeypatch: pytest.Monke
     )
 
 
+@pytest.mark.slow
 def test_a_limit_without_room_for_the_server_is_refused() -> None:
     code = (
         "import resource, sys; resource.setrlimit(resource.RLIMIT_NOFILE, (32, 32));"
@@ -158,6 +162,7 @@ def test_a_client_that_epoll_does_not_take_is_closed() -> None:
 
 
 @pytest.mark.linux
+@pytest.mark.slow
 def test_a_node_without_standard_streams_writes_its_log_nowhere(tmp_path: Path) -> None:
     """Otherwise, another file or a socket could get the number of standard output, and with it the log lines."""
     code = (
@@ -171,6 +176,7 @@ def test_a_node_without_standard_streams_writes_its_log_nowhere(tmp_path: Path) 
 
 
 @pytest.mark.linux
+@pytest.mark.slow
 def test_work_is_done_although_no_thread_can_be_started() -> None:
     refused = {"pthread_create": errno.EAGAIN}
     with OurNode() as other, FailingNode(fail=refused, appendonly="yes", appendfsync="everysec") as node:

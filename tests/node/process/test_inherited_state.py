@@ -43,6 +43,7 @@ def save(node: OurNode) -> str:
 
 
 @pytest.mark.linux
+@pytest.mark.slow
 def test_children_of_others_are_collected() -> None:
     """Otherwise they fill a container up to its limit of processes."""
     node = NodeOfShell()
@@ -52,6 +53,7 @@ def test_children_of_others_are_collected() -> None:
         eventually(lambda: states_of_children(node.pid) == [])
 
 
+@pytest.mark.slow
 def test_a_save_succeeds_although_the_parent_ignores_the_end_of_children() -> None:
     node = NodeOfShell()
     node.before = "trap '' CHLD"

@@ -23,6 +23,7 @@ def start_again(node: OurNode, conf: Path) -> int:
 
 
 @pytest.mark.parametrize("server", [OurNode, OurSentinel])
+@pytest.mark.slow
 def test_a_second_start_by_mistake_leaves_the_pid_file(server: type[OurNode]) -> None:
     with server(pidfile="server.pid") as node:
         pid_file = node.directory / "server.pid"
@@ -33,6 +34,7 @@ def test_a_second_start_by_mistake_leaves_the_pid_file(server: type[OurNode]) ->
         assert not pid_file.exists()
 
 
+@pytest.mark.slow
 def test_a_bus_port_in_use_leaves_the_pid_file() -> None:
     with OurNode(cluster=True, pidfile="server.pid") as node:
         conf = node.directory / "other.conf"

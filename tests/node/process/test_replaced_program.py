@@ -96,6 +96,7 @@ def test_a_server_does_all_its_work_without_its_files(is_encrypted: bool, monkey
         assert late_imports(node) == []
 
 
+@pytest.mark.slow
 def test_a_cluster_and_its_sentinel_work_without_their_files(monkeypatch: pytest.MonkeyPatch) -> None:
     node = OurNode(cluster=True)
     with OurNode(cluster=True) as other, contextlib.closing(node):

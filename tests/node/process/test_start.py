@@ -51,6 +51,7 @@ def test_an_interrupt_before_the_server_exists_ends_the_process_without_a_traceb
     assert (done.returncode, done.stderr) == (-signal.SIGINT, b"")
 
 
+@pytest.mark.slow
 def test_a_start_that_fails_says_why(tmp_path: Path) -> None:
     """This holds for all exceptions, and for all kinds of standard error."""
     code = (

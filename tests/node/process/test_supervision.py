@@ -41,6 +41,7 @@ def supervised_node(variables: dict[str, str], **directives: Any) -> SupervisedN
 
 
 @pytest.mark.parametrize("directive", ["systemd", "auto"])
+@pytest.mark.slow
 def test_systemd_hears_of_start_and_end(systemd: socket.socket, directive: str) -> None:
     node = supervised_node({"NOTIFY_SOCKET": systemd.getsockname()}, supervised=directive, save="900 1")
     with node:
@@ -55,6 +56,7 @@ def test_systemd_hears_of_start_and_end(systemd: socket.socket, directive: str) 
         assert systemd.recv(1000) == b"STATUS=Saving the final RDB snapshot\n"
 
 
+@pytest.mark.slow
 def test_a_replica_is_ready_for_reading(systemd: socket.socket) -> None:
     with supervised_node({"NOTIFY_SOCKET": systemd.getsockname()}, supervised="systemd", replicaof="127.0.0.1 1"):
         systemd.recv(1000)
@@ -63,6 +65,7 @@ def test_a_replica_is_ready_for_reading(systemd: socket.socket) -> None:
 
 
 @pytest.mark.linux
+@pytest.mark.slow
 def test_a_socket_without_a_file() -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
         name = f"hashslot-test-{os.getpid()}"
@@ -80,6 +83,7 @@ def test_a_socket_without_a_file() -> None:
         ("upstart", {}, "upstart supervision requested, but UPSTART_JOB not found!"),
     ],
 )
+@pytest.mark.slow
 def test_where_nobody_listens_the_node_serves_all_the_same(
     directive: str, variables: dict[str, str], line: str
 ) -> None:
@@ -89,6 +93,7 @@ def test_where_nobody_listens_the_node_serves_all_the_same(
 
 
 @pytest.mark.linux
+@pytest.mark.slow
 def test_upstart_sees_the_process_stop() -> None:
     node = supervised_node({"UPSTART_JOB": "redis"}, supervised="auto")
     try:

@@ -90,6 +90,7 @@ def test_a_period_that_housekeeping_cannot_keep_is_lengthened() -> None:
 
 
 @pytest.mark.exec_nodes
+@pytest.mark.slow
 def test_a_restart_takes_no_alarm_along() -> None:
     with OurNode() as node:
         run_id = node.info("server")["run_id"]

@@ -76,6 +76,7 @@ def shown(dialect: str) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("dialect", IN_ALL)
+@pytest.mark.slow
 def test_a_seed_gives_the_same_reports_and_files_in_any_process(patch: pytest.MonkeyPatch, dialect: str) -> None:
     pretend(patch, 1)
     first = shown(dialect)
