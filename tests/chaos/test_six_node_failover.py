@@ -160,6 +160,7 @@ def test_sigstop_of_a_master(cluster: ClusterFixture, kind: Kind) -> None:
     cluster.wait_ok()
 
 
+@pytest.mark.release  # In CI, the simulator checks this.
 def test_a_master_in_the_minority_refuses(cluster: ClusterFixture) -> None:
     """A master stops serving after a node timeout without contact to the majority, and serves again afterwards."""
     survivor = cluster.nodes[0]
@@ -195,6 +196,7 @@ def test_a_replica_that_dies_and_returns_resynchronises(cluster: ClusterFixture)
     assert dump(replica, keys) == dict.fromkeys(keys, b"while away")
 
 
+@pytest.mark.release  # In CI, the simulator checks this.
 def test_manual_failover_loses_nothing(cluster: ClusterFixture, kind: Kind) -> None:
     """During writes, CLUSTER FAILOVER swaps the roles without losing an acknowledged write."""
     master, replica = cluster.calm().nodes[0], cluster.nodes[3]
@@ -211,6 +213,7 @@ def test_manual_failover_loses_nothing(cluster: ClusterFixture, kind: Kind) -> N
     assert {key: replica.call("GET", key).decode() for key in account.acknowledged} == account.acknowledged
 
 
+@pytest.mark.release  # In CI, the simulator checks this.
 @pytest.mark.parametrize("how", ["SIGTERM", "kill -9"])
 def test_restart_of_all_six_at_once(kind: Kind, how: str) -> None:
     """Slots, epochs and roles stay the same. After a clean shutdown with save points, so does the data."""
