@@ -115,15 +115,15 @@ quick: $(VENV)/.testing  ## the tests of `make test` that start no server
 test-compiled: $(VENV)/.development redis $(COMPILED)/.done  ## tests/interop and tests/chaos, with nodes of the optimised compiled build
 	HASHSLOT_PACKAGE=$(COMPILED) $(PYTEST) tests/interop tests/chaos $(PYTEST_ARGS)
 
-test-python-build: $(VENV)/.development redis  ## the tests of `make test-all` that start servers, with nodes of the Python build
-	HASHSLOT_PACKAGE= $(PYTEST) --tier test-all --only-servers $(PYTEST_ARGS)
+test-python-build: $(VENV)/.development redis  ## the tests of `make test-all` that start servers, at full size, with nodes of the Python build
+	HASHSLOT_PACKAGE= $(PYTEST) --tier test-all --only-servers --hypothesis-profile=default $(PYTEST_ARGS)
 
 test-plain: test-python-build # Its name in version 0.1.
 
 test-upgrade: $(VENV)/.development  ## upgrade running clusters from the last release, node by node, under checked clients
 	$(BIN)/python -m checks.upgrade
 
-test-packaging: $(VENV)/.development  ## the tier `release`: the wheel, what pip installs with and without a compiler, and one seed of every scenario
+test-packaging: $(VENV)/.development  ## the tier `release`: the wheel, what pip installs with and without a compiler, more seeds, and all random examples
 	$(PYTEST) --tier release $(PYTEST_ARGS)
 
 test-clients: $(VENV)/.development  ## valkey-py, valkey-glide, ioredis and node-redis with our nodes

@@ -46,6 +46,7 @@ settings.register_profile(
     # One large example is already a great share of ten.
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
 )
+settings.register_profile("quarter", settings.get_profile("quick"), max_examples=25)
 settings.load_profile("default")
 
 # Each server in a test's process is some thousand objects in cycles. With Python's threshold of 700, they all reach the

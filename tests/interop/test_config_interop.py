@@ -21,6 +21,7 @@ from cluster.node.config.directives import BY_NAME, LATER_NAMES, TABLE, Directiv
 from cluster.node.config.live import Config
 from tests.node.config.config_support import in_directory, quiet_config, with_hidden_passwords
 from tests.support import processes
+from tests.support.examples import scaled
 from tests.support.ports import lease_port
 from tests.support.waiting import eventually
 from tests.support.wire import RawConnection, ReplyError
@@ -330,6 +331,7 @@ def test_refused_files_are_reported_alike(in_directory: Path, text: str) -> None
     assert our_stderr(str(path)) == (status, theirs)
 
 
+@pytest.mark.scaled
 def test_random_lines_are_reported_alike(in_directory: Path) -> None:
     """Both servers accept or refuse the same random lines of names, values and quotes."""
     generator = random.Random(2)
@@ -340,7 +342,7 @@ def test_random_lines_are_reported_alike(in_directory: Path) -> None:
     harmless = [name for name in names if name not in ("dir", "logfile", "aclfile")]
     values = [value for value in VALUES if len(value) < 200 and "\n" not in value]
     path = in_directory / "redis.conf"
-    for _ in range(250):
+    for _ in range(scaled(250)):
         name = generator.choice(harmless)
         words = [generator.choice(values) for _ in range(generator.choice((0, 1, 1, 1, 1, 2, 3)))]
         quotes = [generator.choice(("", "", '"', "'")) for _ in words]

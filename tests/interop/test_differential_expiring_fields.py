@@ -12,13 +12,14 @@ import pytest
 
 from tests.support.differential.servers import release_of
 from tests.support.every_type import FAR_MS
+from tests.support.examples import scaled
 from tests.support.replication import follow, in_step
 from tests.support.servers import Kind, OurNode, make_server
 from tests.support.wire import RawConnection, ReplyError
 
 pytestmark = pytest.mark.newer_servers
 
-REQUESTS = 1500
+REQUESTS = scaled(1500)
 KEYS = ("h", "h", "h", "i", "text")
 FIELDS = ("a", "b", "c", "d", "e", "7", "")
 TEXTS = ("1", "2", "1.5", "x")
@@ -93,6 +94,7 @@ def outcome(connection: RawConnection, listener: RawConnection, request: list[An
     ("version", "other", "counter"),
     [("redis-8.0", "valkey-9.1", "expired_subkeys"), ("valkey-9.1", "redis-8.0", "expired_fields")],
 )
+@pytest.mark.scaled
 def test_random_requests(version: Kind, other: Kind, counter: str) -> None:
     options: dict[str, Any] = {"notify_keyspace_events": "EA"}
     rng = random.Random(1)

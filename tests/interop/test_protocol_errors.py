@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping
 
 import attrs
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.resp.parser import FastParser, ParserLimits
@@ -246,7 +246,6 @@ tokens = st.sampled_from(
 )
 
 
-@settings(max_examples=100)
 @given(st.lists(st.lists(tokens, min_size=1, max_size=10).map(b"".join), min_size=1, max_size=3))
 def test_any_bytes_in_any_pieces(real_one: Pair, our_one: Pair, chunks: list[bytes]) -> None:
     assert our_one.exchange(*chunks) == real_one.exchange(*chunks)

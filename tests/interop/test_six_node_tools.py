@@ -8,6 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.support.clusters import SLOTS, ClusterFixture, Creation, key_slot, nodes_seen_by
+from tests.support.examples import scaled
 from tests.support.servers import Kind, hashslot_cli, redis_cli
 from tests.support.waiting import eventually
 from tests.support.writers import ContinuousWriter
@@ -97,22 +98,23 @@ def test_a_node_that_is_not_there(cluster: ClusterFixture) -> None:
 
 
 @pytest.mark.parametrize("cli", CLIS)
-def test_reshard_1000_slots_under_a_writer(cluster: ClusterFixture, cli: Creation) -> None:
+@pytest.mark.scaled
+def test_reshard_under_a_writer(cluster: ClusterFixture, cli: Creation) -> None:
     """A client that follows redirections gets no error and loses no acknowledged write."""
     source = cluster.master_of(0)
     target = next(node for node in cluster.nodes if cluster.is_master(node) and node is not source)
     source_id, target_id = cluster.node_id(source), cluster.node_id(target)
     owned = cluster.view_of(source, on=source).slots
-    moving = set(sorted(owned)[:1000])
+    moving = set(sorted(owned)[: scaled(1000)])
     # Half of the keys are in the slots that move, the others in any slots.
     everywhere = [f"key:{number}" for number in range(20_000)]
-    inside = [key for key in everywhere if key_slot(key.encode()) in moving][:400]
+    inside = [key for key in everywhere if key_slot(key.encode()) in moving][: scaled(400)]
     keys = [key for pair in zip(inside, everywhere, strict=False) for key in pair]
-    assert len(inside) == 400
+    assert len(inside) == scaled(400)
 
     with ContinuousWriter([node.port for node in cluster.nodes], keys, key_slot) as writer:
         writer.wait_for_writes(len(keys))
-        arguments = ["--from", source_id, "--to", target_id, "--slots", "1000", "--yes"]
+        arguments = ["--from", source_id, "--to", target_id, "--slots", str(len(moving)), "--yes"]
         if cli == "redis-cli":
             options = [argument.replace("--", "--cluster-", 1) for argument in arguments]
             done = redis_cli(1, "--cluster", "reshard", cluster.nodes[5].address, *options, timeout=200)

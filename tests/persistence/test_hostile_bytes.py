@@ -37,7 +37,7 @@ from tests.persistence.compact_samples import intset_of, stored, stream, stream_
 from tests.persistence.kernel import given
 from tests.persistence.rdb_samples import mutations, rdb
 from tests.support.costs import counted_calls
-from tests.support.examples import examples
+from tests.support.examples import examples, scaled
 
 pytestmark = pytest.mark.usefixtures("each_build")
 
@@ -159,22 +159,24 @@ def test_long_nonsense_for_the_compact_layouts(
     attempt(lambda: decode(data), len(data))
 
 
-NUMBERS = [encode_string(b"%d" % number, compress=False) for number in range(20_000)]
-SMALL = [b"%d" % (1000 + number % 3000) for number in range(20_000)]
+COUNT = scaled(20_000)
+NUMBERS = [encode_string(b"%d" % number, compress=False) for number in range(COUNT)]
+SMALL = [b"%d" % (1000 + number % 3000) for number in range(COUNT)]
 LETTERS = [bytes((97 + number % 26, 97 + number // 26 % 26)) for number in range(20_000)]
 WORDS = [bytes((97 + number // 676 % 26, 97 + number // 26 % 26, 97 + number % 26)) for number in range(17_576)]
-COUPLES = [text for word in WORDS for text in (word, b"1")]
+MEMBERS = WORDS[: scaled(len(WORDS))]
+COUPLES = [text for word in MEMBERS for text in (word, b"1")]
 BIG = {
-    "intset": (RdbType.SET_INTSET, stored(intset_of(range(-10_000, 10_000)))),
-    "list": (RdbType.LIST, encode_length(20_000) + b"".join(NUMBERS)),
+    "intset": (RdbType.SET_INTSET, stored(intset_of(range(-COUNT // 2, COUNT // 2)))),
+    "list": (RdbType.LIST, encode_length(COUNT) + b"".join(NUMBERS)),
     "list ziplist": (RdbType.LIST_ZIPLIST, stored(compact_samples.ziplist([int(text) for text in SMALL]))),
     **{
         f"list listpack {name}": (RdbType.LIST_QUICKLIST_2, b"\x01\x02" + stored(encode_listpack(texts)))
         for name, texts in (
-            ("digits", [b"%d" % (number % 100) for number in range(20_000)]),
+            ("digits", [b"%d" % (number % 100) for number in range(COUNT)]),
             ("13 bits", SMALL),
-            ("16 bits", [b"%d" % (10_000 + number) for number in range(20_000)]),
-            ("letters", LETTERS),
+            ("16 bits", [b"%d" % (10_000 + number) for number in range(COUNT)]),
+            ("letters", LETTERS[:COUNT]),
         )
     },
 }
@@ -182,6 +184,7 @@ BIG = {
 
 @pytest.mark.parametrize("name", BIG)
 @pytest.mark.slow
+@pytest.mark.scaled
 def test_a_big_list_of_tiny_elements_is_packed_as_it_comes(name: str) -> None:
     code, body = BIG[name]
     data = payload(bytes((code,)) + body)
@@ -190,26 +193,30 @@ def test_a_big_list_of_tiny_elements_is_packed_as_it_comes(name: str) -> None:
 
 
 BIG_TABLES = {
-    "set": (RdbType.SET, encode_length(20_000) + b"".join(NUMBERS)),
-    "set words": (RdbType.SET, encode_length(len(WORDS)) + b"".join(map(stored, WORDS))),
-    "set listpack": (RdbType.SET_LISTPACK, stored(encode_listpack(WORDS))),
-    "hash": (RdbType.HASH, encode_length(10_000) + b"".join(NUMBERS)),
-    "hash of nothing": (RdbType.HASH, encode_length(20_000) + b"".join(number + b"\0" for number in NUMBERS)),
+    "set": (RdbType.SET, encode_length(COUNT) + b"".join(NUMBERS)),
+    "set words": (RdbType.SET, encode_length(len(MEMBERS)) + b"".join(map(stored, MEMBERS))),
+    "set listpack": (RdbType.SET_LISTPACK, stored(encode_listpack(MEMBERS))),
+    "hash": (RdbType.HASH, encode_length(COUNT // 2) + b"".join(NUMBERS)),
+    "hash of nothing": (RdbType.HASH, encode_length(COUNT) + b"".join(number + b"\0" for number in NUMBERS)),
     "hash listpack": (RdbType.HASH_LISTPACK, stored(encode_listpack(COUPLES))),
     "hash ziplist": (RdbType.HASH_ZIPLIST, stored(compact_samples.ziplist(COUPLES))),
-    "hash zipmap": (RdbType.HASH_ZIPMAP, stored(compact_samples.zipmap([(word, b"1") for word in WORDS]))),
+    "hash zipmap": (RdbType.HASH_ZIPMAP, stored(compact_samples.zipmap([(word, b"1") for word in MEMBERS]))),
     "zset": (
         RdbType.ZSET_2,
-        encode_length(20_000) + b"".join(number + struct.pack("<d", place) for place, number in enumerate(NUMBERS)),
+        encode_length(COUNT) + b"".join(number + struct.pack("<d", place) for place, number in enumerate(NUMBERS)),
     ),
-    "zset one score": (RdbType.ZSET_2, encode_length(len(WORDS)) + b"".join(stored(word) + bytes(8) for word in WORDS)),
-    "zset texts": (RdbType.ZSET, encode_length(len(WORDS)) + b"".join(stored(word) + b"\x011" for word in WORDS)),
+    "zset one score": (
+        RdbType.ZSET_2,
+        encode_length(len(MEMBERS)) + b"".join(stored(word) + bytes(8) for word in MEMBERS),
+    ),
+    "zset texts": (RdbType.ZSET, encode_length(len(MEMBERS)) + b"".join(stored(word) + b"\x011" for word in MEMBERS)),
     "zset listpack": (RdbType.ZSET_LISTPACK, stored(encode_listpack(COUPLES))),
 }
 
 
 @pytest.mark.parametrize("name", BIG_TABLES)
 @pytest.mark.slow
+@pytest.mark.scaled
 def test_a_tiny_member_costs_its_place_in_a_table_and_no_more(name: str) -> None:
     code, body = BIG_TABLES[name]
     data = payload(bytes((code,)) + body)

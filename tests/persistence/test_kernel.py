@@ -27,6 +27,8 @@ from tests.persistence.rdb_samples import rdb
 from tests.support.every_type import every_type
 from tests.support.sessions import ServerHarness
 
+pytestmark = pytest.mark.scaled
+
 
 @pytest.fixture(scope="module")
 def keyspace() -> Iterator[Keyspace]:
@@ -54,6 +56,7 @@ def loaded(data: bytes) -> Keyspace:
 
 
 @pytest.mark.parametrize("size", [-5, -2, 0, 1, 128])
+@pytest.mark.slow
 def test_it_writes_the_same_bytes(keyspace: Keyspace, size: int) -> None:
     options = SnapshotOptions(settings=Settings(list_max_listpack_size=size), compress=False)
     expected = snapshot(keyspace, options)
@@ -63,6 +66,7 @@ def test_it_writes_the_same_bytes(keyspace: Keyspace, size: int) -> None:
 
 
 @pytest.mark.parametrize("compress", [False, True])
+@pytest.mark.slow
 def test_it_loads_the_same_values(keyspace: Keyspace, compress: bool) -> None:
     data = snapshot(keyspace, SnapshotOptions(compress=compress))
     expected = loaded(data)
@@ -152,6 +156,7 @@ def test_scores_that_only_c_understands_are_written_as_numbers() -> None:
 
 
 @pytest.mark.parametrize("origin", ["commands", "an uncompressed file", "a compressed file"])
+@pytest.mark.slow
 def test_it_writes_the_same_commands(keyspace: Keyspace, origin: str) -> None:
     """After a load, small collections are packed values."""
     if origin != "commands":

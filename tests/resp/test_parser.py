@@ -11,6 +11,7 @@ import pytest
 
 from cluster.resp.parser import MAX_LINE_BYTES, FastParser, ParserLimits, RequestParser, parse_length, split_inline
 from tests.support.costs import allocated_bytes, counted_calls
+from tests.support.examples import scaled
 
 PARSERS = [RequestParser, FastParser]
 PING = b"*1\r\n$4\r\nPING\r\n"
@@ -468,9 +469,10 @@ def test_a_big_value_in_small_pieces_is_copied_once(parser: RequestParser) -> No
 
 
 @pytest.mark.slow
+@pytest.mark.scaled
 def test_bytes_that_wait_are_copied_once(parser: RequestParser) -> None:
     """A blocked client may send more data. The parser neither copies nor parses these bytes again and again."""
-    chunks, per_chunk = 800, 64
+    chunks, per_chunk = scaled(800), 64
     size = chunks * per_chunk * len(PING)
     chunk = PING * per_chunk
 
@@ -515,9 +517,10 @@ def test_hostile_quotes_are_looked_at_once(parser: RequestParser, line: bytes) -
 
 @each_hostile_line
 @pytest.mark.slow
+@pytest.mark.scaled
 def test_hostile_quotes_are_split_in_linear_time(line: bytes) -> None:
-    """The text is a hundred times longer than allowed. A linear check is fast, but trying two ways would take days."""
-    split_inline(line * 100)
+    """The text is many times longer than allowed. A linear check is fast, but trying two ways would take days."""
+    split_inline(line * scaled(100))
 
 
 # --- words and numbers ------------------------------------------------------------------------------------------------

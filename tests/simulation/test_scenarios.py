@@ -13,6 +13,7 @@ from cluster.simulation.story import tell
 
 FIXED = [(name, seed) for name, scenario in SCENARIOS.items() for seed in range(len(scenario.stories))]
 DRAWN = [name for name, scenario in SCENARIOS.items() if not scenario.stories]
+LATER_SEEDS = [pytest.param(seed, marks=pytest.mark.slow if seed < 3 else pytest.mark.release) for seed in range(1, 10)]
 
 
 def run(scenario: str, seed: int) -> int:
@@ -20,7 +21,7 @@ def run(scenario: str, seed: int) -> int:
     return tell(story_of(scenario, seed, parser().parse_args([]))).duration_ms
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 10))])
+@pytest.mark.parametrize("seed", [0, *LATER_SEEDS])
 def test_the_judge_accepts_a_drawn_story(seed: int) -> None:
     assert run(DEFAULT, seed) > 1000
 

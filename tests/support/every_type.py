@@ -9,12 +9,13 @@ from __future__ import annotations
 import random
 from typing import Any
 
+from tests.support.examples import scaled
 from tests.support.servers import Server
 from tests.support.wire import Argument, encode
 
 FAR_MS = 4_102_444_800_123
 BIG_STRING_BYTES = 5_000_000
-BIG_ZSET_MEMBERS = 20_000
+BIG_ZSET_MEMBERS = scaled(20_000)
 # Values around the limits of the compact encodings: number of elements, and bytes of one element.
 COUNTS = (1, 2, 127, 128, 129, 511, 512, 513)
 WIDTHS = (0, 1, 12, 63, 64, 65, 4095, 4096, 8200, 17_000)

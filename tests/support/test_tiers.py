@@ -15,8 +15,9 @@ SUITE = {
     "pytest.ini": "[pytest]\ntestpaths = tests\naddopts = --import-mode=importlib\n",
     "tests/chaos/test_kills.py": """
 import pytest
+from tests.support.examples import scaled
 
-def test_kill(): pass
+def test_kill(): print(f"{scaled(1000)} kills")
 
 @pytest.mark.story
 def test_story(): pass
@@ -24,6 +25,7 @@ def test_story(): pass
     "tests/test_units.py": """
 import hypothesis, pytest
 from hypothesis import strategies
+from tests.support.examples import scaled
 from tests.support.servers import RealRedis
 
 def test_unit(): pass
@@ -35,6 +37,10 @@ def test_property(nothing): print(f"{hypothesis.settings().max_examples} example
 
 @pytest.mark.slow
 def test_slow(): pytest.skip("no program")
+
+@pytest.mark.slow
+@pytest.mark.scaled
+def test_size(): print(f"size {scaled(1000)}")
 
 @pytest.mark.release
 def test_release(): pass
@@ -67,20 +73,30 @@ def test_the_first_tier_has_few_examples_and_no_real_server(tmp_path: Path) -> N
 
 
 @pytest.mark.slow
-def test_the_second_tier_has_the_rest_and_all_examples_and_no_skip_passes_in_ci(tmp_path: Path) -> None:
+def test_the_second_tier_has_the_rest_and_more_examples_and_no_skip_passes_in_ci(tmp_path: Path) -> None:
     (tmp_path / "tests").mkdir()
     (tmp_path / "tests/test_skipped.py").write_text("import pytest; pytest.importorskip('no_such_module')")
 
     output = run_suite(tmp_path, "--tier", "test-all", "--continue-on-collection-errors", ci="true")
 
-    assert names_with("PASSED", output) == {"kill", "property", "story"}
+    assert names_with("PASSED", output) == {"kill", "property", "size", "story"}
     assert names_with("FAILED", output) == {"slow"}
     assert "ERROR tests/test_skipped.py" in output
+    assert "25 examples" in output
+
+
+@pytest.mark.slow
+def test_the_third_tier_has_all_examples_and_the_full_sizes(tmp_path: Path) -> None:
+    output = run_suite(tmp_path, "--tier", "release")
+
+    assert names_with("PASSED", output) == {"property", "size", "release"}
     assert "100 examples" in output
+    assert "size 1000" in output
 
 
 @pytest.mark.release
 def test_a_run_for_another_build_has_only_the_tests_with_servers(tmp_path: Path) -> None:
-    output = run_suite(tmp_path, "--tier", "test-all", "--only-servers")
+    output = run_suite(tmp_path, "--tier", "test-all", "--only-servers", "--hypothesis-profile=default")
 
     assert names_with("PASSED", output) == {"kill", "story"}
+    assert "1000 kills" in output

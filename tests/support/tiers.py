@@ -30,6 +30,7 @@ _TIER_OF_MARKER: Final = {
 }
 """The first marker that a test has decides, before its folder does."""
 _TIER_OF_FOLDER: Final = {"tests/interop/": TEST_ALL, "tests/chaos/": TEST_ALL}
+_PROFILES: Final = {frozenset({TEST}): "quick", frozenset({TEST_ALL}): "quarter"}
 _FOLDERS_WITH_SERVERS: Final = ("tests/chaos/", "tests/hashslot/", "tests/interop/", "tests/laptop/", "tests/tools/")
 _NODE_STARTERS: Final = ("OurNode", "FailingNode", "ClusterFixture", "PlainShard", "make_server", "hashslot")
 _WORKERS_MAX: Final = 12
@@ -44,9 +45,14 @@ def tier_of(item: pytest.Item) -> str:
 
 
 def tiers_of(item: pytest.Item) -> set[str]:
-    """Return all tiers that run a test. `test-all` repeats the tests that gain by more examples or compiled nodes."""
-    tier = tier_of(item)
-    return {TEST, TEST_ALL} if tier == TEST and (_is_random(item) or starts_nodes(item)) else {tier}
+    """Return all tiers that run a test. Later tiers repeat the tests that gain by more examples or compiled nodes."""
+    tiers = {tier_of(item)}
+    if TEST in tiers and (_is_random(item) or starts_nodes(item)):
+        tiers.add(TEST_ALL)
+    # `make test-python-build` runs those with servers at their full size.
+    if (_is_random(item) or item.get_closest_marker("scaled")) and not has_servers(item):
+        tiers.add(RELEASE)
+    return tiers
 
 
 def _is_random(item: pytest.Item) -> bool:
@@ -86,11 +92,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_configure(config: pytest.Config) -> None:
-    """Let the tier `test` draw few examples. Hypothesis's own option comes later, and wins."""
+    """Let each of the first two tiers draw fewer examples. Hypothesis's own option comes later, and wins."""
     tiers = chosen_tiers(config)
     config.option.tier = sorted(tiers)  # The workers of pytest-xdist get the options, but not the source of the paths.
-    if tiers == {TEST}:
-        hypothesis.settings.load_profile("quick")
+    if profile := _PROFILES.get(frozenset(tiers)):
+        hypothesis.settings.load_profile(profile)
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
