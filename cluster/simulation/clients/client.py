@@ -258,6 +258,8 @@ def _is_refusal(node: Node, error: str) -> bool:
     """Return whether an error says that the request has had no effect, and whether this node may give it."""
     if error.startswith("ERR The plain port needs one shard"):  # Only a node that joins or has left may say so.
         return not node.in_cluster or not (node.state.myself.master or node.state.myself).slot_count
+    if error.startswith(("ERR WAIT cannot", "ERR WAITAOF cannot")):  # The node has lost its role since the write.
+        return not node.is_master
     return error.startswith("ERR Function not found") or bool(REFUSALS.intersection(error.split()))
 
 

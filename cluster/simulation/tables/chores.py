@@ -184,8 +184,12 @@ CHORES: Final = {
         weight=0.7,
     ),
     "sure-move": _move("migrate; heal; expect-moved", weight=0),
+    # In the newer dialects, FORGET spreads. Once all nodes have forgotten the target, only MEET brings it back.
     "forgetful-move": _move(
-        f"migrate; {_IN_A_MOVE}; send source CLUSTER FORGET id:target; {_MOVED}", "!absence", weight=0
+        f"migrate; {_IN_A_MOVE}; send source CLUSTER FORGET id:target; {_MOVED}; end-faults; wait 2000;"
+        "introduce nodes; call-operator",
+        "!absence",
+        weight=0,
     ),
     # As in Redis, a fault can leave a key at both masters or at none, and older files keep moved keys for `fix`.
     # MIGRATE also makes each expiry time a little later.
