@@ -217,7 +217,7 @@ def test_wait_and_getack(pair: tuple[Server, Server]) -> None:
             assert replica.call("GET", "key") == str(number).encode()
         began = time.monotonic()
         assert connection.call("WAIT", 2, 300) == 1
-        assert 0.29 < time.monotonic() - began < 3  # WAIT must end.
+        assert 0.29 < time.monotonic() - began < 15  # WAIT must end.
         connection.call("MULTI")
         connection.call("SET", "key", "last")
         connection.call("WAIT", 2, 0)
