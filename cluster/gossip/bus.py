@@ -43,7 +43,7 @@ from cluster.gossip.effects import (
 )
 from cluster.gossip.entrance import Arrival, Encryption, Entrance
 from cluster.gossip.handshake import DEMANDING, MAGIC
-from cluster.gossip.messages import Message
+from cluster.gossip.messages import Message, Publish
 from cluster.gossip.nodes import Link, Node
 from cluster.gossip.nodes_conf_file import NodesConfFile
 from cluster.gossip.probes import BUS_HEAD, READ_PAUSE_SECONDS, Probes
@@ -126,8 +126,9 @@ class ClusterBus:
         """The scope in which the task of the ticks waits for the next one; None if that comes soon."""
         self.refused_ports: frozenset[int] = frozenset()
         """The bus ports to which connections fail, as behind a firewall (DEBUG FAULT)."""
-        self.around_input: Callable[[Callable[[], None]], None] = operator.call
+        self.around_input: Callable[[Callable[[], bool]], object] = operator.call
         """Calls the function that reads a batch. The node can then send the batch's output for clients at once."""
+        self._has_read_publication = False
         self.on_input: Callable[[], None] | None = None
         """Called after messages were processed."""
 
@@ -350,13 +351,15 @@ class ClusterBus:
             await MACHINE.loop.wait_readable(poller_fd)
             self.around_input(self._read_batch)
 
-    def _read_batch(self) -> None:
-        """Read once from each link that has bytes or has ended."""
+    def _read_batch(self) -> bool:
+        """Read once from each link that has bytes or has ended. Return whether a publication has arrived."""
+        self._has_read_publication = False
         for fd, _events in self._poller.poll(0, LINKS_PER_BATCH):
             connection = self._polled.get(fd)
             if connection is not None and connection.link.is_open:  # An earlier message of the batch can close it.
                 self._read(connection)
         self._finish_batch()
+        return self._has_read_publication
 
     def _read(self, connection: Connection) -> None:
         assert connection.sock is not None
@@ -426,6 +429,8 @@ class ClusterBus:
                     continue
                 sizes, kind = self._engine.state.bytes_received, item.header.type
                 sizes[kind] = sizes.get(kind, 0) + decoder.packet_bytes
+                if isinstance(item.body, Publish):
+                    self._has_read_publication = True
                 try:
                     effects = self._engine.on_message(link, item, now_ms)
                 except Exception:

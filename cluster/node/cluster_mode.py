@@ -201,8 +201,9 @@ async def start_cluster(server: Server, nursery: trio.Nursery) -> None:
     secret = MACHINE.process.random_bytes(16).hex()
     host.durable = DurableMode(server, Durability(engine.context, server.replication.engine, secret))
     server.moves = MoveAdapter(server, engine.context, host.durable.engine)
-    server.bus = ClusterBus(engine, settings, nodes_conf, host, listeners, new_poller(), partial(encrypt_link, server))
-    server.bus.around_input = server.reactor.call_and_flush
+    poller = new_poller()
+    server.bus = ClusterBus(engine, settings, nodes_conf, host, listeners, poller, partial(encrypt_link, server))
+    server.bus.around_input = partial(server.reactor.bus_input.read, poller.fileno())
     if settings.cluster_members:
         from cluster.node.forming import FormingAdapter  # noqa: PLC0415  # Other nodes need none of it.
 

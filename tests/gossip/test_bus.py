@@ -335,6 +335,21 @@ async def test_the_links_that_are_ready_together_are_one_batch(tmp_path: Path) -
 
 
 @in_trio
+async def test_a_batch_tells_whether_it_had_a_publication(tmp_path: Path) -> None:
+    async with running(tmp_path) as bench:
+        results: list[bool] = []
+        bench.bus.around_input = lambda read_batch: results.append(read_batch())
+        with bench.peer() as peer:
+            await until(lambda: bench.engine.links)
+            peer.send(encode(message(MessageType.PUBLISH, Publish(b"news", b"text"))))
+            await until(lambda: bench.engine.of("message"))
+            assert results[-1]
+            peer.send(HELLO_BYTES)
+            await until(lambda: len(bench.engine.of("message")) == 2)
+            assert not results[-1]
+
+
+@in_trio
 async def test_a_probe_is_read_again_after_its_pause(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cluster.gossip.bus.READ_PAUSE_SECONDS", 0.05)
     async with running(tmp_path) as bench:

@@ -31,10 +31,11 @@ from cluster import clock
 from cluster.housekeeping import attempt
 from cluster.machine import MACHINE
 from cluster.node.clients.accepting import Acceptor
+from cluster.node.clients.bus_input import BusInput
 from cluster.node.clients.connection import READ_BYTES_MIN, Client
 from cluster.node.clients.line import PUT_OFF
 from cluster.node.clients.output import Output
-from cluster.node.clients.poller import READ, WRITE, new_poller
+from cluster.node.clients.poller import LINGER_S, READ, WRITE, new_poller
 from cluster.node.clients.turns import NEVER_NS
 from cluster.node.tls.socket import TlsSocket
 
@@ -59,8 +60,6 @@ TURN_NS: Final = 5_000_000
 several requests."""
 SHORT_TURN_NS: Final = 2_000_000
 """The same while another trio task is known to have something to do."""
-LINGER_S: Final = 0.001
-"""The shortest time for which epoll can wait."""
 _NO_LINGER: Final = struct.pack("ii", 1, 0)
 
 
@@ -76,6 +75,7 @@ class Reactor:
         """The poller for the clients, the listeners and the watched sockets."""
         self.acceptor = Acceptor(server, self)
         self.output = Output(server, self)
+        self.bus_input = BusInput(self)
         self._clients: dict[int, Client] = {}
         """The clients without TLS, by fd."""
         self._tls_clients: dict[int, Client] = {}
@@ -107,6 +107,7 @@ class Reactor:
             self._server.plain.close()
         for client in [*self._clients.values(), *self._tls_clients.values(), *(c for c, _ in self._diverted.values())]:
             self.disconnect(client)
+        self.bus_input.close()
         self.poller.close()
 
     def watch(self, fd: int, read: Callable[[], None]) -> None:
@@ -322,6 +323,8 @@ class Reactor:
                 client.read_bytes = min(max(client.parser.missing_bulk_bytes, READ_BYTES), READ_BYTES_MAX)
                 if client.read_bytes != READ_BYTES:
                     received += self._read_big_value(client)
+                elif size >= AFTER_SHORT_READ and self._has_bus_messages():
+                    received += self._read_once_more(client)
                 if clock_ns() > ends_ns:
                     break
             elif client.read_bytes != READ_BYTES_MIN:
@@ -333,6 +336,28 @@ class Reactor:
         self._in_pass = False
         self.output.flush()
         return left
+
+    def _has_bus_messages(self) -> bool:
+        engine = self._server.engine
+        return engine is not None and self._server.passes.has_changes and len(engine.context.bus_effects) > 0
+
+    def _read_once_more(self, client: Client) -> int:
+        """Read and run more of a pipeline that has filled a read; return the number of bytes.
+
+        A pass with publications ends with a write to every node. This way, two reads share those writes.
+        """
+        if client.fd not in self._clients or client.blocked is not None or client.close_after_reply:
+            return 0
+        try:
+            data = self._receive(client.fd, READ_BYTES)
+        except OSError:  # The next pass finds the end of a broken connection.
+            return 0
+        if data:
+            self._server.statistics.reads_processed += 1
+            self._server.dispatcher.receive(client, data)
+            if client.out:
+                self.output.schedule_write(client)
+        return len(data)
 
     def _is_replica(self, fd: int) -> bool:
         client = self._clients.get(fd) or self._tls_clients.get(fd)
@@ -473,16 +498,21 @@ class Reactor:
             self.let_tasks_run()
             self._token.run_sync_soon(self._run_requested_flush)
 
-    def call_and_flush(self, work: Callable[[], None]) -> None:
-        """Call ``work``, and flush at once if it requests that. That saves a round of trio's loop."""
+    def is_idle(self) -> bool:
+        """Return whether the reactor only waits for its sockets, and knows of no work for another task."""
+        return self._is_asleep and not (self._flush_requested or self.tasks_at_work or self._turns.owes_break)
+
+    def call_and_flush(self, work: Callable[[], bool]) -> bool:
+        """Return the result of ``work``, and flush at once if it requests that. That saves a round of trio's loop."""
         was_in_pass = self._in_pass
         self._in_pass = True
         try:
-            work()
+            result = work()
         finally:
             self._in_pass = was_in_pass
         if self._server.passes.has_changes and not was_in_pass:
-            self.output.flush()
+            self._turns.run_at_once(self.output.flush)  # The work may have unblocked clients.
+        return result
 
     def _run_requested_flush(self) -> None:
         # Reset only here: a pass that flushes does not cancel the call that trio has queued.

@@ -36,6 +36,8 @@ _ALL: Final = 1 << 60
 TOGETHER_MAX: Final = 1024
 """The most queued requests that run as one pipeline. A blocked client can pile up millions of requests. To copy them
 all would use up every turn."""
+PIECE_BYTES: Final = 64 * 1024
+"""The input that a blocked client has piled up is parsed in pieces of this size. It can have a gigabyte."""
 
 
 def _next_unless_blocked(client: Client) -> list[bytes] | None:
@@ -164,7 +166,9 @@ class Dispatcher:
         self._keyspace.now_ms = clock.unix_ms()
         if together:
             self._run_together(client)
-        while client.queued and client.blocked is None and not client.closed and not client.close_after_reply:
+        while client.blocked is None and not client.closed and not client.close_after_reply:
+            if not client.queued and not self._queue_piece(client):
+                break
             if self._turns.is_over:
                 self._server.line.add(client)
             elif together:
@@ -175,6 +179,19 @@ class Dispatcher:
             self.receive(client, b"")
         if client.out:
             self._server.reactor.output.schedule_write(client)
+
+    def _queue_piece(self, client: Client) -> bool:
+        """Parse the next piece of a long input into the client's queue. Return whether that gave any request."""
+        parser = client.parser
+        rest_bytes = parser.buffered_bytes - PIECE_BYTES
+        if rest_bytes <= 0 or not client.authenticated:
+            return False
+        whole_bytes = parser.buffered_bytes + parser.argument_bytes
+        while parser.buffered_bytes > rest_bytes and (request := parser.next()) is not None:
+            client.queued.append(request)
+        if self._conditions.limits_memory:
+            self._server.memory_limit.charge(whole_bytes - parser.buffered_bytes)
+        return len(client.queued) > 0
 
     def _run_together(self, client: Client) -> None:
         """Run the first queued requests as a pipeline. Those that do not run return to the front of the queue."""

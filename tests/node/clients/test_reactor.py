@@ -13,8 +13,8 @@ import trio
 from cluster.node.clients import reactor as reactor_module
 from cluster.node.clients.accepting import refusal_for_protection
 from cluster.node.clients.connection import READ_BYTES_MIN, Client
-from cluster.node.clients.poller import READ, Poller, SelectorPoller, new_poller
-from cluster.node.clients.reactor import LINGER_S, READ_BYTES, READ_BYTES_MAX
+from cluster.node.clients.poller import LINGER_S, READ, Poller, SelectorPoller, new_poller
+from cluster.node.clients.reactor import READ_BYTES, READ_BYTES_MAX
 from cluster.node.tls.context import TlsContexts
 from cluster.node.tls.socket import TlsSocket
 from cluster.node.tls.stream import RECORD_BYTES

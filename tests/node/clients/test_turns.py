@@ -26,6 +26,7 @@ from tests.support.still_time import StillTime
 from tests.support.wire import encode
 
 SLOW_MS = 400
+BAD_BULK = b"-ERR Protocol error: expected '$', got ':'\r\n"
 NEW_LINK_ROUNDS = 8
 """The rounds of trio that the stand-in for the bus needs for one answer."""
 
@@ -192,6 +193,38 @@ def test_a_turn_takes_only_a_part_of_a_long_queue_and_keeps_its_order(
     assert sizes[0] == len(requests) and max(sizes[1:]) == 4  # The first call gets the parsed input.
     scene.bench.connect().ask("CLIENT", "UNPAUSE")
     assert client.read() == b":6\r\n:7\r\n:8\r\n:9\r\n:10\r\n$4\r\nlast\r\n"
+
+
+def test_a_turn_parses_only_a_piece_of_the_input_that_a_blocked_client_has_piled_up(scene: Scene) -> None:
+    count = encode("INCR", "n")
+    counts = 4 * dispatch.PIECE_BYTES // len(count)
+    client = scene.client(("BLPOP", "list", "0"))
+    scene.bench.run()
+    assert client.send(encode("KEYS", "a") + encode("CLIENT", "REPLY", "OFF") + count * counts) == b""
+    assert client.send(encode("CLIENT", "REPLY", "ON") + encode("GET", "n") + b"*1\r\n:1\r\n") == b""
+    unparsed: list[int] = []
+    scene.after_work = lambda: unparsed.append(client.session.parser.buffered_bytes)
+
+    async def unblock() -> None:
+        await trio.lowlevel.checkpoint()  # The reactor has started then.
+        scene.server.sessions.unblock(client.session, b"")
+
+    scene.run(1, unblock)
+    assert unparsed[0] > 2 * dispatch.PIECE_BYTES
+    assert client.read() == b"+a\r\n+OK\r\n$%d\r\n%d\r\n" % (len(str(counts)), counts) + BAD_BULK
+    assert client.closed
+
+
+def test_clients_that_a_bus_message_unblocks_get_a_turn(scene: Scene) -> None:
+    client = scene.client(("BLPOP", "list", "0"), *slow("a", 3))
+    scene.bench.run()
+
+    def read_batch() -> bool:
+        scene.server.sessions.unblock(client.session, b"")
+        return False
+
+    scene.server.reactor.call_and_flush(read_batch)
+    assert len(scene.done) == 1 and scene.server.line.has_clients
 
 
 @pytest.mark.parametrize(("requests", "pieces_ahead"), [(["PING"], 0), (["DBSIZE"], 7), (["PING"] * 17, 7)])

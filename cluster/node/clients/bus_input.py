@@ -1,0 +1,66 @@
+"""The reactor's part in reading the cluster bus: it sends the output of each batch, and lingers for publications.
+
+Lingering   While publications follow one another closely, the task of the bus waits for the next ones by itself, as the
+            reactor does for requests. Waiting through trio takes longer than delivering several of them.
+Invariants  Lingering delays no client: the wait ends when any socket of the reactor is ready.
+            The other trio tasks run after BURST_NS at the latest.
+Units       Monotonic ns.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+from cluster import clock
+from cluster.node.clients.poller import LINGER_S, READ, Poller, new_poller
+
+if TYPE_CHECKING:
+    from cluster.node.clients.reactor import Reactor
+
+GAP_NS: Final = 1_000_000
+"""After a longer pause between two batches of publications, a wait of LINGER_S would probably be in vain."""
+BURST_NS: Final = 5_000_000
+"""The time after which the task begins no further wait."""
+
+
+class BusInput:
+    """The caller of the function that reads one server's bus."""
+
+    def __init__(self, reactor: Reactor) -> None:
+        self._reactor = reactor
+        self._published_ns = -GAP_NS
+        """The end of the last batch with publications."""
+        self._both: Poller | None = None
+        """The poller for the pollers of the bus and of the reactor. A node without many publications has none."""
+
+    def read(self, bus_fd: int, read_batch: Callable[[], bool]) -> None:
+        """Call ``read_batch``, which returns whether it has found publications. Repeat that while they keep coming."""
+        began_ns = clock.monotonic_ns()
+        may_linger = began_ns - self._published_ns < GAP_NS
+        while self._reactor.call_and_flush(read_batch):
+            self._published_ns = clock.monotonic_ns()
+            if not may_linger or self._published_ns - began_ns >= BURST_NS:
+                return
+            if not self._reactor.is_idle() or not self._linger(bus_fd):
+                return
+
+    def close(self) -> None:
+        """Close the poller, if there is one."""
+        both, self._both = self._both, None
+        if both is not None:
+            both.close()
+
+    def _linger(self, bus_fd: int) -> bool:
+        """Wait for up to LINGER_S. Return True if the bus has input, and the reactor has none."""
+        both = self._both
+        if both is None:
+            try:
+                both = self._both = new_poller()
+                both.register(bus_fd, READ)
+                both.register(self._reactor.poller.fileno(), READ)
+            except OSError:  # The process has no descriptor left. Trio can wait without one.
+                self.close()
+                return False
+        ready = both.poll(LINGER_S, 2)
+        return len(ready) == 1 and ready[0][0] == bus_fd
