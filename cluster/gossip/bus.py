@@ -551,12 +551,22 @@ class ClusterBus:
             if sock is not None and not link.inbound and MACHINE.network.is_retransmitting(sock):
                 self._end(link)
 
+    def _note_deliveries(self) -> None:
+        """Tell the engine which unanswered PINGs have reached the kernel of their peer."""
+        network = MACHINE.network
+        for node in self._engine.state.watched:
+            link = node.link
+            if node.ping_sent_ms and link is not None and (connection := self._connections.get(link.link_id)):
+                sock = connection.sock
+                link.delivers = sock is not None and network.tells_confirmations and not network.is_retransmitting(sock)
+
     def _tick(self) -> None:
         if self._engine.state.rules.is_durable:
             self._close_stalled_links()
         for connection in self._connections.values():
             if connection.chunks or connection.unsent or connection.link.send_buffer_bytes:
                 connection.note_buffer()
+        self._note_deliveries()
         now_ms = clock.monotonic_ms()
         self._probes.look(self._engine.state.probed, self.refused_ports, now_ms)
         for effect in self._engine.tick(now_ms, clock.system_unix_ms()):

@@ -315,20 +315,11 @@ class Heartbeats:
         ctx, state = self.ctx, self.ctx.state
         if int.__and__(node.flags, _NOT_JUDGED):
             return False
-        timeout_ms = ctx.node_timeout_ms
+        if node.ping_sent_ms:
+            # Only a PONG clears a suspicion. After a power failure, a peer may use just the other link.
+            heard_ms = 0 if node.is_suspected else node.data_received_ms
+            links.renew_if_silent(ctx, node, ctx.age_ms(max(node.ping_sent_ms, heard_ms)))
         link = node.link
-        silent_ms = ctx.age_ms(node.ping_sent_ms)
-        if not node.is_suspected:  # Only a PONG clears that. After a power failure, a peer may use just the other link.
-            silent_ms = min(silent_ms, ctx.age_ms(node.data_received_ms))
-        if (
-            link is not None
-            and node.ping_sent_ms
-            and ctx.now_ms - link.created_ms > timeout_ms
-            and silent_ms > timeout_ms // 2
-        ):
-            # Perhaps only the connection is broken. There is time to try a new one before the peer is suspected.
-            links.close_link(ctx, link)
-            link = None
         if link is not None and not node.ping_sent_ms and ctx.age_ms(self._last_pong_ms(node)) > self._ping_age_ms:
             if node.connecting_ms == ctx.now_ms:
                 node.ping_sent_ms = ctx.now_ms  # The new link begins with a PING of its own (links.connected).

@@ -19,6 +19,9 @@ from cluster.gossip.outgoing import send_ping
 
 RECONNECT_MS: Final = 100
 """A link that is lost sooner after the last attempt to connect is opened by the next tick, and not at once."""
+RENEWAL_SHARE: Final = 8
+RENEWAL_MS_MIN: Final = 400
+"""A new link has at least this part of a node timeout, and this time, to bring the answer that the old one owes."""
 
 
 def new_link(ctx: Context, node: Node | None) -> Link:
@@ -43,6 +46,19 @@ def close_link(ctx: Context, link: Link | None) -> None:
             link.node.has_dropped_link = False
         detach(ctx, link)
         ctx.bus_effects.append(CloseLink(link))
+
+
+def renew_if_silent(ctx: Context, node: Node, silent_ms: int) -> None:
+    """Close the link on which ``node`` has owed an answer for ``silent_ms``, if perhaps only that link is broken.
+
+    Redis does that after half a node timeout. But a busy peer then loses its answer, and needs several turns between
+    its commands for a new link. So a link that delivers its bytes stays longer. It can still end in a stuck proxy.
+    """
+    link, timeout_ms = node.link, ctx.node_timeout_ms
+    if link is None or ctx.now_ms - link.created_ms <= timeout_ms or silent_ms <= timeout_ms // 2:
+        return
+    if not link.delivers or silent_ms > timeout_ms - max(timeout_ms // RENEWAL_SHARE, RENEWAL_MS_MIN):
+        close_link(ctx, link)
 
 
 def renew_if_behind(ctx: Context, node: Node) -> None:

@@ -108,6 +108,8 @@ class Link:
     """The memory for these bytes, compared with cluster-link-sendbuf-limit. The adapter sets it after each write."""
     drained_ms: int = 0
     """The last time at which the full socket took bytes again, so the peer has read some. Written by the adapter."""
+    delivers: bool = False
+    """True if TCP is known to deliver its bytes to the peer's kernel. Written by the adapter while a PING waits."""
     has_write_handler: bool = False
     """True while the adapter waits for the socket to become writable (``events`` of CLUSTER LINKS). Written by it."""
 

@@ -5,6 +5,7 @@ Reason      The majority replaces a master that it cannot reach, and the later w
             asked for, because a cut can be one-way. So only PONGs to its own PINGs count, and votes for it.
 Bound       Every master has been asked when the answers of the majority are half a node timeout old. Each has a whole
             node timeout for its answer, as in Redis. So a master that is cut off stops within one and a half.
+            It does not stop sooner for a PING that happened to leave early, because its peers may only be busy.
             A command that blocks this process delays both the PINGs and the verdict.
 Witnesses   A majority is enough, so a master first asks only the half of the masters that follows it in the order of
             ids. The other half asks this master. It asks all only if an answer is missing a moment later.
@@ -19,7 +20,7 @@ from typing import Final
 
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import Context
-from cluster.gossip.links import close_link
+from cluster.gossip.links import renew_if_silent
 from cluster.gossip.nodes import Node
 from cluster.gossip.outgoing import ping_unless_pending
 from cluster.gossip.state import FOREVER_MS, Todo
@@ -76,7 +77,7 @@ class OwnAnswers:
                 ping_unless_pending(ctx, node)
         if ctx.now_ms >= all_due_ms:
             # After a late tick, answers can wait in the sockets. Those that came before the previous tick are read.
-            self._judge(ctx.now_ms - elapsed_ms if elapsed_ms > LATE_TICK_MS_MIN else ctx.now_ms)
+            self._judge(ctx.now_ms - elapsed_ms if elapsed_ms > LATE_TICK_MS_MIN else ctx.now_ms, all_due_ms)
 
     @property
     def _needed(self) -> int:
@@ -99,19 +100,20 @@ class OwnAnswers:
         working = [node for node in self._ring if node.link is not None and not node.is_absent]
         return [node for node in working if not 0 < node.ping_sent_ms < oldest_ms][: self._needed]
 
-    def _judge(self, read_ms: int) -> None:
+    def _judge(self, read_ms: int, all_due_ms: int) -> None:
         """Stop serving if so many masters owe an answer for a node timeout that the others are no majority.
 
-        After half of that time, connect to them anew, because perhaps only the connections are broken.
+        Before that, connect to them anew, because perhaps only the connections are broken. An answer that was asked
+        for before ``all_due_ms`` is owed only from then on.
         """
         ctx, clock, timeout_ms = self.ctx, self.ctx.state.health_clock, self.ctx.node_timeout_ms
-        waits_ms = {node: read_ms - self._owes_since_ms(node) for node in self._ring}
+        waits_ms = {node: read_ms - max(self._owes_since_ms(node), all_due_ms) for node in self._ring}
         wait_ms = sorted(waits_ms.values())[self._needed - 1]
         if wait_ms <= timeout_ms // 2:
             return
         for node in self._ring:
-            if waits_ms[node] >= wait_ms and node.link is not None and ctx.now_ms - node.link.created_ms > timeout_ms:
-                close_link(ctx, node.link)
+            if waits_ms[node] >= wait_ms:
+                renew_if_silent(ctx, node, waits_ms[node])
         if wait_ms > timeout_ms:
             if not clock.unanswered_since_ms:
                 ctx.log(LogLevel.NOTICE, "A majority of masters has not answered this node for cluster-node-timeout.")

@@ -23,6 +23,7 @@ from cluster.gossip.nodes import Link, Node, NodeFlags
 from cluster.gossip.nodes_conf_parser import parse
 from cluster.gossip.probes import BUS_HEAD
 from cluster.gossip.wire import encode
+from cluster.machine import MACHINE
 from cluster.settings import Settings
 from tests.support.cluster_bus import (
     DEADLINE_S,
@@ -199,6 +200,22 @@ class TestOutboundLinks:
                 bench.engine.state.durable_members = (ME, PEER)
 
                 await until(lambda: bench.engine.of("closed") == [("closed", link)])
+
+    @in_trio
+    async def test_the_engine_is_told_whether_a_link_with_an_unanswered_ping_delivers(
+        self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    ) -> None:
+        monkeypatch.setattr(type(MACHINE.network), "tells_confirmations", True)
+        async with running(tmp_path) as bench:
+            with socket.create_server(("127.0.0.1", 0)) as listener:
+                link = bench.engine.outbound()
+                bench.engine.state.watch(Node(PEER, NodeFlags.MASTER, link=link, ping_sent_ms=1))
+                bench.say(OpenLink(link, "127.0.0.1", listener.getsockname()[1]))
+                await until(lambda: link.delivers)
+
+                monkeypatch.setattr("cluster.system.is_retransmitting", lambda _sock: True)
+
+                await until(lambda: not link.delivers)
 
     @in_trio
     async def test_a_refused_connection_is_reported(self, tmp_path: Path) -> None:

@@ -9,6 +9,7 @@ import pytest
 from cluster.gossip.effects import CloseLink
 from cluster.gossip.messages import Gossip, MessageType, Publish
 from cluster.gossip.nodes import ClusterHealth, Node
+from cluster.gossip.outgoing import ping_unless_pending
 from tests.support.engines import EngineHarness, of_kind, receivers
 
 TIMEOUT_MS = 4000
@@ -130,6 +131,52 @@ def test_broken_connections_are_replaced_in_time_although_the_peers_talk() -> No
         assert bench.state.health is OK
 
     assert time_of_service(bench, peers, lambda: publish(bench, peers)) == 3 * TIMEOUT_MS
+
+
+def given_working_links(bench: EngineHarness, peers: Sequence[Node]) -> None:
+    """Let the links become old enough for a renewal, and deliver their bytes. All peers have just answered."""
+    bench.ticks(TIMEOUT_MS + 100, answering=peers)
+    for peer in peers:
+        bench.answer(peer)
+        assert peer.link is not None
+        peer.link.delivers = True
+
+
+@pytest.mark.parametrize("percent", [55, 85])
+def test_a_link_that_delivers_stays_while_its_peer_runs_a_slow_command(percent: int) -> None:
+    bench, peers = given_masters(3)
+    given_working_links(bench, peers)
+    while not all(peer.ping_sent_ms for peer in peers):
+        bench.tick()
+
+    first_ms = min(peer.ping_sent_ms for peer in peers)
+    assert not of_kind(bench.ticks(first_ms + TIMEOUT_MS * percent // 100 - bench.now_ms), CloseLink)
+
+
+def test_a_link_that_delivers_to_a_stuck_proxy_is_replaced_before_any_suspicion() -> None:
+    bench, peers = given_masters(3)
+    given_working_links(bench, peers)
+    stuck = [peer.link for peer in peers]
+
+    for _ in range(2 * TIMEOUT_MS // 100):
+        bench.ticks(100, answering=[peer for peer in peers if peer.link not in stuck])
+        assert bench.state.health is OK and not any(peer.is_suspected for peer in peers)
+
+
+def test_links_that_deliver_do_not_keep_a_master_serving() -> None:
+    bench, peers = given_masters(3)
+    given_working_links(bench, peers)
+
+    assert time_of_service(bench, [], lambda: publish(bench, peers)) <= BOUND_MS
+
+
+def test_an_early_ping_does_not_shorten_the_time_for_busy_peers() -> None:
+    bench, peers = given_masters(3)
+    given_working_links(bench, peers)
+    for peer in peers:
+        ping_unless_pending(bench.engine.context, peer)
+
+    assert time_of_service(bench, [], lambda: publish(bench, peers)) > TIMEOUT_MS * 14 // 10
 
 
 @pytest.mark.parametrize(("is_heard", "serves"), [(True, True), (False, False)])
