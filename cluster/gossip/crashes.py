@@ -18,7 +18,9 @@ Successor   A master that restarts within the node timeout loses nothing in Redi
             Their persistence is unknown. A master with an append-only file, which loses nothing, therefore does not.
 Limits      Other nodes that name no risk get no early FAIL message (outgoing.broadcast_fail).
             If a master has received data that it has not read, its kernel resets the connection. Its crash then shows
-            after the node timeout. This hardly ever happens on connections from the master, which carry only PONGs.
+            after the node timeout. On connections from the master, that needs a crash between a PING and its PONG.
+            On an overloaded machine, the links of a dying process can end more than IN_STEP_MS apart, with the same
+            result.
 Safety      A proxy between two nodes can close connections in order too. A master that a majority refuses therefore
             stops serving after the same time; see health.py.
 """

@@ -173,6 +173,8 @@ class GossipEngine:
                 ctx.todo(SAVE)
             membership.process_gossip(ctx, None, message.body)
         about = membership.reached_elsewhere(ctx, message.body)
+        if message.body.entries and message.body.pong_times is not None:
+            about += failure_detector.known_failures(ctx, message.body)
         if sender is not None and outgoing.knows_few_nodes(ctx.state, header, message.body):
             about += [node for node in ctx.state.nodes.values() if node.is_settled]
         outgoing.send_ping(ctx, link, MessageType.PONG, about=about)

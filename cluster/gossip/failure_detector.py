@@ -15,8 +15,9 @@ from typing import Final
 
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE, SAVE_UPDATE, Context
-from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags
-from cluster.gossip.outgoing import broadcast_fail
+from cluster.gossip.messages import Gossip
+from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags, has_flag
+from cluster.gossip.outgoing import LARGE_REPORT_TARGETS, broadcast_fail, has_pong_table
 from cluster.gossip.slot_config import save_news_of
 from cluster.gossip.state import Todo
 
@@ -29,6 +30,8 @@ ANSWER_MS: Final = 500
 FAIL_REPEAT_MS: Final = 2000
 """A master that is back and serves stays FAIL for this long. A replica that begins an election repeats the FAIL message
 within this time. It would otherwise count as a new failure."""
+COLLECTING_MS: Final = 1500
+"""The time after the crash timeout in which only the masters that collect the reports declare a crashed node FAIL."""
 
 
 def may_report(ctx: Context, node: Node) -> bool:
@@ -70,10 +73,34 @@ def mark_failing_if_quorum(ctx: Context, node: Node) -> None:
     reports += may_report(ctx, ctx.state.myself)
     if reports < ctx.state.quorum:
         return
+    if _leaves_verdict_to_others(ctx, node):
+        return
     ctx.log(LogLevel.NOTICE, f"Marking node {ctx.named(node)} as failing (quorum reached).")
     set_fail(ctx, node)
     # A replica broadcasts FAIL too, because it has counted reports of masters.
     broadcast_fail(ctx, node)
+
+
+def _leaves_verdict_to_others(ctx: Context, node: Node) -> bool:
+    """Return whether other masters of a large cluster collect the reports of this crash (outgoing.report_suspicions).
+
+    Under load, dozens of nodes count a majority before the first FAIL message arrives. Each would tell all nodes.
+    """
+    state = ctx.state
+    is_new = ctx.age_ms(node.refused_since_ms) < ctx.settings.cluster_crash_timeout + COLLECTING_MS
+    if not (is_new and node.is_early_suspect and has_pong_table(state)):
+        return False
+    before_me = [peer for peer in state.nodes.values() if peer.slot_count and peer.node_id < state.myself.node_id]
+    return sum(bool(peer.members) and is_answering(ctx, peer) for peer in before_me) >= LARGE_REPORT_TARGETS
+
+
+def known_failures(ctx: Context, gossip: Gossip) -> list[Node]:
+    """Return the nodes that a peer only suspects, and that are FAIL here. The answer to that peer reports them.
+
+    In a large cluster, only such a peer needs the reports. In all messages, they would slow down the elections.
+    """
+    suspects = [ctx.state.find(entry.node_id) for entry in gossip.entries if not has_flag(entry.flags, NodeFlags.FAIL)]
+    return [node for node in suspects if node is not None and node.is_fail]
 
 
 def set_fail(ctx: Context, node: Node) -> None:

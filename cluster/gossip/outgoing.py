@@ -44,7 +44,7 @@ PONG_TABLE_NODES_MIN: Final = (GOSSIP_ENTRIES_MIN + 1) * GOSSIP_SHARE
 """The size of the cluster from which on nodes of this server exchange their tables of PONG times. In a smaller one a
 tenth of the nodes is not more than the least number of entries, and every node pings all others."""
 FAIL_NEWS_FACTOR: Final = 2
-"""The node timeouts for which messages with the table name a node that became FAIL."""
+"""The node timeouts for which messages with the table name a node that became FAIL to its replicas."""
 REPORT_TARGETS: Final = 8
 """The number of masters to which a new suspicion is reported at once. All masters choose the same ones, so each of them
 can count a majority. If all reported to all, the failure of one master among 500 would cost 250,000 messages."""
@@ -200,7 +200,7 @@ def send_ping(
         peer.ping_sent_ms = ctx.now_ms
         state.watch(peer)
     if peer is not None and _shares_pong_table(state, peer):
-        entries, pong_times = _suspected(ctx), state.pongs.as_sent(state.to_unix_ms(ctx.now_ms))
+        entries, pong_times = _suspected(ctx, peer), state.pongs.as_sent(state.to_unix_ms(ctx.now_ms))
     else:
         entries, pong_times = _gossip_entries(ctx), None
     if about:
@@ -293,6 +293,7 @@ def broadcast_fail(ctx: Context, failing: Node) -> None:
     is_early = ctx.has_just_crashed(failing)
     in_step = failing.replicas if Condition.FEEDS_ALL in failing.condition else []
     told = [node for node in ctx.state.nodes.values() if not is_early or node.risk != risks.UNKNOWN or node in in_step]
+    told.sort(key=lambda node: not node.slot_count)  # A request for votes leaves with it, first to the voters.
     links = [node.link for node in told if not _is_left_out(node)]
     send(ctx, links, build_header(ctx, MessageType.FAIL), Fail(failing.node_id))
 
@@ -333,17 +334,19 @@ def _audience(state: ClusterState, *, is_sharded: bool) -> tuple[Link, ...]:
     return tuple([link for node in nodes if (link := node.link) and link.is_open and not _is_left_out(node)])
 
 
-def _suspected(ctx: Context) -> list[GossipEntry]:
+def _suspected(ctx: Context, peer: Node) -> list[GossipEntry]:
     """Return entries about all nodes that are PFAIL, so that a majority is found as fast as possible.
 
-    Nodes that became FAIL lately are among them, for receivers that the FAIL message did not reach. So are failed
-    nodes without an address, because the receiver may know one.
+    A node that became FAIL lately is named to its replicas, in case the FAIL message did not arrive. Other peers ask
+    for that news (failure_detector.known_failures). Failed nodes without an address are named too, because the
+    receiver may know one.
     """
     oldest_ms = ctx.now_ms - FAIL_NEWS_FACTOR * ctx.node_timeout_ms
     return [
         _gossip_entry(ctx, node)
         for node in ctx.state.watched
-        if node.is_suspected and (node.is_pfail or node.fail_since_ms > oldest_ms or not node.has_address)
+        if node.is_suspected
+        and (node.is_pfail or not node.has_address or (peer.master is node and node.fail_since_ms > oldest_ms))
     ]
 
 

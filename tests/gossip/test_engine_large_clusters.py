@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import pytest
+
 from cluster.failover.slot_owners import SlotOwners
+from cluster.gossip.crashes import suspect_early
 from cluster.gossip.effects import Effect, OpenLink, SaveConfig, Send
 from cluster.gossip.engine import MOVES_SAVE_MS, NEWS_SAVE_MS
+from cluster.gossip.failure_detector import COLLECTING_MS
 from cluster.gossip.heartbeats import ALLOWANCE_SHARE, ALLOWANCES_PER_TIMEOUT
 from cluster.gossip.membership import start_handshake
 from cluster.gossip.messages import Gossip, MessageType
 from cluster.gossip.nodes import ClusterHealth, Condition, Node, NodeFlags
-from cluster.gossip.outgoing import PONG_TABLE_NODES_MIN, REPORT_TARGETS, broadcast_pong
+from cluster.gossip.outgoing import LARGE_REPORT_TARGETS, PONG_TABLE_NODES_MIN, REPORT_TARGETS, broadcast_pong
 from cluster.gossip.pong_table import PongTimes
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import slots_to_bitmap
@@ -58,16 +62,32 @@ def test_a_node_of_redis_or_with_other_members_gets_the_entries_of_redis() -> No
         assert body.pong_times is None
 
 
-def test_every_message_names_the_nodes_that_fail_or_failed_lately() -> None:
-    bench, peers = given_crowd()
-    bench.engine.suspect([peers[1].node_id], bench.now_ms)
-    bench.engine.declare_failed([peers[2].node_id], bench.now_ms)
+def named_to(bench: EngineHarness, peer: Node, body: Gossip | None = None) -> set[Node]:
+    return {bench.state.nodes[entry.node_id] for entry in gossip_to(bench, peer, digest_of(bench), body).entries}
 
-    named = {entry.node_id: entry.flags for entry in gossip_to(bench, peers[0], digest_of(bench)).entries}
-    assert named == {peers[1].node_id: peers[1].flags, peers[2].node_id: peers[2].flags}
+
+def test_every_message_names_the_suspects_and_only_its_replicas_hear_of_a_master_that_failed_lately() -> None:
+    bench, (stranger, suspect, failed, *_) = given_crowd()
+    replica = bench.peer("r", of=failed)
+    bench.engine.suspect([suspect.node_id], bench.now_ms)
+    bench.engine.declare_failed([failed.node_id], bench.now_ms)
+
+    assert named_to(bench, stranger) == {suspect}
+    assert named_to(bench, replica) == {suspect, failed}
 
     bench.now_ms += 2 * TIMEOUT_MS
-    assert [entry.node_id for entry in gossip_to(bench, peers[0], digest_of(bench)).entries] == [peers[1].node_id]
+    assert named_to(bench, replica) == {suspect}
+
+
+def test_a_peer_that_has_missed_the_fail_message_gets_a_report_with_each_answer() -> None:
+    bench, (peer, failed, *_) = given_crowd()
+    bench.engine.suspect([failed.node_id], bench.now_ms)
+    suspicion = Gossip((bench.entry(failed),), pong_times=pong_times_of(bench, []))
+    bench.engine.declare_failed([failed.node_id], bench.now_ms)
+    verdict = Gossip((bench.entry(failed),), pong_times=pong_times_of(bench, []))
+
+    assert named_to(bench, peer, suspicion) == {failed}
+    assert named_to(bench, peer, verdict) == set()
 
 
 def test_a_small_cluster_has_no_table() -> None:
@@ -247,6 +267,25 @@ def test_a_crashed_master_of_a_large_cluster_is_called_twice_and_then_once_in_a_
         effects = bench.ticks(100, answering=[heir, *others])
 
     assert calls_ms == [0, 500, 500 + LONG_TIMEOUT_MS]
+
+
+@pytest.mark.parametrize("collectors", [LARGE_REPORT_TARGETS - 1, LARGE_REPORT_TARGETS])
+def test_a_master_leaves_the_verdict_on_a_crash_to_those_that_collect_the_reports_for_a_moment(collectors: int) -> None:
+    bench, (crashed, *others) = given_crowd(cluster_node_timeout=LONG_TIMEOUT_MS)
+    first = [bench.peer(chr(0x200 + index), slots=[100 + index], epoch=100 + index) for index in range(collectors)]
+    for node in first:
+        bench.state.rename_node(node, f"{node.config_epoch:040}")
+        node.members = digest_of(bench)
+    crashed.refused_since_ms = bench.now_ms
+    suspect_early(bench.engine.context, crashed, "it refuses connections")
+
+    for node in others:
+        bench.report(node, crashed, crashed.flags)
+    assert crashed.is_fail is (collectors < LARGE_REPORT_TARGETS)
+
+    bench.now_ms += bench.engine.context.settings.cluster_crash_timeout + COLLECTING_MS
+    bench.report(others[0], crashed, crashed.flags)
+    assert crashed.is_fail
 
 
 def test_a_node_that_returns_is_connected_at_once() -> None:
