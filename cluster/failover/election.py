@@ -15,6 +15,7 @@ Delay       Redis waits for 500 to 999 ms, for three reasons. Here a replica wai
               much, the smallest node id decides. The others wait as in Redis.
             * If several masters fail at once, each voter has one vote in an epoch, and their replicas must not compete
               for it. So they take turns, in the order of their masters' node ids. Repeated requests do so too.
+              In a large cluster an election is slow, so a turn can begin with the request before it (_may_overlap).
             A replica that was not in step until its master crashed waits for the node timeout (crashes.py).
 Spec        Redis Cluster specification, "Replica election and promotion"; Redis 7.0.15, clusterHandleSlaveFailover(),
             clusterGetSlaveRank(), clusterLogCantFailover(), clusterFailoverReplaceYourMaster().
@@ -45,6 +46,8 @@ RANDOM_DELAY_MS: Final = 500
 """The range of the random delay. Because of it, replicas of one master hardly ever request votes at the same time."""
 TURN_DELAY_MS: Final = 500
 """The longest delay for each failed master whose turn is before. It ends as soon as that master is replaced."""
+SPARE_VOTES_SHARE: Final = 3
+"""Elections overlap only if the working masters exceed the majority by this part of it."""
 RANK_DELAY_MS: Final = 1000
 """The delay for each replica of the same master that has more data. So the one with most data is the first."""
 VOTE_TIMEOUT_FACTOR: Final = 2
@@ -346,15 +349,32 @@ def _turn_ms(ctx: Context, master: Node, earliest_ms: int = 0) -> int:
     election = ctx.state.election
     follows_rival = election.rival_ms >= election.scheduled_ms and election.rival_id < master.node_id
     first_id = election.rival_id if follows_rival else ""
-    turns = sum(
-        any(not replica.is_suspected and not replica.is_nofailover for replica in node.replicas)
+    before_me = [
+        node.node_id
         for node in ctx.state.nodes.values()
         if first_id <= node.node_id < master.node_id and node.slot_count and _failed_together(ctx, master, node)
-    )
+        if any(not replica.is_suspected and not replica.is_nofailover for replica in node.replicas)
+    ]
+    if before_me == [first_id] and not election.is_requested and _may_overlap(ctx):
+        return earliest_ms
+    turns = len(before_me)
     rival = ctx.state.find(election.rival_id)
     is_open = rival is not None and rival.slot_count > 0
     rival_ms = election.rival_ms + (refusals.extra_time_ms(ctx) if is_open else 0)
     return max(earliest_ms, rival_ms, election.progress_ms if turns else 0) + TURN_DELAY_MS * turns
+
+
+def _may_overlap(ctx: Context) -> bool:
+    """Return whether a request for votes may follow that of the shard before it, without waiting for its outcome.
+
+    A voter that reads the two requests in the wrong order refuses the first. So many votes must be dispensable.
+    Masters of Redis do not count, because they give no second vote if the request must be repeated. Neither do the
+    successors of failed masters, so that a cluster with a narrow majority takes no such risk until it is whole.
+    """
+    state = ctx.state
+    masters = [node for node in state.nodes.values() if node.is_master and node.members]
+    voters = sum((node.slot_count > 0) - (node.is_suspected or node.is_absent) for node in masters)
+    return outgoing.has_pong_table(state) and voters - state.quorum >= state.quorum // SPARE_VOTES_SHARE
 
 
 def _failed_together(ctx: Context, master: Node, other: Node) -> bool:
@@ -397,6 +417,7 @@ def _concerned_nodes(ctx: Context) -> list[Node]:
     nodes = [node for node in ctx.state.nodes.values() if not node.is_myself and not node.in_handshake]
     if not outgoing.has_pong_table(ctx.state):
         return nodes
+    nodes.sort(key=lambda node: not node.slot_count)  # The voters get it before the next candidate can follow it.
     mine = ctx.state.myself.master
     return [node for node in nodes if node.master is None or node.master is mine or not node.master.is_settled]
 

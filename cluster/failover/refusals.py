@@ -21,6 +21,7 @@ from cluster.gossip.engine_context import Context
 from cluster.gossip.messages import Header, MessageType
 from cluster.gossip.nodes import Node
 from cluster.gossip.slot_config import correct_stale_claims
+from cluster.gossip.state import Todo
 from cluster.slots.ranges import BITMAP_BYTES
 
 PATIENCE_MS: Final = 500
@@ -70,6 +71,8 @@ def note_rival(ctx: Context, sender: Node, header: Header) -> None:
         election.rival_epoch = state.current_epoch
         if ctx.age_ms(election.progress_ms) <= 2 * ctx.node_timeout_ms:
             election.rival_ms, election.rival_id = ctx.now_ms, master.node_id
+            if election.start_ms > ctx.now_ms:
+                ctx.todo(Todo.HANDLE_FAILOVER)  # It may be this replica's turn now.
 
 
 def is_overdue(ctx: Context) -> bool:

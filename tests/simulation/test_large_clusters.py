@@ -140,6 +140,24 @@ def test_ten_silent_machines_are_replaced_with_one_election_each(delay_ms_max: i
     assert {node.state.current_epoch for node in world.nodes[10:]} == {22 + 10}
 
 
+@pytest.mark.parametrize(("lost", "overlap"), [(5, True), (8, False)])
+def test_elections_overlap_only_if_many_votes_are_dispensable(lost: int, overlap: bool) -> None:
+    world = LargeWorld(1, NODES // 2, TIMEOUT_MS, 100)
+    world.run(2000)
+    heirs, most_at_once = world.nodes[NODES // 2 :][:lost], 0
+
+    def count(message: Message) -> Message:
+        nonlocal most_at_once
+        most_at_once = max(most_at_once, sum(heir.state.election.is_requested for heir in heirs))
+        return message
+
+    world.carry = count
+    scale.measure_failover(world, lost)
+
+    assert (most_at_once > 1) is overlap
+    assert len({heir.state.myself.config_epoch for heir in heirs}) == lost
+
+
 def given_announcers(world: LargeWorld) -> Counter[str]:
     """Return the number of PONGs that each node sends to all nodes from now on. They have no table of times."""
     senders: Counter[str] = Counter()
