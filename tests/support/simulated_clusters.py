@@ -13,7 +13,7 @@ TIMEOUT_MS = 1000
 
 def given_cluster(masters: int = 3, replicas_each: int = 1, *, seed: int = 1, **settings: int | bool | str) -> World:
     """Return a world with a cluster that serves."""
-    world = World(seed, **settings)
+    world = World(seed, 0, **settings)
     world.start_cluster(masters, replicas_each)
     world.run(300)
     return world
