@@ -48,6 +48,8 @@ TURN_DELAY_MS: Final = 500
 """The longest delay for each failed master whose turn is before. It ends as soon as that master is replaced."""
 SPARE_VOTES_SHARE: Final = 3
 """Elections overlap only if the working masters exceed the majority by this part of it."""
+OVERLAP_AFTER_MS: Final = 250
+"""Elections overlap only after a replica has waited so long for its turn. Quick ones are over by then."""
 RANK_DELAY_MS: Final = 1000
 """The delay for each replica of the same master that has more data. So the one with most data is the first."""
 VOTE_TIMEOUT_FACTOR: Final = 2
@@ -367,11 +369,14 @@ def _turn_ms(ctx: Context, master: Node, earliest_ms: int = 0) -> int:
 def _may_overlap(ctx: Context) -> bool:
     """Return whether a request for votes may follow that of the shard before it, without waiting for its outcome.
 
-    A voter that reads the two requests in the wrong order refuses the first. So many votes must be dispensable.
+    A voter that reads the two requests in the wrong order refuses the first, and a repeated request costs seconds. So
+    the elections must be slow, and the cluster must have many more voters than a majority needs.
     Masters of Redis do not count, because they give no second vote if the request must be repeated. Neither do the
     successors of failed masters, so that a cluster with a narrow majority takes no such risk until it is whole.
     """
     state = ctx.state
+    if ctx.age_ms(state.election.scheduled_ms) < OVERLAP_AFTER_MS:
+        return False
     masters = [node for node in state.nodes.values() if node.is_master and node.members]
     voters = sum((node.slot_count > 0) - (node.is_suspected or node.is_absent) for node in masters)
     return outgoing.has_pong_table(state) and voters - state.quorum >= state.quorum // SPARE_VOTES_SHARE

@@ -17,7 +17,7 @@ from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE, SAVE_UPDATE, Context
 from cluster.gossip.messages import Gossip
 from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags, has_flag
-from cluster.gossip.outgoing import LARGE_REPORT_TARGETS, broadcast_fail, has_pong_table
+from cluster.gossip.outgoing import LARGE_REPORT_TARGETS, broadcast_fail, has_pong_table, ping_unless_pending
 from cluster.gossip.slot_config import save_news_of
 from cluster.gossip.state import Todo
 
@@ -101,6 +101,21 @@ def known_failures(ctx: Context, gossip: Gossip) -> list[Node]:
     """
     suspects = [ctx.state.find(entry.node_id) for entry in gossip.entries if not has_flag(entry.flags, NodeFlags.FAIL)]
     return [node for node in suspects if node is not None and node.is_fail]
+
+
+def ask_for_missed_verdict(ctx: Context, gossip: Gossip) -> None:
+    """Ping one more master if a peer names a node as FAIL that is only PFAIL here, after a node timeout of silence.
+
+    This node has then missed the FAIL message. In a large cluster, the usual pings of a replica reach too few masters
+    before their reports expire. Each answer leads to the next PING, so a slow cluster gets them slowly.
+    """
+    named = [ctx.state.find(entry.node_id) for entry in gossip.entries if has_flag(entry.flags, NodeFlags.FAIL)]
+    missed = next((node for node in named if node is not None and node.is_pfail and not node.is_early_suspect), None)
+    if missed is None:
+        return
+    masters = [node for node in ctx.state.nodes.values() if node.slot_count and node.members and node.link is not None]
+    if unasked := [node for node in masters if not node.ping_sent_ms and node not in missed.fail_reports]:
+        ping_unless_pending(ctx, ctx.rng.choice(unasked))
 
 
 def set_fail(ctx: Context, node: Node) -> None:

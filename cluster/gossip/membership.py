@@ -18,6 +18,7 @@ from cluster.gossip.effects import LogLevel, StartReplication
 from cluster.gossip.engine_context import SAVE, Context
 from cluster.gossip.failure_detector import (
     add_failure_report,
+    ask_for_missed_verdict,
     count_failure_reports,
     mark_failing_if_quorum,
     may_report,
@@ -110,6 +111,8 @@ def process_gossip(ctx: Context, sender: Node | None, gossip: Gossip) -> None:
         if not is_failing:
             _note_pong_seen_by_others(ctx, node, entry)
             _follow_address_of_unreachable(ctx, node, entry)
+    if gossip.entries and gossip.pong_times is not None and sender is not None and sender.is_master:
+        ask_for_missed_verdict(ctx, gossip)
 
 
 def _note_report(ctx: Context, node: Node, sender: Node, *, is_failing: bool) -> None:

@@ -158,6 +158,31 @@ def test_elections_overlap_only_if_many_votes_are_dispensable(lost: int, overlap
     assert len({heir.state.myself.config_epoch for heir in heirs}) == lost
 
 
+def test_quick_elections_do_not_overlap_and_need_one_request_each() -> None:
+    world = LargeWorld(6, NODES // 2, TIMEOUT_MS)  # With these delays, overlapping requests overtake one another.
+    world.run(1000)
+
+    scale.measure_failover(world, 5)
+
+    assert {node.state.current_epoch for node in world.nodes[5:]} == {NODES // 2 + 5}
+
+
+@pytest.mark.slow
+def test_replicas_that_miss_the_fail_message_ask_the_masters(monkeypatch: pytest.MonkeyPatch) -> None:
+    masters = NODES
+    world = LargeWorld(1, masters, TIMEOUT_MS)
+    victim, heir, bystander = world.nodes[0], world.nodes[masters], world.nodes[masters + 1]
+    for node in (heir, bystander):
+        monkeypatch.setitem(node.engine.context.handlers, MessageType.FAIL, lambda *_: None)
+    world.run(1000)
+
+    victim.kill()
+    world.run(2 * TIMEOUT_MS)
+
+    assert heir.state.myself.is_master
+    assert bystander.state.nodes[victim.state.myself.node_id].is_fail
+
+
 def given_announcers(world: LargeWorld) -> Counter[str]:
     """Return the number of PONGs that each node sends to all nodes from now on. They have no table of times."""
     senders: Counter[str] = Counter()
