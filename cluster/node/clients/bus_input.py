@@ -1,9 +1,10 @@
 """The reactor's part in reading the cluster bus: it sends the output of each batch, and lingers for publications.
 
-Lingering   While publications follow one another closely, the task of the bus waits for the next ones by itself, as the
-            reactor does for requests. Waiting through trio takes longer than delivering several of them.
+Lingering   A publication is a PUBLISH or SPUBLISH that another node passes on. While publications follow one another
+            closely, the task of the bus waits for the next ones in a poller, and does not return to trio. The reactor
+            does the same for requests. One wait through trio takes longer than delivering several publications.
 Invariants  Lingering delays no client: the wait ends when any socket of the reactor is ready.
-            The other trio tasks run after BURST_NS at the latest.
+            No wait begins after BURST_NS, so the other trio tasks then run.
 Units       Monotonic ns.
 """
 
@@ -32,7 +33,7 @@ class BusInput:
         self._published_ns = -GAP_NS
         """The end of the last batch with publications."""
         self._both: Poller | None = None
-        """The poller for the pollers of the bus and of the reactor. A node without many publications has none."""
+        """The poller that watches the pollers of the bus and of the reactor. The first wait creates it."""
 
     def read(self, bus_fd: int, read_batch: Callable[[], bool]) -> None:
         """Call ``read_batch``, which returns whether it has found publications. Repeat that while they keep coming."""

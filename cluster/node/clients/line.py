@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
 
 PUT_OFF: Final = BlockedState("resuming", None, lambda: None)
-"""The state of a client in the line. Its requests are in ``queued``. It does not count as a blocked client."""
+"""The state of a client in the line. Its next requests are in ``queued``. It does not count as a blocked client."""
 _URGENT_COMMANDS: Final = frozenset(
     [
         *(b"auth", b"hello", b"client", b"ping", b"info", b"role", b"publish", b"subscribe", b"sentinel"),
@@ -28,12 +28,16 @@ _URGENT_COMMANDS: Final = frozenset(
     ]
 )
 _URGENT_REQUESTS_MAX: Final = 16
+_URGENT_UNPARSED_BYTES_MAX: Final = 16 * 1024
+"""A client's turn also runs the input behind its queue, which can hold any number of requests."""
 
 
 def _is_urgent(client: Client) -> bool:
     if client.replica is not None:
         return True
     if client.transaction is not None or len(client.queued) > _URGENT_REQUESTS_MAX:
+        return False
+    if client.parser.buffered_bytes > _URGENT_UNPARSED_BYTES_MAX:
         return False
     return all(argv[0].lower() in _URGENT_COMMANDS for argv in client.queued)
 

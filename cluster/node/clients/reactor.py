@@ -338,6 +338,7 @@ class Reactor:
         return left
 
     def _has_bus_messages(self) -> bool:
+        """Return whether this pass ends with writes to other nodes, as after PUBLISH."""
         engine = self._server.engine
         return engine is not None and self._server.passes.has_changes and len(engine.context.bus_effects) > 0
 
@@ -346,7 +347,7 @@ class Reactor:
 
         A pass with publications ends with a write to every node. This way, two reads share those writes.
         """
-        if client.fd not in self._clients or client.blocked is not None or client.close_after_reply:
+        if client.closed or client.fd not in self._clients or client.blocked is not None or client.close_after_reply:
             return 0
         try:
             data = self._receive(client.fd, READ_BYTES)

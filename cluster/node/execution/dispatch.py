@@ -37,7 +37,7 @@ TOGETHER_MAX: Final = 1024
 """The most queued requests that run as one pipeline. A blocked client can pile up millions of requests. To copy them
 all would use up every turn."""
 PIECE_BYTES: Final = 64 * 1024
-"""The input that a blocked client has piled up is parsed in pieces of this size. It can have a gigabyte."""
+"""The input that a blocked client has piled up is parsed in pieces of this size. That input can reach a gigabyte."""
 
 
 def _next_unless_blocked(client: Client) -> list[bytes] | None:
@@ -167,8 +167,11 @@ class Dispatcher:
         if together:
             self._run_together(client)
         while client.blocked is None and not client.closed and not client.close_after_reply:
-            if not client.queued and not self._queue_piece(client):
-                break
+            if not client.queued:
+                if self._turns.is_used_up():  # handlers.py does not time refused requests, such as those with MOVED.
+                    self._turns.is_over = True
+                if not self._queue_piece(client):
+                    break
             if self._turns.is_over:
                 self._server.line.add(client)
             elif together:
@@ -181,10 +184,14 @@ class Dispatcher:
             self._server.reactor.output.schedule_write(client)
 
     def _queue_piece(self, client: Client) -> bool:
-        """Parse the next piece of a long input into the client's queue. Return whether that gave any request."""
+        """Parse the next piece of a long input into the client's queue. Return whether that gave any request.
+
+        ``receive`` parses the last piece, and all input before a login. It also parses all input during DEBUG FAULT
+        DELAY, which would otherwise delay each piece again.
+        """
         parser = client.parser
         rest_bytes = parser.buffered_bytes - PIECE_BYTES
-        if rest_bytes <= 0 or not client.authenticated:
+        if rest_bytes <= 0 or not client.authenticated or self._server.faults.delay_ms:
             return False
         whole_bytes = parser.buffered_bytes + parser.argument_bytes
         while parser.buffered_bytes > rest_bytes and (request := parser.next()) is not None:

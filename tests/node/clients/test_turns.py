@@ -27,6 +27,7 @@ from tests.support.wire import encode
 
 SLOW_MS = 400
 BAD_BULK = b"-ERR Protocol error: expected '$', got ':'\r\n"
+HALF_A_PIECE = "x" * (dispatch.PIECE_BYTES // 2)
 NEW_LINK_ROUNDS = 8
 """The rounds of trio that the stand-in for the bus needs for one answer."""
 
@@ -54,6 +55,21 @@ class Scene:
         client = self.bench.connect()
         client.say(b"".join(encode(*request) for request in requests))
         return client
+
+    def blocked_client(self, *requests: tuple[str, ...]) -> BenchClient:
+        """Connect a client that has piled up these requests behind a blocking one."""
+        client = self.bench.connect()
+        assert client.pipeline(("BLPOP", "list", "0"), *requests) == b""
+        return client
+
+    def unblock(self, client: BenchClient) -> None:
+        """End the wait of a client without a reply, in a batch of the bus."""
+
+        def read_batch() -> bool:
+            self.server.sessions.unblock(client.session, b"")
+            return False
+
+        self.server.reactor.call_and_flush(read_batch)
 
     def run(self, pieces: int, *tasks: Any) -> None:
         """Run the server until so many slow pieces are done, and the replies have left."""
@@ -216,15 +232,39 @@ def test_a_turn_parses_only_a_piece_of_the_input_that_a_blocked_client_has_piled
 
 
 def test_clients_that_a_bus_message_unblocks_get_a_turn(scene: Scene) -> None:
-    client = scene.client(("BLPOP", "list", "0"), *slow("a", 3))
-    scene.bench.run()
-
-    def read_batch() -> bool:
-        scene.server.sessions.unblock(client.session, b"")
-        return False
-
-    scene.server.reactor.call_and_flush(read_batch)
+    scene.unblock(scene.blocked_client(*slow("a", 3)))
     assert len(scene.done) == 1 and scene.server.line.has_clients
+
+
+def test_piled_up_requests_that_are_refused_use_up_a_turn_too(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
+    """After a failover, every request of a paused client gets MOVED. No command runs, so none is timed."""
+    monkeypatch.setattr(dispatch, "error", lambda _message: scene.work(b"refused"))
+    client = scene.blocked_client(*[("GET", "key", HALF_A_PIECE)] * 12)
+    scene.unblock(client)
+    assert len(scene.done) <= 3
+    scene.run(12)
+    assert client.read() == b"+refused\r\n" * 12
+
+
+def test_piled_up_publications_do_not_go_ahead_of_the_line(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A piece has as few of them as a Sentinel sends."""
+    monkeypatch.setattr(scene.server.commands.find(b"publish"), "handler", lambda _client, argv: scene.work(argv[1]))
+    scene.unblock(scene.blocked_client(*[("PUBLISH", "a", HALF_A_PIECE)] * 12))
+    scene.client(("KEYS", "b"))
+    scene.run(13)
+    assert scene.done.index(b"b") <= 3
+
+
+def test_a_delay_does_not_repeat_for_each_piece_of_a_long_pipeline(scene: Scene, still_time: StillTime) -> None:
+    scene.server.settings.enable_debug_command = "yes"
+    client = scene.bench.connect()
+    assert client.ask("DEBUG", "FAULT", "DELAY", "100") == b"+OK\r\n"
+    assert client.pipeline(*[("SET", "key", HALF_A_PIECE)] * 12) == b""
+    for _ in range(2):  # The first delay is for the first read, and the second one for the rest.
+        still_time.pass_ms(100)
+        scene.server.timers.run_due(clock.monotonic_ms())
+        scene.bench.run()
+    assert client.read() == b"+OK\r\n" * 12
 
 
 @pytest.mark.parametrize(("requests", "pieces_ahead"), [(["PING"], 0), (["DBSIZE"], 7), (["PING"] * 17, 7)])
