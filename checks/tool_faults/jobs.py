@@ -219,6 +219,17 @@ def _hand_over(site: Site) -> Task:
     return task
 
 
+def _shrink(site: Site) -> Task:
+    """Remove a master whose shard stays, so that its replica must take over."""
+
+    def effect() -> list[str]:
+        problems = [f"{role} still knows first" for role in CLUSTER[1:] if site["first"] in site.members(role)]
+        return problems + _unless(site["replica"] in _owners(site, "second"), "replica has not taken over")
+
+    _filled(site)
+    return _keeping(site, ["shrink", site.address("second"), site.address("first"), "--replicas", 0], effect)
+
+
 def _shutdown(site: Site) -> Task:
     contact = _filled(site)
     pids = {node: node.pid for node in site.servers.values()}
@@ -378,6 +389,7 @@ JOBS: Final = {
     "del-node": Job(_del_node("replica"), 3, is_repeatable=False),
     "del-node --move-slots": Job(_del_node("second", "--move-slots"), 4, is_repeatable=False),
     "hand-over": Job(_hand_over, 9, _WITH_NEW, is_repeatable=False),
+    "shrink": Job(_shrink, 5),
     "shutdown": Job(_shutdown, 8),
     "reshard": Job(_reshard(), 1),
     "reshard --key-by-key": Job(_reshard(*_KEY_BY_KEY), 10),

@@ -163,6 +163,12 @@ def _del_node_options(parser: argparse.ArgumentParser) -> None:
     _move_options(parser)
 
 
+def _shrink_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--replicas", type=int, metavar="N", help="replicas of each shard (default: cluster-replicas)")
+    parser.add_argument("--simulate", action="store_true", help="only show the plan")
+    _move_options(parser)
+
+
 def _add_node_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--slave", action="store_true", help="add it as a replica, of the master with the fewest")
     parser.add_argument("--master-id", metavar="NODE", help="add it as a replica of this master: id or host:port")
@@ -468,6 +474,15 @@ COMMANDS: dict[str, Command] = {
         add_options=_del_node_options,
         example="del-node 127.0.0.1:7000 127.0.0.1:7006",
     ),
+    "shrink": Command(
+        "host:port member ...",
+        "remove members of any role, and keep all shards complete",
+        at_least=2,
+        add_options=_shrink_options,
+        example="shrink node-0:6379 node-6 node-7",
+        more="A member is an entry of cluster-members, its host, the first label of that host, or a node's host:port.\n"
+        "Afterwards stop these nodes, and shorten the list. After an interruption, repeat the command.",
+    ),
     "hand-over": Command(
         "host:port new_host:new_port ...",
         "replace the nodes by others while clients work",
@@ -566,7 +581,8 @@ COMMANDS: dict[str, Command] = {
 }
 
 CHORES: dict[str, tuple[str, ...]] = {
-    "Form a cluster, and change its nodes": ("create", "add-node", "del-node", "meet", "replicate", "hand-over"),
+    "Form a cluster, and change its nodes": ("create", "add-node", "del-node", "meet", "replicate"),
+    "Shrink a cluster, or replace its nodes": ("shrink", "hand-over"),
     "Look at a cluster": ("info", "check", "doctor", "watch", "history"),
     "Move slots": ("reshard", "rebalance"),
     "Repair after a failure": ("fix", "lost-writes"),

@@ -180,6 +180,16 @@ def run_hand_over(context: Context, arguments: argparse.Namespace) -> bool:
     return hand_over(context, view, arguments.words[1:], arguments.yes, arguments.allow_differences)
 
 
+@_waits_for_loads
+def run_shrink(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.membership.shrink import ShrinkRequest, shrink
+
+    if arguments.replicas is not None and arguments.replicas < 0:
+        raise UsageError("[ERR] The number of replicas cannot be negative.")
+    request = ShrinkRequest(arguments.words[1:], arguments.replicas, arguments.simulate, arguments.yes)
+    return shrink(context, _address(arguments.words[0]), request, _move_options(arguments))
+
+
 def run_restore(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.loading.restore import restore
     from cluster.admin.loading.restore_plan import RestoreOptions

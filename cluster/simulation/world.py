@@ -78,6 +78,8 @@ class World:
         self.sentinels: list[Sentinel] = []
         self.away: list[Node] = []
         """The nodes that stay down while the others count as calm."""
+        self.retired: list[Node] = []
+        """The machines that the last ``shrink`` has switched off."""
         self.slots: list[int] = [0, 1]
         """The slots in which the clients have their keys. Each shard begins with two."""
         self.names: dict[str, list[Node]] = {}

@@ -31,6 +31,7 @@ SELECTION = [
     Case("del-node --move-slots", "loading", 3),
     Case("hand-over", "cut", 3),
     Case("hand-over", "full", 3),
+    Case("shrink", "cut", 3),
     Case("shutdown", "down", 3),
     Case("reshard --key-by-key", "down", 3),
     Case("rebalance", "full", 3),

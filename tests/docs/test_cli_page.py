@@ -20,6 +20,7 @@ DETAILS = {
     "cli-behaviour.md#history": ("history",),
     "cli-behaviour.md#adding-a-node": ("add-node",),
     "cli-behaviour.md#removing-a-node": ("del-node",),
+    "../how-to/shrink.md": ("shrink",),
     "cli-behaviour.md#replacing-all-nodes": ("hand-over",),
     "cli-behaviour.md#servers-on-this-machine": ("run", "up"),
     "backups.md#back-up": ("backup",),

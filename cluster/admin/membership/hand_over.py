@@ -269,23 +269,27 @@ class HandOver:
         for node in new_nodes:
             if read_myself(node.link).master_id != master.node_id:
                 call(node.link, "CLUSTER", "REPLICATE", master.node_id)
-        self._wait_for_sync(master, new_nodes)
+        self.wait_for_sync(master, new_nodes)
         wait_for_state_ok(self.context, new_nodes)
         durable_shards.wait_for_change(self.context, master, {node.node_id for node in new_nodes}, set())
 
     def _switch_shard(self, shard: ShardHandOver) -> None:
         master, new_nodes = self.node(shard.master_id), self._new_replicas(shard)
-        self._wait_for_sync(master, new_nodes)  # A command may have failed while other shards were copied.
+        self.wait_for_sync(master, new_nodes)  # A command may have failed while other shards were copied.
         if shard.successor_id is not None:
             successor = self.node(shard.successor_id)
-            self._wait_for_voters(successor, master)
-            self._fail_over(successor, master)
-            self.unused = [node for node in self.unused if node is not successor]
-            self._wait_for_agreement()
-            self._wait_for_sync(successor, [node for node in new_nodes if node is not successor])
+            self.promote(successor, master)
+            self.wait_for_sync(successor, [node for node in new_nodes if node is not successor])
         self.unused = [node for node in self.unused if node not in new_nodes]
 
-    def _wait_for_sync(self, master: ClusterNode, replicas: Sequence[ClusterNode]) -> None:
+    def promote(self, successor: ClusterNode, master: ClusterNode) -> None:
+        """Let a replica that is in step take over from its master, and wait until all nodes know of that."""
+        self._wait_for_voters(successor, master)
+        self._fail_over(successor, master)
+        self.unused = [node for node in self.unused if node is not successor]
+        self._wait_for_agreement()
+
+    def wait_for_sync(self, master: ClusterNode, replicas: Sequence[ClusterNode]) -> None:
         """Wait until each replica has reached the offset that the master had one poll earlier."""
         watches = [SyncWatch() for _ in replicas]
         with self.context.console.progress("Copying the data", len(replicas)) as bar:

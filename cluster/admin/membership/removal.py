@@ -9,8 +9,6 @@ Source      clusterManagerCommandDeleteNode in redis-cli.c, which knows only the
 
 from __future__ import annotations
 
-from collections import Counter
-
 from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
 from cluster.admin.command_table import PROGRAM
@@ -23,7 +21,7 @@ from cluster.admin.nodes.durable_shards import remove_member
 from cluster.admin.nodes.node_table import NodeRow
 from cluster.admin.nodes.view import SHORTEST_ID_PREFIX, ClusterNode, ClusterView, load_view, read_nodes
 from cluster.admin.slots.move_jobs import jobs_of
-from cluster.admin.slots.rebalance import Transfer, after_open_jobs, carry_out, lowest_slots
+from cluster.admin.slots.rebalance import after_open_jobs, carry_out, lowest_slots, share_out
 from cluster.admin.slots.slot_move import MoveOptions
 from cluster.admin.slots.transfers import describe_job
 
@@ -109,10 +107,7 @@ def _empty(context: Context, view: ClusterView, name: str, options: MoveOptions)
     sizes = {other.node_id: len(other.slots) for other in [other for other in others if other.slots] or others}
     if not sizes:
         raise Refused(f"[ERR] No other master can take the slots of {node.address}.")
-    gains: Counter[str] = Counter()
-    for _ in node.slots:
-        gains[min(sizes, key=lambda node_id: sizes[node_id] + gains[node_id])] += 1
-    transfers = [Transfer(node.node_id, node_id, count) for node_id, count in gains.items()]
+    transfers = share_out({node.node_id: len(node.slots)}, sizes)
     carry_out(context, view, lowest_slots({node.node_id: node.slots}, transfers), options)
 
 

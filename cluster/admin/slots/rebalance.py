@@ -5,6 +5,7 @@ Source      clusterManagerCommandRebalance in redis-cli.c.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping, Sequence, Set
 from typing import TypeAlias
 
@@ -87,6 +88,18 @@ def plan_rebalance(
         taker += balance[target_id] == 0
         giver -= balance[source_id] == 0
     return transfers
+
+
+def share_out(givers: Mapping[str, int], takers: Mapping[str, int]) -> list[Transfer]:
+    """Plan transfers of all slots of the givers, each to the taker that has the fewest. The values count slots."""
+    sizes = dict(takers)
+    counts: Counter[tuple[str, str]] = Counter()
+    for source_id, slot_count in givers.items():
+        for _ in range(slot_count):
+            target_id = min(sizes, key=sizes.__getitem__)
+            sizes[target_id] += 1
+            counts[source_id, target_id] += 1
+    return [Transfer(source_id, target_id, count) for (source_id, target_id), count in counts.items()]
 
 
 def _is_off(slot_count: int, expected: int, threshold_percent: float) -> bool:

@@ -9,7 +9,7 @@ from typing import Final
 
 from cluster.placement import master_count
 from cluster.simulation import calm
-from cluster.simulation.machines.node import Node
+from cluster.simulation.machines.node import PORT, Node
 from cluster.simulation.machines.tool import contact
 from cluster.simulation.operator.job import Job, Words, master_of, remove_ghosts
 from cluster.simulation.steps.flow import Steps
@@ -182,6 +182,57 @@ class HandOver(Removal):
         super().ended(has_succeeded=has_succeeded)
 
 
+class Shrink(Change):
+    """``shrink`` for members of the list, as the page "Shrink a cluster" has it."""
+
+    def __init__(self, world: World, leaving: list[Node]) -> None:
+        super().__init__(world, *leaving)
+        self._leaving = leaving
+
+    def words(self) -> Words:
+        return "shrink", self.contact(*self._leaving), *(node.name for node in self._leaving)
+
+    def _sort_guests(self) -> None:
+        """Count only the nodes that are reset as away. A leaving replica may have to take over."""
+        world = self.world
+        outside = [node for node in self._leaving if node.has_started and len(node.state.nodes) == 1]
+        world.away[:] = [node for node in world.away if node not in self._leaving] + outside
+        if self._is_recovering:
+            world.scheduler.after(POLL_MS, lambda: self._sort_guests() if self._is_recovering else None)
+
+    def ended(self, *, has_succeeded: bool) -> None:
+        self._sort_guests()
+
+    def missing(self, nodes: list[Node]) -> str:
+        known = [node for node in self._leaving if _knowers(nodes, node.node_id)]
+        return f"{known} are still known" if known else ""
+
+
+def shrink(world: World, nodes: list[Node]) -> None:
+    """Remove members with the tool, switch them off, and shorten the list. ``grow-again`` brings them back."""
+    leaving = list(nodes)
+    Shrink(world, leaving).carry_out()
+    for node in leaving:
+        world.retire(node)
+    world.retired = leaving
+    entries = " ".join(f"{node.name}:{PORT}" for node in world.nodes)
+    for node in world.nodes:
+        node.directives["cluster_members"] = entries
+        if node.is_ready:
+            node.order("CONFIG", "SET", "cluster-members", entries)
+
+
+def grow_again(world: World, _nodes: list[Node]) -> None:
+    """Start the members of the last ``shrink`` on their old disks. The others get the long list at their next start."""
+    back, world.retired = world.retired, []
+    world.nodes += back
+    entries = " ".join(f"{node.name}:{PORT}" for node in world.nodes)
+    for node in world.nodes:
+        node.directives["cluster_members"] = entries
+    for node in back:
+        node.start_when_down()
+
+
 def del_node(world: World, nodes: list[Node], *options: int | str) -> None:
     """Remove nodes, whether they run or are away."""
     for node in nodes:
@@ -211,4 +262,6 @@ STEPS: Final[Steps] = {
     "replicate": replicate,
     "del-node": del_node,
     "hand-over": hand_over,
+    "shrink": shrink,
+    "grow-again": grow_again,
 }

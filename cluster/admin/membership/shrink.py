@@ -1,0 +1,257 @@
+"""``shrink``: take members out of a cluster, whatever their roles and shards are, while clients read and write.
+
+Order       1. The shards that end give their slots away. 2. Nodes that stay fill the remaining shards. 3. They take
+            over from the masters that leave. 4. Each leaving node is reset, and then forgotten.
+Invariants  A node of a remaining shard is reset only while all future nodes of that shard have its data.
+            The reset precedes CLUSTER FORGET, because a second run finds only the nodes that the cluster knows.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+import attrs
+
+from cluster.admin.address import Address
+from cluster.admin.cli_context import Context
+from cluster.admin.command_table import PROGRAM
+from cluster.admin.connection import call, read_info
+from cluster.admin.errors import Aborted, AdminError, Refused, UsageError
+from cluster.admin.inspection.check import check_cluster
+from cluster.admin.membership.additions import configure_replica
+from cluster.admin.membership.data_checks import require_fit, require_no_sole_writes, require_other_copy
+from cluster.admin.membership.hand_over import HandOver
+from cluster.admin.membership.removal import delete_node
+from cluster.admin.membership.shrink_names import entry_named, node_named, read_entries, read_list
+from cluster.admin.membership.shrink_plan import Seat, ShrinkPlan, plan_shrink
+from cluster.admin.nodes import durable_shards
+from cluster.admin.nodes.databases import total_keys
+from cluster.admin.nodes.node_config import read_setting
+from cluster.admin.nodes.view import ZONE_FIELD, ClusterNode, ClusterView, load_view, read_myself, read_nodes
+from cluster.admin.slots.rebalance import after_open_jobs, carry_out, lowest_slots
+from cluster.admin.slots.slot_move import MoveOptions
+from cluster.admin.slots.transfers import Transfers
+
+_PATIENCE_MS: Final = 60_000
+_POLL_MS: Final = 100
+_AGAIN: Final = "Keep all nodes running, and run the command again to continue."
+
+
+@attrs.frozen
+class ShrinkRequest:
+    """The words and options of ``shrink``."""
+
+    names: Sequence[str]
+    replicas: int | None = None  # None: the value of cluster-replicas.
+    simulate: bool = False
+    accept: bool = False
+
+
+def shrink(context: Context, contact: Address, request: ShrinkRequest, moving: MoveOptions) -> bool:
+    """Run the command ``shrink``."""
+    console = context.console
+    view = _complete_view(context, contact)
+    if not request.simulate:
+        view = after_open_jobs(context, view, moving)
+    entries = read_entries(view)
+    leaving = list(dict.fromkeys(filter(None, (node_named(context, view, entries, name) for name in request.names))))
+    halfway = [node for node in leaving if _is_alone(node)]
+    names = {node.node_id: str(node.address) for node in view.nodes}
+    names |= {node.node_id: entry for entry, node in entries.items() if node is not None}
+    named = {entry_named(name, entries) for name in request.names}
+    members = [entry for entry in read_list(view.contact) if entry not in named and entries[entry] not in leaving]
+    console.result({"members": members})
+    if leaving:
+        view = attrs.evolve(view, nodes=[node for node in view.nodes if node not in halfway])
+        plan = _checked_plan(context, view, leaving, request.replicas, moving)
+        _show(context, plan, names, leaving)
+        if request.simulate:
+            return True
+        if not request.accept and not console.confirm("Can I remove these nodes?"):
+            raise Aborted("*** Not accepted. Nothing was changed.")
+        try:
+            _Shrinking(context, view, plan, leaving).carry_out(halfway, moving)
+        except AdminError as error:
+            error.hint = error.hint if "again" in error.hint else f"{error.hint}\n{_AGAIN}".lstrip()
+            raise
+        except KeyboardInterrupt:
+            raise Aborted("*** Interrupted.", hint=_AGAIN) from None
+    console.ok(f"[OK] Out of the cluster: {' '.join(request.names)}")
+    if members:
+        console.line("Stop these nodes, and give the others this configuration:")
+        console.line(f"  cluster-members {' '.join(members)}")
+        if request.replicas is not None:
+            console.line(f"  cluster-replicas {request.replicas}")
+    return True
+
+
+def _is_alone(node: ClusterNode) -> bool:
+    return not node.slots and len(read_nodes(node.link)) == 1
+
+
+def _complete_view(context: Context, contact: Address) -> ClusterView:
+    """Load the cluster through the node that knows the most others. Raises Refused if a node is silent.
+
+    After an interrupted run, only some nodes may know a leaving one. The contact may also be the name of a load
+    balancer, so the view must have each node's own address.
+    """
+    view = load_view(context, contact)
+    if _is_alone(view.contact):
+        raise Refused(f"[ERR] {contact} is in no cluster.", hint="Give the address of a member that stays.")
+    if others := [node for node in view.nodes[1:] if not _is_alone(node)]:
+        view = load_view(context, others[0].address)
+    best = max(view.nodes, key=lambda node: len(read_nodes(node.link)))
+    view = view if best is view.contact else load_view(context, best.address)
+    for row in read_nodes(view.contact.link):
+        if not row.is_in_handshake and view.by_id(row.node_id) is None:
+            raise Refused(
+                f"[ERR] Node {row.host}:{row.port} does not answer, or is marked as failed. Nothing was changed.",
+                hint=f"Start it. If it is gone for good:\n  {PROGRAM} del-node {view.contact.address} {row.node_id}",
+            )
+    return view
+
+
+def _checked_plan(
+    context: Context, view: ClusterView, leaving: Sequence[ClusterNode], replicas: int | None, moving: MoveOptions
+) -> ShrinkPlan:
+    """Return the plan, after the checks of all its steps. Raises AdminError."""
+    link = view.contact.link
+    if replicas is None:
+        if not read_list(view.contact):
+            raise UsageError(f"[ERR] {view.contact.address} shows no cluster-members, so shrink needs --replicas.")
+        replicas = int(read_setting(link, "cluster-replicas") or 0)
+    if check_cluster(context, view, quiet=True).errors:
+        raise Refused(
+            "*** Please fix your cluster problems before shrinking", hint=f"Try: {PROGRAM} fix {view.contact.address}"
+        )
+    seats = [_seat(node, leaves=node in leaving) for node in view.nodes]
+    plan = plan_shrink(seats, replicas, evens_zones=read_setting(link, "cluster-even-zones") != "no")
+    nodes = {node.node_id: node for node in view.nodes}
+    for node in view.nodes:
+        require_no_sole_writes(view, node)
+        require_other_copy(view, node)
+    for node_id, shard_id in plan.moves:
+        require_fit(nodes[shard_id], nodes[node_id])
+    transfers = Transfers(context, view, moving)
+    for (source_id, target_id), slots in _slots_to_move(view, plan).items():
+        transfers.route(source_id, target_id, slots)
+    return plan
+
+
+def _seat(node: ClusterNode, *, leaves: bool) -> Seat:
+    zone = read_info(node.link, "server").get(ZONE_FIELD, "")
+    shard_id, is_durable = node.master_id or node.node_id, durable_shards.rules_of(node).is_durable
+    return Seat(node.node_id, shard_id, len(node.slots), leaves, zone, node.address.host, is_durable)
+
+
+def _slots_to_move(view: ClusterView, plan: ShrinkPlan) -> dict[tuple[str, str], list[int]]:
+    return lowest_slots({node.node_id: node.slots for node in view.masters}, plan.transfers)
+
+
+def _show(context: Context, plan: ShrinkPlan, names: Mapping[str, str], leaving: Sequence[ClusterNode]) -> None:
+    steps = [f"{names[one.source_id]} gives {one.slot_count} slots to {names[one.target_id]}" for one in plan.transfers]
+    steps += [f"{names[node_id]} becomes a replica of {names[shard_id]}" for node_id, shard_id in plan.moves]
+    steps += [f"{names[new]} takes over from {names[old]}" for old, new in plan.masters.items() if new != old]
+    steps += [f"{names[node.node_id]} leaves the cluster" for node in leaving]
+    context.console.result({"plan": steps})
+    context.console.info(">>> Plan")
+    for step in steps:
+        context.console.line(f"    {step}")
+    context.console.info(">>> Shards afterwards")
+    for shard_id, master_id in plan.masters.items():
+        replicas = [names[node_id] for node_id in plan.shards[shard_id] if node_id != master_id]
+        context.console.line(f"    {names[master_id]}, with {', '.join(replicas) or 'no replica'}")
+
+
+class _Shrinking:
+    """A plan in progress. Each step asks the nodes for their roles, because a failover can come between."""
+
+    def __init__(self, context: Context, view: ClusterView, plan: ShrinkPlan, leaving: Sequence[ClusterNode]) -> None:
+        self._context, self._view, self._plan = context, view, plan
+        self._nodes = {node.node_id: node for node in view.nodes}
+        self._leaving = [node for node in leaving if node.node_id in self._nodes]
+        self._staying = [node for node in view.nodes if node not in leaving]
+        self._hand_over = HandOver(context, list(view.nodes), [], [], [])
+
+    def carry_out(self, halfway: Sequence[ClusterNode], moving: MoveOptions) -> None:
+        """Execute all steps. ``halfway`` are the nodes that an earlier run has reset."""
+        plan = self._plan
+        for node in halfway:
+            self._forget(node)
+        if plan.transfers:
+            carry_out(self._context, self._view, _slots_to_move(self._view, plan), moving)
+        # The replicas of an ending shard go first, or they would lose their master when that joins another shard.
+        for node in [node for node in self._leaving if node.is_replica and node.master_id not in plan.shards]:
+            self._remove(node)
+        for node_id, shard_id in plan.moves:
+            self._move(self._nodes[node_id], self._master_of(shard_id))
+        for shard_id, master_id in plan.masters.items():
+            if (master := self._master_of(shard_id)).node_id != master_id:
+                self._wait_for_copies(master, plan.shards[shard_id])
+                self._hand_over.promote(self._nodes[master_id], master)
+        for node in sorted(self._leaving, key=lambda node: read_myself(node.link).is_master):
+            self._remove(node)
+
+    def _master_of(self, node_id: str) -> ClusterNode:
+        """Return the present master of a node's shard."""
+        return self._nodes[read_myself(self._nodes[node_id].link).master_id or node_id]
+
+    def _wait_for_copies(self, master: ClusterNode, node_ids: Sequence[str]) -> None:
+        """Wait until these nodes have the data of ``master``, and are members if its shard is durable."""
+        replicas = [self._nodes[node_id] for node_id in node_ids if node_id != master.node_id]
+
+        def strays() -> list[ClusterNode]:
+            return [node for node in replicas if self._master_of(node.node_id) is not master]
+
+        self._context.wait_until(lambda: not strays(), _PATIENCE_MS, _POLL_MS)
+        if found := strays():
+            raise Refused(f"[ERR] {found[0].address} is no replica of {master.address}, against the plan.")
+        self._hand_over.wait_for_sync(master, replicas)
+        durable_shards.wait_for_change(self._context, master, set(node_ids), set())
+
+    def _require_spare(self, node: ClusterNode) -> None:
+        """Raise Refused unless a node's data can be deleted now."""
+        self._context.wait_until(lambda: not _has_own_keys(node), _PATIENCE_MS, _POLL_MS)  # It deletes the moved keys.
+        now = read_myself(node.link)
+        if now.slots or now.importing or _has_own_keys(node):
+            raise Refused(f"[ERR] {node.address} is a master with slots or keys, against the plan. It keeps them.")
+        view = attrs.evolve(self._view, nodes=[read_myself(other.link) for other in self._nodes.values()])
+        require_no_sole_writes(view, now)
+        require_other_copy(view, now)
+
+    def _move(self, node: ClusterNode, master: ClusterNode) -> None:
+        former = self._master_of(node.node_id)
+        if former is not master:
+            self._require_spare(node)
+            configure_replica(self._context, node, master)
+            self._wait_for_departure(node, former)
+        self._wait_for_copies(master, [node.node_id])
+
+    def _wait_for_departure(self, node: ClusterNode, master: ClusterNode) -> None:
+        """Wait until a durable shard with slots has dropped a member. It changes its members one at a time."""
+        if master is not node and read_myself(master.link).slots:
+            durable_shards.wait_for_change(self._context, master, set(), {node.node_id})
+
+    def _remove(self, node: ClusterNode) -> None:
+        master = self._master_of(node.node_id)
+        if master is not node and (node.master_id or node.node_id) in self._plan.shards:
+            self._wait_for_copies(master, self._plan.shards[node.master_id or node.node_id])
+        self._require_spare(node)
+        call(node.link, "CLUSTER", "RESET", "SOFT")
+        self._leaving.remove(node)
+        self._hand_over.nodes.remove(node)
+        self._forget(node)
+        self._wait_for_departure(node, master)
+
+    def _forget(self, node: ClusterNode) -> None:
+        others = (*self._staying, *self._leaving)
+        knower = next((one for one in others if len(read_nodes(one.link, only={node.node_id})) > 1), None)
+        if knower is not None and not delete_node(self._context, knower.address, node.node_id):
+            raise Refused(f"[ERR] Some nodes still know {node.address}.")
+
+
+def _has_own_keys(node: ClusterNode) -> bool:
+    """Return whether a node is a master that has keys, but no slots."""
+    now = read_myself(node.link)
+    return now.is_master and not now.slots and total_keys(read_info(node.link)) > 0

@@ -1,0 +1,168 @@
+"""The plan of ``shrink``: the shards that remain, their nodes, and their masters.
+
+Invariants  Every remaining shard gets its replicas. No move of a replica leaves its former shard short of copies.
+            A plan for a cluster that is half way keeps the same shards, so a second run goes on where the first ended.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from typing import TypeAlias
+
+import attrs
+
+from cluster.admin.errors import Refused
+from cluster.admin.slots.rebalance import Transfer, share_out
+from cluster.placement import MINIMUM_MASTERS, NewNode, choose_master
+
+
+@attrs.frozen
+class Seat:
+    """A node with its present place in the cluster."""
+
+    node_id: str
+    shard_id: str  # The id of its master, or its own.
+    slot_count: int = 0
+    leaves: bool = False
+    zone: str = ""
+    host: str = ""
+    is_durable: bool = False
+
+    @property
+    def is_master(self) -> bool:
+        return self.node_id == self.shard_id
+
+
+@attrs.frozen
+class ShrinkPlan:
+    """The steps, in the order in which they run. A shard has the id of its present master."""
+
+    transfers: Sequence[Transfer]
+    moves: Sequence[tuple[str, str]]
+    """The nodes that change their shard, each with its new shard."""
+    masters: Mapping[str, str]
+    """The future master of each remaining shard."""
+    shards: Mapping[str, Sequence[str]]
+    """The future nodes of each remaining shard."""
+
+
+_Shards: TypeAlias = dict[str, list[Seat]]
+
+
+def plan_shrink(seats: Sequence[Seat], replicas: int, *, evens_zones: bool = True) -> ShrinkPlan:
+    """Plan the cluster of the nodes that stay, with at least so many replicas in each shard. Raises Refused."""
+    size = max(replicas + 1, 2 if any(seat.is_durable for seat in seats) else 1)  # A durable master needs a replica.
+    staying = [seat for seat in seats if not seat.leaves]
+    kept = _remaining_masters(seats, len(staying) // size)
+    ending = [seat for seat in seats if seat.slot_count and seat not in kept]
+    if not kept:
+        raise Refused(f"[ERR] {len(staying)} nodes would stay, and one shard needs {size}. Nothing was changed.")
+    if ending and len(kept) < MINIMUM_MASTERS and not all(master.is_durable for master in kept):
+        raise Refused(
+            f"[ERR] {len(staying)} nodes would stay, which make {len(kept)} shards of {size}. Shards that are not "
+            f"durable need {MINIMUM_MASTERS} masters for a failover. Nothing was changed.",
+            hint="Remove fewer members, or lower the number of replicas with --replicas.",
+        )
+    shards = _fill(kept, staying, size)
+    _spread(shards, seats, size)
+    moves = _moves_in_order(shards, seats, size)
+    assert moves is not None, "_fill takes only spare nodes, and _spread keeps an order possible"
+    return ShrinkPlan(
+        share_out({seat.node_id: seat.slot_count for seat in ending}, {seat.node_id: seat.slot_count for seat in kept}),
+        moves,
+        _choose_masters(kept, shards, evens_zones=evens_zones),
+        {shard_id: [seat.node_id for seat in shard] for shard_id, shard in shards.items()},
+    )
+
+
+def _remaining_masters(seats: Sequence[Seat], count: int) -> list[Seat]:
+    """Choose the shards that remain: those with slots, and of these the ones that lose the fewest nodes."""
+    staying = Counter(seat.shard_id for seat in seats if not seat.leaves)
+    # A shard without slots holds no failover, so it ends with its master.
+    masters = [seat for seat in seats if seat.is_master and (seat.slot_count or not seat.leaves)]
+    masters.sort(key=lambda one: (not one.slot_count, -staying[one.node_id], one.leaves, -one.slot_count, one.node_id))
+    return masters[:count]
+
+
+def _fill(kept: Sequence[Seat], staying: Sequence[Seat], size: int) -> _Shards:
+    """Give the nodes of the ending shards to the others. Then let large shards give replicas to those that lack one."""
+    shards = {master.node_id: [seat for seat in staying if seat.shard_id == master.node_id] for master in kept}
+    lists = list(shards.values())
+
+    def add(seat: Seat) -> None:
+        places = [[NewNode(one.node_id, one.host, one.zone) for one in shard] for shard in lists]
+        index = places.index([]) if [] in places else choose_master(NewNode(seat.node_id, seat.host, seat.zone), places)
+        lists[index].append(seat)
+
+    for seat in staying:
+        if seat.shard_id not in shards:
+            add(seat)
+    while min(map(len, lists)) < size:
+        largest = max(lists, key=len)
+        spare = next(seat for seat in reversed(largest) if seat.node_id not in shards)
+        largest.remove(spare)
+        add(spare)
+    return shards
+
+
+def _crowding(*shards: Sequence[Seat]) -> tuple[int, int]:
+    """Count the pairs of nodes in one shard that share a zone, and those that share a host."""
+    pairs = [pair for shard in shards for pair in itertools.combinations(shard, 2)]
+    return sum(one.zone == other.zone for one, other in pairs), sum(one.host == other.host for one, other in pairs)
+
+
+def _spread(shards: _Shards, seats: Sequence[Seat], size: int) -> None:
+    """Exchange replicas between shards for as long as that spreads them, and their moves have a safe order."""
+
+    def exchange(one: list[Seat], other: list[Seat]) -> bool:
+        before = _crowding(one, other)
+        for here, there in itertools.product(range(len(one)), range(len(other))):
+            if one[here].node_id not in shards and other[there].node_id not in shards:
+                one[here], other[there] = other[there], one[here]
+                if _crowding(one, other) < before and _moves_in_order(shards, seats, size) is not None:
+                    return True
+                one[here], other[there] = other[there], one[here]
+        return False
+
+    while any(itertools.starmap(exchange, itertools.combinations(shards.values(), 2))):
+        pass
+
+
+def _moves_in_order(shards: _Shards, seats: Sequence[Seat], size: int) -> list[tuple[str, str]] | None:
+    """Order the moves so that a replica leaves a remaining shard only while that has a spare copy. None: impossible."""
+    copies = Counter(seat.shard_id for seat in seats)
+    waiting = [(seat, shard_id) for shard_id, shard in shards.items() for seat in shard if seat.shard_id != shard_id]
+    waiting.sort(key=lambda move: move[0].is_master)  # The master of an ending shard goes after its replicas.
+    moves = []
+    while waiting:
+        free = (move for move in waiting if move[0].shard_id not in shards or copies[move[0].shard_id] > size)
+        if (move := next(free, None)) is None:
+            return None
+        waiting.remove(move)
+        seat, shard_id = move
+        copies[seat.shard_id] -= 1
+        copies[shard_id] += 1
+        moves.append((seat.node_id, shard_id))
+    return moves
+
+
+def _choose_masters(kept: Sequence[Seat], shards: _Shards, *, evens_zones: bool) -> dict[str, str]:
+    """Replace the masters that leave. With ``evens_zones``, also replace those whose zone has too many masters."""
+    chosen = {master.node_id: master for master in kept if master.slot_count}
+
+    def others_in(seat: Seat, shard_id: str) -> int:
+        return sum(one.zone == seat.zone and not one.leaves for key, one in chosen.items() if key != shard_id)
+
+    def improve(shard_id: str) -> bool:
+        master = chosen[shard_id]
+        best = min(shards[shard_id], key=lambda seat: (others_in(seat, shard_id), seat.shard_id != shard_id))
+        may_change = evens_zones or master.node_id != shard_id
+        is_better = master.leaves or (may_change and others_in(best, shard_id) < others_in(master, shard_id))
+        chosen[shard_id] = best if is_better else master
+        return is_better
+
+    while any(map(improve, sorted(chosen, key=lambda shard_id: not chosen[shard_id].leaves))):
+        pass
+    return {master.node_id: chosen.get(master.node_id, master).node_id for master in kept}

@@ -1,0 +1,55 @@
+"""Stories of ``shrink``, with the real tool."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.simulation.machines.tool import contact
+from cluster.simulation.story import perform
+from cluster.simulation.world import World
+
+pytestmark = pytest.mark.slow
+
+WHOLE = "expect-whole 10_000; expect-no-loss"
+
+
+def formed(count: int, replicas: int) -> World:
+    world = World(1, appendfsync="always")
+    perform(world, f"form {count} {replicas}; clients log; pace 200; ballast 12; wait 100")
+    return world
+
+
+def test_two_masters_leave_after_a_plan_and_a_mistake_that_change_nothing() -> None:
+    world = formed(8, 1)
+    one, other, *_ = [node for node in world.nodes if node.is_master]
+    roles = [node.master for node in world.nodes]
+
+    assert world.tool.call("shrink", contact(one), one.name, "node9") == 1
+    assert world.tool.has_printed("No such member: node9")
+    assert world.tool.call("shrink", contact(one), one.name, other.name, "--simulate") == 0
+    assert world.tool.has_printed("takes over from") and world.tool.has_printed("slots to")
+    assert [node.master for node in world.nodes] == roles
+
+    perform(world, f"shrink {one} {other}; {WHOLE}")
+    assert [len(node.state.nodes) for node in world.nodes] == [6] * 6
+
+
+def test_members_of_two_durable_shards_leave_one_complete_shard() -> None:
+    world = formed(6, 2)
+    one, other = [node for node in world.nodes if node.is_master]
+    replica = next(node for node in world.shard_of(one) if node is not one)
+
+    perform(world, f"shrink {one} {other} {replica}; {WHOLE}")
+
+    assert [len(node.state.durable_members) for node in world.nodes] == [3] * 3
+
+
+def test_a_second_run_finds_a_node_that_is_reset_and_half_forgotten() -> None:
+    world = formed(4, 2)
+    node = next(node for node in world.nodes if not node.is_master)
+    first = next(other for other in world.nodes if other is not node)
+    perform(world, f"send {node} CLUSTER RESET; wait 100; send {first} CLUSTER FORGET id:{node}; wait 100")
+
+    assert [world.tool.call("shrink", contact(first), node.name) for _ in range(2)] == [0, 0]
+
+    assert [len(other.state.nodes) for other in world.nodes if other is not node] == [3] * 3
