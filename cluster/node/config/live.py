@@ -87,6 +87,8 @@ class Config:
         """The fields of Settings that the file or the command line has set."""
         self._known_commands = command_names
         self._command_names: set[bytes] | None = None
+        self._listed_members: dict[str, None] = {}
+        """The entries of all lines ``cluster-members``, while the configuration is read."""
         self._save_seen = False
         self._in_file = False
         self._include_depth = 0
@@ -121,11 +123,21 @@ class Config:
         except ConfigError as error:
             raise config_file.with_version(error, self.settings.dialect) from None
         self._user_lines = None
+        self._warn_of_dropped_members()
         self._on_command_line = {line.arguments[0] for line in config_file.directives(overrides)}
         for attribute, default in (VALKEY_DEFAULTS if self.settings.dialect.has_valkey_defaults else {}).items():
             setattr(self._defaults, attribute, default)
             if attribute not in self._configured:
                 setattr(self.settings, attribute, default)
+
+    def _warn_of_dropped_members(self) -> None:
+        """Name the entries that a later line has replaced. If lines added up, no line could shorten the list."""
+        listed, self._listed_members = self._listed_members, {}
+        if dropped := [entry for entry in listed if entry not in self.settings.cluster_members]:
+            self.log.warning(
+                "WARNING: cluster-members is given several times, and only the last one counts. "
+                f"The list lacks {' '.join(dropped)}. If these are members, put all entries into one line."
+            )
 
     def _read_text(self, text: bytes, from_stdin: bool = False, overrides: bytes = b"") -> None:
         if from_stdin:
@@ -185,6 +197,8 @@ class Config:
                 arguments = split_inline(c_text(arguments[0])) or []
             self._assign(row, arguments)
             self._configured.add(row.attribute)
+            if row.name == "cluster-members":
+                self._listed_members |= dict.fromkeys(self.settings.cluster_members)
         elif (name in RETIRED or name in OF_REDIS_8_8) and len(arguments) == 1:
             pass
         elif name in _FILE_DIRECTIVES and len(arguments) in _FILE_DIRECTIVES[name][0]:

@@ -232,3 +232,18 @@ def test_any_text_is_taken_or_refused(text: bytes) -> None:
     finally:
         os.chdir(here)
     assert len(config.get([b"*"])) > 180
+
+
+@pytest.mark.parametrize(
+    ("first", "last", "dropped"), [("a:1 b:1", "c:1", "a:1 b:1"), ("a:1 b:1", "b:1", "a:1"), ("a:1", "b:1 a:1", "")]
+)
+def test_the_last_list_of_members_counts_and_the_log_names_the_entries_that_it_lacks(
+    tmp_path: Path, first: str, last: str, dropped: str
+) -> None:
+    path, log = tmp_path / "redis.conf", tmp_path / "log"
+    path.write_text(f"cluster-enabled yes\ncluster-members {first}\nlogfile {log}\n")
+
+    config = Config.load(LaunchOptions(config_path=str(path), overrides=f"cluster-members {last}".encode()))
+
+    assert config.settings.cluster_members == tuple(last.split())
+    assert f"The list lacks {dropped}." in log.read_text() if dropped else not log.read_text()
