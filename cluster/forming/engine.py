@@ -26,7 +26,10 @@ from cluster.failover.operations import ClusterOperations
 from cluster.forming import places, table
 from cluster.forming.calls import ANSWER, QUESTION, Calls
 from cluster.forming.cards import GONE_MAX, IN_CLUSTER, SHORT_ID_LENGTH, Card, Record, Stage, decode_card, parse_record
+from cluster.forming.neighbours import require_own_cluster
+from cluster.forming.outages import cause_of_outage
 from cluster.forming.places import Place
+from cluster.forming.spares import SPARE_MS, is_whole_without
 from cluster.forming.survey import Survey
 from cluster.forming.upkeep import FORGOTTEN, Upkeep
 from cluster.forming.waiting import MustWait
@@ -69,6 +72,12 @@ class Forming:
         """The work of a node that is in a cluster, or has been."""
         self._round: tuple[tuple[str, ...], int] | None = None
         """On the founder: the ids of its first complete round of calls, and the end of that round."""
+        self._callers: dict[str, str] = {}
+        """The id of the node in a cluster that has called last, for each entry."""
+        self._needless_ms: int | None = None
+        """On an empty node: the time since which its cluster is whole without it."""
+        self._spare_until_ms = 0
+        """On a spare that joins: the end of the time in which it stays ready."""
         self._refuses_replicas = False
         self._logged, self._logged_ms = "", ctx.now_ms
         if ctx.state.members_record:
@@ -107,6 +116,21 @@ class Forming:
     def is_void(self) -> bool:
         """True if this node is in a founding that can begin anew."""
         return self._upkeep is not None and self._upkeep.is_void
+
+    @property
+    def is_spare(self) -> bool:
+        """True if this node is outside the cluster, and the cluster does not wait for it (spares.py)."""
+        stage = self.stage
+        if stage is Stage.EMPTY:
+            return self._needless_ms is not None and self._ctx.age_ms(self._needless_ms) >= SPARE_MS
+        if self._ctx.now_ms < self._spare_until_ms:
+            return True  # Its shard has lost nothing, so a short join needs no break in its readiness.
+        is_dropped = stage is Stage.REPLACED or self.reason == FORGOTTEN
+        return stage is Stage.REMOVED or (is_dropped and self.entry not in self.calls.contacts)
+
+    def cause_of_outage(self) -> str:
+        """Return the nodes that this member waits for, or another cause of ``cluster_state:fail``, or nothing."""
+        return cause_of_outage(self._ctx, self._upkeep.record if self._upkeep else Record(), self.calls.contacts)
 
     def _card(self) -> Card:
         ctx, state, settings, shard = self._ctx, self._ctx.state, self._ctx.settings, self.own.shard
@@ -165,6 +189,8 @@ class Forming:
             card = card._replace(rows=table.describe(self._ctx, record))
         if card.stage is Stage.EMPTY and asker.is_confirming and not is_mine:
             self.calls.drop_all()  # An answer that is under way may have the table of an earlier founder.
+        if asker.stage in IN_CLUSTER and asker.entry in self.calls.contacts:
+            self._callers[asker.entry] = asker.node_id
         if self._is_news(asker):
             self.calls.call_soon(asker.entry)
         self.calls.send(link, ANSWER, card)
@@ -228,12 +254,20 @@ class Forming:
         """Return the place of this empty node. Raises MustWait."""
         me, replicas = self._card(), self._ctx.settings.cluster_replicas
         last_round, self._round = self._round, None  # Each other reason to wait ends the confirmation.
+        needless_ms, self._needless_ms = self._needless_ms, None
+        has_cluster = any(card.rows for card in survey.members())
+        if has_cluster:
+            source = places.newest_table(survey)
+            if not source.knows(me.node_id):
+                require_own_cluster(survey, source, self._callers.values())
+            if is_whole_without(survey, source, me):
+                self._needless_ms = needless_ms or self._ctx.now_ms
         entries = survey.entries_of(me.node_id)
         if len(entries) > 1:
             raise MustWait(f"{entries[0]} and {entries[1]} both lead to this node")
         if not entries:
             raise MustWait(survey.gaps() or "no entry of cluster-members leads to this node")
-        if any(card.rows for card in survey.members()):
+        if has_cluster:
             return places.find_place(survey, me, replicas)
 
         places.require_fit_founders(survey, me, replicas)
@@ -249,7 +283,8 @@ class Forming:
     def _enter(self, place: Place, survey: Survey) -> None:
         ctx, myself = self._ctx, self._ctx.state.myself
         entries = {row.node_id: row.entry for row in place.rows if row.entry}
-        self._round = None
+        self._spare_until_ms = ctx.now_ms + SPARE_MS if self.is_spare else 0
+        self._round = self._needless_ms = None
         self._remember(Record(place.stage, place.mode, entries, gone=list(place.gone)))
         table.enter(ctx, place, survey)
         self.calls.call_all()

@@ -85,7 +85,7 @@ def found(survey: Survey, replicas: int, mode: str) -> Place:
 
 def find_place(survey: Survey, me: Card, replicas: int) -> Place:
     """Return the place of this empty node in the cluster that some members are in. Raises MustWait."""
-    source = _newest_table(survey)
+    source = newest_table(survey)
     _require_sound_founding(survey, source, me)
     gone = tuple(dict.fromkeys((*source.gone, *sorted(survey.gone))))
     if source.knows(me.node_id):  # The founder has given this node its place.
@@ -95,6 +95,8 @@ def find_place(survey: Survey, me: Card, replicas: int) -> Place:
     formers = [row for row in source.rows if heirs.get(row.node_id) == me.node_id]
     if formers:
         mine = row_of_heir(survey, source, me, formers[-1], heirs)
+        if mine.is_master:
+            _require_no_other_heir(survey, source, mine)
     else:
         mine = row_of_newcomer(survey, source, me, replicas, heirs)
 
@@ -108,7 +110,7 @@ def find_place(survey: Survey, me: Card, replicas: int) -> Place:
     return Place(Stage.JOINING, rows, max(source.epoch, mine.epoch), mode, gone, former_ids, lost_master_id)
 
 
-def _newest_table(survey: Survey) -> Card:
+def newest_table(survey: Survey) -> Card:
     """Return the card whose table this node takes. Raises MustWait if the list leads into two clusters."""
     members = survey.members()
     # The greater epoch has seen more failovers. A node that still joins, or knows fewer nodes, may have missed some.
@@ -116,7 +118,28 @@ def _newest_table(survey: Survey) -> Card:
     for card in members:
         if not set(card.known) & set(source.known):
             raise MustWait(f"{card.entry} and {source.entry} are in different clusters")
-    return source
+    # The first pings of a new master lack the id of its shard, so a table may have a made-up one. Its own row is right.
+    told = {node_id[::-1]: row.shard_id for node_id, row in _own_rows(survey).items()}
+    rows = (row._replace(shard_id=told.get(row.shard_id, row.shard_id)) for row in source.rows)
+    return source._replace(rows=tuple(rows))
+
+
+def _own_rows(survey: Survey) -> dict[str, Row]:
+    """Return the row that each member has for itself, by its id."""
+    return {row.node_id: row for card in survey.members() for row in card.rows if row.node_id == card.node_id}
+
+
+def _require_no_other_heir(survey: Survey, source: Card, mine: Row) -> None:
+    """Wait while another heir may have become the master of this node's shard. The shard would fall into two."""
+    own_rows, lost = _own_rows(survey), {*survey.gone, *survey.heirs(source.rows)}
+    for row in source.rows:
+        card = survey.cards.get(row.node_id)
+        has_just_joined = card is not None and card.stage is Stage.EMPTY
+        # If the shard has had slots, their new master has a made-up id for it in this table.
+        may_have_my_slots = not mine.slots and bool(row.slots) and row.shard_id == row.node_id[::-1]
+        can_tell = row.entry in survey.contacts and row.node_id not in lost
+        if has_just_joined or (may_have_my_slots and can_tell and row.node_id not in own_rows):
+            raise MustWait(f"waiting for {row.entry or row.node_id} to name its shard, which may be mine")
 
 
 def _require_sound_founding(survey: Survey, source: Card, me: Card) -> None:

@@ -22,6 +22,11 @@ NAMED_MAX: Final = 3
 """The most entries that a reason names."""
 
 
+def name_some(names: Sequence[str]) -> str:
+    """Return the first names, and the number of the others."""
+    return ", ".join(names[:NAMED_MAX]) + f" and {len(names) - NAMED_MAX} more" * (len(names) > NAMED_MAX)
+
+
 class Survey:
     """The answers that one node has at one moment."""
 
@@ -54,8 +59,7 @@ class Survey:
         heard = {row.entry for row in rows if row.is_heard and is_checked}
         silent = [entry for entry in self.contacts if entry not in self.answers and entry not in heard]
         if silent:
-            named = ", ".join(f"{entry} ({self.contacts[entry].problem})" for entry in silent[:NAMED_MAX])
-            return f"waiting for {named}" + f" and {len(silent) - NAMED_MAX} more" * (len(silent) > NAMED_MAX)
+            return f"waiting for {name_some([f'{entry} ({self.contacts[entry].problem})' for entry in silent])}"
         if len(self.cards) < len(self.answers):
             entries = max(map(self.entries_of, self.cards), key=len)
             return f"{entries[0]} and {entries[1]} lead to the same node"

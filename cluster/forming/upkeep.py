@@ -39,7 +39,7 @@ class Upkeep:
         self.record = record
         self.has_vacancy = False
         """True while a node of the list is silent, and an empty one answers."""
-        self._orphaned_ms = self._forced_ms = 0
+        self._orphaned_ms = self._forced_ms = self._settled_ms = 0
         self._hold()
 
     def save(self) -> None:
@@ -155,15 +155,18 @@ class Upkeep:
     def _misfit(self, survey: Survey) -> str:
         """Return the way in which the list does not fit this cluster, or nothing."""
         state, entries = self._ctx.state, set(survey.contacts)
-        if self.record.entries.get(state.myself.node_id) not in entries and entries <= self.heard_entries():
-            return "no entry of cluster-members leads to this node"
         for entry, answer in survey.answers.items():
             card = answer.card
             if card.stage is Stage.MEMBER and not any(map(card.knows, state.nodes)):
                 return f"{entry} is in another cluster"
         my_id = state.myself.node_id
-        peers = [card for card in survey.members() if card.node_id != my_id and card.node_id in state.nodes]
-        return FORGOTTEN if peers and not any(card.knows(my_id) for card in peers) else ""
+        # A card from before this node has joined cannot know it.
+        recent = {answer.card.node_id for answer in survey.answers.values() if answer.asked_ms >= self._settled_ms}
+        peers = [card for card in survey.members() if card.node_id in (recent & state.nodes.keys()) - {my_id}]
+        if peers and not any(card.knows(my_id) for card in peers):
+            return FORGOTTEN
+        is_unlisted = self.record.entries.get(my_id) not in entries and entries <= self.heard_entries()
+        return "no entry of cluster-members leads to this node" if is_unlisted else ""
 
     # -- the beginning ------------------------------------------------------------------------------
 
@@ -183,7 +186,7 @@ class Upkeep:
         if lacking:
             return f"waiting for {record.entries.get(lacking[0].node_id, lacking[0].node_id)} to connect"
         if not copies:
-            record.stage = Stage.MEMBER
+            record.stage, self._settled_ms = Stage.MEMBER, ctx.now_ms
             ctx.log(LogLevel.NOTICE, "Cluster members: this node has its place in the cluster.")
         return copies
 

@@ -1,4 +1,4 @@
-"""Connects the forming engine (cluster/forming/) with the bus, the resolver and CLUSTER INFO.
+"""Connects the forming engine (cluster/forming/) with the bus, the resolver, the log and CLUSTER INFO.
 
 Lookups     Each runs in a thread that the node does not wait for at its stop. A name has one lookup at a time, and at
             most LOOKUPS_MAX run together. So a resolver that hangs costs a fixed number of threads.
@@ -14,11 +14,14 @@ import trio
 from cluster.durability.founding import OwnShard
 from cluster.forming.calls import MODULE_ID
 from cluster.forming.cards import Stage
-from cluster.forming.engine import Forming
+from cluster.forming.engine import LOG_MS, Forming
+from cluster.gossip.effects import LogLevel
 from cluster.gossip.messages import Message, MessageType, Module
+from cluster.gossip.nodes import ClusterHealth
 from cluster.gossip.sockets import host_bytes
 from cluster.hosts import without_colons
 from cluster.machine import MACHINE
+from cluster.node.metrics.readiness import obstacle
 
 if TYPE_CHECKING:
     from cluster.durability.engine import Durability
@@ -37,23 +40,45 @@ class FormingAdapter:
         self._server, self._bus, self._ctx = server, server.bus, server.engine.context
         self.engine = Forming(self._ctx, server.engine.operations, OwnShard(durability))
         self._asked: set[str] = set()
+        self._logged, self._calm_ms = "", self._ctx.now_ms
+        """The last trouble in the log, and the last time at which there was none, or the log got one."""
         self._threads = trio.Semaphore(LOOKUPS_MAX)
         self._on_other_module = self._ctx.handlers[MessageType.MODULE]
         self._ctx.handlers[MessageType.MODULE] = self._on_module
         self._ctx.hooks.on_tick.append(self.tick)
 
     def reason_to_wait(self) -> str | None:
-        """Return why this node is not ready for clients, or None."""
+        """Return why this node is no member, or None."""
         return None if self.engine.stage is Stage.MEMBER else self.engine.reason or "this node is in no cluster"
+
+    def trouble(self) -> str:
+        """Return why this member is not ready or does not serve, or nothing."""
+        engine = self.engine
+        if engine.stage is not Stage.MEMBER or engine.is_spare:
+            return ""
+        own = obstacle(self._server)
+        if own is None and self._ctx.state.health is ClusterHealth.OK:
+            return ""
+        return "; ".join(filter(None, (own or "the cluster is down", engine.reason, engine.cause_of_outage())))
+
+    def _log_trouble(self) -> None:
+        """Log a trouble that has lasted for LOG_MS. The engine logs its own reasons, if it runs."""
+        ctx, trouble = self._ctx, self.engine.reason if self._bus.cannot_save else self.trouble()
+        if not trouble:
+            self._logged, self._calm_ms = "", ctx.now_ms
+        elif trouble != self._logged and ctx.age_ms(self._calm_ms) >= LOG_MS:
+            self._logged, self._calm_ms = trouble, ctx.now_ms
+            ctx.log(LogLevel.WARNING, f"Cluster members: {trouble}.")
 
     def info(self) -> str:
         """Return the lines for CLUSTER INFO."""
         engine = self.engine
-        fields = {"state": engine.stage.value, "entry": engine.entry, "waits": engine.reason}
+        fields = {"state": engine.stage.value, "entry": engine.entry, "waits": self.trouble() or engine.reason}
         return "".join(f"cluster_members_{name}:{without_colons(value)}\r\n" for name, value in fields.items())
 
     def tick(self) -> None:
         """Run the engine, and begin the lookups that it wants."""
+        self._log_trouble()
         if self._bus.cannot_save:
             self.engine.reason = "this node cannot save its nodes.conf"
             return

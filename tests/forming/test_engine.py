@@ -10,6 +10,7 @@ from cluster.errors import ConfigError
 from cluster.forming.calls import ANSWER, HURRIED_MS, MODULE_ID, QUESTION
 from cluster.forming.cards import Card, Stage
 from cluster.forming.engine import LOG_MS, REST_MS, SEARCH_MS, Forming
+from cluster.forming.spares import SPARE_MS
 from cluster.gossip.effects import RefuseReplicas
 from cluster.gossip.messages import MessageType, Module
 from cluster.gossip.nodes import NodeFlags
@@ -275,12 +276,106 @@ def test_an_heir_logs_its_place_and_a_loss(former: Any, lines: list[str]) -> Non
     node = NodeHarness("ab")
     node.start()
     rows = (silent(former), master("b", 2), master("c", 4, entry=""))
+    node.asked_by(member("b"))
 
     assert reason_after(node, empty(ME, at="a"), member("b", rows)) == CONNECT
 
     logs = [line for line in node.logs() if line.startswith("Cluster members")]
     assert all(words in line for words, line in zip(lines, logs, strict=True))
     assert "c" * 40 not in node.state.members_record
+
+
+@pytest.mark.parametrize(
+    ("caller", "joins"), [(member("b"), True), (member("b", entry="z:1"), False), (empty("b"), False)]
+)
+def test_an_heir_with_one_answer_joins_when_that_cluster_has_called_it(caller: Card, joins: bool) -> None:
+    node = NodeHarness("ab")
+    node.start()
+    cards = (empty(ME, at="a"), member("b", (silent(replica("a", "b")), master("b", 1))))
+    assert "none has called this node" in reason_after(node, *cards)
+
+    node.asked_by(caller)
+
+    assert (reason_after(node, *cards) == CONNECT) == joins
+
+
+def test_a_founding_member_needs_no_call_of_its_cluster(node: NodeHarness) -> None:
+    node.start()
+
+    assert reason_after(node, empty(ME), member("a", map(master, "abm"), stage=Stage.FOUNDING), empty("z", at="b"))
+    assert node.forming.stage is Stage.FOUNDING
+
+
+def test_an_empty_node_is_a_spare_after_some_time_beside_a_whole_cluster() -> None:
+    node = NodeHarness("abc")
+    node.start()
+
+    def is_spare_after(duration_ms: int, third: Any) -> bool:
+        node.wait(duration_ms - 100)
+        rows = (master("a", 1), master("b", 2), third)
+        reason_after(node, member("a", rows), member("b", rows))
+        return node.forming.is_spare
+
+    heard = master("c", 4)
+    assert [is_spare_after(ms, heard) for ms in (100, SPARE_MS - 100, 100)] == [False, False, True]
+    assert [is_spare_after(SPARE_MS, row) for row in (silent(heard), silent(heard), heard)] == [False] * 3
+
+
+@pytest.mark.parametrize(
+    ("stage", "knows", "members", "is_spare"),
+    [
+        (Stage.REPLACED, ME, "a", True),
+        (Stage.REPLACED, ME, "am", False),
+        (Stage.MEMBER, "", "a", True),
+        (Stage.MEMBER, "", "am", False),
+        (Stage.MEMBER, ME, "a", False),
+    ],
+)
+def test_a_replaced_or_forgotten_node_is_a_spare_when_its_list_lacks_it(
+    stage: Stage, knows: str, members: str, is_spare: bool
+) -> None:
+    node = NodeHarness(members)
+    node.heard("a")
+    node.start(record_of("am", stage))
+
+    reason_after(node, member("a", knows=knows))
+
+    assert node.forming.is_spare == is_spare
+
+
+@pytest.mark.parametrize("waited_ms", [0, SPARE_MS])
+def test_a_spare_stays_one_for_the_time_of_a_short_join(waited_ms: int) -> None:
+    node = NodeHarness("amn")
+    node.start()
+    cards = (member("a", [master("a", 1)]), empty(ME))
+    reason_after(node, *cards)
+    node.wait(waited_ms)
+
+    assert reason_after(node, *cards, empty("n")) == CONNECT
+
+    assert node.forming.is_spare == bool(waited_ms)
+    node.wait(SPARE_MS)
+    assert not node.forming.is_spare
+
+
+def test_a_card_from_before_the_join_does_not_show_that_this_node_was_removed(node: NodeHarness) -> None:
+    node.heard("a")
+    node.start(record_of("am", Stage.JOINING))
+    node.has_answers(member("a"))
+
+    assert (reason_after(node), node.forming.stage) == ("", Stage.MEMBER)
+    assert "have removed this node" in reason_after(node, member("a"))
+
+
+def test_a_node_that_was_reset_is_a_spare(node: NodeHarness) -> None:
+    assert node.start(record_of(ME)).is_spare
+
+
+@pytest.mark.parametrize(("letters", "name"), [("a", "a:1"), (None, A)])
+def test_the_cause_of_an_outage_has_the_entries_of_the_record(node: NodeHarness, letters: Any, name: str) -> None:
+    node.replicate(node.peer("a"))
+
+    assert f"master {name} (" in node.start(letters and record_of(letters)).cause_of_outage()
 
 
 def test_an_empty_node_refuses_replicas(node: NodeHarness) -> None:

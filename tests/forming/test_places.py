@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 from typing import Any
 
 import pytest
 
-from cluster.forming.cards import Card, Stage
+from cluster.forming.cards import Card, Row, Stage
 from cluster.forming.places import Place, find_place, found, require_fit_founders
 from cluster.forming.waiting import MustWait
 from tests.forming.harness import ME, empty, ids, master, member, replica, silent, survey_of
@@ -136,6 +137,49 @@ def test_a_new_shard_promises_as_much_as_the_strongest(modes: str, mode: str) ->
 
 @pytest.mark.parametrize(("was_durable", "mode"), [(False, "no"), (True, "yes")])
 def test_an_heir_keeps_the_kind_of_its_shard(was_durable: bool, mode: str) -> None:
-    rows = (silent(master("a", elects=was_durable)), *OTHER_SHARDS)
+    rows = (silent(master("a", elects=was_durable)), master("x", 2))
 
     assert place_of(member("x", rows, mode="yes"), at="a").mode == mode
+
+
+# -- the heirs of a whole shard -------------------------------------------------------------------
+
+LOST_REPLICA = silent(replica("a", "b", master_id=""))
+"""The former self of ME. The heir ``n`` has replaced its master ``b``."""
+
+
+def test_an_heir_takes_the_shard_of_a_new_master_from_that_masters_own_row() -> None:
+    seen = (LOST_REPLICA, master("n", 1), master("x", 2))
+    own = (master("n", 1, shard_id=node_id("b")), master("x", 2))
+
+    place = place_of(member("x", seen, epoch=1), member("n", own), at="a")
+
+    assert (place.rows[-1].master_id, place.rows[-1].shard_id) == ids("nb")
+
+
+@pytest.mark.parametrize(
+    ("other", "cards", "gone", "waits"),
+    [
+        pytest.param(master("n", 1), [], "", True, id="a master that has not named its shard"),
+        pytest.param(master("n"), [empty("n")], "", True, id="an outdated answer"),
+        pytest.param(master("n", 1), [member("n", [master("n", 1)], knows="x")], "", False, id="a master that has"),
+        pytest.param(master("n", 1, shard_id=node_id("c")), [], "", False, id="a master of a known shard"),
+        pytest.param(master("n"), [], "", False, id="a master without slots"),
+        pytest.param(master("n", 1, entry="z:1"), [], "", False, id="a master outside the list"),
+        pytest.param(master("n", 1), [], "n", False, id="a replaced master"),
+        pytest.param(silent(master("n", 1)), [empty("o", at="n")], "", False, id="a master without its disk"),
+    ],
+)
+def test_an_heir_becomes_a_master_without_slots_only_if_no_master_can_be_of_its_shard(
+    other: Row, cards: list[Card], gone: str, waits: bool
+) -> None:
+    source = member("x", (LOST_REPLICA, other, master("x", 2)), epoch=1, gone=ids(gone))
+
+    with pytest.raises(MustWait, match="n:1 to name its shard") if waits else contextlib.nullcontext():
+        assert place_of(source, *cards, at="a", away="" if cards else "n").rows[-1].is_master
+
+
+def test_only_an_heir_that_would_be_a_master_without_slots_waits_for_the_names_of_shards() -> None:
+    for former in (master("a", 1), replica("a", "x")):
+        assert place_of(member("x", (silent(former), *OTHER_SHARDS)), at="a", away="y").stage is Stage.JOINING
+    assert place_of(member("x", (silent(replica("a", "x")), *OTHER_SHARDS)), empty("y"), at="a").stage is Stage.JOINING

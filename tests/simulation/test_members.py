@@ -8,6 +8,7 @@ from cluster.causes import CLUSTER_STOPPER
 from cluster.errors import CommandError
 from cluster.hosts import without_colons
 from cluster.node.forming import LOOKUPS_MAX
+from cluster.node.metrics.readiness import reason_to_wait
 from cluster.simulation.machines.node import DIR, NODES_CONF, PLAIN_PORT, PORT, Node
 from cluster.simulation.machines.tool import contact
 from cluster.simulation.steps.members import move
@@ -357,3 +358,87 @@ def test_new_members_form_a_shard_while_the_others_have_the_shorter_list() -> No
 
     perform(world, WHOLE)
     assert [node.state.myself.slot_count for node in world.nodes[6:]] == [0, 0]
+
+
+# -- neighbours, spares and reasons ---------------------------------------------------------------
+
+
+def readiness(node: Node) -> str:
+    return (reason_to_wait(node.server) or "ready") if node.has_started else "down"
+
+
+def update(nodes: list[Node]) -> None:
+    """Restart the nodes as a StatefulSet does: from the last one on, and each when the one before is ready."""
+    for node in reversed(nodes):
+        perform(node.world, f"terminate {node}; expect {node} not-running 30_000; start {node}")
+        node.world.run_until(lambda node=node: readiness(node) == "ready", LIMIT_MS)
+
+
+@pytest.mark.slow
+def test_nodes_that_start_before_the_longer_list_do_not_block_the_update() -> None:
+    world = formed(3, 2)
+    short = str(world.nodes[0].directives["cluster_members"])
+    perform(world, "list-members 6 2")
+    new, longer = world.nodes[3:], str(world.nodes[0].directives["cluster_members"])
+    give_list(new, short)
+    perform(world, "start nodes")
+    world.run_until(lambda: all(readiness(node) == "ready" for node in new), LIMIT_MS)
+    await_reason(new[0], "no entry of cluster-members leads to this node")
+
+    give_list(new, longer)
+    update(new)
+
+    perform(world, f"{WHOLE}; expect-no-loss")
+
+
+@pytest.mark.slow
+def test_a_removed_node_does_not_block_the_update_to_the_shorter_list() -> None:
+    world = formed(3, 2)
+    perform(world, "send node0 node1 CLUSTER FORGET id:node2; wait 100; send node2 CLUSTER RESET; wait 200")
+    assert readiness(world.nodes[2]) == "ready"
+
+    give_list(world.nodes, f"node0:{PORT} node1:{PORT}")
+    update(world.nodes)
+
+    assert [field(node, "state") for node in world.nodes] == ["member", "member", "removed"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("started", [(0, 1, 2), (2,)])
+def test_a_new_deployment_stays_out_of_its_neighbours_cluster_in_spite_of_an_outdated_name(
+    started: tuple[int, ...],
+) -> None:
+    world = formed(3, 2)
+    first = list(world.nodes)
+    second = [world.new_node(**node.directives) for node in first]
+    del world.nodes[3:]  # The judge and the clients know only the first deployment.
+    names = {node.name: twin.ip for node, twin in zip(first, second, strict=True)}
+    first[2].kill()
+    for twin in second:
+        twin.names = names | {"node1": first[1].ip}
+    for index in started:
+        second[index].start()
+
+    await_reason(second[2], "node1:6379 may lead into another cluster")
+    world.run(2000)
+
+    assert (field(second[2], "state"), len(first[0].state.nodes)) == ("empty", 3)
+    assert readiness(second[2]) != "ready"
+    perform(world, f"start node2; {WHOLE}")
+
+
+@pytest.mark.slow
+def test_a_member_names_the_master_that_it_waits_for() -> None:
+    world = formed(3, 0)
+    node = world.nodes[0]
+
+    perform(world, "kill nodes; start node0")
+
+    words = "the cluster has not been ok since this node's start; no answer from master node1:6379 (its bus port"
+    await_reason(node, words)
+    assert words in readiness(node)
+    perform(world, "start node2")
+    await_reason(node, "the cluster is down; no answer from master node1:6379")
+    assert readiness(node) == "ready"
+    perform(world, f"start node1; {WHOLE}")
+    assert [field(node, "waits") for node in world.nodes] == [""] * 3

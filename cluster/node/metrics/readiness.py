@@ -3,6 +3,7 @@
 Invariants  A node that has restarted is not ready before it has the shard's data, and counts for its majority.
             A node stays ready when another shard fails, or when its master is gone. Otherwise one failure would take
             all nodes out of a load balancer.
+            A spare (forming/spares.py) is ready, although it serves no slot. Otherwise it would block rolling updates.
 """
 
 from __future__ import annotations
@@ -18,12 +19,20 @@ if TYPE_CHECKING:
 
 def reason_to_wait(server: Server) -> str | None:
     """Return why the node is not ready for clients, or None if it is."""
+    reason = obstacle(server)
+    return reason if reason is None or server.forming is None else server.forming.trouble() or reason
+
+
+def obstacle(server: Server) -> str | None:
+    """Return the first condition of readiness that the node does not meet, or None."""
     if server.stopping.in_progress or server.stopping.is_requested:
         return "the node stops"
     if server.loader.is_loading or (server.bus is not None and not server.bus.has_started):
         return "the node loads its data"
     if server.scripting.is_busy:
         return "a script is busy"
+    if server.forming is not None and server.forming.engine.is_spare:
+        return None
     for adapter in (server.forming, server.sharing):
         if adapter is not None and (reason := adapter.reason_to_wait()) is not None:
             return str(reason)

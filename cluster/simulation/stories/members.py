@@ -62,6 +62,11 @@ _IN_TIME: Final = tuple(
     for count, replicas in ((6, 1), (3, 2), (3, 0))
 )
 
+_LOST_SHARD: Final = """ # The heirs of a whole shard form one shard, although the first pings of a master lack its id.
+    form 6 1; name master0 =one; name replica0 =other; kill one other; erase one other
+    meanwhile wait 0..400, start one; wait 0..400; start nodes; expect-whole 10000
+    """
+
 _SHARED: Final = (
     """ # No start brings a deleted user back, and a library reaches the replicas of all shards.
     delete-user any-node 1; load-library master0 1; check
@@ -94,6 +99,9 @@ SCENARIOS: Final = {
         "a cluster is whole within five seconds of its last start, of new addresses and of a lost disk",
         _IN_TIME,
         beginning="set appendfsync always; set cluster-node-timeout 15000",
+    ),
+    "members-lost-shard": Scenario(
+        "all nodes of a shard lose their disks", (_LOST_SHARD,), beginning="set cluster-node-timeout 15000"
     ),
     "shared-users": Scenario(
         "users and libraries change on several nodes, which crash, are cut off or lose their records",

@@ -36,6 +36,8 @@ class Host:
         self._clock_gain = self._gains_since_ms = 0
         self.disk = Disk(self.unix_ns)
         self.failing_calls = FailingCalls(self.scheduler, self.rng)
+        self.names: dict[str, str] = {}
+        """The names that have another address on this machine than in the network, as in a second deployment."""
         self.child_ms = 20
         """The time for which a forked child runs."""
         self.thread_ms = 2

@@ -179,7 +179,7 @@ class SimulatedNetwork(Network):
         network = self._process.host.network
         if ip[:1].isalpha():
             self._process.sleep(network.lookup_ms / 1000)
-            ip = network.names.get(ip, "")
+            ip = self._process.host.names.get(ip) or network.names.get(ip, "")
         if ip != LOOPBACK and ip not in network.hosts:
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
         return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", (ip, port or 0))]

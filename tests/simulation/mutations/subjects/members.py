@@ -28,6 +28,14 @@ MUTATIONS = [
         "members-healing",
     ),
     Mutation(
+        "heir-trusts-made-up-shard",
+        "cluster/forming/places.py",
+        "    return source._replace(rows=tuple(rows))",
+        "    return source",
+        "the second heir of a shard becomes a master without slots",
+        "members-lost-shard",
+    ),
+    Mutation(
         "address-stays-old",
         "cluster/forming/upkeep.py",
         "if not table.is_heard(ctx, node) and membership.update_address(ctx, node, link, header):",
