@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import ipaddress
 import re
 from typing import Final, NamedTuple
@@ -27,6 +28,32 @@ def is_announceable(text: str) -> bool:
     except ValueError:
         return False
     return _NAME.fullmatch(zone or "") is not None
+
+
+@functools.lru_cache(maxsize=1024)
+def is_loopback(host: str) -> bool:
+    """Return whether an address, or ``localhost``, leads each machine to itself."""
+    try:
+        address = ipaddress.ip_address(host)
+    except ValueError:
+        return host == "localhost"
+    return (getattr(address, "ipv4_mapped", None) or address).is_loopback
+
+
+@functools.lru_cache(maxsize=1024)
+def is_outer_address(host: str) -> bool:
+    """Return whether a text is an IP address at which another machine may reach this one."""
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return not is_loopback(host)
+
+
+@functools.lru_cache(maxsize=16)
+def names_a_machine(entries: tuple[str, ...]) -> bool:
+    """Return whether a list of members has an entry by which another machine may reach its node."""
+    return not all(is_loopback(parse_member(entry).host) for entry in entries)
 
 
 class Member(NamedTuple):

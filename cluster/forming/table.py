@@ -10,6 +10,7 @@ from cluster.gossip import promotions, slot_config
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.failure_detector import is_answering
 from cluster.gossip.nodes import Node, NodeFlags
+from cluster.hosts import is_loopback
 
 
 def is_heard(ctx: Context, node: Node) -> bool:
@@ -53,11 +54,13 @@ def enter(ctx: Context, place: Place, survey: Survey) -> None:
     """Give this empty node the table of its cluster. One save stores all of it, so a crash leaves no part."""
     state, myself = ctx.state, ctx.state.myself
     addresses = {answer.card.node_id: answer.address for answer in survey.answers.values()}
+    is_one_machine = all(is_loopback(address[0]) for address in addresses.values())
     for row in place.rows:
         node = state.find(row.node_id)
         if node is None:
             node = Node(row.node_id, NodeFlags.MASTER, created_ms=ctx.now_ms)
-            address = addresses.get(row.node_id, (row.ip, row.port, row.plain_port, row.bus_port))
+            ip = row.ip if is_one_machine or not is_loopback(row.ip) else ""  # The row may be another machine's.
+            address = addresses.get(row.node_id, (ip, row.port, row.plain_port, row.bus_port))
             node.ip, node.port, node.plain_port, node.bus_port = address
             node.set_flag(NodeFlags.NOADDR, not node.ip)
             state.add_node(node)

@@ -16,17 +16,20 @@ from cluster.forming import table
 from cluster.forming.cards import IN_CLUSTER, Card, Record, Stage
 from cluster.forming.survey import Survey
 from cluster.forming.waiting import LOST_MASTERS
-from cluster.gossip import health, links, membership, outgoing, slot_config
+from cluster.gossip import health, links, membership, outgoing, slot_config, trials
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE, SAVE_UPDATE, SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.messages import Header
-from cluster.gossip.nodes import NO_FLAGS, Link, Node
+from cluster.gossip.nodes import Link, Node, NodeFlags
+from cluster.hosts import is_loopback
 from cluster.replication.replica import ReplicaState
 
 HEARING_MS: Final = 200
 """The time in which the replicas of a lost master report their offsets."""
 TURN_MS: Final = 1000
 """The time that each of them has for its election, before the next one tries."""
+SEEKING_MS: Final = 5000
+"""The time between two trials for a node that answers at a loopback address."""
 FORGOTTEN: Final = "the other members have removed this node. Empty its directory to let it join again"
 
 
@@ -94,7 +97,7 @@ class Upkeep:
             is_new = card.stage is Stage.JOINING or bool(gone)
             if not is_new or membership.is_forgotten(ctx, card.node_id):
                 return
-            node = Node(card.node_id, NO_FLAGS, created_ms=ctx.now_ms)
+            node = Node(card.node_id, NodeFlags.NOADDR, created_ms=ctx.now_ms)
             state.add_node(node)
         record.gone += gone
         # For an entry of this node's list, its own calls are the better evidence (_note_entries).
@@ -121,6 +124,7 @@ class Upkeep:
         """Do the work of a tick. Return the cause for which this node or the cluster waits, or nothing."""
         self._note_entries(survey)
         self._learn_my_address()
+        self._try_my_address_for_neighbours()
         self._set_mode()
         reasons = (self._take_over(survey), self._forget_replaced(), self._settle(survey), self._misfit(survey))
         return next(filter(None, reasons), "")
@@ -139,11 +143,20 @@ class Upkeep:
         ctx, myself = self._ctx, self._ctx.state.myself
         nodes = ctx.state.nodes.values()
         used = [node.link.local_ip for node in nodes if node.link is not None and table.is_heard(ctx, node)]
+        used = [ip for ip in used if not is_loopback(ip)] or used
         if used and myself.ip not in used and not ctx.settings.cluster_announce_ip:
             myself.ip = used[0]
             ctx.state.routing_version += 1
             ctx.log(LogLevel.WARNING, f"IP address for this node updated to {myself.ip}")
             ctx.todo(SAVE)
+
+    def _try_my_address_for_neighbours(self) -> None:
+        """Seek the nodes of this machine at its outer address. On Debian, a machine's own name leads to loopback."""
+        ctx, my_ip = self._ctx, self._ctx.state.myself.ip
+        if my_ip and not is_loopback(my_ip):
+            for node in ctx.state.nodes.values():
+                if is_loopback(node.ip) and table.is_heard(ctx, node):
+                    trials.begin(ctx, node, my_ip, node.bus_port, ctx.now_ms - SEEKING_MS)
 
     def _set_mode(self) -> None:
         shard, record = self._own.shard, self.record

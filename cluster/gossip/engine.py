@@ -162,15 +162,10 @@ class GossipEngine:
         self._learn_my_address(link, is_meet=is_meet)
         if sender is None:  # Later messages on this link must not look overtaken (_take_config).
             link.config_epoch = max(link.config_epoch, header.config_epoch)
-            for hook in () if is_meet else ctx.hooks.on_unknown_ping:
+            for hook in () if is_meet or not header.sender else ctx.hooks.on_unknown_ping:
                 hook(header)
         if sender is None and is_meet:
-            ip = membership.sender_address(link, header)
-            if ip:
-                membership.start_handshake(
-                    ctx, ip, header.port, header.bus_port, with_meet=False, plain_port=header.plain_port
-                )
-                ctx.todo(SAVE)
+            membership.meet_caller(ctx, link, header)
             membership.process_gossip(ctx, None, message.body)
         about = membership.reached_elsewhere(ctx, message.body)
         if message.body.entries and message.body.pong_times is not None:
@@ -238,7 +233,10 @@ class GossipEngine:
         Completes the handshake if there was one.
         """
         ctx, peer = self.ctx, link.node
-        if peer is None or peer is sender:
+        if peer is None:
+            membership.end_trial(ctx, sender, link, header)
+            return None
+        if peer is sender:
             return peer
         if not peer.in_handshake:
             if ctx.logs_debug:
@@ -250,6 +248,10 @@ class GossipEngine:
             membership.lose_address(ctx, peer)
             links.close_link(ctx, link)
             ctx.todo(SAVE)
+            return None
+        if peer.caller_id not in ("", header.sender):
+            ctx.log(LogLevel.WARNING, f"Node {peer.caller_id} is not at {peer.ip}. It needs cluster-announce-ip.")
+            membership.delete_node(ctx, peer)
             return None
         if sender is not None:
             ctx.log(

@@ -6,6 +6,8 @@ Invariants  A node enters the table by CLUSTER MEET, by a MEET message, or by go
 Addresses   A node loses its address if another node id answers there. It counts as silent from then on, so it becomes
             PFAIL and FAIL. Redis 7.0.15 never judges it again. Its own PING gives it a new address, and so does gossip
             of a peer that reaches it. A replica follows each change of its master's address.
+Members     With ``cluster-members``, a node keeps an address that answers. It gets the source address of its calls only
+            after it has answered there (trials.py). A loopback address from another machine's gossip does not count.
 Spec        Redis Cluster specification, "Node handshake"; Redis 7.0.15, clusterStartHandshake(),
             clusterProcessGossipSection(), nodeUpdateAddressIfNeeded(), clusterBlacklist*(), clusterDelNode().
 """
@@ -14,8 +16,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from cluster.gossip import trials
 from cluster.gossip.effects import LogLevel, StartReplication
-from cluster.gossip.engine_context import SAVE, Context
+from cluster.gossip.engine_context import SAVE, SAVE_UPDATE, Context
 from cluster.gossip.failure_detector import (
     add_failure_report,
     ask_for_missed_verdict,
@@ -24,11 +27,12 @@ from cluster.gossip.failure_detector import (
     may_report,
     remove_failure_report,
 )
-from cluster.gossip.links import close_link
+from cluster.gossip.links import close_link, open_link
 from cluster.gossip.messages import Gossip, GossipEntry, Header
 from cluster.gossip.nodes import Link, Node, NodeFlags, new_node_id
 from cluster.gossip.pong_table import FUTURE_TOLERANCE_MS
 from cluster.gossip.state import Backup
+from cluster.hosts import is_loopback
 from cluster.slots.ranges import bitmap_to_slots, is_node_id
 
 HOST_LENGTH_MAX: Final = 45
@@ -82,6 +86,15 @@ def start_handshake(
     return node
 
 
+def meet_caller(ctx: Context, link: Link, header: Header) -> None:
+    """Begin a handshake with the unknown sender of a MEET."""
+    if ip := sender_address(link, header):
+        node = start_handshake(ctx, ip, header.port, header.bus_port, with_meet=False, plain_port=header.plain_port)
+        if node is not None and ctx.settings.cluster_members:
+            node.caller_id = header.sender
+        ctx.todo(SAVE)
+
+
 def process_gossip(ctx: Context, sender: Node | None, gossip: Gossip) -> None:
     """Process what ``sender`` reports of other nodes.
 
@@ -93,7 +106,7 @@ def process_gossip(ctx: Context, sender: Node | None, gossip: Gossip) -> None:
     for entry in gossip.entries:
         node = nodes.get(entry.node_id)
         if node is None:
-            if sender is not None:
+            if sender is not None and not _is_foreign_loopback(ctx, sender, entry.ip):
                 _add_from_gossip(ctx, entry)
             continue
         is_failing = int.__and__(entry.flags, _SUSPECTED) != 0
@@ -110,9 +123,17 @@ def process_gossip(ctx: Context, sender: Node | None, gossip: Gossip) -> None:
             _note_report(ctx, node, sender, is_failing=is_failing and may_report(ctx, sender))
         if not is_failing:
             _note_pong_seen_by_others(ctx, node, entry)
-            _follow_address_of_unreachable(ctx, node, entry)
+            if not _is_foreign_loopback(ctx, sender, entry.ip):
+                _follow_address_of_unreachable(ctx, node, entry)
     if gossip.entries and gossip.pong_times is not None and sender is not None and sender.is_master:
         ask_for_missed_verdict(ctx, gossip)
+
+
+def _is_foreign_loopback(ctx: Context, sender: Node | None, ip: str) -> bool:
+    """Return whether a member must ignore an address in gossip, because it is valid only on the sender's machine."""
+    if not ctx.settings.cluster_members or not is_loopback(ip):
+        return False
+    return sender is None or not (is_loopback(sender.ip) or sender.ip == ctx.state.myself.ip)
 
 
 def _note_report(ctx: Context, node: Node, sender: Node, *, is_failing: bool) -> None:
@@ -188,19 +209,50 @@ def sender_address(link: Link, header: Header) -> str:
 
 
 def update_address(ctx: Context, node: Node, link: Link, header: Header) -> bool:
-    """Store the address that a message of ``node`` came from. Return False if it is the known address.
+    """Store the address that a message of ``node`` came from. Return False if the known address stays.
 
     Messages on an outbound link are ignored, because that link was made to the known address.
     """
     ip = sender_address(link, header)
     if link is node.link or not ip:
         return False
+    if ctx.settings.cluster_members and ip not in (node.ip, header.my_ip):
+        if link.inbound:
+            # A call from loopback to another address has passed a proxy on this machine.
+            if not is_loopback(ip) or is_loopback(link.local_ip):
+                trials.begin(ctx, node, ip, header.bus_port, link.created_ms)
+            if not node.ip or node.bus_port != header.bus_port:
+                return False
+            ip = node.ip  # The ports for clients may be new.
+        elif is_loopback(ip) and node.bus_port == header.bus_port and _is_on_my_machine(ctx, node):
+            ip = node.ip
     if (node.ip, node.port, node.plain_port, node.bus_port) == (ip, header.port, header.plain_port, header.bus_port):
         return False
     _set_address(ctx, node, ip, header.port, header.plain_port, header.bus_port)
     close_link(ctx, node.link)
     ctx.log(LogLevel.WARNING, f"Address updated for node {ctx.named(node)}, now {node.ip}:{node.port}")
     return True
+
+
+def _is_on_my_machine(ctx: Context, node: Node) -> bool:
+    """Return whether an unsuspected node has an address that this machine uses, and that others can reach too."""
+    used = (peer.link.local_ip for peer in ctx.state.nodes.values() if peer.link is not None)
+    return bool(node.ip) and not is_loopback(node.ip) and not node.is_suspected and node.ip in used
+
+
+def end_trial(ctx: Context, sender: Node | None, link: Link, header: Header) -> None:
+    """Take the answer to a trial. The node moves if it has answered there itself, and not at its known address.
+
+    A loopback address gives way to any other one, because only this machine can use it.
+    """
+    close_link(ctx, link)
+    if sender is None or sender.trial is not link:
+        return
+    is_better = is_loopback(sender.ip) and not is_loopback(link.peer_ip)
+    has_answered = sender.link is not None and sender.answered_ms >= link.created_ms
+    if (is_better or not has_answered) and update_address(ctx, sender, link, header):
+        open_link(ctx, sender)
+        ctx.todo(SAVE_UPDATE)
 
 
 def lose_address(ctx: Context, node: Node) -> None:
@@ -222,7 +274,10 @@ def is_master_unconfirmed(ctx: Context) -> bool:
     if master is None or not ctx.state.rules.can_lose_data or ctx.has_foreign_data() or ctx.facts.is_database_empty():
         return False
     has_answered = master.link is not None and master.answered_link_created_ms == master.link.created_ms
-    has_called = master.inbound_link is not None and master.data_received_ms >= master.ping_sent_ms
+    call = master.inbound_link
+    if call is not None and ctx.settings.cluster_members and call.peer_ip != master.ip:
+        call = None  # It may have left the known address, which such a call does not change.
+    has_called = call is not None and master.data_received_ms >= master.ping_sent_ms
     return not has_answered and not has_called
 
 
@@ -244,6 +299,7 @@ def delete_node(ctx: Context, node: Node) -> None:
         ctx.unassign_slot(slot)
     close_link(ctx, node.link)
     close_link(ctx, node.inbound_link)
+    close_link(ctx, node.trial)
     ctx.state.remove_node(node)
 
 

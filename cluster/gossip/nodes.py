@@ -84,8 +84,8 @@ class ClusterHealth(enum.IntEnum):
 class Link:
     """One TCP connection of the bus. The engine creates it; the adapter opens its socket and updates the fields below.
 
-    An outbound link (``inbound`` false) always has a node, and carries this node's PINGs and the peer's PONGs. An
-    inbound link gets its node with the first message of a known sender.
+    An outbound link (``inbound`` false) carries this node's PINGs and the peer's PONGs. It has a node, except in a call
+    or a trial. An inbound link gets its node with the first message of a known sender.
     """
 
     link_id: int
@@ -188,6 +188,12 @@ class Node:
     """The connection from this node to it. Set as soon as connecting starts."""
     inbound_link: Link | None = field(default=None, repr=False)
     """The connection from it to this node."""
+    trial: Link | None = field(default=None, repr=False)
+    """The link of the last trial of another address for it (trials.py)."""
+    tried_address: tuple[str, int] = ("", 0)
+    """The host and the bus port of that trial."""
+    caller_id: str = ""
+    """In a handshake with ``cluster-members``: the sender of the MEET. No other node completes the handshake."""
     connecting_ms: int = 0
     """The time of the last attempt to connect."""
     refused_since_ms: int = 0

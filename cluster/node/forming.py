@@ -46,6 +46,7 @@ class FormingAdapter:
         self._on_other_module = self._ctx.handlers[MessageType.MODULE]
         self._ctx.handlers[MessageType.MODULE] = self._on_module
         self._ctx.hooks.on_tick.append(self.tick)
+        server.replication.state.address_of_member = self._address_of
 
     def reason_to_wait(self) -> str | None:
         """Return why this node is no member, or None."""
@@ -86,11 +87,17 @@ class FormingAdapter:
         replication = self._server.replication
         if replication.state.is_replaced and replication.state.link_up:
             replication.link_lost()  # The link has begun before a card has named this node as replaced.
+        for replica in replication.feed.replicas:
+            replica.member_ip = (self._address_of(replica.announced.node_id) or ("", 0))[0]
         names, self.engine.calls.lookups = self.engine.calls.lookups, []
         for name in names:
             if name not in self._asked:
                 self._asked.add(name)
                 self._server.nursery.start_soon(self._look_up, name)
+
+    def _address_of(self, node_id: str) -> tuple[str, int] | None:
+        node = self._ctx.state.find(node_id)
+        return None if node is None else (node.ip, node.port)
 
     def _on_module(self, link: Link, sender: Node | None, message: Message) -> None:
         assert isinstance(message.body, Module)

@@ -151,6 +151,8 @@ class Replica:
     """In a durable shard: the key that the link has sent, and the node with its address (durability/identities.py)."""
     named_id: str = ""
     """In a durable shard: the node that the link's last acknowledgement has named, without a proof."""
+    member_ip: str = ""
+    """With ``cluster-members``: the address of the node that the link has named. A proxy can hide it on the link."""
     leaving: bool = False
     """True if the connection is being closed."""
     is_too_slow: bool = False
@@ -158,8 +160,8 @@ class Replica:
 
     @property
     def host(self) -> str:
-        """The replica's address, as announced or else as connected."""
-        return self.announced.ip or peer_ip(self.session.address)
+        """The replica's address, as announced, as the cluster knows it, or else as connected."""
+        return self.announced.ip or self.member_ip or peer_ip(self.session.address)
 
     @property
     def name(self) -> str:

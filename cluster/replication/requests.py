@@ -58,7 +58,8 @@ def admit(replication: Replication, session: ReplicaSession) -> str:
     if state.awaits_election:
         raise CommandError(b"NOMASTERLINK Can't SYNC before the durable shard has elected its master")
     address = (announced.ip or peer_ip(session.address), announced.listening_port)
-    if state.refuses_replicas or address in state.refused_replicas:
+    addresses = {address, state.address_of_member(announced.node_id)}
+    if state.refuses_replicas or state.refused_replicas & addresses:
         raise CommandError(b"NOMASTERLINK Can't SYNC while a replica may have data that this master has lost")
     if state.is_yielding:
         raise CommandError(YIELDING_MASTER)

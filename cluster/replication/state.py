@@ -10,6 +10,7 @@ Source      Redis 7.0 replication.c (shiftReplicationId, replicationCacheMasterâ
 from __future__ import annotations
 
 import enum
+from collections.abc import Callable
 from random import Random
 
 import attrs
@@ -166,6 +167,8 @@ class ReplicationState:
     """True for a master of a durable shard that is not elected, and therefore serves no replica."""
     refuses_replicas: bool = False
     """True for a master in a cluster that has started without its data, while it waits for its replicas."""
+    address_of_member: Callable[[str], tuple[str, int] | None] = lambda _node_id: None
+    """With ``cluster-members``: returns the address that the cluster has for a node id. A proxy hides it on a link."""
     refused_replicas: frozenset[tuple[str, int]] = frozenset()
     """The addresses of the replicas that may still have that data."""
     lost_writes: int = 0

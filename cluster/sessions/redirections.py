@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING
 import attrs
 
 from cluster.gossip.profiles import NO_PROFILE
+from cluster.hosts import is_loopback, is_outer_address, names_a_machine
+from cluster.replication.replica import peer_ip
 from cluster.slots.hashing import key_slot
 from cluster.slots.routing import Ask, EndpointType, Moved, Refusal, refusal_text
 
@@ -14,10 +16,25 @@ if TYPE_CHECKING:
     from cluster.gossip.nodes import Node
     from cluster.node.server import Server
     from cluster.sessions.session import Session
+    from cluster.settings import Settings
+
+
+def loopback_stand_in(settings: Settings, local_address: str) -> str:
+    """Return the address that a client is told in place of a loopback address; empty if it is told that one.
+
+    With ``cluster-members``, that is the address at which the client has reached this machine. A loopback address that
+    the operator has written stays, because published ports of a container can make it right.
+    """
+    if not names_a_machine(settings.cluster_members) or is_loopback(settings.cluster_announce_ip):
+        return ""
+    reached = peer_ip(local_address)
+    return reached if is_outer_address(reached) else ""
 
 
 def as_told_to(client: Session, node: Node) -> Node:
     """Return ``node``, or a copy with the addresses that it announces for clients (cluster-announce-client-*)."""
+    if is_loopback(node.ip) and (stand_in := loopback_stand_in(client.server.settings, client.local_address)):
+        node = attrs.evolve(node, ip=stand_in)
     profile = node.profile
     if profile == NO_PROFILE:
         return node
@@ -54,7 +71,7 @@ def redirection_text(client: Session, outcome: Refusal | Moved[Node] | Ask[Node]
     """Return the error for a request that this node does not serve."""
     if not isinstance(outcome, Refusal) and not outcome.node.has_address:
         outcome = Refusal.SLOT_NOT_SERVED
-    if not isinstance(outcome, Refusal) and outcome.node.profile != NO_PROFILE:
-        outcome = type(outcome)(outcome.slot, as_told_to(client, outcome.node))
+    if not isinstance(outcome, Refusal) and (told := as_told_to(client, outcome.node)) is not outcome.node:
+        outcome = type(outcome)(outcome.slot, told)
     endpoint_type = EndpointType(client.server.settings.cluster_preferred_endpoint_type)
     return refusal_text(outcome, endpoint_type, uses_second_port=client.uses_second_port())

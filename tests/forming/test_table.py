@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from cluster.forming import table
 from cluster.forming.cards import Record, Row, Stage
 from cluster.forming.places import Place
 from cluster.gossip.nodes import Condition, NodeFlags
-from tests.forming.harness import ME, NodeHarness, ids, master, replica, survey_of
+from tests.forming.harness import ME, NodeHarness, answer, ids, master, member, replica, survey_of
 from tests.support.engines import node_id
 
 A, B, M, S = ids("abms")
@@ -73,3 +75,15 @@ def test_an_heir_records_that_it_has_taken_slots_without_their_keys() -> None:
     node = entered(master(ME, 1), lost_master_id=node_id("a"))
 
     assert len(node.state.promotions) == 1
+
+
+@pytest.mark.parametrize(
+    ("answered_at", "named", "taken"),
+    [("10.0.0.1", "127.0.1.1", ""), ("127.0.0.1", "127.0.1.1", "127.0.1.1"), ("10.0.0.1", "10.0.0.2", "10.0.0.2")],
+)
+def test_a_loopback_address_in_a_row_counts_only_on_one_machine(answered_at: str, named: str, taken: str) -> None:
+    node, survey = NodeHarness(), survey_of(answer(member("a"))._replace(address=(answered_at, 1, 0, 10001)))
+
+    table.enter(node.ctx, Place(Stage.JOINING, (master("a"), master("b", ip=named), master(ME)), 9, "no"), survey)
+
+    assert node.find("b").ip == taken

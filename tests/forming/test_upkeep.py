@@ -481,3 +481,29 @@ def test_a_replica_keeps_its_master_if_there_is_no_heir_or_another_node_is_repla
     node.upkeep(gone=[A, B]).advance(survey_of(MYSELF))
 
     assert node.myself.master is old
+
+
+# -- loopback -------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("used", "learnt"), [("10.2.2.2", "10.2.2.2"), ("127.0.0.1", "127.0.0.1")])
+def test_a_node_prefers_its_outer_address_and_seeks_its_neighbours_there(
+    node: NodeHarness, used: str, learnt: str
+) -> None:
+    neighbour, silent = node.heard("a"), node.peer("c")
+    node.myself.ip = neighbour.link.local_ip = "127.0.0.1"
+    neighbour.ip = silent.ip = "127.0.1.1"
+    node.heard("b").link.local_ip = used
+
+    node.upkeep().advance(survey_of())
+
+    assert node.myself.ip == learnt
+    assert [effect.host for effect in of_kind(node.ctx.take_bus(), OpenLink)] == [used] * (used != "127.0.0.1")
+
+
+def test_a_node_without_an_address_seeks_no_neighbour(node: NodeHarness) -> None:
+    node.heard("a").ip = "127.0.1.1"
+
+    node.upkeep().advance(survey_of())
+
+    assert not of_kind(node.ctx.take_bus(), OpenLink)

@@ -53,6 +53,29 @@ def await_reason(node: Node, words: str) -> None:
     assert without_colons(words) in field(node, "waits")
 
 
+def test_members_behind_proxies_name_each_other_by_their_own_addresses() -> None:
+    world = machines(3, 2)
+    perform(world, f"hide-callers; start nodes; {WHOLE}; wait 1000")
+    master, addresses = world.nodes[0].master, {node.ip for node in world.nodes}
+
+    for node in world.nodes:
+        assert {peer.ip for peer in node.state.nodes.values()} == addresses
+        assert not node.has_logged("Address updated")
+    assert {row[0].decode() for row in master.command("ROLE")[2]} == addresses - {master.ip}
+
+
+def test_a_master_knows_a_refused_replica_by_its_id_behind_a_proxy() -> None:
+    world = machines(6, 1)
+    perform(world, f"hide-callers; start nodes; {WHOLE}")
+    replica = next(node for node in world.nodes if node.state.myself.is_replica)
+    stream = replica.master.server.replication.state
+
+    stream.refused_replicas = frozenset({(replica.ip, PORT)})
+    replica.master.command("CLIENT", "KILL", "TYPE", "replica")
+
+    world.run_until(lambda: replica.has_logged("may have data that this master has lost"), LIMIT_MS)
+
+
 def lose_disks(*nodes: Node) -> None:
     for node in nodes:
         perform(node.world, f"kill {node}; erase {node}; start {node}")

@@ -14,8 +14,9 @@ from typing import TYPE_CHECKING, Final
 from cluster.dialects.table import Dialect
 from cluster.gossip.messages import MESSAGE_NAMES, MessageType
 from cluster.gossip.nodes import ClusterHealth
+from cluster.hosts import is_loopback
 from cluster.resp.encode import Encoder, array, bulk, integer
-from cluster.sessions.redirections import as_told_to, has_foreign_data
+from cluster.sessions.redirections import as_told_to, has_foreign_data, loopback_stand_in
 from cluster.sessions.session import Session
 from cluster.slots.ranges import SlotRange, bitmap_to_ranges
 from cluster.slots.routing import EndpointType, client_port, preferred_endpoint
@@ -180,6 +181,8 @@ def topology(client: Session, state: ClusterState, *, as_shards: bool) -> bytes:
         state.durable_members,
         settings.cluster_preferred_endpoint_type,
         settings.tls_cluster,
+        any(is_loopback(node.ip) for node in state.nodes.values())
+        and loopback_stand_in(settings, client.local_address),
         (offset, replication.master_repl_offset) if as_shards else offset != 0,
     ]
     for node in state.nodes.values():

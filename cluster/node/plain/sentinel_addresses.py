@@ -13,8 +13,10 @@ import trio
 
 from cluster import clock
 from cluster.gossip.nodes import Node
+from cluster.hosts import is_loopback
 from cluster.node.replication.peer_commands import PeerConnection, Reply
 from cluster.replication.replica import peer_ip
+from cluster.sessions.redirections import loopback_stand_in
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -50,7 +52,8 @@ class Addresses:
     def host(self, node: Node, local_address: str) -> str:
         """Return the host of a node. ``local_address``, which the client has reached, stands in for an unknown one."""
         prefers_name = self._server.settings.cluster_preferred_endpoint_type == "hostname"
-        return (node.hostname if prefers_name else "") or node.ip or peer_ip(local_address)
+        ip = (is_loopback(node.ip) and loopback_stand_in(self._server.settings, local_address)) or node.ip
+        return (node.hostname if prefers_name else "") or ip or peer_ip(local_address)
 
     def refresh(self) -> None:
         """Ask the nodes that have answered on a new link, and forget those that have left the cluster."""

@@ -9,6 +9,7 @@ from cluster.simulation import calm
 from cluster.simulation.machines.node import PORT, Node, address_of
 from cluster.simulation.steps.flow import Steps
 from cluster.simulation.system.host import Host
+from cluster.simulation.system.network import LOOPBACK
 from cluster.simulation.world import World
 from cluster.slots.hashing import SLOT_COUNT
 
@@ -88,6 +89,11 @@ def slow_names(world: World, _nodes: list[Node], lookup_ms: int) -> None:
     world.network.lookup_ms = lookup_ms
 
 
+def hide_callers(world: World, nodes: list[Node]) -> None:
+    """Let all calls between machines seem to come from this machine, as through NAT, or without one from loopback."""
+    world.network.shown_source = nodes[0].ip if nodes else LOOPBACK
+
+
 STEPS: Final[Steps] = {
     "list-members": list_members,
     "form": form,
@@ -95,5 +101,6 @@ STEPS: Final[Steps] = {
     "new-address": new_address,
     "swap-addresses": swap_addresses,
     "hide-name": hide_name,
+    "hide-callers": hide_callers,
     "slow-names": slow_names,
 }

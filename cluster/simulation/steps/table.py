@@ -52,7 +52,7 @@ assert len(STEPS) == sum(len(module.STEPS) for module in _MODULES), "two steps h
 BEGINNINGS: Final = ("cluster", "servers", "create", "form", "list-members")
 """The steps that make the first machines."""
 BEFORE_MACHINES: Final = {
-    *("set", "share", "load-time", "child-time", "buffers", "word-size"),
+    *("set", "share", "load-time", "child-time", "buffers", "word-size", "hide-callers"),
     *("wait", "pace", "hurry", "writes", "slow-down", "slow-names", "skew-links", "delay", "duplicate", "mend"),
 }
 """The steps that can precede those."""
@@ -72,7 +72,7 @@ GIVEN_NAMES: Final = {
 """The names that steps give to machines."""
 _MACHINES_MIN: Final = {
     **dict.fromkeys(("set", "load-time", "child-time", "migrate", "open-slot", "move-keys", "reshard", "add-node"), 0),
-    **dict.fromkeys(("ballast", "abandon-move"), 0),
+    **dict.fromkeys(("ballast", "abandon-move", "hide-callers"), 0),
     **dict.fromkeys(("cut", "rejoin", "replicate", "cut-at-bookmark"), 2),
 }
 """The least number of names of machines. Any other step needs one, unless its function ignores them as ``_nodes``."""

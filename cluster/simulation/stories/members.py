@@ -50,6 +50,10 @@ _HEALING: Final = (
     form 3 2; clients strings; list-members 6 2; start nodes
     wait 0..800; swap-addresses node0 any-node 0|2000; start nodes; expect-whole; expect-no-loss
     """,
+    """ # Behind proxies that hide each caller, members keep their addresses, and find a new one.
+    hide-callers; form 3 2; clients strings; hurry 300; wait 100..400
+    name any-node =moved; new-address moved 0|2000; start moved; expect-whole; expect-no-loss
+    """,
 )
 
 _IN_TIME: Final = tuple(

@@ -68,6 +68,13 @@ class Endpoint(Descriptor):
         """The port of the connection's listening side."""
         return self.peer.address[1] if self.peer is not None and self.is_outbound else self.address[1]
 
+    @property
+    def peer_address(self) -> tuple[str, int]:
+        """The address of the other end, as this end sees it."""
+        assert self.peer is not None
+        is_hidden = not self.is_outbound and self.peer.host is not self.host
+        return (is_hidden and self.host.network.shown_source) or self.peer.address[0], self.peer.address[1]
+
     def _room(self) -> int:
         assert self.peer is not None
         return self.host.network.buffer_bytes - self.queued_bytes - len(self.peer.received)
@@ -163,6 +170,8 @@ class Network:
         self.hosts: dict[str, Host] = {}
         self.names: dict[str, str] = {}
         """The address that the resolver gives for each name."""
+        self.shown_source = ""
+        """The address from which all calls of other machines seem to come, as behind a proxy; empty: their own."""
         self.lookup_ms = 0
         """The time that it takes for that."""
         self.cut: set[tuple[str, str]] = set()

@@ -69,7 +69,7 @@ class SimulatedSocket:
     def getpeername(self) -> tuple[str, int]:
         if self.end.peer is None or self.end.is_broken:
             raise os_error(errno.ENOTCONN)
-        return self.end.peer.address
+        return self.end.peer_address
 
     def bind(self, address: tuple[str, int]) -> None:
         if address[1] in self._owner.host.listeners:
@@ -86,7 +86,7 @@ class SimulatedSocket:
             raise os_error(errno.EINVAL if self.end.backlog is None else errno.EAGAIN)
         end = self.end.backlog.pop(0)
         assert end.peer is not None
-        return SimulatedSocket(self._owner, end), end.peer.address
+        return SimulatedSocket(self._owner, end), end.peer_address
 
     def connect_ex(self, address: tuple[str, int]) -> int:
         self._owner.host.network.connect(self.end, *address)

@@ -78,7 +78,7 @@ MUTATIONS = [
     Mutation(
         "empty-master-wipes",
         "cluster/replication/requests.py",
-        "    if state.refuses_replicas or address in state.refused_replicas:",
+        "    if state.refuses_replicas or state.refused_replicas & addresses:",
         "    if False:",
         "replicas copy a master that has lost its data",
         "restart-empty-no-votes",
