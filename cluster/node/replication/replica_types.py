@@ -141,7 +141,9 @@ class ReplicaTypes:
             with trio.move_on_after(ENQUIRY_MS / 1000):
                 uses_tls = server.settings.tls_replication
                 with await PeerConnection.open(server, *address, uses_tls=uses_tls, logs_in=False) as link:
-                    info = (await link.ask(*self._logins(replica), (b"INFO", b"modules")))[-1]
+                    questions = (b"INFO", b"replication"), (b"INFO", b"server"), (b"INFO", b"modules")
+                    *_, role, identity, modules = await link.ask(*self._logins(replica), *questions)
+                    info = None if is_another_server(role, identity, server.run_id) else modules
         except (OSError, OverflowError, ValueError):
             pass  # The refusals name the remedy.
         except Exception:
@@ -169,6 +171,12 @@ class ReplicaTypes:
                     self._examples[kind] = (database.index, key)
                     return True
         return False
+
+
+def is_another_server(role: object, identity: object, my_run_id: str) -> bool:
+    """Return whether replies to INFO are those of a master, or of this server. A proxy can hide a replica's address."""
+    is_master = isinstance(role, bytes) and b"\nrole:master\r" in role
+    return is_master or (isinstance(identity, bytes) and f"\nrun_id:{my_run_id}\r".encode() in identity)
 
 
 def _is_foreign(announced: Announcement) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.node.replication.replica_types import is_another_server
 from tests.support.sessions import BenchClient, ServerHarness
 from tests.support.wire import decode
 
@@ -32,6 +33,15 @@ def answer(bench: ServerHarness, monkeypatch: pytest.MonkeyPatch) -> list[bytes 
     reply: list[bytes | None] = [None]
     monkeypatch.setattr(types, "start_enquiry", lambda _replica, announced: types.end_enquiry(announced, reply[0]))
     return reply
+
+
+@pytest.mark.parametrize(
+    ("role", "run_id", "is_other"), [(b"slave", b"b", False), (b"master", b"b", True), (b"slave", b"a", True)]
+)
+def test_a_master_or_this_server_does_not_answer_for_a_replica(role: bytes, run_id: bytes, is_other: bool) -> None:
+    replies = b"# Replication\r\nrole:%b\r\n" % role, b"# Server\r\nrun_id:%b\r\n" % run_id
+
+    assert is_another_server(*replies, "a") == is_other
 
 
 def attach(bench: ServerHarness, options: Words, replid: str = "?", offset: int = -1) -> tuple[BenchClient, bytes]:
