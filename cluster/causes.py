@@ -21,6 +21,7 @@ class Cause(enum.Enum):
     COMMAND = "command"
     EMPTY_MASTER = "empty-master"
     RESTORE = "restore"
+    EVEN_ZONES = "even-zones"
     RESTART = "restart"
     NO_MAJORITY = "no-majority"
     STEPPED_DOWN = "stepped-down"  # RESTART, NO_MAJORITY or a failing disk. Only the former master knows which.

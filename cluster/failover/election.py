@@ -180,7 +180,9 @@ def drop_foreign_keys(ctx: Context) -> None:
 
 def has_data_of_shard(ctx: Context) -> bool:
     """Return whether this replica has the complete data set of its master's shard."""
-    return ctx.state.backup is Backup.SURE or (not ctx.has_foreign_data() and ctx.facts.has_complete_data(ctx.now_ms))
+    if ctx.state.backup is Backup.SURE or ctx.state.is_vouched_for:
+        return True
+    return not ctx.has_foreign_data() and ctx.facts.has_complete_data(ctx.now_ms)
 
 
 def warn_of_loss(ctx: Context) -> None:
@@ -252,7 +254,7 @@ def _is_all_data_lost(ctx: Context, master: Node) -> bool:
 
 def _is_data_too_old(ctx: Context) -> bool:
     factor = ctx.settings.cluster_replica_validity_factor
-    if not factor:
+    if not factor or ctx.state.is_vouched_for:
         return False
     data_age_ms = ctx.facts.master_link_age_ms(ctx.now_ms)
     if data_age_ms > ctx.node_timeout_ms:

@@ -15,7 +15,7 @@ Units       ``now_ms`` is monotonic, ``unix_ms`` wall clock; both in whole milli
 from __future__ import annotations
 
 import random
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from cluster.errors import CommandError
 from cluster.failover import election, epochs, manual, planned_stop, replica_migration, voting
@@ -23,6 +23,7 @@ from cluster.failover.empty_foreign_master import EmptyForeignMaster
 from cluster.failover.lent_role import NO_FILES, Files, LentRole
 from cluster.failover.lost_data_wait import LostDataWait
 from cluster.failover.operations import ClusterOperations
+from cluster.failover.whole_stop import WholeStop
 from cluster.gossip import failure_detector, health, links, membership, outdated_keys, outgoing
 from cluster.gossip.checkpoint import Checkpoint, Scope
 from cluster.gossip.effects import Effect, LocalEffect, LogLevel
@@ -63,6 +64,7 @@ class ClusterEngine:
         self.loaded_files = NO_FILES
         """The files that the start has loaded. The adapter sets this before ``verify_config_with_data``."""
         self._lent_role = LentRole(self._ctx)
+        self._whole_stop = WholeStop(self._ctx)
         self._lost_data_wait = LostDataWait(self._ctx)
         self._empty_foreign_master = EmptyForeignMaster(self._ctx)
         outdated_keys.register(self._ctx)
@@ -237,10 +239,11 @@ class ClusterEngine:
             self._lost_data_wait.note_answer(peer, has_keys=has_keys)
         return self._ctx.take_local()
 
-    def note_exit(self, files: Iterable[Files], now_ms: int) -> None:
+    def note_exit(self, files: Sequence[Files], now_ms: int, *, is_whole_stop: bool = False) -> None:
         """Record the data files at the end of a shutdown. The next ``before_sleep`` saves the record and all news."""
         self._ctx.now_ms = now_ms
         self._lent_role.note_stop(files, was_master=self.planned_stop.was_master)
+        self._whole_stop.note_stop(files, is_whole=is_whole_stop)
         if self.state.has_unsaved_news:
             self._ctx.todo(SAVE_FSYNC)
 
@@ -255,6 +258,7 @@ class ClusterEngine:
         """
         ctx, state = self._ctx, self.state
         ctx.now_ms = now_ms
+        self._whole_stop.note_start(self.loaded_files)
         if ctx.hooks.wanted_rules().can_lose_data:
             rivals = self._lent_role.note_start(self.loaded_files)
             self._lost_data_wait.begin(self.loaded_files, rivals)

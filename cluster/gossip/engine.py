@@ -144,6 +144,8 @@ class GossipEngine:
         sender.health = header.state
         sender.has_no_data = has_flag(header.mflags, MessageFlags.NO_DATA) != 0
         sender.is_stopping = has_flag(header.mflags, MessageFlags.STOPPING) != 0
+        sender.waits_to_stop = has_flag(header.mflags, MessageFlags.WAITS_TO_STOP) != 0
+        sender.claims_role = has_flag(header.mflags, MessageFlags.CLAIMS_ROLE) != 0
         if sender.is_stopping:
             crashes.withdraw_report(ctx, sender)  # A refusal can arrive before the news of a stop.
         sender.risk, sender.condition, sender.lender = header.risk, header.condition, header.lender

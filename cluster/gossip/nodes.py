@@ -166,6 +166,10 @@ class Node:
     """True for a replica that says so. Replicas of Redis never do."""
     is_stopping: bool = False
     """True while it is shutting down, according to its last message."""
+    waits_to_stop: bool = False
+    """True while it serves on after SIGTERM, or stops with all others (failover/stop_wait.py)."""
+    claims_role: bool = False
+    """True while this replica takes its master's role to even the zones, or is about to (forming/zones.py)."""
     risk: int = 0
     """The number for what its persistence can lose (risks.py); 0 if it names none, as Redis."""
     condition: Condition = NO_CONDITION

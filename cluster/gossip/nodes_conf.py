@@ -126,6 +126,9 @@ def format_nodes_conf(state: ClusterState, settings: Settings | None = None) -> 
     if state.lender_id:
         stop = f" lastStop {state.stop_record}" if state.stop_record else ""
         epochs = f"vars lender {state.lender_id}{stop}\n{epochs}"
+    for name, words in (("inStepFiles", state.in_step_files), ("stoppedReplicas", state.stopped_replicas)):
+        if words:
+            epochs = f"vars {name} {','.join(words)}\n{epochs}"
     if state.has_foreign_data:
         epochs = f"vars foreignData 1\n{epochs}"
     if state.departed:
@@ -184,9 +187,10 @@ def persistent_fields(state: ClusterState, settings: Settings | None = None) -> 
         tuple((slot, peer.node_id) for slot, peer in table.items()) for table in (state.migrating, state.importing)
     )
     records = (state.durable_record, state.lender_id, state.stop_record, state.has_foreign_data)
+    whole_stop = (state.in_step_files, state.stopped_replicas)
     moves = (state.departed, state.grants, state.outdated_slots, state.has_foreign_master)
     epochs = (state.current_epoch, state.last_vote_epoch)
-    return nodes, moving_slots, state.myself.shard_id, epochs, moves, state.members_record, records
+    return nodes, moving_slots, state.myself.shard_id, epochs, moves, state.members_record, records, whole_stop
 
 
 @functools.lru_cache(maxsize=4096)  # Each save needs the addresses of all nodes.

@@ -111,6 +111,10 @@ class _Reader:
                 self.variables["lender_id"] = value
             elif name.lower() == "laststop" and _STOP_RECORD.fullmatch(value):
                 self.variables["stop_record"] = value
+            elif name.lower() == "instepfiles":
+                self.variables["in_step_files"] = tuple(value.split(","))
+            elif name.lower() == "stoppedreplicas":
+                self.variables["stopped_replicas"] = tuple(value.split(","))
             elif name.lower() == "foreigndata":
                 self.variables["has_foreign_data"] = value == "1"
             elif name.lower() == "foreignmaster":

@@ -131,6 +131,10 @@ def build_header(
         mflags |= MessageFlags.NO_DATA
     if myself.is_stopping:
         mflags |= MessageFlags.STOPPING
+    if myself.waits_to_stop:
+        mflags |= MessageFlags.WAITS_TO_STOP
+    if myself.claims_role:
+        mflags |= MessageFlags.CLAIMS_ROLE
     names_former = state.former_epoch and state.former_epoch >= slots_owner.config_epoch and kind in _PINGS
     return Header(
         type=kind,
@@ -187,7 +191,13 @@ def knows_few_nodes(state: ClusterState, header: Header, gossip: Gossip) -> bool
 
 
 def send_ping(
-    ctx: Context, link: Link, kind: MessageType, *, about: Sequence[Node] = (), slots: bytes | None = None
+    ctx: Context,
+    link: Link,
+    kind: MessageType,
+    *,
+    about: Sequence[Node] = (),
+    slots: bytes | None = None,
+    vouches: bool = False,
 ) -> None:
     """Queue a PING, PONG or MEET, with gossip about some random nodes and about all nodes that are PFAIL.
 
@@ -207,7 +217,8 @@ def send_ping(
         named = {entry.node_id for entry in entries}
         entries += [_gossip_entry(ctx, node) for node in dict.fromkeys(about) if node.node_id not in named]
     body = _gossip_for(ctx, peer, tuple(entries), pong_times)
-    send(ctx, (link,), build_header(ctx, kind, MessageFlags.EXT_DATA, slots), body)
+    mflags = MessageFlags.EXT_DATA | MessageFlags.VOUCHES if vouches else MessageFlags.EXT_DATA
+    send(ctx, (link,), build_header(ctx, kind, mflags, slots), body)
 
 
 def ping_unless_pending(ctx: Context, node: Node) -> None:

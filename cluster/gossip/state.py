@@ -217,6 +217,12 @@ class ClusterState:
     """The former master of this shard that has passed its role on at a stop, and may take it back."""
     stop_record: str = ""
     """The time of this node's stop and digests of its data files, as one word for nodes.conf."""
+    in_step_files: tuple[str, ...] = ()
+    """Digests of the files that this replica left in step at a whole stop (failover/whole_stop.py). It is saved."""
+    stopped_replicas: tuple[str, ...] = ()
+    """The replicas that ran until that stop, and whose masters this node has not heard since. It is saved."""
+    is_vouched_for: bool = False
+    """True while a majority of masters confirms that these files have all writes of the shard."""
     durable_members: tuple[str, ...] = ()
     """The members of this node's durable shard, which elect its master. Emptying this makes the node leave it."""
     probed: tuple[Node, ...] = ()

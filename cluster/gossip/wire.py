@@ -93,7 +93,6 @@ _BAD_FRAME: Final = "Bad message length or signature received from Cluster bus."
 _LONG_TYPES: Final = frozenset({MessageType.PUBLISH, MessageType.PUBLISHSHARD, MessageType.MODULE})
 _SENDER_START: Final = 40
 _KNOWN_NODE_FLAGS: Final = 0x7FF
-_KNOWN_MESSAGE_FLAGS: Final = 0xC7
 _EXT_DATA: Final = int(MessageFlags.EXT_DATA)
 _NO_NODE_ID: Final = bytes(NODE_ID_LENGTH)
 _MESSAGE_TYPES: Final = tuple(MessageType)
@@ -295,7 +294,7 @@ def _decode_header(packet: bytes) -> tuple[Header, tuple[int, int]] | Discarded:
         bus_port=bus_port,
         plain_port=plain_port,
         my_ip=_c_string(my_ip),
-        mflags=_message_flags(mflags & _KNOWN_MESSAGE_FLAGS),
+        mflags=_message_flags(mflags),
         members=members,
         risk=risk,
         condition=_CONDITIONS[condition % len(_CONDITIONS)],

@@ -262,7 +262,9 @@ def leave_cluster(server: Server) -> None:
     """Record the data files in nodes.conf, and close the bus. Called when no task can change the files."""
     if server.engine is not None and server.bus is not None:
         if server.bus.has_started:
-            server.engine.note_exit(left_files(server, has_saved=server.stopping.has_saved), clock.monotonic_ms())
+            files = left_files(server, has_saved=server.stopping.has_saved)
+            is_whole_stop = server.stopping.is_whole_stop and server.aof.last_write_ok
+            server.engine.note_exit(files, clock.monotonic_ms(), is_whole_stop=is_whole_stop)
             server.bus.before_sleep()
         if server.events is not None:
             server.events.close()

@@ -15,6 +15,7 @@ from cluster.durability.founding import OwnShard
 from cluster.forming.calls import MODULE_ID
 from cluster.forming.cards import Stage
 from cluster.forming.engine import LOG_MS, Forming
+from cluster.forming.zones import EvenZones
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.messages import Message, MessageType, Module
 from cluster.gossip.nodes import ClusterHealth
@@ -39,6 +40,7 @@ class FormingAdapter:
         assert server.engine is not None and server.bus is not None
         self._server, self._bus, self._ctx = server, server.bus, server.engine.context
         self.engine = Forming(self._ctx, server.engine.operations, OwnShard(durability))
+        self.zones = EvenZones(self._ctx)
         self._asked: set[str] = set()
         self._logged, self._calm_ms = "", self._ctx.now_ms
         """The last trouble in the log, and the last time at which there was none, or the log got one."""
@@ -84,6 +86,7 @@ class FormingAdapter:
             self.engine.reason = "this node cannot save its nodes.conf"
             return
         self.engine.tick()
+        self.zones.tick(self.engine.stage)
         replication = self._server.replication
         if replication.state.is_replaced and replication.state.link_up:
             replication.link_lost()  # The link has begun before a card has named this node as replaced.

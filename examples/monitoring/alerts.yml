@@ -49,7 +49,7 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "No replica can take over."}
       - alert: UnplannedFailover
-        expr: increase(hashslot_failovers_total{cause!~"command|planned-stop|restore"}[15m]) > 0
+        expr: increase(hashslot_failovers_total{cause!~"command|planned-stop|restore|even-zones"}[15m]) > 0
         labels: {severity: warning}
         annotations: {summary: "This node has replaced a master. Run redis-cluster-cli history."}
       - alert: WritesLost

@@ -15,6 +15,8 @@ TESTS: Final = {
     "cluster/forming/survey.py": ["tests/forming/test_survey.py"],
     "cluster/forming/table.py": ["tests/forming/test_table.py"],
     "cluster/forming/upkeep.py": ["tests/forming/test_upkeep.py"],
+    "cluster/forming/zones.py": ["tests/forming/test_zones.py"],
+    "cluster/failover/whole_stop.py": ["tests/failover/test_whole_stop.py"],
     "cluster/durability/lineage.py": ["tests/durability/test_lineage_steps.py"],
     "cluster/durability/takeover.py": ["tests/durability/test_takeover_steps.py"],
     "cluster/durability/takeover_cases.py": ["tests/durability/test_takeover_cases.py"],

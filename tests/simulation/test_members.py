@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import signal
+
 import pytest
 
 from cluster.causes import CLUSTER_STOPPER
@@ -465,3 +467,21 @@ def test_a_member_names_the_master_that_it_waits_for() -> None:
     assert readiness(node) == "ready"
     perform(world, f"start node1; {WHOLE}")
     assert [field(node, "waits") for node in world.nodes] == [""] * 3
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("order", ["SIGINT", "NOW", "ABORT"])
+def test_an_operator_ends_the_wait_before_a_stop(order: str) -> None:
+    world = formed(3, 2, cluster_stop_wait=60)
+    node = world.nodes[0]
+    perform(world, "kill node2; terminate node0; expect-log node0 'Serving on before the stop' 2000")
+
+    if order == "SIGINT":
+        node.process.send_signal(signal.SIGINT)
+        node.process.run_now()
+    else:
+        node.order("SHUTDOWN", order)
+    world.run(500)
+
+    assert node.has_logged("ready to exit") == (order != "ABORT")
+    assert not world.nodes[1].state.nodes[node.node_id].waits_to_stop

@@ -20,7 +20,7 @@ from cluster.admin.inspection.doctor_differences import differences
 from cluster.admin.inspection.doctor_facts import Facts, Finding, Severity, gather
 from cluster.admin.nodes import durable_shards, failing_replicas
 from cluster.admin.nodes.databases import total_keys
-from cluster.admin.nodes.node_config import read_setting, shell_line
+from cluster.admin.nodes.node_config import read_setting, redis_cli, shell_line
 from cluster.admin.nodes.node_table import ALL_SLOTS, NodeRow, ownership, slot_ranges, slots_text
 from cluster.admin.nodes.versions import version_text
 from cluster.admin.nodes.view import ZONE_FIELD, ClusterNode, ClusterView
@@ -47,11 +47,8 @@ def examine(
     findings = [finding for examination in _EXAMINATIONS for finding in examination(facts)]
     findings += _certificates(facts, certificate_days)
     if unreachable_masters:
-        findings.append(
-            Finding(
-                Severity.ERROR, f"{unreachable_masters} masters do not answer", "start them, or wait for a failover"
-            )
-        )
+        advice = "start them, or see the findings about their replicas"
+        findings.append(Finding(Severity.ERROR, f"{unreachable_masters} masters do not answer", advice))
     return sorted(findings, key=lambda finding: finding.severity is not Severity.ERROR)
 
 
@@ -109,8 +106,10 @@ def _links(facts: Sequence[Facts]) -> Iterator[Finding]:
         for row in fact.rows
         if not (row.is_connected or row.is_myself or {"fail", "fail?", "handshake", "noaddr"} & set(row.flags))
     )
+    owners = {_name(row) for fact in facts for row in fact.rows if row.slot_ranges}
     for name, count in failed.items():
-        yield Finding(Severity.ERROR, f"{name} is marked as failed by {count} nodes", "start it, or del-node it")
+        advice = "start it, or let a replica take its slots" if name in owners else "start it, or del-node it"
+        yield Finding(Severity.ERROR, f"{name} is marked as failed by {count} nodes", advice)
     for name, count in suspected.items():
         yield Finding(Severity.WARNING, f"{name} is suspected by {count} nodes", "is it busy, stopped or cut off?")
     for name, count in cut_off.items():
@@ -202,6 +201,14 @@ def _link_down(replica: Facts, facts: Sequence[Facts]) -> Finding:
     """Tell a new replica, which only needs time, from one that has lost its master or cannot reach it."""
     address = replica.node.address
     is_new = replica.number("master_link_down_since_seconds") == -1
+    failed = [row for row in replica.rows if row.node_id == replica.node.master_id and "fail" in row.flags]
+    if failed and failed[0].slot_ranges and not durable_shards.rules_in(replica.text).is_durable:
+        return Finding(
+            Severity.ERROR,
+            f"{address} has not replaced its failed master {_name(failed[0])}",
+            "start that master. If it cannot return, give up the writes that this replica lacks: "
+            + redis_cli(address, "CLUSTER", "FAILOVER", "FORCE"),
+        )
     if is_new and (replica.number("master_sync_in_progress") or _is_listed_by_its_master(replica, facts)):
         return Finding(
             Severity.WARNING,

@@ -162,8 +162,8 @@ def _refusal(found: Sequence[Obstacle]) -> Refused:
 def _introduce(stops: Sequence[_Stop]) -> None:
     """Tell the nodes of Hashslot, by the name of the connection, that the whole cluster stops.
 
-    After the start, a durable replica leaves the election to its master. A node without persistence uses its snapshot
-    only until its data changes.
+    After the start, a durable replica leaves the election to its master, and any replica can replace a master that
+    stays away. A node without persistence uses its snapshot only until its data changes.
     """
     for stop in stops:
         if rules_in(stop.report.fields.get).is_durable or "snapshot_for_one_start" in stop.report.fields:

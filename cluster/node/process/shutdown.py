@@ -3,7 +3,8 @@
 Order: in a cluster, let a replica take over (handover.py). If there is none, pause writes and wait for lagging
 replicas. Both take at most shutdown-timeout. Then kill a running child, save if requested or if there are save points,
 remove the pid file, send the rest of the stream to replicas, exit with 0. A failed save cancels the shutdown unless it
-is forced. Units: monotonic ms.
+is forced. With cluster-stop-wait, SIGTERM begins all this only when the shard can do without the node
+(cluster/failover/stop_wait.py). Units: monotonic ms.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from cluster import clock
 from cluster.causes import CLUSTER_STOPPER, Cause, Motive
 from cluster.durable_files import remove_quietly
 from cluster.errors import CommandError
+from cluster.failover.stop_wait import StopWait
 from cluster.machine import MACHINE
 from cluster.node.process.handover import Handover
 from cluster.persistence.aof_adapter import AofState
@@ -58,6 +60,8 @@ class Stopping:
         self._options: ShutdownOptions | None = None
         self._signal: str | None = None
         """The signal that requested the shutdown, until the shutdown is done or cancelled."""
+        self._wait: StopWait | None = None
+        """The wait between SIGTERM and the shutdown."""
         self._deadline_ms = 0
         self._handover: Handover | None = None
         """The search for a new master. None outside of cluster mode, and if the node is not to wait for it."""
@@ -83,6 +87,12 @@ class Stopping:
         """True if a signal has requested a shutdown."""
         return self._signal is not None
 
+    @property
+    def is_whole_stop(self) -> bool:
+        """True if the shutdown is a part of a stop of all nodes, by the CLI or by signals."""
+        by_signals = self._wait is not None and self._wait.is_whole_stop
+        return by_signals or (self._options is not None and self._options.with_cluster)
+
     def remaining_ms(self) -> int:
         """Return how long the shutdown may still wait for replicas (INFO shutdown_in_milliseconds)."""
         return max(self._deadline_ms - clock.monotonic_ms(), 0)
@@ -96,6 +106,8 @@ class Stopping:
         if client is not None and self.in_progress:
             self._waiting.append(client)
             return False
+        if self._wait is not None and self._wait.reason:
+            self._end_wait()
         if server.loader.is_loading:
             options = attrs.evolve(options, save=False)
         self._options = options
@@ -112,7 +124,7 @@ class Stopping:
             server.bus.before_sleep()
             if options.failover:
                 wait_ms = wait_ms or self._server.settings.cluster_manual_failover_timeout
-            if wait_ms:
+            if wait_ms and (self._wait is None or not self._wait.is_whole_stop):
                 self._handover = Handover(server)
         self._deadline_ms = clock.monotonic_ms() + wait_ms
         if wait_ms and self._must_wait():
@@ -152,9 +164,29 @@ class Stopping:
         if self._server.exit_requested.is_set():
             return
         if self._signal is not None and not self.in_progress:
-            self._obey_signal(self._signal)
+            if not self._serves_on():
+                self._obey_signal(self._signal)
         elif self.in_progress and (clock.monotonic_ms() >= self._deadline_ms or not self._must_wait()):
             self._finish()
+
+    def _serves_on(self) -> bool:
+        """Return whether the node puts SIGTERM off, because its shard cannot do without it."""
+        server, now_ms = self._server, clock.monotonic_ms()
+        engine, bus = server.engine, server.bus
+        if engine is None or bus is None or not bus.has_started or self._signal != "SIGTERM":
+            return False
+        if self._wait is None:
+            if not server.settings.cluster_stop_wait or not server.settings.cluster_members:
+                return False
+            self._wait = StopWait(engine.context, now_ms)
+        must_stay = self._wait.advance(now_ms)
+        bus.before_sleep()
+        return must_stay
+
+    def _end_wait(self) -> None:
+        if self._wait is not None:
+            self._wait.give_up()
+            self._wait = None
 
     def _look_again_soon(self) -> None:
         """Call :meth:`check` every STEP_MS until the shutdown is done or cancelled."""
@@ -203,7 +235,8 @@ class Stopping:
         If a shutdown is already requested, SIGINT (Ctrl-C) ends the process at once, even if data is lost.
         """
         server = self._server
-        if name == "SIGINT" and (self._signal is not None or self.in_progress):
+        is_put_off = self._signal == "SIGTERM" and self._wait is not None and bool(self._wait.reason)
+        if name == "SIGINT" and not is_put_off and (self._signal is not None or self.in_progress):
             server.log.from_handler("You insist... exiting now.")
             remove_temp_file(server.settings.dir, MACHINE.process.pid())
             MACHINE.process.exit(1)
@@ -347,6 +380,7 @@ class Stopping:
             server.log.notice(f"{in_step} of {len(replicas)} replicas are in sync when shutting down.")
 
     def _cancel(self) -> None:
+        self._end_wait()
         self._options = None
         self._signal = None
         self._deadline_ms = 0

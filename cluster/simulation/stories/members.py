@@ -70,6 +70,39 @@ _LOST_SHARD: Final = """ # The heirs of a whole shard form one shard, although t
     form 6 1; name master0 =one; name replica0 =other; kill one other; erase one other
     meanwhile wait 0..400, start one; wait 0..400; start nodes; expect-whole 10000
     """
+_IN_ZONES: Final = "; ".join(f"set node{index} availability-zone zone{index // 2}" for index in range(6))
+_UPDATE: Final = "; ".join(f"stop node{index}; start node{index}; wait 2500" for index in reversed(range(6)))
+_STOP_OF_ALL: Final = """form 6 1; clients log; hurry 200; wait 300; writes off; check
+    name master0 =late; name replica0 =heir; name master1 master2 replica1 replica2 =others"""
+
+_UPDATES: Final = (
+    f""" # After a rolling update, each zone has one master again.
+    list-members 6 1; {_IN_ZONES}; start nodes; expect-whole; clients log; hurry 200
+    {_UPDATE}; expect node0 node2 node4 master 5000; expect-no-loss
+    """,
+    """ # The last copy of a shard serves on after SIGTERM, until its partner is back.
+    set cluster-stop-wait 60; form 6 1; clients log; hurry 200; name master0 =last; name replica0 =away
+    stop away; terminate last; wait 2500; expect last serving
+    start away; expect last not-running 5000; expect away serving; start last; expect-no-loss
+    """,
+    """ # Of a durable shard, two members that get SIGTERM together stop one after the other.
+    set cluster-stop-wait 60; form 3 2; clients log; hurry 200; name master0 =last; name replica0 =first
+    terminate first last; expect first not-running 3000; wait 1500; expect last serving
+    start first; expect last not-running 5000; start last; expect-no-loss
+    """,
+    *(
+        f""" # After a stop of all nodes, a replica replaces a master that stays away.
+        set cluster-stop-wait 60; {_STOP_OF_ALL}; {stop}; expect nodes not-running 3000
+        start heir others; expect heir serving 10000; start late; expect-no-loss
+        """
+        for stop in ("tool shutdown at:node0", "terminate nodes")
+    ),
+    f""" # A replica that has slept through later writes does not.
+    {_STOP_OF_ALL}; tool shutdown at:node0; expect nodes not-running 3000
+    start late others; expect late serving 10000; writes on; wait 300; writes off; wait 100
+    kill late others; start heir others; wait 6000; expect heir not-master; start late; expect-no-loss
+    """,
+)
 
 _SHARED: Final = (
     """ # No start brings a deleted user back, and a library reaches the replicas of all shards.
@@ -106,6 +139,11 @@ SCENARIOS: Final = {
     ),
     "members-lost-shard": Scenario(
         "all nodes of a shard lose their disks", (_LOST_SHARD,), beginning="set cluster-node-timeout 15000"
+    ),
+    "members-updates": Scenario(
+        "updates and stops of all nodes, also while one node is away",
+        _UPDATES,
+        beginning="set appendfsync always; set cluster-node-timeout 2000",
     ),
     "shared-users": Scenario(
         "users and libraries change on several nodes, which crash, are cut off or lose their records",

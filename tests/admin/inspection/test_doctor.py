@@ -367,3 +367,17 @@ def test_a_certificate_that_ends_soon_is_an_error(
     )
 
     assert texts(examine(facts_of(cluster))) == [f"ERR: a certificate of 10.0.0.1:7000 {end}" for end in expected]
+
+
+def test_the_replica_of_a_failed_master_is_told_how_to_take_over() -> None:
+    facts = facts_of(healthy())
+    replica = with_info(next(fact for fact in facts if not fact.node.is_master), "master_link_status:down")
+    rows = [
+        attrs.evolve(row, flags=("master", "fail")) if row.node_id == replica.node.master_id else row
+        for row in replica.rows
+    ]
+
+    advice = "\n".join(finding.advice for finding in examine([attrs.evolve(replica, rows=tuple(rows))], 1))
+
+    assert "CLUSTER FAILOVER FORCE" in advice
+    assert not any(words in advice for words in ("del-node", "masterauth", "wait for a failover"))

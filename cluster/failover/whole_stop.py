@@ -1,0 +1,135 @@
+"""The rule of the whole stop: a replica that was in step when all nodes stopped replaces a master that stays away.
+
+Reason      After a start, a replica does not know the age of its data, and Redis does not elect it. So one missing
+            master keeps the cluster down, although its replica has every key.
+Proof       The replica proves that it had every write at the stop: nodes.conf has digests of the files that it left.
+            The masters prove that there were no later writes: each node notes the replicas that ran until the stop, and
+            strikes a replica out when it hears its master again. While that master is FAIL, it vouches for the others.
+Invariants  A master serves only after a majority of masters has heard it. These have struck its replicas out, and have
+            saved that. So no majority vouches for a replica that has slept through later writes.
+            A master that loads its data is not replaced by this rule, because the data may be a backup.
+Units       Monotonic ms.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from cluster.failover import election
+from cluster.failover.lent_role import Files
+from cluster.gossip import outgoing
+from cluster.gossip.engine_context import SAVE_FSYNC, Context
+from cluster.gossip.messages import Header, MessageFlags, MessageType
+from cluster.gossip.nodes import Node
+
+REPEAT_MS: Final = 500
+"""The time between two messages in which a master vouches."""
+VALID_MS: Final = 2000
+"""The time for which such a message counts."""
+HELD_MS: Final = 200
+"""A connection that stays open for this long shows a process. A proxy without one closes it sooner."""
+
+
+class WholeStop:
+    """The memory of a stop of the whole cluster, on a replica and on its witnesses."""
+
+    def __init__(self, ctx: Context) -> None:
+        self._ctx = ctx
+        self._was_empty = False
+        self._vouched_ms: dict[Node, int] = {}
+        self._sent_ms = 0
+        self._loading_ms = 0
+        """The last time at which this replica's master held a connection open."""
+        ctx.hooks.on_header.append(self._on_header)
+        ctx.hooks.on_tick.append(self._advance)
+        ctx.hooks.on_new_master.append(self._forget_files)
+        ctx.hooks.on_promotion.append(self._forget_files)
+
+    def note_stop(self, files: Iterable[Files], *, is_whole: bool) -> None:
+        """Record what this node can prove after its next start. A proof that still holds outlasts any stop."""
+        ctx, state = self._ctx, self._ctx.state
+        if state.in_step_files or (is_whole and self._has_all_writes()):
+            state.in_step_files = tuple(file.content for file in files if file.is_current)
+            ctx.todo(SAVE_FSYNC)
+        if is_whole:
+            ran = [node.node_id for node in state.nodes.values() if _has_run_as_replica(node)]
+            state.stopped_replicas = tuple(sorted({*state.stopped_replicas, *ran}))
+            ctx.todo(SAVE_FSYNC)
+
+    def note_start(self, loaded: Files) -> None:
+        """Drop this replica's proof if it has loaded other files than it left."""
+        self._was_empty = self._ctx.facts.is_database_empty()
+        if loaded.content not in self._ctx.state.in_step_files:
+            self._forget_files()
+
+    def _has_all_writes(self) -> bool:
+        """Return whether this replica is in step. The tool pauses writes, or the master announces its last offset."""
+        ctx, myself, facts = self._ctx, self._ctx.state.myself, self._ctx.facts
+        master = myself.master
+        if master is None or ctx.state.rules.is_durable or facts.has_missed_command():
+            return False
+        if not facts.has_synchronised() or not election.has_data_of_shard(ctx):
+            return False
+        has_offset = facts.replication_offset() >= master.repl_offset
+        if myself.waits_to_stop:
+            return has_offset and master.waits_to_stop and master.is_stopping
+        return has_offset or facts.is_in_sync()
+
+    def _forget_files(self) -> None:
+        state = self._ctx.state
+        if state.in_step_files:
+            state.in_step_files, state.is_vouched_for = (), False
+            self._ctx.todo(SAVE_FSYNC)
+
+    def _on_header(self, sender: Node, header: Header) -> None:
+        ctx, state = self._ctx, self._ctx.state
+        if state.in_step_files:
+            if sender is state.myself.master:
+                self._forget_files()
+            elif MessageFlags.VOUCHES in header.mflags:
+                self._vouched_ms[sender] = ctx.now_ms
+        if state.stopped_replicas:
+            self._strike_out(sender)
+
+    def _strike_out(self, master: Node) -> None:
+        """Stop vouching for the replicas of a master that runs."""
+        state = self._ctx.state
+        nodes = filter(None, map(state.find, state.stopped_replicas))
+        kept = tuple(node.node_id for node in nodes if node.master not in (master, None, state.myself))
+        if kept != state.stopped_replicas:
+            state.stopped_replicas = kept
+            self._ctx.todo(SAVE_FSYNC)
+
+    def _advance(self) -> None:
+        ctx, state = self._ctx, self._ctx.state
+        if state.in_step_files:
+            state.is_vouched_for = self._is_master_missing() and self._has_witnesses() and self._has_loaded_data()
+        if state.stopped_replicas and state.myself.slot_count and ctx.age_ms(self._sent_ms) >= REPEAT_MS:
+            self._sent_ms = ctx.now_ms
+            for node in filter(None, map(state.find, state.stopped_replicas)):
+                if node.link is not None and node.master is not None and node.master.is_fail:
+                    outgoing.send_ping(ctx, node.link, MessageType.PONG, vouches=True)
+
+    def _is_master_missing(self) -> bool:
+        """Return False while the master loads its data: it accepts connections then, and sends nothing."""
+        ctx, master = self._ctx, self._ctx.state.myself.master
+        link = None if master is None else master.link
+        if link is not None and link.is_accepted and ctx.age_ms(link.created_ms) >= HELD_MS:
+            self._loading_ms = ctx.now_ms
+        return ctx.age_ms(self._loading_ms) > ctx.node_timeout_ms
+
+    def _has_witnesses(self) -> bool:
+        ctx = self._ctx
+        recent = [node for node, at_ms in self._vouched_ms.items() if ctx.age_ms(at_ms) <= VALID_MS]
+        return sum(node.slot_count > 0 for node in recent) >= ctx.state.quorum
+
+    def _has_loaded_data(self) -> bool:
+        """Return whether the data set is still that of the files. Without keys, it never counts as complete."""
+        facts = self._ctx.facts
+        return not facts.has_synchronised() and (self._was_empty or facts.has_complete_data(self._ctx.now_ms))
+
+
+def _has_run_as_replica(node: Node) -> bool:
+    is_ordinary_replica = node.master is not None and not node.rules.is_durable
+    return is_ordinary_replica and node.data_received_ms > 0 and not node.is_suspected

@@ -1,0 +1,210 @@
+"""The rule of the whole stop: only a replica that was in step at it replaces a master that stays away."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from cluster.failover import election
+from cluster.failover.lent_role import Files
+from cluster.failover.whole_stop import HELD_MS, REPEAT_MS, VALID_MS
+from cluster.gossip.effects import Effect, SaveConfig, Send
+from cluster.gossip.messages import MessageFlags, MessageType
+from cluster.gossip.nodes import Condition, NodeFlags
+from tests.support.engines import TIMEOUT_MS, EngineHarness, node_id, of_kind, sent, third
+
+LEFT = (Files("1", is_current=True), Files("2"))
+
+
+class Bench(EngineHarness):
+    """The masters a and c, the replica r of c, and the master b or this node in its place. Else this node follows c."""
+
+    def __init__(self, *, is_master: bool = False) -> None:
+        super().__init__(slots=third(1) if is_master else ())
+        self.peer("a", slots=third(0))
+        self.peer("r", of=self.peer("c", slots=third(2)))
+        if not is_master:
+            self.peer("b", slots=third(1))
+            self.replicate(self.find("c"))
+        self.data.slots_with_keys = {third(1 if is_master else 2)[0]}
+
+    def stop_and_start(self, *, is_whole: bool = True, loaded: str = "1") -> None:
+        """Start again. All nodes but c accept connections, and c is FAIL."""
+        assert of_kind(self.stop(is_whole=is_whole), SaveConfig) or not self.state.in_step_files
+        self.data.is_link_up = self.data.is_synchronised = False
+        self.data.master_seen_ms = 0
+        self.restart()
+        self.engine.loaded_files = Files(loaded)
+        self.do(self.engine.verify_config_with_data(self.now_ms))
+        for node in self.state.nodes.values():
+            if not node.is_myself:
+                self.link_to(node)
+        self.find("c").set_flag(NodeFlags.FAIL, True)
+        self.find("c").fail_since_ms = self.now_ms - 1
+
+    def stop(self, *, is_whole: bool = True) -> list[Effect]:
+        self.do([])
+        self.engine.note_exit(LEFT, self.now_ms, is_whole_stop=is_whole)
+        return self.do([])
+
+    def vouch(self, letters: str = "ab") -> bool:
+        for letter in letters:
+            self.hear(self.find(letter), MessageType.PONG, mflags=MessageFlags.VOUCHES)
+        self.tick(1)
+        return self.state.is_vouched_for
+
+    def vouched(self, after_ms: int = REPEAT_MS) -> set[str]:
+        """Return the letters of the nodes for which the next tick vouches."""
+        sends = [one for one in of_kind(self.tick(after_ms), Send) if MessageFlags.VOUCHES in one.message.header.mflags]
+        return {link.node.node_id[0] for one in sends for link in one.links if link.node}
+
+
+@pytest.mark.parametrize(("witnesses", "is_elected"), [("ab", True), ("a", False), ("ar", False)])
+def test_a_replica_that_was_in_step_requests_votes_if_most_masters_vouch(witnesses: str, is_elected: bool) -> None:
+    bench = Bench()
+    bench.stop_and_start()
+
+    bench.vouch(witnesses)
+    effects = bench.ticks(1500, answering=map(bench.find, "abr"))
+
+    assert bool(sent(effects, MessageType.FAILOVER_AUTH_REQUEST)) == is_elected
+
+
+@pytest.mark.parametrize(
+    ("facts", "offset", "has_proof"),
+    [
+        ({}, 1, True),
+        ({"is_link_up": False, "is_synchronised": True}, 0, True),
+        ({"is_link_up": False, "is_synchronised": True}, 1, False),
+        ({"is_link_up": False}, 0, False),
+        ({"is_complete": False}, 0, False),
+        ({"missed_command": True}, 0, False),
+    ],
+)
+def test_only_a_replica_in_step_has_a_proof(facts: dict[str, Any], offset: int, has_proof: bool) -> None:
+    bench = Bench()
+    bench.find("c").repl_offset = offset
+    for name, value in facts.items():
+        setattr(bench.data, name, value)
+
+    bench.stop()
+
+    assert bench.state.in_step_files == ("1",) * has_proof
+
+
+@pytest.mark.parametrize("flaw", [{}, {"repl_offset": 1}, {"waits_to_stop": False}, {"is_stopping": False}])
+def test_after_a_signal_the_proof_needs_the_last_offset_of_the_master(flaw: dict[str, Any]) -> None:
+    bench = Bench()
+    bench.myself.waits_to_stop = True
+    for name, value in ({"waits_to_stop": True, "is_stopping": True} | flaw).items():
+        setattr(bench.find("c"), name, value)
+
+    bench.stop()
+
+    assert bool(bench.state.in_step_files) == (not flaw)
+
+
+def test_a_member_of_a_durable_shard_has_no_proof() -> None:
+    bench = Bench()
+    bench.state.durable_members = (node_id("c"),)
+
+    bench.stop()
+
+    assert not bench.state.in_step_files
+
+
+@pytest.mark.parametrize(("is_whole", "loaded"), [(False, "1"), (True, "2"), (True, "3")])
+def test_a_single_stop_or_other_files_prove_nothing(is_whole: bool, loaded: str) -> None:
+    bench = Bench()
+
+    bench.stop_and_start(is_whole=is_whole, loaded=loaded)
+
+    assert not bench.vouch()
+
+
+def test_the_proof_outlasts_a_restart_but_not_a_word_of_the_master() -> None:
+    bench = Bench()
+    bench.stop_and_start()
+    bench.stop_and_start(is_whole=False)
+    assert bench.vouch()
+
+    bench.hear(bench.find("c"), MessageType.PING)
+
+    assert not bench.state.is_vouched_for
+    assert not bench.vouch()
+
+
+@pytest.mark.parametrize("was_empty", [True, False])
+def test_the_proof_holds_for_the_loaded_data_only_even_if_that_has_no_key(was_empty: bool) -> None:
+    bench = Bench()
+    if was_empty:
+        bench.data.slots_with_keys = set()
+    bench.stop_and_start()
+    bench.data.is_complete = False
+
+    assert bench.vouch() == election.has_data_of_shard(bench.engine.context) == was_empty
+    bench.data.is_synchronised = True
+    assert not bench.vouch()
+
+
+def test_only_a_recent_message_with_the_flag_vouches() -> None:
+    bench = Bench()
+    bench.stop_and_start()
+    assert bench.vouch()
+
+    bench.now_ms += VALID_MS
+    bench.hear(bench.find("b"), MessageType.PONG)
+
+    assert not bench.vouch("a")
+
+
+@pytest.mark.parametrize("held_ms", [HELD_MS - 2, HELD_MS])
+def test_a_master_that_loads_its_data_is_not_replaced(held_ms: int) -> None:
+    bench = Bench()
+    bench.stop_and_start()
+    bench.link_to(bench.find("c")).is_accepted = True
+    bench.now_ms += held_ms
+
+    assert bench.vouch() == (held_ms < HELD_MS)
+    bench.link_to(bench.find("c"))
+    bench.now_ms += TIMEOUT_MS
+    assert bench.vouch()
+
+
+def test_a_master_vouches_until_it_hears_the_missing_one_and_saves_that() -> None:
+    bench = Bench(is_master=True)
+    bench.peer("s", of=bench.find("a"))
+    bench.peer("t", of=bench.myself)
+    bench.stop_and_start()
+    assert (bench.vouched(), bench.vouched(1)) == ({"r"}, set())
+    bench.hear(bench.find("a"), MessageType.PING)
+    assert bench.state.stopped_replicas == (node_id("r"),)
+    assert not of_kind(bench.hear(bench.find("a"), MessageType.PING), SaveConfig)
+
+    assert of_kind(bench.hear(bench.find("c"), MessageType.PING), SaveConfig)
+
+    bench.stop_and_start(is_whole=False)
+    assert bench.vouched() == set()
+
+
+def test_a_replica_is_a_witness_but_does_not_vouch() -> None:
+    bench = Bench()
+
+    bench.stop_and_start()
+
+    assert (bench.state.stopped_replicas, bench.vouched()) == ((node_id("r"),), set())
+
+
+@pytest.mark.parametrize(
+    "flaw",
+    [{"data_received_ms": 0}, {"flags": NodeFlags.SLAVE | NodeFlags.PFAIL}, {"condition": Condition.IS_DURABLE}],
+)
+def test_no_node_vouches_for_a_replica_that_was_away_at_the_stop_or_is_durable(flaw: dict[str, Any]) -> None:
+    bench = Bench(is_master=True)
+    for name, value in flaw.items():
+        setattr(bench.find("r"), name, value)
+
+    bench.stop()
+
+    assert bench.state.stopped_replicas == ()
