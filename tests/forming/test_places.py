@@ -183,3 +183,10 @@ def test_only_an_heir_that_would_be_a_master_without_slots_waits_for_the_names_o
     for former in (master("a", 1), replica("a", "x")):
         assert place_of(member("x", (silent(former), *OTHER_SHARDS)), at="a", away="y").stage is Stage.JOINING
     assert place_of(member("x", (silent(replica("a", "x")), *OTHER_SHARDS)), empty("y"), at="a").stage is Stage.JOINING
+
+
+def test_an_heir_names_a_node_without_an_entry_by_its_id() -> None:
+    source = member("x", (LOST_REPLICA, master("n", entry=""), master("x", 2)))
+
+    with pytest.raises(MustWait, match=f"waiting for {node_id('n')} to name its shard"):
+        place_of(source, empty("n"), at="a")
