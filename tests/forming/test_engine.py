@@ -299,10 +299,11 @@ def test_an_heir_with_one_answer_joins_when_that_cluster_has_called_it(caller: C
     assert (reason_after(node, *cards) == CONNECT) == joins
 
 
-def test_a_founding_member_needs_no_call_of_its_cluster(node: NodeHarness) -> None:
+def test_a_founding_member_needs_no_call_of_its_cluster() -> None:
+    node = NodeHarness("abcm")
     node.start()
 
-    assert reason_after(node, empty(ME), member("a", map(master, "abm"), stage=Stage.FOUNDING), empty("z", at="b"))
+    assert reason_after(node, empty(ME), member("a", map(master, "abcm"), stage=Stage.FOUNDING))
     assert node.forming.stage is Stage.FOUNDING
 
 
