@@ -359,15 +359,6 @@ def test_a_spare_stays_one_for_the_time_of_a_short_join(waited_ms: int) -> None:
     assert not node.forming.is_spare
 
 
-def test_a_card_from_before_the_join_does_not_show_that_this_node_was_removed(node: NodeHarness) -> None:
-    node.heard("a")
-    node.start(record_of("am", Stage.JOINING))
-    node.has_answers(member("a"))
-
-    assert (reason_after(node), node.forming.stage) == ("", Stage.MEMBER)
-    assert "have removed this node" in reason_after(node, member("a"))
-
-
 def test_a_node_that_was_reset_is_a_spare(node: NodeHarness) -> None:
     assert node.start(record_of(ME)).is_spare
 

@@ -507,3 +507,14 @@ def test_a_node_without_an_address_seeks_no_neighbour(node: NodeHarness) -> None
     node.upkeep().advance(survey_of())
 
     assert not of_kind(node.ctx.take_bus(), OpenLink)
+
+
+@pytest.mark.parametrize("age_ms", [0, 1])
+def test_a_card_from_before_the_join_does_not_show_that_this_node_was_removed(age_ms: int) -> None:
+    node = NodeHarness()
+    node.heard("a")
+    upkeep = node.upkeep("am", Stage.JOINING)
+
+    reason = upkeep.advance(survey_of(answer(member("a"), node.now_ms - age_ms)))
+
+    assert (upkeep.record.stage, "have removed this node" in reason) == (Stage.MEMBER, not age_ms)
