@@ -87,6 +87,8 @@ class Card(NamedTuple):
     gone: tuple[str, ...] = ()
     rows: tuple[Row, ...] = ()
     """Its table of nodes. Only an empty node gets it."""
+    lacks_asker: bool = False
+    """In an answer: True if its list lacks the entry of the node that has called."""
 
     def knows(self, node_id: str) -> bool:
         return node_id[:SHORT_ID_LENGTH] in self.known

@@ -23,7 +23,7 @@ from cluster.durability.founding import OwnShard
 from cluster.errors import ConfigError
 from cluster.failover.election import has_data_of_shard
 from cluster.failover.operations import ClusterOperations
-from cluster.forming import places, table
+from cluster.forming import comeback, places, table
 from cluster.forming.calls import ANSWER, QUESTION, Calls
 from cluster.forming.cards import GONE_MAX, IN_CLUSTER, SHORT_ID_LENGTH, Card, Record, Stage, decode_card, parse_record
 from cluster.forming.neighbours import require_own_cluster
@@ -37,7 +37,7 @@ from cluster.gossip import links
 from cluster.gossip.effects import LogLevel, RefuseReplicas
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.messages import Header, Message, MessageType, Module
-from cluster.gossip.nodes import Link, Node
+from cluster.gossip.nodes import Link, Node, new_node_id
 from cluster.gossip.nodes_conf_parser import CORRUPTED
 from cluster.placement import master_count
 
@@ -85,6 +85,8 @@ class Forming:
                 self._remember(parse_record(ctx.state.members_record))
             except ValueError as damage:
                 raise ConfigError(f"{CORRUPTED} (members: {damage})") from damage
+        self._removed_ms = ctx.now_ms if self._upkeep is not None else None
+        """The time of the start, for as long as this node may be a removed one that comes back."""
         self._answer_ping = ctx.handlers[MessageType.PING]
         ctx.handlers[MessageType.PING] = self._on_ping
 
@@ -183,7 +185,7 @@ class Forming:
             self._upkeep.on_card(link, header, card)
 
     def _answer(self, link: Link, asker: Card, *, is_mine: bool) -> None:
-        card = self._card()
+        card = self._card()._replace(lacks_asker=asker.entry not in self.calls.contacts)
         if asker.stage is Stage.EMPTY and card.stage in IN_CLUSTER:
             record = Record() if self._upkeep is None else self._upkeep.record
             card = card._replace(rows=table.describe(self._ctx, record))
@@ -206,9 +208,11 @@ class Forming:
 
     def tick(self) -> None:
         """Take the next step, and make the calls that are due."""
-        ctx, stage = self._ctx, self.stage
+        ctx = self._ctx
         self.calls.follow_settings()
-        survey = Survey(self.calls, ctx.now_ms)
+        if self._removed_ms is not None:
+            self._come_back(Survey(self.calls, ctx.now_ms), ctx.age_ms(self._removed_ms))
+        stage, survey = self.stage, Survey(self.calls, ctx.now_ms)
         if stage is Stage.EMPTY:
             self.reason = self._seek(survey)
         elif stage in IN_CLUSTER:
@@ -294,6 +298,23 @@ class Forming:
         if place.lost_master_id:
             text = f"master {place.lost_master_id} has lost its disk, and no replica has a copy. All its keys are lost."
             ctx.log(LogLevel.WARNING, f"Cluster members: {text}")
+
+    def _come_back(self, survey: Survey, waited_ms: int) -> None:
+        """Turn a node that has started as a removed one into an empty one, if a list has dropped it (comeback.py)."""
+        ctx, state = self._ctx, self._ctx.state
+        is_removed = self.stage is Stage.REMOVED and ctx.facts.is_database_empty()
+        if is_removed and comeback.is_dropped(survey, self.entry):
+            ctx.log(LogLevel.WARNING, "Cluster members: this node was removed, and begins anew as an empty one.")
+            state.rename_node(state.myself, new_node_id(ctx.rng))  # The members may still refuse the old id.
+            state.myself.own_shard_id = ""
+            state.current_epoch = state.last_vote_epoch = state.myself.config_epoch = 0
+            self._upkeep, state.members_record, state.is_held = None, "", False
+            self.calls.drop_all()
+            ctx.todo(SAVE_UPDATE_FSYNC)
+        elif is_removed and comeback.is_undecided(survey, waited_ms):
+            self.calls.advance(lambda _entry: max(self.calls.hurried_ms, SEARCH_MS), self._card)
+        else:
+            self._removed_ms = None
 
     def _begin_anew(self) -> None:
         ctx = self._ctx

@@ -5,6 +5,7 @@ from typing import Final
 TESTS: Final = {
     "cluster/forming/calls.py": ["tests/forming/test_calls.py"],
     "cluster/forming/cards.py": ["tests/forming/test_cards.py"],
+    "cluster/forming/comeback.py": ["tests/forming/test_comeback.py"],
     "cluster/forming/engine.py": ["tests/forming/test_engine.py"],
     "cluster/forming/heirs.py": ["tests/forming/test_heirs.py"],
     "cluster/forming/neighbours.py": ["tests/forming/test_neighbours.py"],

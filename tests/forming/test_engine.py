@@ -28,7 +28,7 @@ def node() -> NodeHarness:
 
 
 def card_of(node: NodeHarness) -> Card:
-    return node.asked_by(member("z"))
+    return node.asked_by(member("z"))._replace(lacks_asker=False)
 
 
 def reason_after(node: NodeHarness, *cards: Card) -> str:
@@ -451,3 +451,38 @@ def test_the_pauses_between_the_calls_of_a_heard_and_a_silent_node(
     reason_after(node, *cards)
 
     assert tuple(found) == pauses_ms
+
+
+# -- the return of a removed node -----------------------------------------------------------------
+
+
+def test_an_answer_tells_whether_the_list_lacks_the_caller(node: NodeHarness) -> None:
+    node.start()
+
+    assert [node.asked_by(member(letter)).lacks_asker for letter in "az"] == [False, True]
+
+
+@pytest.mark.parametrize(("has", "stage"), [("", Stage.EMPTY), ("keys", Stage.REMOVED), ("peer", Stage.MEMBER)])
+def test_only_a_removed_node_without_keys_begins_anew(node: NodeHarness, has: str, stage: Stage) -> None:
+    node.data.slots_with_keys = {0} if has == "keys" else set()
+    if has == "peer":
+        node.peer("a")
+    node.start(record_of(ME))
+    reason_after(node, member("b"))
+
+    reason_after(node, member("a", lacks_asker=True))
+
+    assert (node.forming.stage, node.state.myself.node_id != M) == (stage, stage is Stage.EMPTY)
+
+
+@pytest.mark.parametrize("has_peer", [False, True])
+def test_a_removed_node_that_runs_on_stays_out_when_the_lists_get_shorter(node: NodeHarness, has_peer: bool) -> None:
+    if has_peer:
+        node.peer("a")
+    node.start(record_of(ME))
+    reason_after(node, *([] if has_peer else [member("a"), member("b"), empty(ME)]))
+    node.engine.operations.leave_cluster()
+
+    reason_after(node, member("a", lacks_asker=True))
+
+    assert node.forming.stage is Stage.REMOVED

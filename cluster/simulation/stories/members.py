@@ -56,6 +56,19 @@ _HEALING: Final = (
     """,
 )
 
+_SHRINKING: Final = tuple(
+    f""" # Any members leave while clients write. The cluster then grows again on their old disks.
+    form {members}; clients strings; pace 200; ballast 12; {trouble}
+    shrink {names}; expect-whole; grow-again; expect-whole; expect-no-loss
+    """
+    for members, choices in (
+        ("8 1", ("node6 node7", "node0 node7", "node1 node2", "node4 node5")),
+        ("6 2", ("node3 node4 node5", "node0 node1 node5", "node0 node2 node4")),
+    )
+    for names in choices
+    for trouble in ("wait 100", "meanwhile until-tool Plan, until-step 1..16, kill-tool 0..3")
+)
+
 _IN_TIME: Final = tuple(
     f""" # The founder waits for the last member. No repair waits for the node timeout.
     list-members {count} {replicas}; start {" ".join(f"node{index}" for index in range(count - 1))}
@@ -131,6 +144,11 @@ SCENARIOS: Final = {
     ),
     "members-healing": Scenario(
         "the same faults, and a longer list, after the founding", _HEALING, beginning="set appendfsync always; share"
+    ),
+    "members-shrinking": Scenario(
+        "shrink removes members, also in a second run, and they come back on their old disks",
+        _SHRINKING,
+        beginning="set appendfsync always",
     ),
     "members-in-time": Scenario(
         "a cluster is whole within five seconds of its last start, of new addresses and of a lost disk",
