@@ -60,6 +60,16 @@ groups:
         expr: hashslot_kept_files_with_missing_keys > 0
         labels: {severity: critical}
         annotations: {summary: "A node has kept keys that the cluster lacks. Run redis-cluster-cli lost-writes."}
+      - alert: ShardLost
+        expr: time() - (hashslot_shard_lost_timestamp_seconds > 0) < 24 * 3600
+        labels: {severity: critical}
+        annotations: {summary: "This node has taken over a shard without its keys. Run redis-cluster-cli history."}
+      - alert: ShardEmptied
+        expr: >-
+          max by (job, first_slot) (hashslot_shard_keys)
+          < (max by (job, first_slot) (max_over_time(hashslot_shard_keys[1h])) >= 100) / 10
+        labels: {severity: critical}
+        annotations: {summary: "A shard has lost nine tenths of its keys within an hour."}
       - alert: MoveStuck
         expr: hashslot_open_moves > 0 or hashslot_open_slots > 0
         for: 2h

@@ -136,6 +136,8 @@ STORIES: dict[str, list[tuple[str, str, str]]] = {
     ],
     "WritesLost": [("hashslot_lost_writes_total", "7", "0+1")],
     "KeysErased": [("hashslot_kept_files_with_missing_keys", "0", "1")],
+    "ShardLost": [("hashslot_shard_lost_timestamp_seconds", "0", "7000")],
+    "ShardEmptied": [('hashslot_shard_keys{first_slot="0"}', "5000+0x50 4000", "5000+0x50 3")],
     "MoveStuck": [("hashslot_open_slots", "0", "1")],
     "MemoryNearlyFull": [("redis_memory_used_bytes", "95", "95"), ("redis_memory_max_bytes", "0", "100")],
     "SaveFailed": [("redis_aof_last_write_status", "1", "0")],
@@ -156,11 +158,34 @@ def test_each_alert_fires_for_its_trouble_only(tmp_path: Path) -> None:
         for series, *values in story:
             name, _, labels = series.removesuffix("}").partition("{")
             for job, value in zip((f"hashslot-healthy-{alert}", f"hashslot-{alert}"), values, strict=True):
-                steps = value if "+" in value else f"{value}+0"
+                steps = value if "+" in value.split()[-1] else f"{value}+0"
                 inputs.append({"series": f'{name}{{job="{job}",instance="a",{labels}}}', "values": f"{steps}x90"})
     question = {"expr": 'count by (alertname, job) (ALERTS{alertstate="firing"})', "eval_time": "130m"}
     test = {"interval": "2m", "input_series": inputs, "promql_expr_test": [{**question, "exp_samples": expected}]}
     file = tmp_path / "test.yml"
     file.write_text(json.dumps({"rule_files": [str(RULES)], "evaluation_interval": "2m", "tests": [test]}))
+    done = promtool("test", "rules", file)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_the_loss_of_a_shard_fires_although_its_nodes_come_back_as_new_instances(tmp_path: Path) -> None:
+    series = {
+        'hashslot_shard_keys{job="hashslot",instance="old",first_slot="0"}': "5000x10 stale",
+        'hashslot_shard_keys{job="hashslot",instance="new",first_slot="0"}': "_x15 3x10",
+        'hashslot_shard_keys{job="hashslot",instance="other",first_slot="8192"}': "5000x25",
+        'hashslot_shard_lost_timestamp_seconds{job="hashslot",instance="new"}': "_x15 890x10",
+    }
+    fired = [{"labels": f'{{alertname="{name}"}}', "value": 1} for name in ("ShardLost", "ShardEmptied")]
+    expr = 'count by (alertname) (ALERTS{alertstate="firing"})'
+    test = {
+        "interval": "1m",
+        "input_series": [{"series": name, "values": values} for name, values in series.items()],
+        "promql_expr_test": [
+            {"expr": expr, "eval_time": "13m", "exp_samples": []},
+            {"expr": expr, "eval_time": "16m", "exp_samples": fired},
+        ],
+    }
+    file = tmp_path / "test.yml"
+    file.write_text(json.dumps({"rule_files": [str(RULES)], "tests": [test]}))
     done = promtool("test", "rules", file)
     assert done.returncode == 0, done.stdout + done.stderr

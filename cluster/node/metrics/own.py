@@ -44,6 +44,7 @@ def add_own_metrics(page: Page, server: Server) -> None:
         page.add("hashslot_forming", "1 while the node waits for members.", server.forming.reason_to_wait() is not None)
     if server.cluster is not None:
         _add_changes(page, server, server.cluster)
+        _add_shard(page, server, server.cluster)
         _add_durable_shard(page, server.shard.info())
 
 
@@ -59,6 +60,17 @@ def _add_changes(page: Page, server: Server, state: ClusterState) -> None:
     page.add("hashslot_moves_total", "Whole moves that this node has ended as their source.", ended, "counter")
     open_slots = {_OUT: len(state.migrating), _IN: len(state.importing)}
     page.add("hashslot_open_slots", "Slots that move key by key.", open_slots)
+
+
+def _add_shard(page: Page, server: Server, state: ClusterState) -> None:
+    assert server.events is not None
+    lost_s = server.events.shard_lost_unix_s()
+    page.add("hashslot_shard_lost_timestamp_seconds", "Last takeover without a complete copy, or 0.", lost_s)
+    # The first slot names a shard also when all its nodes have new ids and addresses.
+    if (bits := state.myself.slot_bits) and not server.loader.is_loading:
+        first_slot = (bits & -bits).bit_length() - 1
+        keys = sum(database.count_visible() for database in server.keyspace.used.values())
+        page.add("hashslot_shard_keys", "Keys of this master's shard.", {labels(first_slot=first_slot): keys})
 
 
 def _add_durable_shard(page: Page, info: str) -> None:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from cluster import clock
-from cluster.causes import Cause, Motive
+from cluster.causes import Cause, Loss, Motive
 from cluster.errors import reason_of
 from cluster.history import wording
 from cluster.history.events import Kind
@@ -80,6 +80,18 @@ class EventLog:
                 self._server.log.notice(_escaped(f"Failover: {wording.sighting(event)}."))
         if self.journal.revision != self._written_revision:
             self._must_write.set()
+
+    def shard_lost_unix_s(self) -> int:
+        """Return the last time at which this node took over a shard without a complete copy of its keys, or 0."""
+        losses = (event for event in self.journal.events() if event.is_account and event.loss is Loss.INCOMPLETE_COPY)
+        return max((event.at_ms for event in losses), default=0) // 1000
+
+    def info(self) -> str:
+        """Return the line for CLUSTER INFO after such a loss."""
+        if not (lost_s := self.shard_lost_unix_s()):
+            return ""
+        now_s = self._shard.ctx.state.to_unix_ms(clock.monotonic_ms()) // 1000
+        return f"shard_lost_seconds_ago:{max(now_s - lost_s, 0)}\r\n"
 
     def note_start(self) -> None:
         """Note that the data is loaded. A start that fails before that is no event, and no crash."""
