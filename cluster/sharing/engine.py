@@ -53,6 +53,9 @@ class Peer:
     """The latest time from which this node has all records of the peer."""
     invited_ms: int = 0
     """The time of the first question to it as a guest."""
+    lines: Mapping[bytes, bool] | None = None
+    digest: str = ""
+    """These two are from its last note."""
 
 
 class SharingEngine:
@@ -68,6 +71,8 @@ class SharingEngine:
         """The time since which this node catches up; 0: it has done so."""
         self.has_caught_up = False
         """True after this process has caught up with at least one peer."""
+        self.lines: Mapping[bytes, bool] | None = None
+        """The value of ``Note.lines`` for this node's notes."""
         self._invites = False
         self._answers: list[tuple[Link, Note]] = []
         self._offers: dict[str, tuple[Mapping[bytes, Record], tuple[bytes, ...]]] = {}
@@ -126,6 +131,12 @@ class SharingEngine:
             if not node.is_myself and not node.in_handshake and self.shares(node):
                 yield node, self._peer(node)
 
+    def reports(self) -> dict[str, Mapping[bytes, bool] | None]:
+        """Return the lines of all nodes that share, by id. Those of a peer count only if it has equal records."""
+        digest = self.records.digest
+        found = {node.node_id: peer.lines if peer.digest == digest else None for node, peer in self._sharing_peers()}
+        return found | {self._state.myself.node_id: self.lines}
+
     def invite(self) -> None:
         """Treat the peers that do not share this kind as guests. The node may have heard them before this call."""
         self._invites = True
@@ -170,6 +181,7 @@ class SharingEngine:
         """Process a note. Return the names whose records have changed."""
         records, peer = self.records, self._peer(node)
         peer.is_shared, peer.key = bool(note.digest), note.key
+        peer.lines, peer.digest = note.lines, note.digest
         news = {name: one for name, one in note.records.items() if records.lacks(name, one.version)}
         records.put(news)
         if not note.is_answer:
@@ -243,7 +255,8 @@ class SharingEngine:
         peer.asked_ms, peer.asked_revision = now_ms, self.records.revision
         offered, wanted = self._offers.get(node.node_id, ({}, ()))
         records = {name: self.records.by_name[name] for name in offered}
-        return Note(False, now_ms, self.records.revision, self.records.digest, self._key, False, records, wanted)
+        digest = self.records.digest
+        return Note(False, now_ms, self.records.revision, digest, self._key, False, records, wanted, None, self.lines)
 
     def _answer(self, question: Note) -> Note:
         records = self.records
@@ -252,6 +265,7 @@ class SharingEngine:
             is_stored=self.stored_revision == records.revision,
             records={name: records.by_name[name] for name in question.wanted if name in records.by_name},
             versions=None if question.digest == records.digest else records.versions(),
+            lines=self.lines,
         )
 
 

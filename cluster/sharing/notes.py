@@ -34,19 +34,22 @@ class Note:
     wanted: tuple[bytes, ...] = ()
     versions: Mapping[bytes, Version] | None = None
     """All versions of a node that answers, if its digest differs from that of the question."""
+    lines: Mapping[bytes, bool] | None = None
+    """The names in the sender's configuration, each with whether its value is the record's. None: it does not tell."""
 
 
 def encode_note(note: Note) -> bytes:
     """Return the payload of a note."""
     versions = None if note.versions is None else [[_text(name), *one] for name, one in note.versions.items()]
     head = [note.is_answer, note.asked_ms, note.revision, note.digest, note.key, note.is_stored]
-    return json.dumps([head, _rows(note.records), list(map(_text, note.wanted)), versions]).encode()
+    lines = None if note.lines is None else [[_text(name), is_same] for name, is_same in note.lines.items()]
+    return json.dumps([head, _rows(note.records), list(map(_text, note.wanted)), versions, lines]).encode()
 
 
 def decode_note(payload: bytes) -> Note:
     """Parse a payload. Raises ValueError. Later releases may append fields."""
     try:
-        head, rows, wanted, listed, *_ = json.loads(payload)
+        head, rows, wanted, listed, lines, *_ = [*json.loads(payload), None]
         is_answer, asked_ms, revision, digest, key, is_stored, *_ = head
         return Note(
             *(_checked(is_answer, bool), _number(asked_ms), _number(revision)),
@@ -54,6 +57,7 @@ def decode_note(payload: bytes) -> Note:
             records=_records(rows),
             wanted=tuple(map(_bytes, wanted)),
             versions=None if listed is None else {_bytes(name): _version(*rest) for name, *rest in listed},
+            lines=None if lines is None else {_bytes(name): _checked(is_same, bool) for name, is_same in lines},
         )
     except _MISTAKES as mistake:
         raise ValueError("the note is malformed") from mistake

@@ -10,6 +10,8 @@ from cluster.causes import CLUSTER_STOPPER
 from cluster.errors import CommandError
 from cluster.hosts import without_colons
 from cluster.node.forming import LOOKUPS_MAX
+from cluster.node.metrics.own import _add_shard
+from cluster.node.metrics.page import Page
 from cluster.node.metrics.readiness import reason_to_wait
 from cluster.simulation.machines.node import DIR, NODES_CONF, PLAIN_PORT, PORT, Node
 from cluster.simulation.machines.tool import contact
@@ -151,6 +153,12 @@ def test_a_master_without_a_copy_takes_its_slots_again_and_its_former_self_keeps
     assert node.has_logged("All its keys are lost")
     assert node.server.events is not None
     assert any(b'"loss":"incomplete-copy"' in line for line in node.server.events.journal.lines())
+    page = Page()
+    _add_shard(page, node.server, node.state)
+    assert f"hashslot_shard_lost_timestamp_seconds {node.server.events.shard_lost_unix_s()}\n" in page.text()
+    assert 'hashslot_shard_keys{first_slot="5461"} 0\n' in page.text()
+    world.tool.call("doctor", contact(node))
+    assert [line for line in world.tool.lines if "keys are lost" in line and contact(node) in line]
 
     former = world.new_node(**node.directives)
     world.nodes.remove(former)  # No client knows this machine.

@@ -18,6 +18,7 @@ from cluster.admin.command_table import CERTIFICATE_DAYS, PROGRAM
 from cluster.admin.connection import info_fields
 from cluster.admin.inspection.doctor_differences import differences
 from cluster.admin.inspection.doctor_facts import Facts, Finding, Severity, gather
+from cluster.admin.inspection.doctor_notices import lost_shards, unconfigured_users
 from cluster.admin.nodes import durable_shards, failing_replicas
 from cluster.admin.nodes.databases import total_keys
 from cluster.admin.nodes.node_config import read_setting, redis_cli, shell_line
@@ -305,6 +306,7 @@ _EXAMINATIONS = (
     _open_slots,
     _state,
     _erased_keys,
+    lost_shards,
     durable_shards.findings,
     _links,
     _missing_replicas,
@@ -314,6 +316,7 @@ _EXAMINATIONS = (
     _lag,
     _unexamined,
     differences,
+    unconfigured_users,
     _bus,
     _resources,
 )

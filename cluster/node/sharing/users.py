@@ -11,6 +11,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
+from urllib.parse import quote
 
 from cluster.acl.access import DEFAULT_NAME
 from cluster.acl.describe import describe_user
@@ -19,6 +20,7 @@ from cluster.acl.passwords import SALT_BYTES, hash_password, matches, salted
 from cluster.acl.users import User, merge_selectors
 from cluster.errors import CommandError
 from cluster.machine import MACHINE
+from cluster.node.sharing import user_lines
 from cluster.node.sharing.kind import SharedKind
 from cluster.settings import decode_text, is_bus_protected
 from cluster.sharing.records import new_record
@@ -54,6 +56,15 @@ class SharedUsers(SharedKind):
         """The configured users that no record has replaced in this process."""
         if self._is_open():  # No operator has configured this user, so it must not win against a password.
             del self._configured[DEFAULT_NAME]
+        self._lines = dict(self._configured)
+        """The users of the configuration at the start."""
+        self._compared: dict[bytes, tuple[str, bool]] = {}
+        """For each of them: the checksum of a record, and whether the line equals it. Salts make that costly."""
+        self._compared_revision = 0
+        self._surveyed: object = None
+        """The revision and the reports of the last look at the lines."""
+        self.unconfigured: list[bytes] = []
+        """The users that stay although no node has their line."""
         records = self.engine.records
         if records.by_name:
             server.log.notice(f"Shared users loaded from {self.path}")
@@ -95,11 +106,12 @@ class SharedUsers(SharedKind):
             elif value is not None and (present is None or describe_user(present) != value):
                 self._acl.add(self._parse(name, value))
         if outdated:
-            shown = ", ".join(map(_shown, outdated[:_NAMES_SHOWN])) + ", ..." * (len(outdated) > _NAMES_SHOWN)
+            shown = _listed(outdated)
             self._server.log.warning(
                 f"WARNING: The cluster has changed or deleted these shared users: {shown}. This node ignores what "
                 "requirepass, user lines or aclfile said about them at its start. To change a shared user, use "
-                "CONFIG SET requirepass, ACL SETUSER or ACL LOAD on one node."
+                "CONFIG SET requirepass, ACL SETUSER or ACL LOAD on one node. Another user than 'default' also follows "
+                "its line when all nodes have started with the new one, unless a command has changed that user."
             )
 
     def receive(self, node: Node, link: Link, note: Note) -> list[bytes]:
@@ -127,6 +139,54 @@ class SharedUsers(SharedKind):
         return user
 
     def tend(self) -> None:
+        """Follow the lines of the configuration, and salt the passwords."""
+        self._follow_lines()
+        self._salt()
+        self._compare_lines()
+
+    def _compare_lines(self) -> None:
+        """Note for the next notes which of this node's lines equal their records."""
+        if self._compared_revision == self.engine.records.revision:
+            return
+        self._compared_revision = self.engine.records.revision
+        for name, line in self._lines.items():
+            version, value = self.engine.records.by_name[name]
+            if name not in self._compared or self._compared[name][0] != version.checksum:
+                self._compared[name] = version.checksum, _is_same(value or b"", line)
+        self.engine.lines = {name: is_same for name, (_, is_same) in self._compared.items()}
+
+    def _follow_lines(self) -> None:
+        """Change the records whose lines all nodes have changed, and name those that stay (user_lines.py)."""
+        engine, records, state, log = self.engine, self.engine.records, self._server.cluster, self._server.log
+        assert state is not None
+        self._compare_lines()
+        survey = user_lines.Survey(state.myself.node_id, self._lines, engine.reports())
+        is_behind = engine.away_ms or (len(survey.reports) > 1 and not engine.has_caught_up)
+        if is_behind or self._surveyed == (records.revision, survey.reports):
+            return
+        self._surveyed = records.revision, survey.reports
+        present = records.by_name
+        news = {name: new for name, old in present.items() if (new := user_lines.followed(name, old, survey))}
+        changed = [name for name, new in news.items() if new.value != present[name].value]
+        if None not in survey.reports.values():
+            names = sorted(name for name, one in present.items() if user_lines.is_unconfigured(name, one, survey))
+            if added := sorted(set(names) - set(self.unconfigured)):
+                log.warning(
+                    f"WARNING: No node has the configured line of these shared users, which stay in effect: "
+                    f"{_listed(added)}. Use ACL DELUSER to delete a user, or ACL SETUSER to change or keep it."
+                )
+            self.unconfigured = names
+        if changed:
+            log.warning(f"These shared users follow the edit of their lines in the configuration: {_listed(changed)}.")
+        records.put(news)
+        self.apply(changed)
+
+    def info(self) -> str:
+        """Return the line for CLUSTER INFO, if there are users to name. Names are quoted as in a URL."""
+        names = ",".join(quote(name[:128], safe="") for name in self.unconfigured[:_NAMES_SHOWN])
+        return f"unconfigured_users:{names}\r\n" if names else ""
+
+    def _salt(self) -> None:
         """Salt the passwords of all records while the bus is open. The salted record wins only against the bare one."""
         records = self.engine.records
         if records.revision == self._salted_revision or is_bus_protected(self._server.settings):
@@ -179,6 +239,10 @@ def _is_same(value: bytes, configured: bytes) -> bool:
 
 def _salted(value: bytes) -> bytes:
     return _PASSWORD.sub(lambda match: salted(match[0], lambda: MACHINE.process.random_bytes(SALT_BYTES)), value)
+
+
+def _listed(names: list[bytes]) -> str:
+    return ", ".join(map(_shown, names[:_NAMES_SHOWN])) + ", ..." * (len(names) > _NAMES_SHOWN)
 
 
 def _shown(word: bytes) -> str:

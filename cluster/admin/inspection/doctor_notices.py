@@ -1,0 +1,32 @@
+"""The findings of ``doctor`` that nodes report by themselves in CLUSTER INFO: lost shards, and users without a line."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from cluster.admin.command_table import PROGRAM
+from cluster.admin.inspection.doctor_facts import Facts, Finding, Severity
+
+_LOSS_SHOWN_S: Final = 86_400
+
+
+def lost_shards(facts: Sequence[Facts]) -> Iterator[Finding]:
+    """Find the nodes that have taken slots without their keys within the last day."""
+    for fact in facts:
+        if fact.text("shard_lost_seconds_ago") and (age_s := fact.number("shard_lost_seconds_ago")) < _LOSS_SHOWN_S:
+            yield Finding(
+                Severity.WARNING,
+                f"keys are lost: {fact.node.address} took over its shard {age_s // 60} minutes ago without a full copy",
+                f"'{PROGRAM} history' names the slots; restore them from a backup, with --slots and --missing",
+            )
+
+
+def unconfigured_users(facts: Sequence[Facts]) -> Iterator[Finding]:
+    """Find the shared users whose line was removed or changed without effect."""
+    for name in sorted({name for fact in facts for name in fact.text("unconfigured_users").split(",") if name}):
+        yield Finding(
+            Severity.WARNING,
+            f"the shared user {name} is still in effect as it was configured, but no node has that line",
+            "send one node ACL DELUSER to delete the user, or ACL SETUSER to change or keep it",
+        )

@@ -1,0 +1,79 @@
+"""Shared users that follow the configuration: its ``user`` lines, and the ``aclfile`` at a start.
+
+Role        In Redis, a user is gone or changed when all nodes have restarted with an edited line. Here each node tells
+            its lines in its notes, and the record follows when all nodes have reported the edit.
+Witness     A record names one node that has had its line. Only that node makes the record follow. So new machines
+            without the line cost no user, and neither do the records of 0.2, which name no witness.
+Invariants  A record that a command has changed never follows a line, and neither does ``default``. A record that
+            follows a line keeps the counter ADOPTED, so it loses against a command.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple
+
+from cluster.acl.access import DEFAULT_NAME
+from cluster.sharing.records import ADOPTED, PROPOSED, Record, new_record
+
+_MARK: Final = re.compile(r"=(\d{9}):(\w+)")
+"""The part of a version's origin that names the witness. Its number makes a later mark the greater version."""
+
+
+class Survey(NamedTuple):
+    """The lines of a cluster, as one node knows them."""
+
+    my_id: str
+    own: Mapping[bytes, bytes]
+    """The rules of this node's lines, by name."""
+    reports: Mapping[str, Mapping[bytes, bool] | None]
+    """By the id of each node, this one included: whether each of its lines equals the record. None: not known."""
+
+    def verdicts(self, name: bytes) -> Sequence[bool] | None:
+        """Return whether each line for a user equals the record, or None while a node has not reported."""
+        known = [report for report in self.reports.values() if report is not None]
+        return [report[name] for report in known if name in report] if len(known) == len(self.reports) else None
+
+
+def followed(name: bytes, record: Record, survey: Survey) -> Record | None:
+    """Return the record with which this node replaces ``record``, if any."""
+    generation, counter, origin, _ = record.version
+    line, witness = survey.own.get(name), _witness(record)
+    if name == DEFAULT_NAME or counter == PROPOSED:
+        return None
+    if record.value is None:  # A deletion by a command has a greater counter, or the generation 0.
+        is_back = line is not None and counter == ADOPTED and generation > 0
+        return new_record(generation + 1, ADOPTED, _marked(origin, survey.my_id), line) if is_back else None
+    if witness not in survey.reports:
+        mine = survey.reports[survey.my_id] or {}
+        can_witness = mine.get(name) or (line is not None and counter > ADOPTED)
+        return new_record(generation, counter, _marked(origin, survey.my_id), record.value) if can_witness else None
+    verdicts = survey.verdicts(name)
+    if witness != survey.my_id or counter > ADOPTED or verdicts is None or any(verdicts):
+        return None
+    if not verdicts:
+        return new_record(generation + 1, ADOPTED, origin, None)
+    return None if line is None else new_record(generation, ADOPTED, _marked(origin, survey.my_id), line)
+
+
+def is_unconfigured(name: bytes, record: Record, survey: Survey) -> bool:
+    """Return whether a user has come from a line, and stays although no node has that line."""
+    verdicts = survey.verdicts(name)
+    if record.value is None or verdicts is None or record.version.counter == PROPOSED:
+        return False
+    if record.version.counter > ADOPTED:
+        return bool(_witness(record)) and not verdicts
+    of_witness = survey.reports.get(_witness(record))
+    is_followed = of_witness is not None and (not verdicts or name in of_witness)
+    return not any(verdicts) and not is_followed and (bool(verdicts) or name != DEFAULT_NAME)
+
+
+def _witness(record: Record) -> str:
+    found = _MARK.search(record.version.origin)
+    return found[2] if found else ""
+
+
+def _marked(origin: str, node_id: str) -> str:
+    found = _MARK.search(origin)
+    return f"{origin[: found.start()]}={int(found[1]) + 1:09}:{node_id}" if found else f"{origin}={0:09}:{node_id}"

@@ -1,0 +1,113 @@
+"""Tests of shared users that follow the lines of the configuration."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.node.sharing.user_lines import Survey, followed, is_unconfigured
+from cluster.sharing.records import ADOPTED, PROPOSED, new_record
+from cluster.simulation.machines.node import Node
+from cluster.simulation.machines.tool import contact
+from tests.node.sharing.test_sharing import FORMER, ask, do, start, until_equal, until_started
+
+MINE, OTHERS, LOST, NONE = "a=000000000:me", "a=000000000:peer", "a=000000000:lost", "a"
+COMMAND = ADOPTED + 1
+SAME, EDITED, REMOVED, SILENT = {b"u": True}, {b"u": False}, {}, None
+Report = dict[bytes, bool] | None
+
+
+def survey(mine: Report, peer: Report) -> Survey:
+    return Survey("me", {b"u": b"old" if mine == SAME else b"new"} if mine else {}, {"me": mine, "peer": peer})
+
+
+@pytest.mark.parametrize(
+    ("counter", "origin", "mine", "peer", "value", "is_named"),
+    [
+        (ADOPTED, MINE, REMOVED, REMOVED, None, False),
+        (ADOPTED, MINE, EDITED, EDITED, b"new", False),
+        (ADOPTED, MINE, REMOVED, SAME, b"old", False),
+        (ADOPTED, MINE, EDITED, SAME, b"old", False),
+        (ADOPTED, MINE, REMOVED, SILENT, b"old", False),
+        (ADOPTED, MINE, REMOVED, EDITED, b"old", True),
+        (ADOPTED, OTHERS, REMOVED, REMOVED, b"old", False),
+        (ADOPTED, LOST, REMOVED, REMOVED, b"old", True),
+        (ADOPTED, NONE, REMOVED, REMOVED, b"old", True),
+        (ADOPTED, NONE, EDITED, EDITED, b"old", True),
+        (PROPOSED, NONE, REMOVED, REMOVED, b"old", False),
+        (COMMAND, NONE, REMOVED, REMOVED, b"old", False),
+        (COMMAND, MINE, REMOVED, REMOVED, b"old", True),
+        (COMMAND, MINE, EDITED, EDITED, b"old", False),
+    ],
+)
+def test_only_the_witness_follows_an_edit_of_all_nodes_and_other_leftovers_are_named(
+    counter: int, origin: str, mine: Report, peer: Report, value: bytes | None, is_named: bool
+) -> None:
+    record = new_record(1, counter, origin, b"old")
+
+    new = followed(b"u", record, survey(mine, peer))
+
+    assert ((new or record).value, is_unconfigured(b"u", record, survey(mine, peer))) == (value, is_named)
+    assert new is None or record.version < new.version
+
+
+def test_a_node_with_the_line_replaces_a_lost_witness_and_loses_against_a_command() -> None:
+    record = new_record(1, ADOPTED, LOST + "+", b"old")
+
+    new = followed(b"u", record, survey(SAME, SILENT))
+
+    assert new is not None and (new.value, new.version.origin) == (b"old", "a=000000001:me")
+    assert record.version < new.version < new_record(1, COMMAND, "", b"other").version
+
+
+@pytest.mark.parametrize(
+    ("generation", "counter", "is_back"), [(2, ADOPTED, True), (2, COMMAND, False), (0, ADOPTED, False)]
+)
+def test_a_line_brings_back_no_user_that_a_command_has_deleted(generation: int, counter: int, is_back: bool) -> None:
+    assert (followed(b"u", new_record(generation, counter, MINE, None), survey(EDITED, REMOVED)) is not None) is is_back
+
+
+def restart(nodes: list[Node], line: str) -> None:
+    for node in nodes:
+        node.kill()
+        node.world.settings["user"] = line
+        until_started(node)
+        node.world.run(1100)
+    until_equal(nodes[0].world)
+
+
+@pytest.mark.slow
+def test_a_user_follows_its_line_through_a_change_a_removal_and_a_rollback() -> None:
+    world = start(replicas=1)
+    nodes = world.nodes
+    do(nodes[0], "ACL", "SETUSER", "made", "on", ">three", "+ping")
+    world.run(1100)
+
+    def logins(*words: str) -> set[object]:
+        return {ask(node, ["AUTH", *words]) for node in nodes}
+
+    restart(nodes[1:], "former on >two ~* +@all")
+    assert logins("former", "one") == {b"OK"}
+    restart(nodes[:1], "former on >two ~* +@all")
+    assert (logins("former", "one"), logins("former", "two")) == ({"WRONGPASS"}, {b"OK"})
+    restart(nodes, "other off")
+    assert (logins("former", "two"), logins("made", "three")) == ({"WRONGPASS"}, {b"OK"})
+    restart(nodes[1:], "former on >one ~* +@all")
+    assert logins("former", "one") == {b"OK"}
+
+
+@pytest.mark.slow
+def test_the_log_and_doctor_name_a_changed_user_whose_line_is_gone_until_a_command_keeps_it() -> None:
+    world = start(replicas=1)
+    do(world.nodes[0], "ACL", "SETUSER", "former", "&news")
+    world.run(1100)
+
+    restart(world.nodes, "other off")
+
+    assert ask(world.nodes[0], FORMER) == b"OK"
+    assert world.nodes[0].has_logged("which stay in effect: 'former'")
+    world.tool.call("doctor", contact(world.nodes[0]))
+    assert world.tool.has_printed("the shared user former")
+    do(world.nodes[0], "ACL", "SETUSER", "former")
+    world.run(1100)
+    world.tool.call("doctor", contact(world.nodes[0]))
+    assert not world.tool.has_printed("former")
