@@ -219,7 +219,7 @@ def shrink(world: World, nodes: list[Node]) -> None:
     for node in world.nodes:
         node.directives["cluster_members"] = entries
         if node.is_ready:
-            node.order("CONFIG", "SET", "cluster-members", entries)
+            node.command("CONFIG", "SET", "cluster-members", entries)
 
 
 def grow_again(world: World, _nodes: list[Node]) -> None:

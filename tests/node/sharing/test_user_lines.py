@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from cluster.node.sharing.user_lines import Survey, followed, is_unconfigured
 from cluster.sharing.records import ADOPTED, PROPOSED, new_record
-from cluster.simulation.machines.node import Node
+from cluster.simulation.machines.node import CONFIG_PATH, Node
 from cluster.simulation.machines.tool import contact
 from tests.node.sharing.test_sharing import FORMER, ask, do, start, until_equal, until_started
 
@@ -69,7 +71,8 @@ def test_a_line_brings_back_no_user_that_a_command_has_deleted(generation: int, 
 def restart(nodes: list[Node], line: str) -> None:
     for node in nodes:
         node.kill()
-        node.world.settings["user"] = line
+        text = node.disk.read(CONFIG_PATH) or b""
+        node.disk.write(CONFIG_PATH, re.sub(rb"(?m)^user .*", b"user " + line.encode(), text))
         until_started(node)
         node.world.run(1100)
     until_equal(nodes[0].world)
