@@ -185,7 +185,7 @@ class Forming:
             self._upkeep.on_card(link, header, card)
 
     def _answer(self, link: Link, asker: Card, *, is_mine: bool) -> None:
-        card = self._card()._replace(lacks_asker=asker.entry not in self.calls.contacts)
+        card = self._card()._replace(lacks_asker=asker.entry not in self._ctx.settings.cluster_members)
         if asker.stage is Stage.EMPTY and card.stage in IN_CLUSTER:
             record = Record() if self._upkeep is None else self._upkeep.record
             card = card._replace(rows=table.describe(self._ctx, record))

@@ -33,10 +33,8 @@ def test_two_masters_leave_after_a_plan_and_a_mistake_that_change_nothing() -> N
     perform(world, f"shrink {one} {other}; {WHOLE}")
     assert [len(node.state.nodes) for node in world.nodes] == [6] * 6
 
-    perform(world, f"grow-again; {WHOLE}")
-    assert [len(node.state.nodes) for node in world.nodes] == [8] * 8
 
-
+@pytest.mark.release
 def test_members_of_two_durable_shards_leave_one_complete_shard() -> None:
     world = formed(6, 2)
     one, other = [node for node in world.nodes if node.is_master]

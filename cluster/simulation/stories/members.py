@@ -58,15 +58,11 @@ _HEALING: Final = (
 
 _SHRINKING: Final = tuple(
     f""" # Any members leave while clients write. The cluster then grows again on their old disks.
-    form {members}; clients strings; pace 200; ballast 12; {trouble}
+    form {members}; clients strings; pace 200; ballast 12
+    meanwhile until-tool Plan, until-step 1..24, kill-tool 0..3
     shrink {names}; expect-whole; grow-again; expect-whole; expect-no-loss
     """
-    for members, choices in (
-        ("8 1", ("node6 node7", "node0 node7", "node1 node2", "node4 node5")),
-        ("6 2", ("node3 node4 node5", "node0 node1 node5", "node0 node2 node4")),
-    )
-    for names in choices
-    for trouble in ("wait 100", "meanwhile until-tool Plan, until-step 1..16, kill-tool 0..3")
+    for members, names in (("8 1", "node0|node1|node2|node6 node4|node7"), ("6 2", "node0|node3 node1|node4 node5"))
 )
 
 _IN_TIME: Final = tuple(
