@@ -180,9 +180,8 @@ def drop_foreign_keys(ctx: Context) -> None:
 
 def has_data_of_shard(ctx: Context) -> bool:
     """Return whether this replica has the complete data set of its master's shard."""
-    if ctx.state.backup is Backup.SURE or ctx.state.is_vouched_for:
-        return True
-    return not ctx.has_foreign_data() and ctx.facts.has_complete_data(ctx.now_ms)
+    is_proven = ctx.state.backup is Backup.SURE or ctx.state.is_vouched_for
+    return is_proven or (not ctx.has_foreign_data() and ctx.facts.has_complete_data(ctx.now_ms))
 
 
 def warn_of_loss(ctx: Context) -> None:

@@ -21,7 +21,7 @@ from cluster.failover.lent_role import Files
 from cluster.gossip import outgoing
 from cluster.gossip.engine_context import SAVE_FSYNC, Context
 from cluster.gossip.messages import Header, MessageFlags, MessageType
-from cluster.gossip.nodes import Node
+from cluster.gossip.nodes import Node, has_flag
 
 REPEAT_MS: Final = 500
 """The time between two messages in which a master vouches."""
@@ -83,29 +83,23 @@ class WholeStop:
             self._ctx.todo(SAVE_FSYNC)
 
     def _on_header(self, sender: Node, header: Header) -> None:
+        """Note a witness, and strike out the replicas of a master that runs."""
         ctx, state = self._ctx, self._ctx.state
-        if state.in_step_files:
-            if sender is state.myself.master:
-                self._forget_files()
-            elif MessageFlags.VOUCHES in header.mflags:
-                self._vouched_ms[sender] = ctx.now_ms
-        if state.stopped_replicas:
-            self._strike_out(sender)
-
-    def _strike_out(self, master: Node) -> None:
-        """Stop vouching for the replicas of a master that runs."""
-        state = self._ctx.state
-        nodes = filter(None, map(state.find, state.stopped_replicas))
-        kept = tuple(node.node_id for node in nodes if node.master not in (master, None, state.myself))
-        if kept != state.stopped_replicas:
-            state.stopped_replicas = kept
-            self._ctx.todo(SAVE_FSYNC)
+        if sender is state.myself.master:
+            self._forget_files()
+        elif has_flag(header.mflags, MessageFlags.VOUCHES):
+            self._vouched_ms[sender] = ctx.now_ms
+        for node_id in state.stopped_replicas:
+            node = state.find(node_id)
+            if node is None or node.master in (sender, None, state.myself):
+                state.stopped_replicas = tuple(name for name in state.stopped_replicas if name != node_id)
+                ctx.todo(SAVE_FSYNC)
 
     def _advance(self) -> None:
         ctx, state = self._ctx, self._ctx.state
         if state.in_step_files:
             state.is_vouched_for = self._is_master_missing() and self._has_witnesses() and self._has_loaded_data()
-        if state.stopped_replicas and state.myself.slot_count and ctx.age_ms(self._sent_ms) >= REPEAT_MS:
+        if state.myself.slot_count and ctx.age_ms(self._sent_ms) >= REPEAT_MS:
             self._sent_ms = ctx.now_ms
             for node in filter(None, map(state.find, state.stopped_replicas)):
                 if node.link is not None and node.master is not None and node.master.is_fail:

@@ -68,10 +68,10 @@ class EvenZones:
             self._master = state.myself.shard_master
             self._in_step_ms = self._restless_ms = ctx.now_ms
         self.is_over = stage is Stage.FOUNDING or (self._master is not None and self._has_lost_chance())
-        if self.is_over or self._master is None:
+        if self.is_over:
             self._claim(False)
         elif not state.manual.end_ms:
-            self._advance(self._master)
+            self._advance()
 
     def _has_lost_chance(self) -> bool:
         ctx, state = self._ctx, self._ctx.state
@@ -85,16 +85,18 @@ class EvenZones:
         is_late = ctx.age_ms(self._restless_ms) >= REST_MS or ctx.age_ms(self._in_step_ms) >= CHANCE_MS
         return is_late or self._attempts >= ATTEMPTS_MAX
 
-    def _advance(self, master: Node) -> None:
+    def _advance(self) -> None:
         ctx, myself = self._ctx, self._ctx.state.myself
         rivals = [node.node_id for node in ctx.state.nodes.values() if self._is_rival(node)]
-        if not self._would_even() or not self._may_act(master) or any(name < myself.node_id for name in rivals):
+        if not self._would_even() or not self._may_act() or any(name < myself.node_id for name in rivals):
             self._claim(False)
         elif rivals:
             return  # A rival with a greater id withdraws, or has begun already.
         elif not myself.claims_role:
             self._claim(True)
         elif ctx.age_ms(self._claimed_ms) >= HEARING_MS:
+            master = myself.master
+            assert master is not None
             self._attempts, self._tried_ms = self._attempts + 1, ctx.now_ms
             ctx.log(LogLevel.WARNING, f"Cluster members: taking the role of {master.node_id}, to even the zones.")
             manual.start(ctx, Motive(Cause.EVEN_ZONES))
@@ -135,9 +137,10 @@ class EvenZones:
         fewest = min(counts[zone] for zone in (mine, *onward) if zone)
         return counts[_zone(master)] > max(counts[mine], fewest + 1)
 
-    def _may_act(self, master: Node) -> bool:
+    def _may_act(self) -> bool:
         """Return whether a failover now would be quick, and would disturb no stop and no move of slots."""
-        ctx, state, facts = self._ctx, self._ctx.state, self._ctx.facts
+        ctx, state, facts, master = self._ctx, self._ctx.state, self._ctx.facts, self._ctx.state.myself.master
+        assert master is not None
         if ctx.age_ms(self._tried_ms) < RETRY_MS or ctx.hooks.objection_to_failover(False):
             return False
         if state.health is not ClusterHealth.OK or state.importing or state.migrating or state.moves.moving:

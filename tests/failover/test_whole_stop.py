@@ -208,3 +208,48 @@ def test_no_node_vouches_for_a_replica_that_was_away_at_the_stop_or_is_durable(f
     bench.stop()
 
     assert bench.state.stopped_replicas == ()
+
+
+def test_a_single_stop_leaves_no_record_and_a_word_of_the_master_then_costs_no_save() -> None:
+    bench = Bench()
+
+    bench.stop(is_whole=False)
+
+    assert (bench.state.stopped_replicas, bench.state.in_step_files) == ((), ())
+    bench.hear(bench.find("c"), MessageType.PING)
+    assert not of_kind(bench.hear(bench.find("c"), MessageType.PING), SaveConfig)
+
+
+def test_a_master_has_no_proof_although_it_once_was_in_step() -> None:
+    bench = Bench(is_master=True)
+    bench.data.is_synchronised = True
+
+    bench.stop()
+
+    assert not bench.state.in_step_files
+
+
+def test_a_replica_that_has_forgotten_its_master_has_no_witnesses() -> None:
+    bench = Bench()
+    bench.stop_and_start()
+    bench.state.remove_replica(bench.myself)
+
+    assert not bench.vouch("")
+
+
+@pytest.mark.parametrize("change", ["removed", "promoted", "without address"])
+def test_no_master_vouches_for_a_node_that_has_left(change: str) -> None:
+    bench = Bench(is_master=True)
+    bench.stop_and_start()
+    replica = bench.find("r")
+    if change == "removed":
+        bench.state.remove_node(replica)
+    elif change == "promoted":
+        bench.state.turn_into_master(replica)
+    else:
+        replica.link = None
+        replica.set_flag(NodeFlags.NOADDR, True)
+
+    assert bench.vouched() == set()
+    bench.hear(bench.find("a"), MessageType.PING)
+    assert bool(bench.state.stopped_replicas) == (change == "without address")

@@ -198,3 +198,11 @@ def test_ready_waits_for_the_role_but_not_for_long() -> None:
     assert bench.zones.reason_to_wait() == TAKING_ROLE
     bench.wait(1)
     assert bench.zones.reason_to_wait() is None
+
+
+def test_a_node_without_a_claim_announces_nothing() -> None:
+    bench = Bench("xyz")
+
+    bench.step()
+
+    assert Todo.ANNOUNCE not in bench.state.todo
