@@ -21,5 +21,7 @@ def is_whole_without(survey: Survey, source: Card, me: Card) -> bool:
     if source.is_void or source.knows(me.node_id):
         return False  # The founding needs all members.
     rows = [row for row in source.rows if row.node_id not in survey.cards]
+    if any(not row.entry and not row.is_heard for row in rows):
+        return False  # That node has never run with a list, so it may be this node's former self.
     # The link of a former self may outlive its machine, and a name may be outdated.
     return not survey.missing(rows) and not any(row.entry in survey.entries_of(me.node_id) for row in rows)

@@ -18,6 +18,8 @@ from tests.forming.harness import ME, empty, master, member, silent, survey_of
         pytest.param(silent(master("z")), {}, True, id="a silent node outside the list"),
         pytest.param(master("c", entry="m:1"), {}, True, id="a node that has moved away from my entry"),
         pytest.param(silent(master("b")), {}, False, id="a silent node of the list"),
+        pytest.param(master("z", entry=""), {}, True, id="a node that runs without a list"),
+        pytest.param(silent(master("z", entry="")), {}, False, id="a silent node that has never had a list"),
         pytest.param(master("b", entry="m:1"), {}, False, id="a former self that is still heard"),
         pytest.param(master("b"), {"is_void": True}, False, id="a founding that may begin anew"),
         pytest.param(master(ME), {}, False, id="a place for this node"),
