@@ -7,6 +7,7 @@ Units       Monotonic milliseconds.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
 from cluster.causes import Cause
@@ -31,6 +32,14 @@ TURN_MS: Final = 1000
 SEEKING_MS: Final = 5000
 """The time between two trials for a node that answers at a loopback address."""
 FORGOTTEN: Final = "the other members have removed this node. Empty its directory to let it join again"
+
+
+def _local_ips(connections: Iterable[Link | None]) -> list[str]:
+    return [link.local_ip for link in connections if link is not None and link.local_ip]
+
+
+def _without_loopback(ips: list[str]) -> list[str]:
+    return [ip for ip in ips if not is_loopback(ip)]
 
 
 class Upkeep:
@@ -139,11 +148,14 @@ class Upkeep:
         record.shards = {node_id: table.shard_of(ctx, record, ctx.state.nodes[node_id]) for node_id in record.entries}
 
     def _learn_my_address(self) -> None:
-        """Take the address from which this node reaches the others. After a move, no MEET tells it."""
+        """Take the address at which the others reach this node, or else its source. After a move, no MEET tells it.
+
+        With ``bind``, this node may not listen at its source. Behind a sidecar, the others reach it at loopback.
+        """
         ctx, myself = self._ctx, self._ctx.state.myself
-        nodes = ctx.state.nodes.values()
-        used = [node.link.local_ip for node in nodes if node.link is not None and table.is_heard(ctx, node)]
-        used = [ip for ip in used if not is_loopback(ip)] or used
+        heard = [node for node in ctx.state.nodes.values() if table.is_heard(ctx, node)]
+        reached, sources = _local_ips(node.inbound_link for node in heard), _local_ips(node.link for node in heard)
+        used = _without_loopback(reached) or _without_loopback(sources) or reached or sources
         if used and myself.ip not in used and not ctx.settings.cluster_announce_ip:
             myself.ip = used[0]
             ctx.state.routing_version += 1

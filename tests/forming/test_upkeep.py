@@ -102,6 +102,26 @@ def test_a_node_takes_its_address_from_the_links_that_work(known: str, announced
 
 
 @pytest.mark.parametrize(
+    ("reached", "source", "learnt"),
+    [
+        pytest.param("10.2.2.2", "10.3.3.3", "10.2.2.2", id="bind to a second address"),
+        pytest.param("127.0.0.2", "127.0.0.1", "127.0.0.2", id="bind to a second loopback address"),
+        pytest.param("127.0.0.1", "10.3.3.3", "10.3.3.3", id="a sidecar"),
+        pytest.param("", "127.0.0.1", "127.0.0.1", id="no call yet"),
+    ],
+)
+def test_a_node_prefers_the_address_at_which_it_is_reached(
+    node: NodeHarness, reached: str, source: str, learnt: str
+) -> None:
+    peer = node.heard("a")
+    peer.inbound_link.local_ip, peer.link.local_ip = reached, source
+
+    node.upkeep().advance(survey_of())
+
+    assert node.myself.ip == learnt
+
+
+@pytest.mark.parametrize(
     ("wanted", "is_replica", "result"), [("no", False, "yes"), ("on-request", False, "on-request"), ("no", True, "no")]
 )
 def test_a_master_gives_its_shard_the_recorded_mode_unless_it_has_one(
@@ -200,6 +220,18 @@ def test_a_silent_node_is_sought_at_the_address_of_its_card(
     show(node, node.upkeep(), member("a", knows=ME), address_of)
 
     assert [effect.host for effect in of_kind(node.ctx.take_bus(), OpenLink)] == [stranger("z").ip] * moves
+
+
+@pytest.mark.parametrize(("address_of", "moves"), [("z", True), ("a", False)])
+def test_a_silent_node_gets_a_link_at_once_if_it_answers_a_call_at_a_new_address(
+    node: NodeHarness, address_of: str, moves: bool
+) -> None:
+    peer, call = node.peer("a"), node.link_from(stranger(address_of).ip)
+    peer.link, call.inbound = None, False
+
+    node.upkeep().on_card(call, node.header(stranger(address_of), MessageType.MODULE), member("a", knows=ME))
+
+    assert (peer.ip, peer.link is not None) == (call.peer_ip, moves)
 
 
 @pytest.mark.parametrize(
@@ -499,6 +531,7 @@ def test_a_node_prefers_its_outer_address_and_seeks_its_neighbours_there(
 
     assert node.myself.ip == learnt
     assert [effect.host for effect in of_kind(node.ctx.take_bus(), OpenLink)] == [used] * (used != "127.0.0.1")
+    assert [peer for peer in node.state.nodes.values() if peer.trial] == [neighbour] * (used != "127.0.0.1")
 
 
 def test_a_node_without_an_address_seeks_no_neighbour(node: NodeHarness) -> None:
