@@ -433,7 +433,7 @@ def test_a_removed_node_does_not_block_the_update_to_the_shorter_list() -> None:
     give_list(world.nodes, f"node0:{PORT} node1:{PORT}")
     update(world.nodes)
 
-    assert [field(node, "state") for node in world.nodes] == ["member", "member", "removed"]
+    assert [field(node, "state") for node in world.nodes] == ["member", "member", "empty"]  # It has begun anew.
 
 
 @pytest.mark.slow
