@@ -85,7 +85,7 @@ class Forming:
                 self._remember(parse_record(ctx.state.members_record))
             except ValueError as damage:
                 raise ConfigError(f"{CORRUPTED} (members: {damage})") from damage
-        self._removed_ms = ctx.now_ms if self._upkeep is not None else None
+        self._removed_ms = ctx.now_ms if ctx.state.members_record else None
         """The time of the start, for as long as this node may be a removed one that comes back."""
         self._answer_ping = ctx.handlers[MessageType.PING]
         ctx.handlers[MessageType.PING] = self._on_ping

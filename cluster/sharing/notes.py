@@ -49,7 +49,8 @@ def encode_note(note: Note) -> bytes:
 def decode_note(payload: bytes) -> Note:
     """Parse a payload. Raises ValueError. Later releases may append fields."""
     try:
-        head, rows, wanted, listed, lines, *_ = [*json.loads(payload), None]
+        fields: list[Any] = [*json.loads(payload), None]  # Release 0.2 sends no lines.
+        head, rows, wanted, listed, lines, *_ = fields
         is_answer, asked_ms, revision, digest, key, is_stored, *_ = head
         return Note(
             *(_checked(is_answer, bool), _number(asked_ms), _number(revision)),
