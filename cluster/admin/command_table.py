@@ -166,6 +166,7 @@ def _del_node_options(parser: argparse.ArgumentParser) -> None:
 def _shrink_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--replicas", type=int, metavar="N", help="replicas of each shard (default: cluster-replicas)")
     parser.add_argument("--simulate", action="store_true", help="only show the plan")
+    parser.add_argument("--ignore-maxmemory", action="store_true", help="go on although nodes may have to evict keys")
     _move_options(parser)
 
 

@@ -186,7 +186,9 @@ def run_shrink(context: Context, arguments: argparse.Namespace) -> bool:
 
     if arguments.replicas is not None and arguments.replicas < 0:
         raise UsageError("[ERR] The number of replicas cannot be negative.")
-    request = ShrinkRequest(arguments.words[1:], arguments.replicas, arguments.simulate, arguments.yes)
+    request = ShrinkRequest(
+        arguments.words[1:], arguments.replicas, arguments.simulate, arguments.yes, arguments.ignore_maxmemory
+    )
     return shrink(context, _address(arguments.words[0]), request, _move_options(arguments))
 
 

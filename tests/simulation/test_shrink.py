@@ -54,3 +54,13 @@ def test_a_second_run_finds_a_node_that_is_reset_and_half_forgotten() -> None:
     assert [world.tool.call("shrink", contact(first), node.name) for _ in range(2)] == [0, 0]
 
     assert [len(other.state.nodes) for other in world.nodes if other is not node] == [3] * 3
+
+
+def test_a_removed_node_that_never_saves_comes_back_without_the_keys_of_its_snapshot() -> None:
+    world = World(1, appendonly=False, save="")
+    perform(world, "form 4 0; clients log; pace 200; ballast 12; wait 500; send node3 SAVE; wait 100")
+    assert world.nodes[3].server.keyspace.used[0].count_visible()
+
+    perform(world, f"shrink node3; grow-again; {WHOLE}")
+
+    assert [len(node.state.nodes) for node in world.nodes] == [4] * 4

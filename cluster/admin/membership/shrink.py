@@ -25,6 +25,7 @@ from cluster.admin.membership.hand_over import HandOver
 from cluster.admin.membership.removal import delete_node
 from cluster.admin.membership.shrink_names import entry_named, node_named, read_entries, read_list
 from cluster.admin.membership.shrink_plan import Seat, ShrinkPlan, plan_shrink
+from cluster.admin.membership.shrink_room import require_room
 from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.databases import total_keys
 from cluster.admin.nodes.node_config import read_setting
@@ -46,6 +47,7 @@ class ShrinkRequest:
     replicas: int | None = None  # None: the value of cluster-replicas.
     simulate: bool = False
     accept: bool = False
+    ignores_maxmemory: bool = False
 
 
 def shrink(context: Context, contact: Address, request: ShrinkRequest, moving: MoveOptions) -> bool:
@@ -65,6 +67,8 @@ def shrink(context: Context, contact: Address, request: ShrinkRequest, moving: M
     if leaving:
         view = attrs.evolve(view, nodes=[node for node in view.nodes if node not in halfway])
         plan = _checked_plan(context, view, leaving, request.replicas, moving)
+        if not request.ignores_maxmemory:
+            require_room(view, plan)
         _show(context, plan, names, leaving)
         if request.simulate:
             return True
@@ -244,11 +248,29 @@ class _Shrinking:
         self._forget(node)
         self._wait_for_departure(node, master)
 
+    def _empty_snapshot(self, node: ClusterNode) -> None:
+        """Replace the snapshot of a node that is reset. Its next start would load the old keys, and claim their slots.
+
+        A full sync leaves a snapshot also on a node that never saves.
+        """
+        if read_info(node.link, "persistence").get("aof_enabled") == "1":
+            return
+        self._context.wait_until(lambda: not _is_saving(node), _PATIENCE_MS, _POLL_MS)
+        try:
+            call(node.link, "SAVE")
+        except AdminError as error:
+            self._context.console.warn(f"*** {error}\nEmpty the directory of {node.address} before its next start.")
+
     def _forget(self, node: ClusterNode) -> None:
+        self._empty_snapshot(node)
         others = (*self._staying, *self._leaving)
         knower = next((one for one in others if len(read_nodes(one.link, only={node.node_id})) > 1), None)
         if knower is not None and not delete_node(self._context, knower.address, node.node_id):
             raise Refused(f"[ERR] Some nodes still know {node.address}.")
+
+
+def _is_saving(node: ClusterNode) -> bool:
+    return read_info(node.link, "persistence").get("rdb_bgsave_in_progress") == "1"
 
 
 def _has_own_keys(node: ClusterNode) -> bool:

@@ -1,0 +1,37 @@
+"""The check that the nodes which stay after ``shrink`` have memory for the keys that they get.
+
+Reason      Above ``maxmemory``, a node evicts keys or refuses writes. A move with evictions still succeeds.
+Estimate    All slots of a shard count as equally large.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from cluster.admin.connection import read_info
+from cluster.admin.errors import Refused
+from cluster.admin.membership.shrink_plan import ShrinkPlan
+from cluster.admin.nodes.view import ClusterView
+
+
+def require_room(view: ClusterView, plan: ShrinkPlan) -> None:
+    """Raise Refused if a shard gets slots, and would exceed the ``maxmemory`` of one of its future nodes."""
+    nodes = {node.node_id: node for node in view.nodes}
+    infos = {node.node_id: read_info(node.link, "memory") for node in view.nodes}
+
+    def size(node_id: str, field: str) -> int:
+        return int(infos[node_id].get(field, "0"))
+
+    gains: Counter[str] = Counter()
+    for one in plan.transfers:
+        data_bytes = size(one.source_id, "used_memory_dataset")
+        gains[one.target_id] += data_bytes * one.slot_count // len(nodes[one.source_id].slots)
+    for shard_id, gain in gains.items():
+        need = size(shard_id, "used_memory") - size(shard_id, "mem_not_counted_for_evict") + gain
+        for node_id in plan.shards[shard_id]:
+            if 0 < (limit := size(node_id, "maxmemory")) < need:
+                raise Refused(
+                    f"[ERR] {nodes[node_id].address} would need about {need} bytes, and its maxmemory is {limit}. "
+                    "It would evict keys or refuse writes. Nothing was changed.",
+                    hint="Raise maxmemory on the nodes that stay. For a cache that may evict, give --ignore-maxmemory.",
+                )
