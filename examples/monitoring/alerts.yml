@@ -66,10 +66,10 @@ groups:
         annotations: {summary: "This node has taken over a shard without its keys. Run redis-cluster-cli history."}
       - alert: ShardEmptied
         expr: >-
-          max by (job, first_slot) (hashslot_shard_keys)
-          < (max by (job, first_slot) (max_over_time(hashslot_shard_keys[1h])) >= 100) / 10
+          max by (job, first_slot, slots) (hashslot_shard_keys and on (job, instance) redis_uptime_in_seconds < 3600)
+          < (max by (job, first_slot, slots) (max_over_time(hashslot_shard_keys[1h])) >= 100) / 10
         labels: {severity: critical}
-        annotations: {summary: "A shard has lost nine tenths of its keys within an hour."}
+        annotations: {summary: "A shard has lost nine tenths of its keys, and its master has just started."}
       - alert: MoveStuck
         expr: hashslot_open_moves > 0 or hashslot_open_slots > 0
         for: 2h

@@ -137,7 +137,10 @@ STORIES: dict[str, list[tuple[str, str, str]]] = {
     "WritesLost": [("hashslot_lost_writes_total", "7", "0+1")],
     "KeysErased": [("hashslot_kept_files_with_missing_keys", "0", "1")],
     "ShardLost": [("hashslot_shard_lost_timestamp_seconds", "0", "7000")],
-    "ShardEmptied": [('hashslot_shard_keys{first_slot="0"}', "5000+0x50 4000", "5000+0x50 3")],
+    "ShardEmptied": [
+        ('hashslot_shard_keys{first_slot="0"}', "5000+0x50 4000", "5000+0x50 3"),
+        ("redis_uptime_in_seconds", "60", "60"),
+    ],
     "MoveStuck": [("hashslot_open_slots", "0", "1")],
     "MemoryNearlyFull": [("redis_memory_used_bytes", "95", "95"), ("redis_memory_max_bytes", "0", "100")],
     "SaveFailed": [("redis_aof_last_write_status", "1", "0")],
@@ -174,6 +177,7 @@ def test_the_loss_of_a_shard_fires_although_its_nodes_come_back_as_new_instances
         'hashslot_shard_keys{job="hashslot",instance="new",first_slot="0"}': "_x15 3x10",
         'hashslot_shard_keys{job="hashslot",instance="other",first_slot="8192"}': "5000x25",
         'hashslot_shard_lost_timestamp_seconds{job="hashslot",instance="new"}': "_x15 890x10",
+        'redis_uptime_in_seconds{job="hashslot",instance="new"}': "_x15 10+60x10",
     }
     fired = [{"labels": f'{{alertname="{name}"}}', "value": 1} for name in ("ShardLost", "ShardEmptied")]
     expr = 'count by (alertname) (ALERTS{alertstate="firing"})'
@@ -184,6 +188,25 @@ def test_the_loss_of_a_shard_fires_although_its_nodes_come_back_as_new_instances
             {"expr": expr, "eval_time": "13m", "exp_samples": []},
             {"expr": expr, "eval_time": "16m", "exp_samples": fired},
         ],
+    }
+    file = tmp_path / "test.yml"
+    file.write_text(json.dumps({"rule_files": [str(RULES)], "tests": [test]}))
+    done = promtool("test", "rules", file)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_a_move_to_an_empty_master_and_the_expiry_of_keys_are_no_loss_of_a_shard(tmp_path: Path) -> None:
+    series = {
+        'hashslot_shard_keys{job="hashslot",instance="source",first_slot="0",slots="5461"}': "5000x10 stale",
+        'hashslot_shard_keys{job="hashslot",instance="target",first_slot="0",slots="100"}': "_x11 90x10",
+        'redis_uptime_in_seconds{job="hashslot",instance="target"}': "10+60x20",
+        'hashslot_shard_keys{job="hashslot",instance="cache",first_slot="5461",slots="5462"}': "5000x10 3x10",
+        'redis_uptime_in_seconds{job="hashslot",instance="cache"}': "9000+60x20",
+    }
+    test = {
+        "interval": "1m",
+        "input_series": [{"series": name, "values": values} for name, values in series.items()],
+        "promql_expr_test": [{"expr": "ALERTS", "eval_time": "16m", "exp_samples": []}],
     }
     file = tmp_path / "test.yml"
     file.write_text(json.dumps({"rule_files": [str(RULES)], "tests": [test]}))

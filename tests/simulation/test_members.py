@@ -156,7 +156,7 @@ def test_a_master_without_a_copy_takes_its_slots_again_and_its_former_self_keeps
     page = Page()
     _add_shard(page, node.server, node.state)
     assert f"hashslot_shard_lost_timestamp_seconds {node.server.events.shard_lost_unix_s()}\n" in page.text()
-    assert 'hashslot_shard_keys{first_slot="5461"} 0\n' in page.text()
+    assert 'hashslot_shard_keys{first_slot="5461",slots="5462"} 0\n' in page.text()
     world.tool.call("doctor", contact(node))
     assert [line for line in world.tool.lines if "keys are lost" in line and contact(node) in line]
 

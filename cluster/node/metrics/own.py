@@ -66,11 +66,11 @@ def _add_shard(page: Page, server: Server, state: ClusterState) -> None:
     assert server.events is not None
     lost_s = server.events.shard_lost_unix_s()
     page.add("hashslot_shard_lost_timestamp_seconds", "Last takeover without a complete copy, or 0.", lost_s)
-    # The first slot names a shard also when all its nodes have new ids and addresses.
+    # The slots name a shard also when all its nodes have new ids. A move of slots begins a new series.
     if (bits := state.myself.slot_bits) and not server.loader.is_loading:
-        first_slot = (bits & -bits).bit_length() - 1
+        shard = labels(first_slot=(bits & -bits).bit_length() - 1, slots=bits.bit_count())
         keys = sum(database.count_visible() for database in server.keyspace.used.values())
-        page.add("hashslot_shard_keys", "Keys of this master's shard.", {labels(first_slot=first_slot): keys})
+        page.add("hashslot_shard_keys", "Keys of this master's shard.", {shard: keys})
 
 
 def _add_durable_shard(page: Page, info: str) -> None:
