@@ -20,7 +20,7 @@ from cluster.failover import election, manual
 from cluster.gossip import outgoing, risks
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import Context
-from cluster.gossip.messages import EMPTY, Gossip, Message, MessageType
+from cluster.gossip.messages import EMPTY, Message, MessageType
 from cluster.gossip.nodes import Condition, Link, Node
 
 TURN_MS: Final = 2000
@@ -42,7 +42,7 @@ class PlannedStop:
         ctx.state.myself.is_stopping = is_stopping
         ctx.state.myself.risk = min(risks.my_risk(ctx.settings), risks.SAVES_AT_STOP if saves else risks.SAVES_NOTHING)
         self.was_master = is_stopping and ctx.state.myself.is_master
-        outgoing.broadcast(ctx, outgoing.build_header(ctx, MessageType.PONG), Gossip(()))
+        outgoing.broadcast_pong(ctx, with_gossip=False)
 
     def successors(self) -> list[Node]:
         """Return the replicas of this master that could be elected now. The caller must check an unknown risk."""

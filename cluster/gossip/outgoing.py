@@ -242,7 +242,7 @@ def _gossip_for(ctx: Context, peer: Node | None, entries: tuple[GossipEntry, ...
     return Gossip(entries, hostname, (), times, shard_id, profile, forgotten)
 
 
-def broadcast_pong(ctx: Context) -> None:
+def broadcast_pong(ctx: Context, *, with_gossip: bool = True) -> None:
     """Send a PONG to every node, so that a change of this node is known before the next pings.
 
     In a large cluster, the peers that know the same nodes get no gossip with it. So a message serves many of them.
@@ -251,7 +251,7 @@ def broadcast_pong(ctx: Context) -> None:
     for node in ctx.state.nodes.values():
         if node.link is None or _is_left_out(node):
             continue
-        if _shares_pong_table(ctx.state, node):
+        if not with_gossip or _shares_pong_table(ctx.state, node):
             groups.setdefault(node.reads, []).append(node)
         else:
             send_ping(ctx, node.link, MessageType.PONG)

@@ -493,3 +493,14 @@ def test_an_operator_ends_the_wait_before_a_stop(order: str) -> None:
 
     assert node.has_logged("ready to exit") == (order != "ABORT")
     assert not world.nodes[1].state.nodes[node.node_id].waits_to_stop
+
+
+@pytest.mark.slow
+def test_the_peers_of_a_stopping_node_keep_its_hostname_and_zone() -> None:
+    world = formed(6, 1, cluster_announce_hostname="db.example", availability_zone="north")
+    master, *_, replica = sorted(world.nodes, key=lambda node: node.state.myself.is_replica)
+    seen = master.state.nodes[replica.node_id]
+
+    perform(world, f"stop {replica.name}; wait 100")
+
+    assert (seen.is_stopping, seen.hostname, seen.profile.availability_zone) == (True, "db.example", "north")
