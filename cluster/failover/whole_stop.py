@@ -3,10 +3,14 @@
 Reason      After a start, a replica does not know the age of its data, and Redis does not elect it. So one missing
             master keeps the cluster down, although its replica has every key.
 Proof       The replica proves that it had every write at the stop: nodes.conf has digests of the files that it left.
-            The masters prove that there were no later writes: each node notes the replicas that ran until the stop, and
-            strikes a replica out when it hears its master again. While that master is FAIL, it vouches for the others.
+            The masters prove that there were no later writes: each notes the replicas that ran until the stop, and
+            strikes a replica out when it hears that replica's master again. It vouches for a replica that is still on
+            its list while that replica's master is FAIL.
 Invariants  A master serves only after a majority of masters has heard it. These have struck its replicas out, and have
             saved that. So no majority vouches for a replica that has slept through later writes.
+            Only a master of the time of the stop vouches. A node that is promoted later may have slept too.
+            A second whole stop renews no old proof. The replica drops its proof, and the masters note a replica only if
+            its master ran too.
             A master that loads its data is not replaced by this rule, because the data may be a backup.
 Units       Monotonic ms.
 """
@@ -47,13 +51,15 @@ class WholeStop:
         ctx.hooks.on_promotion.append(self._forget_files)
 
     def note_stop(self, files: Iterable[Files], *, is_whole: bool) -> None:
-        """Record what this node can prove after its next start. A proof that still holds outlasts any stop."""
+        """Record what this node can prove after its next start. An old proof outlasts a stop of this node alone."""
         ctx, state = self._ctx, self._ctx.state
+        if is_whole:
+            self._forget_files()
         if state.in_step_files or (is_whole and self._has_all_writes()):
             state.in_step_files = tuple(file.content for file in files if file.is_current)
             ctx.todo(SAVE_FSYNC)
-        if is_whole:
-            ran = [node.node_id for node in state.nodes.values() if _has_run_as_replica(node)]
+        if is_whole and state.myself.slot_count:
+            ran = [node.node_id for node in state.nodes.values() if _has_run_with_its_master(node)]
             state.stopped_replicas = tuple(sorted({*state.stopped_replicas, *ran}))
             ctx.todo(SAVE_FSYNC)
 
@@ -124,6 +130,8 @@ class WholeStop:
         return not facts.has_synchronised() and (self._was_empty or facts.has_complete_data(self._ctx.now_ms))
 
 
-def _has_run_as_replica(node: Node) -> bool:
-    is_ordinary_replica = node.master is not None and not node.rules.is_durable
-    return is_ordinary_replica and node.data_received_ms > 0 and not node.is_suspected
+def _has_run_with_its_master(node: Node) -> bool:
+    """Return whether ``node`` is a replica in an ordinary shard, and both it and its master ran until the stop."""
+    if node.master is None or node.rules.is_durable:
+        return False
+    return all(one.data_received_ms > 0 and not one.is_suspected for one in (node, node.master))

@@ -188,22 +188,45 @@ def test_a_master_vouches_until_it_hears_the_missing_one_and_saves_that() -> Non
     assert bench.vouched() == set()
 
 
-def test_a_replica_is_a_witness_but_does_not_vouch() -> None:
+def test_a_replica_is_no_witness() -> None:
     bench = Bench()
 
     bench.stop_and_start()
 
-    assert (bench.state.stopped_replicas, bench.vouched()) == ((node_id("r"),), set())
+    assert bench.state.stopped_replicas == ()
+
+
+def test_a_witness_that_has_lost_its_slots_does_not_vouch() -> None:
+    bench = Bench(is_master=True)
+    bench.stop_and_start()
+
+    bench.myself.slot_count = 0
+
+    assert bench.vouched() == set()
+
+
+def test_a_second_whole_stop_ends_the_proof() -> None:
+    bench = Bench()
+    bench.stop_and_start()
+
+    bench.stop_and_start()
+
+    assert not bench.vouch()
 
 
 @pytest.mark.parametrize(
-    "flaw",
-    [{"data_received_ms": 0}, {"flags": NodeFlags.SLAVE | NodeFlags.PFAIL}, {"condition": Condition.IS_DURABLE}],
+    ("letter", "name", "value"),
+    [
+        ("r", "data_received_ms", 0),
+        ("c", "data_received_ms", 0),
+        ("r", "flags", NodeFlags.SLAVE | NodeFlags.PFAIL),
+        ("c", "flags", NodeFlags.MASTER | NodeFlags.PFAIL),
+        ("r", "condition", Condition.IS_DURABLE),
+    ],
 )
-def test_no_node_vouches_for_a_replica_that_was_away_at_the_stop_or_is_durable(flaw: dict[str, Any]) -> None:
+def test_a_master_notes_only_ordinary_replicas_that_ran_with_their_masters(letter: str, name: str, value: Any) -> None:
     bench = Bench(is_master=True)
-    for name, value in flaw.items():
-        setattr(bench.find("r"), name, value)
+    setattr(bench.find(letter), name, value)
 
     bench.stop()
 
@@ -253,3 +276,11 @@ def test_no_master_vouches_for_a_node_that_has_left(change: str) -> None:
     assert bench.vouched() == set()
     bench.hear(bench.find("a"), MessageType.PING)
     assert bool(bench.state.stopped_replicas) == (change == "without address")
+
+
+def test_a_master_that_stops_alone_notes_no_replica() -> None:
+    bench = Bench(is_master=True)
+
+    bench.stop(is_whole=False)
+
+    assert bench.state.stopped_replicas == ()

@@ -83,6 +83,7 @@ _IN_ZONES: Final = "; ".join(f"set node{index} availability-zone zone{index // 2
 _UPDATE: Final = "; ".join(f"stop node{index}; start node{index}; wait 2500" for index in reversed(range(6)))
 _STOP_OF_ALL: Final = """form 6 1; clients log; hurry 200; wait 300; writes off; check
     name master0 =late; name replica0 =heir; name master1 master2 replica1 replica2 =others"""
+_LATER_WRITES: Final = "expect late serving 10000; writes on; wait 300; writes off; wait 100"
 
 _UPDATES: Final = (
     f""" # After a rolling update, each zone has one master again.
@@ -108,8 +109,26 @@ _UPDATES: Final = (
     ),
     f""" # A replica that has slept through later writes does not.
     {_STOP_OF_ALL}; tool shutdown at:node0; expect nodes not-running 3000
-    start late others; expect late serving 10000; writes on; wait 300; writes off; wait 100
+    start late others; {_LATER_WRITES}
     kill late others; start heir others; wait 6000; expect heir not-master; start late; expect-no-loss
+    """,
+    f""" # A second stop of all nodes does not make that replica current.
+    set cluster-stop-wait 60; {_STOP_OF_ALL}; terminate nodes; expect nodes not-running 3000
+    start late others; {_LATER_WRITES}
+    kill late; start heir; wait 2000; terminate heir others; expect nodes not-running 3000
+    start heir others; wait 6000; expect heir not-master; start late; expect-no-loss
+    """,
+    f""" # Replicas that have slept too do not vouch for it when they become masters.
+    {_STOP_OF_ALL}; name master1 master2 =voters; name replica1 =one; name replica2 =two
+    tool shutdown at:node0; expect nodes not-running 3000; start late voters; {_LATER_WRITES}
+    kill late; start heir one two; wait 3000
+    send one CLUSTER FAILOVER; expect one master 3000; send two CLUSTER FAILOVER; expect two master 3000
+    wait 4000; expect heir not-master; start late; expect-no-loss
+    """,
+    f""" # An operator's failovers stay. The next node that starts evens the zones, also in a durable shard.
+    list-members 6 2; {_IN_ZONES}; start nodes; expect-whole; clients log; hurry 200
+    send node0 CLUSTER FAILOVER; expect node0 master 3000; send node1 CLUSTER FAILOVER; expect node1 master 3000
+    wait 2000; expect node0 node1 master; stop node2; start node2; expect node2 master 5000; expect-no-loss
     """,
 )
 
