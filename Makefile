@@ -8,7 +8,7 @@ JOBS ?= auto
 # Further words for pytest, e.g.  make test PYTEST_ARGS="-k failover -x"
 PYTEST_ARGS ?=
 PYTEST = $(BIN)/python -m pytest -n $(JOBS) --dist loadfile --no-loadscope-reorder
-RELEASE_TESTS := test-platforms test-packaging test-pythons test-sanitizer test-clients test-upgrade test-python-build
+RELEASE_TESTS := test-platforms test-packaging test-pythons test-sanitizer test-clients test-upgrade test-kubernetes test-python-build
 RELEASE_COMPUTING := mutations fuzz-wheel simulate
 # A make without this one's flags. `make -n` runs each line that names $(MAKE) itself, and this make would lack the -n.
 FRESH_MAKE = env MAKEFLAGS= $(MAKE)
@@ -51,7 +51,7 @@ start-example = \
 	$(BIN)/python examples/$(1) start $(FIRST_PORT)
 
 .DEFAULT_GOAL := help
-.PHONY: help docs reference setup simulate branches mutations conditions chaos six-node six-node-status six-node-stop sentinel sentinel-status sentinel-stop plain-port plain-port-status plain-port-stop test test-all test-build release release-tests release-computing fuzz-wheel quick test-compiled test-python-build test-plain test-upgrade test-packaging test-clients test-pythons test-platforms test-sanitizer explore fuzz compat check format compiled wheels bench clean distclean redis
+.PHONY: help docs reference setup simulate branches mutations conditions chaos six-node six-node-status six-node-stop sentinel sentinel-status sentinel-stop plain-port plain-port-status plain-port-stop test test-all test-build release release-tests release-computing fuzz-wheel quick test-compiled test-python-build test-plain test-upgrade test-kubernetes test-packaging test-clients test-pythons test-platforms test-sanitizer explore fuzz compat check format compiled wheels bench clean distclean redis
 
 help:  ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -122,6 +122,9 @@ test-plain: test-python-build # Its name in version 0.1.
 
 test-upgrade: $(VENV)/.development  ## upgrade running clusters from the last release, node by node, under checked clients
 	$(BIN)/python -m checks.upgrade
+
+test-kubernetes: $(VENV)/.development  ## the example for Kubernetes under its real controllers, through updates and faults; ONLY="update lost-zone"
+	$(BIN)/python -m checks.kubernetes $(ONLY)
 
 test-packaging: $(VENV)/.development  ## the tier `release`: the wheel, what pip installs with and without a compiler, more seeds, and all random examples
 	$(PYTEST) --tier release $(PYTEST_ARGS)

@@ -30,6 +30,23 @@ _HOSTS_BYTES: Final = 4096
 _KEYS_OF_ALL_SHARDS: Final = ("a", "b", "c")
 
 
+def with_names(command: Sequence[str]) -> list[str]:
+    """Return a command line that sees the files `hosts` and `nsswitch.conf` of its first working directory."""
+    return ["unshare", "--mount", "sh", "-c", _WITH_NAMES, "-", *command]
+
+
+def write_names(folder: Path, lines: Sequence[str]) -> None:
+    """Write the hosts file of a folder in place and in one piece, because it is mounted."""
+    with (folder / "hosts").open("r+b", buffering=0) as file:
+        os.write(file.fileno(), "\n".join(["127.0.0.1 localhost", *lines]).ljust(_HOSTS_BYTES, "\n").encode())
+
+
+def prepare_names(folder: Path) -> None:
+    """Make the files for `with_names`."""
+    (folder / "nsswitch.conf").write_text("hosts: files\n")
+    (folder / "hosts").touch()
+
+
 @attrs.define(eq=False)
 class Container:
     """A node. It keeps its name and its volume when it starts on another machine."""
@@ -56,8 +73,7 @@ class Containers:
         self.network, self.folder, self.password = network, folder, password
         self.client = network.add_machine()
         self.nodes: list[Container] = []
-        (folder / "nsswitch.conf").write_text("hosts: files\n")
-        (folder / "hosts").touch()
+        prepare_names(folder)
 
     def __enter__(self) -> Self:
         return self
@@ -77,7 +93,7 @@ class Containers:
     def start(self, *nodes: Container) -> None:
         for node in nodes:
             self._write_names(starting=node)
-            command = node.machine.command(["unshare", "--mount", "sh", "-c", _WITH_NAMES, "-", *node.command])
+            command = node.machine.command(with_names(node.command))
             node.process = processes.spawn(command, cwd=self.folder, log=node.log)
 
     def stop(self, *nodes: Container, by: int = signal.SIGTERM) -> list[int]:
@@ -93,10 +109,8 @@ class Containers:
         return [processes.kill(process) for process in running]
 
     def _write_names(self, starting: Container | None = None) -> None:
-        """Write the file in place and in one piece, because it is mounted."""
-        lines = [f"{node.machine.ip} {node.name}\n" for node in self.nodes if node.process or node is starting]
-        with (self.folder / "hosts").open("r+b", buffering=0) as file:
-            os.write(file.fileno(), "".join(["127.0.0.1 localhost\n", *lines]).ljust(_HOSTS_BYTES, "\n").encode())
+        lines = [f"{node.machine.ip} {node.name}" for node in self.nodes if node.process or node is starting]
+        write_names(self.folder, lines)
 
     # As clients see them ----------------------------------------------------------------------------------------------
 

@@ -239,6 +239,9 @@ def _conda_archives(source: CondaForge) -> Iterator[bytes]:
     except ImportError:
         raise FetchError("the Python package zstandard is missing: run `make setup`") from None
     for name, sha256 in source.files.items():
+        if name.endswith(".tar.bz2"):  # The older format of packages.
+            yield download(f"{CONDA_FORGE}/{name}", sha256)
+            continue
         with zipfile.ZipFile(io.BytesIO(download(f"{CONDA_FORGE}/{name}", sha256))) as package:
             compressed = package.read(f"pkg-{name.removesuffix('.conda')}.tar.zst")
         yield zstandard.ZstdDecompressor().stream_reader(compressed, read_across_frames=True).readall()

@@ -121,12 +121,13 @@ def newer_program(name: str) -> str:
 
 def reported_version(server: str | Path) -> str:
     """Return the version that a server's program prints, such as 7.0.15. If it prints none, return the error."""
-    option = "--version" if Path(server).name.startswith("prom") else "-v"
+    option = "--version" if Path(server).name.startswith(("prom", "etcd", "kube")) else "-v"
     try:
         done = subprocess.run([server, option], capture_output=True, text=True, check=False)
     except OSError as error:
         return str(error)
-    found = re.search(r"(?: v=|(?:HAProxy|promtool,) version |Exporter )(\d+\.\d+\.\d+)", done.stdout + done.stderr)
+    before = " v=|(?:HAProxy|promtool,) version |Exporter |etcd Version: |Kubernetes v"
+    found = re.search(rf"(?:{before})(\d+\.\d+\.\d+)", done.stdout + done.stderr)
     return found[1] if found else f"status {done.returncode}: {done.stdout}{done.stderr}".strip()
 
 

@@ -50,7 +50,7 @@ class RedirectingClient:
                     time.sleep(TRYAGAIN_PAUSE)
                 elif words[0] in ("MOVED", "ASK"):
                     self.redirections += 1
-                    port, asking = int(words[2].rpartition(":")[2]), words[0] == "ASK"
+                    port, asking = self.node_at(words[2]), words[0] == "ASK"
                     if not asking:
                         self._owners[int(words[1])] = port
                 else:
@@ -59,6 +59,13 @@ class RedirectingClient:
                 self._forget(port)
                 raise
         raise ReplyError(f"more than {REDIRECTIONS_MAX} redirections for {key}")
+
+    def node_at(self, address: str) -> int:
+        """Return the number that stands for the node of a redirection. On one machine, that is its port."""
+        return int(address.rpartition(":")[2])
+
+    def connect(self, node: int) -> RawConnection:
+        return RawConnection(node, timeout=self.timeout)
 
     def try_another_seed(self) -> None:
         """Use the next node after a failure, and forget the known owners of slots."""
@@ -74,7 +81,7 @@ class RedirectingClient:
         if port in self._connections and self._connections[port].is_closed_by_peer():
             self._forget(port)  # The server has restarted since the last use. Clients look at pooled connections too.
         if port not in self._connections:
-            self._connections[port] = RawConnection(port, timeout=self.timeout)
+            self._connections[port] = self.connect(port)
         return self._connections[port]
 
     def _forget(self, port: int) -> None:
@@ -117,9 +124,10 @@ class ContinuousWriter:
         *,
         timeout: float = PATIENCE,
         pause: float = 0.0,
+        client: RedirectingClient | None = None,
     ) -> None:
         self.account = Account()
-        self._client = RedirectingClient(ports, timeout=timeout)
+        self._client = client or RedirectingClient(ports, timeout=timeout)
         self._keys = [(key, slot_of(key.encode())) for key in keys]
         self._pause = pause
         self._stop = threading.Event()

@@ -1,0 +1,95 @@
+"""examples/containers/kubernetes.yaml under the real controllers of Kubernetes, while a client checks its writes.
+
+    python -m checks.kubernetes                       the first start, and then all steps
+    python -m checks.kubernetes update lost-zone      the first start, and then these steps
+
+The commands come from docs/how-to/run-in-containers.md. After each step, all pods must form one cluster that has every
+acknowledged write. The run ends at the first fault, and then keeps its folder with all logs.
+The check needs what tests/support/containers.py needs, `bash`, `hostname` and `openssl`.
+"""
+
+from __future__ import annotations
+
+import argparse
+import shutil
+import sys
+import tempfile
+import time
+import traceback
+from pathlib import Path
+
+from checks.kubernetes.control_plane import control_plane, find_programs
+from checks.kubernetes.deployment import Deployment
+from checks.kubernetes.kubelet import Kubelet
+from checks.kubernetes.steps import STEPS, first_start
+from checks.kubernetes.terminal import Terminal
+from tests.support.containers import Containers
+from tests.support.machines import Network, machines_missing
+
+
+def play(deployment: Deployment, name: str) -> None:
+    """Play a step while a client writes, and print its figures. A fault raises AssertionError."""
+    step, began = STEPS[name], time.monotonic()
+    with deployment.writing() as writer:
+        step.play(deployment)
+    deployment.settle()
+    account, (lost, lost_in_windows) = writer.account, deployment.lost_writes()
+    print(
+        f"{name}: {time.monotonic() - began:.0f} s, {account.writes:,} writes, {len(account.failures)} repeated, "
+        f"longest pause {account.longest_gap:.1f} s, {len(lost)} lost, {len(lost_in_windows)} lost just before a crash",
+        flush=True,
+    )
+    assert not lost, f"acknowledged writes are lost: {lost[:10]}"
+    errors = sorted({failure.text for failure in account.failures})
+    assert account.longest_gap <= step.pause_max, f"writes have paused for more than {step.pause_max} s: {errors[:10]}"
+    assert not deployment.site.faults
+
+
+def run(names: list[str], folder: Path) -> None:
+    """Start Kubernetes and the example, and play the steps."""
+    programs = find_programs()
+    with Network() as network:
+        view = Containers(network, folder, password="")
+        with (
+            control_plane(programs, view.client, folder / "control-plane") as api,
+            Kubelet(api, network, folder) as kubelet,
+        ):
+            deployment = Deployment(kubelet, Terminal(api, programs["kubectl"], folder), view)
+            try:
+                began = time.monotonic()
+                first_start(deployment)
+                print(f"first start: {time.monotonic() - began:.0f} s", flush=True)
+                for name in names:
+                    play(deployment, name)
+            finally:
+                for fault in kubelet.site.faults:
+                    print(fault, file=sys.stderr)
+    assert not kubelet.site.faults
+    for log in folder.glob("volumes/*.log"):
+        assert "Traceback" not in log.read_text(), f"{log} has an exception"
+
+
+def main(arguments: list[str]) -> int:
+    """Run the check. Return 1 after a fault."""
+    parser = argparse.ArgumentParser(prog="python -m checks.kubernetes", description=__doc__.splitlines()[0])
+    parser.add_argument("steps", nargs="*", metavar="STEP", help=f"some of: {', '.join(STEPS)} (default: all)")
+    names = parser.parse_args(arguments).steps or list(STEPS)
+    for position, name in enumerate(names):
+        if name not in STEPS:
+            parser.error(f"no such step: {name}")
+        if STEPS[name].needs not in (None, *names[:position]):
+            parser.error(f"{name} must follow {STEPS[name].needs}")
+    if reason := machines_missing():
+        sys.exit(reason)
+    folder = Path(tempfile.mkdtemp(prefix="hashslot-kubernetes-"))
+    try:
+        run(names, folder)
+    except Exception:
+        print(f"{traceback.format_exc()}The logs are in {folder}", file=sys.stderr)
+        return 1
+    shutil.rmtree(folder)
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,167 @@
+"""The events in the life of the example. A step causes faults, and types only what the page says. Units: seconds."""
+
+from __future__ import annotations
+
+import shutil
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Final, NamedTuple
+
+from checks.kubernetes.deployment import SETTLING_MAX, Deployment
+from checks.kubernetes.pod import CORE, Pod
+from checks.kubernetes.terminal import blocks
+from tests.support.containers import PORT
+from tests.support.waiting import eventually
+from tests.support.wire import RawConnection, ReplyError
+
+PLANNED_PAUSE_MAX: Final = 10
+"""This is less than `cluster-node-timeout`, so a step fails if the nodes have to find a silent master by themselves."""
+FAILOVER_PAUSE_MAX: Final = 40
+_ABSENCE: Final = 20
+"""The time for which a pod stays down after its partner's SIGTERM. It exceeds `shutdown-timeout`."""
+
+
+def first_start(deployment: Deployment) -> None:
+    """Make the secret, and apply the manifest."""
+    terminal = deployment.terminal
+    terminal.follow("Secrets")
+    terminal.follow("First start")
+    deployment.view.password = terminal.variable("REDISCLI_AUTH")
+    deployment.settle()
+    assert set(deployment.masters_by_zone().values()) == {1}, f"the masters are in {deployment.masters_by_zone()}"
+    for master, (replica,) in deployment.shards().items():
+        assert master.zone != replica.zone, f"{master.name} and its replica are in {master.zone}"
+
+
+def update(deployment: Deployment) -> None:
+    """Replace all pods."""
+    before = deployment.running()
+    deployment.terminal.follow("Updates")
+    assert not set(before) & set(deployment.running()), "the commands have ended before the update"
+
+
+def update_beside_a_missing_pod(deployment: Deployment) -> None:
+    """Update while the first pod is down. The controller then stops the last copy of that pod's shard."""
+    missing = deployment.running()[0]
+    (shard,) = (
+        {master, *replicas} for master, replicas in deployment.shards().items() if missing in (master, *replicas)
+    )
+    (partner,) = shard - {missing}
+    _evict(deployment, missing, blocks_start=True)
+    with ThreadPoolExecutor(1) as thread:
+        typing = thread.submit(update, deployment)
+        try:
+            eventually(
+                lambda: partner.is_stopping or partner not in deployment.running(),
+                2 * SETTLING_MAX,
+                message=f"the controller to stop {partner.name}",
+            )
+            time.sleep(_ABSENCE)
+            has_served_on = partner in deployment.running()
+        finally:
+            deployment.site.blocked.clear()
+        typing.result()
+    assert has_served_on, f"{partner.name} has stopped as the last copy of its shard"
+
+
+def lost_zone(deployment: Deployment) -> None:
+    """Cut the power of the zone with the most masters, until the other zones serve all slots."""
+    eventually(
+        lambda: max(deployment.masters_by_zone().values()) * 2 < len(deployment.shards()),
+        interval=0.5,
+        message=lambda: f"no zone to have half of the masters: {deployment.masters_by_zone()}",
+    )
+    ((zone, _),) = deployment.masters_by_zone().most_common(1)
+    count = len(deployment.shards())
+    deployment.site.blocked.add(zone)
+    deployment.cut_power(*(pod for pod in deployment.running() if pod.zone == zone))
+    _wait_for_failover(deployment, count)
+    deployment.site.blocked.clear()
+
+
+def grow(deployment: Deployment) -> None:
+    """Add a shard."""
+    deployment.terminal.edit("More shards")
+    deployment.terminal.follow("More shards")
+    assert len(deployment.shards()) == 4, "the new shard has no slots"
+
+
+def shrink(deployment: Deployment) -> None:
+    """Remove the shard that `grow` has added. Its volumes stay."""
+    before_the_edit, after_the_edit = blocks("Fewer shards")
+    deployment.terminal.type(before_the_edit)
+    deployment.terminal.edit("More shards", undo=True)
+    deployment.terminal.type(after_the_edit)
+
+
+def lost_volume(deployment: Deployment) -> None:
+    """Destroy the volume of a master, so that its pod cannot start."""
+    shards = deployment.shards()
+    master = max(shards, key=lambda pod: pod.name)
+    volume = master.volumes["data"]
+    deployment.site.blocked.add(volume.name)
+    deployment.cut_power(master)
+    eventually(lambda: not master.is_ready)
+    shutil.rmtree(volume)
+    (block,) = blocks("A lost volume")
+    deployment.terminal.type(block.replace("hashslot-1", master.name))
+    _wait_for_failover(deployment, len(shards))
+
+
+def new_password(deployment: Deployment) -> None:
+    """Change the password, and restart a pod with the new secret."""
+    view, terminal = deployment.view, deployment.terminal
+    old = view.password
+    accept_both, forget_the_old = blocks("A new password")
+    terminal.type(accept_both)
+    view.password = terminal.variable("NEW")
+    terminal.type(forget_the_old)
+    _evict(deployment, restarted := deployment.running()[-1])
+    eventually(lambda: (pod := deployment.kubelet.pods[restarted.name]) is not restarted and pod.is_ready)
+    secret = (deployment.kubelet.pods[restarted.name].volumes["secrets"] / "hashslot.conf").read_text()
+    assert view.password in secret and old not in secret, "the secret has the old password"
+
+    def log_in(pod: Pod) -> object:
+        assert pod.container
+        with RawConnection(PORT, pod.container.machine.ip) as connection:
+            return connection.ask("AUTH", old)
+
+    for pod in deployment.running():
+        assert isinstance(view.client.call(lambda pod=pod: log_in(pod)), ReplyError), (
+            f"{pod.name} takes the old password"
+        )  # type: ignore[misc]
+
+
+def _evict(deployment: Deployment, pod: Pod, *, blocks_start: bool = False) -> None:
+    """Remove a pod as a drain does, within the disruption budget."""
+    if blocks_start:
+        deployment.site.blocked.add(pod.name)
+    eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod.name}}
+    eventually(lambda: deployment.site.api.send("POST", f"{CORE}/pods/{pod.name}/eviction", eviction), interval=0.5)
+    eventually(lambda: deployment.kubelet.pods[pod.name] is not pod, message=f"{pod.name} to be replaced")
+
+
+def _wait_for_failover(deployment: Deployment, shards: int) -> None:
+    eventually(lambda: len(deployment.shards()) == shards, interval=0.5, message="a running master for each shard")
+    deployment.wait_for_writes()
+
+
+class Step(NamedTuple):
+    """An event, the longest pause of writes that it may cause, and the step that must come before it."""
+
+    play: Callable[[Deployment], None]
+    pause_max: float = PLANNED_PAUSE_MAX
+    needs: str | None = None
+
+
+STEPS: Final = {
+    "update-beside-a-missing-pod": Step(update_beside_a_missing_pod),
+    "update": Step(update),
+    "lost-zone": Step(lost_zone, FAILOVER_PAUSE_MAX),
+    "grow": Step(grow),
+    "shrink": Step(shrink, needs="grow"),
+    "grow-again": Step(grow, needs="shrink"),
+    "lost-volume": Step(lost_volume, FAILOVER_PAUSE_MAX),
+    "new-password": Step(new_password),
+}
