@@ -80,6 +80,15 @@ def lost_zone(deployment: Deployment) -> None:
     deployment.site.blocked.clear()
 
 
+def scale_without_the_list(deployment: Deployment) -> None:
+    """Make the mistake of raising only `replicas`, and undo it. The new pods must get ready, or they block updates."""
+    for replicas in (8, 6):
+        deployment.terminal.type(
+            f"kubectl scale statefulset/hashslot --replicas={replicas}\nkubectl rollout status statefulset/hashslot"
+        )
+    deployment.terminal.type("kubectl delete pvc data-hashslot-6 data-hashslot-7")
+
+
 def grow(deployment: Deployment) -> None:
     """Add a shard."""
     deployment.terminal.edit("More shards")
@@ -159,6 +168,7 @@ STEPS: Final = {
     "update-beside-a-missing-pod": Step(update_beside_a_missing_pod),
     "update": Step(update),
     "lost-zone": Step(lost_zone, FAILOVER_PAUSE_MAX),
+    "scale-without-the-list": Step(scale_without_the_list),
     "grow": Step(grow),
     "shrink": Step(shrink, needs="grow"),
     "grow-again": Step(grow, needs="shrink"),
