@@ -61,6 +61,7 @@ spec:
               --cluster-members hashslot-0.hashslot:6379 hashslot-1.hashslot:6379 hashslot-2.hashslot:6379
               hashslot-3.hashslot:6379 hashslot-4.hashslot:6379 hashslot-5.hashslot:6379
             - --cluster-replicas 1
+            - --cluster-stop-wait 300 # After SIGTERM, the last copy of a shard serves on until its partner is back.
             - --availability-zone "$(ZONE)"
             - --appendonly yes
             - --maxmemory 512mb
