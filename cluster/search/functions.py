@@ -192,6 +192,15 @@ def _geodistance(*values: Value) -> Value:
     return round(distance_m(*degrees), 2)
 
 
+def _in_case(change: Callable[[str], str]) -> Callable[[Value], Value]:
+    def run(value: Value) -> Value:
+        if not isinstance(value, bytes):
+            return None
+        return change(_string(value).decode(errors="surrogateescape")).encode(errors="surrogateescape")
+
+    return run
+
+
 FUNCTIONS: Final[dict[bytes, tuple[Callable[..., Value], int, float]]] = {
     b"abs": (_numeric(abs), 1, 1),
     b"ceil": (_numeric(math.ceil), 1, 1),
@@ -200,8 +209,8 @@ FUNCTIONS: Final[dict[bytes, tuple[Callable[..., Value], int, float]]] = {
     b"log": (_numeric(math.log), 1, 1),
     b"log2": (_numeric(math.log2), 1, 1),
     b"sqrt": (_numeric(math.sqrt), 1, 1),
-    b"upper": (lambda value: _string(value).upper() if isinstance(value, bytes) else None, 1, 1),
-    b"lower": (lambda value: _string(value).lower() if isinstance(value, bytes) else None, 1, 1),
+    b"upper": (_in_case(str.upper), 1, 1),
+    b"lower": (_in_case(str.lower), 1, 1),
     b"startswith": (lambda text, start: float(_string(text).startswith(_string(start))), 2, 2),
     b"contains": (lambda text, part: float(_string(text).count(_string(part))), 2, 2),
     b"strlen": (lambda text: float(len(_string(text))), 1, 1),

@@ -29,6 +29,7 @@ class Hits:
         self._search = Search(index, query.scorer, check_time)
         self._root = query.plan(self._search)
         self._scores: dict[bytes, float] = {}
+        self._best_score: float | None = None
         self._documents: Documents
         if query.knn is not None:
             self._documents = self._nearest(query.knn, lambda document: admits is None or admits(document.key))
@@ -61,6 +62,13 @@ class Hits:
 
     def score(self, key: bytes) -> float:
         """Return the relevance of a hit. Without words in the query, that is the score of the document."""
+        if not self._search.scorer.divides_by_best:
+            return self._plain_score(key)
+        if self._best_score is None:
+            self._best_score = max(map(self._plain_score, self.keys()))
+        return self._plain_score(key) / (self._best_score or 1.0)
+
+    def _plain_score(self, key: bytes) -> float:
         document, scorer = self._index.documents[key], self._search.scorer
         if not self._search.texts:
             return document.score

@@ -372,6 +372,17 @@ class Weighted(Clause):
         return self._part.lists(document)
 
 
+class Counted(Weighted):
+    """A clause without words that scores 1 where it matches, so that ``$weight`` and ``~`` have an effect on it."""
+
+    def __init__(self, plan: Plan, search: Search) -> None:
+        super().__init__(plan, 1.0, search)
+        search.texts.append(frozenset())  # The hits need scores, as with words.
+
+    def score(self, document: Document) -> float:
+        return float(len(self._part.select((document,))))
+
+
 class Union(Clause):
     """The documents that match any part."""
 

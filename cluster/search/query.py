@@ -30,9 +30,7 @@ PATTERN_BYTES_MAX: Final = 256
 
 _DIGITS: Final = rb"(?:\d++(?:\.\d*+)?+|\.\d++)(?:[eE][-+]?\d++)?+"
 _NUMBER: Final = re.compile(rb"[-+]?(?:%b|inf(?:inity)?)" % _DIGITS, re.IGNORECASE)
-_TOKEN: Final = re.compile(
-    rb"""w'(?P<wildcard>(?:[^'\\]|\\.)*+)'
-    | (?P<quoted>"(?:[^"\\]|\\.)*+"|'(?:[^'\\]|\\.)*+')
+_COMMON_TOKENS: Final = rb"""
     | (?i:ismissing)\s*+\(\s*+@(?P<missing>WORD)\s*+\)
     | @(?P<fields>WORD(?:\s*+\|\s*+WORD)*+)\s*+:
     | @(?P<comparison>(?P<compared>WORD)\s*+(?P<operator>[=!<>]=|[<>])\s*+(?P<operand>[-+]?\$?[\w.]++(?:[-+]\d++)?))
@@ -40,10 +38,17 @@ _TOKEN: Final = re.compile(
     | \[(?P<range>[^\]]*+)\]
     | (?P<word>\*?(?:\$WORD|-?\d++(?:\.\d++)?+(?:[eE][-+]?\d++)?+(?!LETTER|\\)|WORD)\*?)
     | (?P<sign>=>|@(?=LETTER)|[-(){}\[\]|~%*":;])
-    """.replace(b"WORD", WORD).replace(b"LETTER", LETTER),
+    """.replace(b"WORD", WORD).replace(b"LETTER", LETTER)
+_TOKEN: Final = re.compile(
+    rb"""w'(?P<wildcard>(?:[^'\\]|\\.)*+)' | (?P<quoted>"(?:[^"\\]|\\.)*+"|'(?:[^'\\]|\\.)*+')""" + _COMMON_TOKENS,
     re.VERBOSE | re.DOTALL,
 )
 """A token. All other characters only separate tokens."""
+_OLD_TOKEN: Final = re.compile(
+    rb"""w'(?P<wildcard>[^'\s*?]*+[*?][^'\s]*+)' | (?P<quoted>"(?:[^"\\]|\\.)*+")""" + _COMMON_TOKENS,
+    re.VERBOSE | re.DOTALL,
+)
+"""The same in dialect 1, where a single quote only separates. A clear wildcard is a token, so that it is refused."""
 _ARGUMENT: Final = re.compile(rb"(?:\(\s*+)?(?:[^\s,(\\]|\\.)++|\(", re.DOTALL)
 _ATTRIBUTE: Final = re.compile(rb"\s*+\$(\w++)\s*+:\s*+(\S++)\s*+")
 _UNITS_M: Final = {b"m": 1.0, b"km": 1000.0, b"ft": 0.3048, b"mi": 1609.34}
@@ -113,10 +118,13 @@ def parse_query(
     options = options or Options()
     scorer = SCORERS.get((options.scorer or b"BM25STD").upper())
     if scorer is None:
-        is_known = (options.scorer or b"").upper() in (b"HAMMING", b"BM25STD.NORM")
+        is_known = (options.scorer or b"").upper() == b"HAMMING"
         raise _error(b"SCORER %b is not supported" if is_known else b"No such scorer %b", options.scorer or b"")
     parser = _Parser(definition, params, dialect, options)
     plan, knn = parser.query(text)
+    if parser.boosts_conditions:
+        parser = _Parser(definition, params, dialect, options)
+        plan, knn = parser.query(text, counts_conditions=True)
     plans = [plan, *(parser.query(each)[0] for each in options.filters)]
     if options.in_keys is not None:
         plans.append(partial(matching.with_keys, options.in_keys))
@@ -168,7 +176,10 @@ class _Parser:
             field for field in definition.fields if field.kind is Kind.TEXT and field.name in chosen
         )
         self.distance_names: dict[bytes, None] = {}
-        self._size_bytes = self._token_count = self._depth = 0
+        self.boosts_conditions = False
+        """Whether ``$weight`` or ``~`` applies to a condition: a clause without words, such as a tag or a range."""
+        self._counts_conditions = False
+        self._size_bytes = self._token_count = self._depth = self._condition_count = 0
         self._tokens = _TOKEN.finditer(b"")
         self._kind = "end"
         self._token: re.Match[bytes] | None = None
@@ -256,14 +267,20 @@ class _Parser:
 
     # Operators
 
-    def query(self, text: bytes) -> tuple[Plan, Knn | None]:
+    def query(self, text: bytes, *, counts_conditions: bool = False) -> tuple[Plan, Knn | None]:
+        self._counts_conditions = counts_conditions
         self._count(len(text), 0)
-        self._tokens = _TOKEN.finditer(text)
+        self._tokens = (_OLD_TOKEN if self._is_old else _TOKEN).finditer(text)
         self._take()
         plan = None if self._kind == "end" else self._expression(None)
         knn = self._knn() if self._kind == "knn" else None
         self._expect("end")
         return plan or nothing, knn
+
+    def _condition(self, plan: Plan | None) -> Plan | None:
+        """Note a clause without words. All of them score, or none: a weight below 1 must rank below no weight."""
+        self._condition_count += 1
+        return partial(matching.Counted, plan) if plan and self._counts_conditions else plan
 
     def _intersection(self, plans: Sequence[Plan | None]) -> Plan | None:
         slop, is_ordered = self._options.slop, self._options.in_order
@@ -288,17 +305,21 @@ class _Parser:
         if self._depth > NESTING_MAX + 1:
             raise CommandError(b"A query is limited to %d levels of nesting" % NESTING_MAX)
         plan: Plan | None
-        if self._kind in ("-", "~"):
-            clause = matching.Negation if self._take() == b"-" else matching.Optional
+        conditions_before = self._condition_count
+        if self._skip("-"):
             plan = self._operand(scope)
-            plan = plan and partial(clause, plan)
+            plan = self._condition(plan and partial(matching.Negation, plan))
+        elif self._skip("~"):
+            plan = self._operand(scope)
+            plan = plan and partial(matching.Optional, plan)
+            self.boosts_conditions |= self._condition_count > conditions_before
         elif self._skip("("):
             plan = self._expression(scope)
             self._expect(")")
         elif self._kind in ("fields", "comparison", "missing"):
             if scope is not None and not self._is_old:
                 raise self._refusal()
-            plan = self._modified(scope) if self._kind == "fields" else self._predicate()
+            plan = self._modified(scope) if self._kind == "fields" else self._condition(self._predicate())
         elif self._is_old and self._kind == "word":
             run = [self._text(scope)]
             while self._kind == "word":
@@ -307,7 +328,9 @@ class _Parser:
         else:
             plan = self._text(scope)
         self._depth -= 1
-        return self._with_attributes(plan) if self._kind == "attributes" else plan
+        attributes = self._attributes()
+        self.boosts_conditions |= b"weight" in attributes and self._condition_count > conditions_before
+        return self._with_attributes(plan, attributes) if attributes else plan
 
     def _modified(self, scope: Scope) -> Plan | None:
         """Parse a list of fields, and the operand after its colon."""
@@ -318,7 +341,9 @@ class _Parser:
         if self._kind in ("{", "range"):
             if len(names) > 1:
                 raise self._refusal()
-            return self._tags(self._field(names[0], Kind.TAG)) if self._kind == "{" else self._range(names[0])
+            if self._kind == "range":
+                return self._range(names[0])
+            return self._condition(self._tags(self._field(names[0], Kind.TAG)))
         self._refuse_with(b"NOFIELDS", b"The choice of a text field")
         chosen = {field.name for name in names if (field := self._field(name, Kind.TEXT))}
         scope = tuple(field for field in (self._text_fields if scope is None else scope) if field.name in chosen)
@@ -335,10 +360,10 @@ class _Parser:
             attributes[match[1].lower()] = self._value(match[2])
         return attributes
 
-    def _with_attributes(self, plan: Plan | None, attributes: dict[bytes, bytes] | None = None) -> Plan | None:
+    def _with_attributes(self, plan: Plan | None, attributes: dict[bytes, bytes]) -> Plan | None:
         weight = 1.0
         closeness: dict[str, object] = {}
-        for name, value in (self._attributes() if attributes is None else attributes).items():
+        for name, value in attributes.items():
             number = float(value) if _NUMBER.fullmatch(value) else math.nan
             if name == b"weight" and 0 <= number < math.inf:
                 weight = number
@@ -417,8 +442,10 @@ class _Parser:
             self._need_dialect_2()
             text = self._take()
             return words.wildcard(folded(self._short(self._value(text) if text[:1] == b"$" else text), tag_field))
-        if self._kind == "quoted":
-            return folded(unescaped(self._take()[1:-1], is_tag=True), tag_field)
+        if is_tag and self._kind in ("quoted", "*"):
+            is_open_before = self._skip("*")
+            term = folded(unescaped(self._expect("quoted")[1:-1], is_tag=True), tag_field)
+            return _term_or_affix(term, is_open_before, self._skip("*"))
         parts = [self._expect("word")]
         while is_tag and self._kind == "word":
             parts.append(self._take())
@@ -428,9 +455,7 @@ class _Parser:
         if any(part.startswith(b"*") or _ends_with_star(part) for part in parts):
             raise self._refusal()
         term = folded(b" ".join([self._value(part, is_tag=is_tag) for part in parts]), tag_field)
-        if is_open_before or is_open_after:
-            return words.affix(term, is_open_before=is_open_before, is_open_after=is_open_after)
-        return term
+        return _term_or_affix(term, is_open_before, is_open_after)
 
     def _tags(self, field: Field | None) -> Plan | None:
         fields = [] if field is None else [field]
@@ -489,7 +514,7 @@ class _Parser:
         else:
             raise self._refusal()
         self._take()
-        return plan
+        return self._condition(plan)
 
     def _between(self, name: bytes, low: bytes, high: bytes) -> Plan:
         bounds = []
@@ -549,7 +574,8 @@ class _Parser:
         self._take()
         attributes = self._attributes()
         plan = partial(matching.Ball, name, blob, radius, self._distance_name(attributes, None))
-        return self._with_attributes(plan, attributes)
+        self.boosts_conditions |= b"weight" in attributes
+        return self._with_attributes(self._condition(plan), attributes)
 
     def _knn(self) -> Knn:
         self._need_dialect_2()
@@ -571,6 +597,11 @@ class _Parser:
         if attributes:
             raise _error(b"Error parsing vector similarity parameters: Invalid option %b", next(iter(attributes)))
         return Knn(int(min(count, 2**62)), name or b"", field, blob)
+
+
+def _term_or_affix(term: str, is_open_before: bool, is_open_after: bool) -> str | Pattern:
+    is_open = is_open_before or is_open_after
+    return words.affix(term, is_open_before=is_open_before, is_open_after=is_open_after) if is_open else term
 
 
 def _ends_with_star(word: bytes) -> bool:

@@ -14,6 +14,7 @@ from typing import Any, Final
 import attrs
 
 from cluster.errors import CommandError
+from cluster.search.letters import caseless_bytes
 
 MAX_FIELDS: Final = 1024
 MAX_DIMENSIONS: Final = 32768
@@ -204,7 +205,7 @@ _INDEX_OPTIONS: Final[dict[bytes, _Option]] = {
     b"LANGUAGE_FIELD": ("language_field", lambda words: words.take(b"LANGUAGE_FIELD")),
     b"SCORE": ("score", _score),
     b"SCORE_FIELD": ("score_field", lambda words: words.take(b"SCORE_FIELD")),
-    b"STOPWORDS": ("stopwords", lambda words: frozenset(word.lower() for word in words.counted(b"STOPWORDS"))),
+    b"STOPWORDS": ("stopwords", lambda words: frozenset(map(caseless_bytes, words.counted(b"STOPWORDS")))),
     b"SKIPINITIALSCAN": ("skips_initial_scan", lambda _: True),
 }
 _ANY_FIELD: Final[dict[bytes, _Option]] = {

@@ -27,6 +27,8 @@ class Scorer(NamedTuple):
     """Gets the sum over the terms."""
     of_union: Callable[[list[float]], float] = sum
     divides_by_spread: bool = False
+    divides_by_best: bool = False
+    """Whether the best hit has the score 1."""
 
 
 def spread(lists: list[list[int]]) -> int:
@@ -72,6 +74,7 @@ def _weighted(index: Index, document: Document, total: float) -> float:
 
 SCORERS: Final = {
     b"BM25STD": Scorer(_bm25_standard, _weighted),
+    b"BM25STD.NORM": Scorer(_bm25_standard, _weighted, divides_by_best=True),
     b"BM25STD.TANH": Scorer(_bm25_standard, lambda _, document, total: math.tanh(document.score * total / 4)),
     b"BM25": Scorer(_bm25, _weighted, divides_by_spread=True),
     b"TFIDF": Scorer(_tfidf, _by_top_frequency, divides_by_spread=True),

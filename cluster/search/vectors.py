@@ -64,7 +64,10 @@ class Vectors:
             if shape.element_type == "BFLOAT16":
                 bits = vector.astype(np.float32).view(np.uint32)
                 vector = (bits + 0x7FFF + (bits >> 16 & 1)) >> 16  # Rounds to even.
-            vector = vector.astype(_ELEMENTS[shape.element_type])
+            stored = vector.astype(_ELEMENTS[shape.element_type])
+            if shape.element_type in ("INT8", "UINT8") and (stored != vector).any():
+                raise CommandError(b"Invalid vector element: it does not fit into %b" % shape.element_type.encode())
+            vector = stored
         if shape.element_type == "BFLOAT16":
             vector = (vector.astype(np.uint32) << 16).view(np.float32)
         vector = vector.astype(self._type)

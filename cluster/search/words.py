@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 import snowballstemmer
 
 from cluster.errors import CommandError
+from cluster.search.letters import caseless, caseless_bytes
 from cluster.search.schema import Field
 
 STEM: Final = "S"
@@ -46,7 +47,7 @@ def unescaped(text: bytes, *, is_tag: bool = False) -> bytes:
 
 def words_of(text: bytes, stop_words: frozenset[bytes]) -> list[str]:
     """Return the words of a text, without the stop words."""
-    found = _WORDS.findall(encoded(decoded(text).lower()))
+    found = _WORDS.findall(caseless_bytes(text))
     if b"\\" in text:
         found = list(map(unescaped, found))
     return [decoded(word) for word in found if word not in stop_words]
@@ -106,7 +107,7 @@ def is_word(entry: str) -> bool:
 
 def folded(text: bytes, field: Field | None = None) -> str:
     """Return a word as an index has it, or a tag of ``field``."""
-    return decoded(text) if field is not None and field.is_case_sensitive else decoded(text).lower()
+    return decoded(text) if field is not None and field.is_case_sensitive else caseless(decoded(text))
 
 
 def tags_of(texts: Sequence[bytes], field: Field) -> list[str]:

@@ -254,6 +254,14 @@ def test_distances(metric: bytes, expected: float, element: bytes, code: str) ->
     assert hits.distances(b"hash") == hits.distances(b"json") == {b"__v_score": pytest.approx(expected)}
 
 
+@pytest.mark.parametrize(("element", "number"), [(b"INT8", 128), (b"INT8", -129), (b"INT8", 0.5), (b"UINT8", -1)])
+def test_a_number_that_is_no_element_of_the_type_is_refused(element: bytes, number: float) -> None:
+    index = new_index(b"i SCHEMA v VECTOR FLAT 6 TYPE %b DIM 2 DISTANCE_METRIC L2" % element)
+    index.put(b"k", {b"v": [[0, 127]]})
+    with pytest.raises(CommandError, match="does not fit"):
+        index.put(b"k", {b"v": [[0, number]]})
+
+
 def test_every_language_has_a_stemmer() -> None:
     index = new_index()
     for language in LANGUAGES:

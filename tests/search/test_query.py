@@ -48,6 +48,9 @@ def keys(text: str, dialect: int = 2, **options: Any) -> str:
         ('hello world | "goodbye" moon', "c", "abcd"),
         ("(@g:{new york})| (@n:[2 2])", "ab", "ab"),
         ("-(@n:[1 1])", "bcd", "bcd"),
+        ("@t:'world hello'", "ad", ""),
+        ("@u:'king'", "b", ""),
+        ("@t:'goo*'", "c", ""),
     ],
 )
 def test_precedence(text: str, in_dialect_1: str, in_later_ones: str) -> None:
@@ -78,6 +81,9 @@ def test_precedence(text: str, in_dialect_1: str, in_later_ones: str) -> None:
         (r"@g:{x\|y} @g:{c\:\\dir}", "d"),
         ("@g:{1.5}", "c"),
         ("@g:{*ork}", "a"),
+        ('@g:{"A-b@"*}', "a"),
+        ('@g:{*"@c" | *"x|"*}', "ad"),
+        ('@g:{"a-b*"}', ""),
         ("@c:{up}", ""),
         ("@c:{Up}", "c"),
         ("@n:[2]", "b"),
@@ -129,6 +135,7 @@ def test_each_distance_has_its_name() -> None:
         ("@t:(@n:[0 10])", 2, "Syntax error"),
         ("%%%%a%%%%", 2, "Syntax error"),
         ("(*)", 1, "Syntax error"),
+        ("w'h?llo'", 1, "Syntax error"),
         ("$word", 1, "Syntax error"),
         ("*=>[KNN 1 @v $q]", 1, "Syntax error"),
         ("a @none:b", 2, "Unknown field at offset 2 near none"),
@@ -157,6 +164,7 @@ def test_refusals(text: str, dialect: int, message: str) -> None:
     ("scorer", "expected"),
     [
         (None, pytest.approx(0.229, abs=0.001)),
+        (b"BM25STD.NORM", 1),
         (b"TFIDF", 1),
         (b"TFIDF.DOCNORM", 1 / 7),
         (b"BM25", 0.22471909420069797),
@@ -181,3 +189,35 @@ def test_weights_and_the_score_of_a_document_change_the_order() -> None:
     index.put(b"heavy", {b"u": [b"x"]})
     assert find("x", index=index).best(3) == [b"heavy", b"light", b"low"]
     assert find("*", index=index).best(3) == [b"light", b"heavy", b"low"]
+
+
+@pytest.mark.parametrize("scorer", [b"BM25STD", b"BM25STD.NORM", b"TFIDF", b"DISMAX"])
+@pytest.mark.parametrize(
+    ("text", "best"),
+    [
+        ("@g:{new york} | @g:{to be}", b"a"),
+        ("@g:{new york}=>{$weight: 1} | @g:{to be}=>{$weight: 50}", b"c"),
+        ("@g:{new york}=>{$weight: 0.1} | @g:{to be}", b"c"),
+        ("~@g:{to*}", b"c"),
+        ("hello ~@n:[-2 -2]=>{$weight: 9}", b"d"),
+        ("~@n==2", b"b"),
+        ("~-hello", b"c"),
+        ("@n:[1 1] | @v:[VECTOR_RANGE 1 $q]=>{$weight: 3}", b"c"),
+    ],
+)
+def test_a_boost_ranks_a_clause_without_words(text: str, best: bytes, scorer: bytes) -> None:
+    assert find(text, scorer=scorer).best(1) == [best]
+
+
+def test_normalized_scores_keep_their_proportions() -> None:
+    plain, normalized = find("hello|moon"), find("hello|moon", scorer=b"BM25STD.NORM")
+    ranked = plain.best(9)
+    expected = [plain.score(key) / plain.score(ranked[0]) for key in ranked]
+    assert [normalized.score(key) for key in normalized.best(9)] == pytest.approx(expected)
+
+
+@pytest.mark.parametrize("text", ["οδός", "ΟΔΌΣ", "ΚΟΣ*", "istanbul", "@g:{izmir}", "über izmit", "ÜBER İZMİT"])
+def test_letter_case_does_not_matter_beyond_ascii(text: str) -> None:
+    index = Index(parse_definition("i STOPWORDS 1 Über SCHEMA t TEXT NOSTEM g TAG".encode().split()))
+    index.put(b"k", {b"t": ["ΟΔΌΣ κοσμος İstanbul İzmit".encode()], b"g": ["İZMİR".encode()]})
+    assert len(find(text, index=index)) == 1

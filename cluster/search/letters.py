@@ -1,0 +1,19 @@
+"""Letter case, for all of Unicode."""
+
+from __future__ import annotations
+
+
+def caseless(text: str) -> str:
+    """Return the form in which texts are equal whatever their case.
+
+    ``str.lower`` chooses between two sigmas by the next letter, and gives İ a second dot. Both would make words miss.
+    """
+    text = text.lower()
+    return text if text.isascii() else text.replace("ς", "\N{GREEK SMALL LETTER SIGMA}").replace("i\u0307", "i")
+
+
+def caseless_bytes(text: bytes) -> bytes:
+    """Return the same for UTF-8. Other bytes stay as they are."""
+    if text.isascii():
+        return text.lower()
+    return caseless(text.decode("utf-8", "surrogateescape")).encode("utf-8", "surrogateescape")
