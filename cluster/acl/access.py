@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster.acl.catalog import Catalog
-from cluster.acl.checks import Checker, Denial, KeyFinder
+from cluster.acl.checks import Checker, Denial, KeyFinder, PrefixFinder, every_key
 from cluster.acl.errors import DefinitionError, RuleError
 from cluster.acl.log import AccessLog
 from cluster.acl.selectors import READ, c_string
@@ -37,14 +37,15 @@ class AccessControl:
         read_records: Callable[[str], list[Any]],
         find_keys: KeyFinder,
         database_count: int = 1,
+        find_prefixes: PrefixFinder = every_key,
     ) -> None:
         """Create the user ``default``; ``read_records`` returns the recorded command table.
 
-        ``find_keys`` returns the positions of the keys in a request.
+        ``find_keys`` returns the positions of the keys in a request, and ``find_prefixes`` the prefixes of its indexes.
         """
         self._settings = settings
         self.catalog = Catalog(read_records, settings.dialect)
-        self._checker = Checker(find_keys, database_count)
+        self._checker = Checker(find_keys, database_count, find_prefixes)
         self.log = AccessLog()
         self.default = self.all_powerful(DEFAULT_NAME)
         self.superuser = self.all_powerful(b"(superuser)")
@@ -146,6 +147,10 @@ class AccessControl:
     def check(self, user: User, row: Command, argv: list[bytes], database: int = 0) -> Denial | None:
         """Return why ``user`` may not run ``argv`` in the selected database, or None if it may."""
         return self._checker.check(user, row, argv, database)
+
+    def may_use_prefixes(self, user: User, row: Command, argv: list[bytes], prefixes: list[bytes], needed: int) -> bool:
+        """Return whether ``user`` may run ``argv`` in database 0, and also access all keys with these prefixes."""
+        return self._checker.may_use_prefixes(user, row, argv, prefixes, needed)
 
     def may_read_all_keys(self, user: User, row: Command, argv: list[bytes], database: int = 0) -> bool:
         """Return whether ``user`` may run ``argv`` and also read any key, as SORT needs for BY and GET."""

@@ -42,6 +42,8 @@ class Denial:
     """Index of the refused key or channel in the request."""
     user: bytes | None = None
     """The user's name, in the dialects whose texts have it."""
+    is_of_index: bool = False
+    """True if the refused keys are those of a search index. ``position`` is then that of its name."""
 
     def subject(self, argv: list[bytes]) -> bytes:
         """Return the object that ACL LOG shows: the command, the key or the channel."""
@@ -49,6 +51,8 @@ class Denial:
 
     def reply_text(self) -> bytes:
         """Return the error for the client."""
+        if self.is_of_index:
+            return b"NOPERM this user has no permissions to access all keys with the prefixes of the index"
         if self.user is not None:
             return b"NOPERM " + _SHORT_TEXTS[self.reason] % {b"user": self.user, b"subject": self.command}
         return {
@@ -66,12 +70,14 @@ class Denial:
 
     def script_text(self) -> bytes:
         """Return the error that redis.call raises in a script."""
-        if self.user is not None:
+        if self.user is not None or self.is_of_index:
             return b"ACL failure in script: " + self.reply_text().removeprefix(b"NOPERM ")
         return b"The user executing the script " + _SCRIPT_REASONS[self.reason]
 
     def dry_run_text(self, argv: list[bytes]) -> bytes:
         """Return the reply of ACL DRYRUN for ``argv``."""
+        if self.is_of_index:
+            return b"This user has no permissions to access all keys of the '%b' index" % c_string(self.subject(argv))
         if self.user is not None:
             subject = self.command if self.reason is Reason.COMMAND else argv[self.position]
             return _LONG_TEXTS[self.reason] % {b"user": self.user, b"subject": subject}
@@ -122,6 +128,15 @@ KeyFinder = Callable[["Command", list[bytes]], list[tuple[int, list[str]]]]
 
 The implementation is in cluster.sessions.key_positions.
 """
+NeededPrefix = tuple[int, bytes, int]
+"""The position of the argument that names a search index, a prefix of the index, and the permission on its keys."""
+PrefixFinder = Callable[["Command", list[bytes]], list[NeededPrefix]]
+"""Function (row, argv) → the needs of a command of search. The implementation is in cluster.commands.modules."""
+
+
+def every_key(_row: Command, _argv: list[bytes]) -> list[NeededPrefix]:
+    """Return the needs of a request whose indexes are not known."""
+    return [(0, b"", READ), (0, b"", WRITE)]
 
 
 _NEEDED: Final = {"access": READ, "insert": WRITE, "delete": WRITE, "update": WRITE}
@@ -130,9 +145,10 @@ _NEEDED: Final = {"access": READ, "insert": WRITE, "delete": WRITE, "update": WR
 class Checker:
     """The permission check."""
 
-    def __init__(self, find_keys: KeyFinder, database_count: int) -> None:
+    def __init__(self, find_keys: KeyFinder, database_count: int, find_prefixes: PrefixFinder) -> None:
         self._database_count = database_count
         self._find_keys = find_keys
+        self._find_prefixes = find_prefixes
 
     def check(self, user: User, row: Command, argv: list[bytes], database: int) -> Denial | None:
         """Return why ``user`` may not run ``argv`` in the selected database, or None if it may."""
@@ -146,15 +162,22 @@ class Checker:
             if worst is None or refusal > worst:
                 worst = refusal
         assert worst is not None
-        return Denial(
-            worst[0], row.name, worst[1], user.name if user.root.catalog.dialect.acl_errors_name_user else None
-        )
+        name = user.name if user.root.catalog.dialect.acl_errors_name_user else None
+        return Denial(worst[0], row.name, worst[1], name, worst[0] is Reason.KEY and "@search" in row.acl_categories)
 
     def may_use_all_keys(self, user: User, row: Command, argv: list[bytes], needed: int, database: int) -> bool:
         """Return whether ``user`` may run ``argv`` and also access any key with the ``needed`` permission."""
         return user.is_unrestricted or any(
             (selector.all_keys or selector.key_patterns.get(b"*", 0) & needed == needed)
             and self._refusal(selector, row, argv, database) is None
+            for selector in user.selectors
+        )
+
+    def may_use_prefixes(self, user: User, row: Command, argv: list[bytes], prefixes: list[bytes], needed: int) -> bool:
+        """Return whether ``user`` may run ``argv`` in database 0, and also access all keys with these prefixes."""
+        return any(
+            all(selector.allows_prefix(prefix, needed) for prefix in prefixes)
+            and self._refusal(selector, row, argv, 0) is None
             for selector in user.selectors
         )
 
@@ -175,6 +198,10 @@ class Checker:
         ):
             for position, flags in self._find_keys(row, argv):
                 if "not_key" not in flags and not selector.allows_key(argv[position], _needed(flags)):
+                    return Reason.KEY, position
+        if not row.has_keys and not selector.all_keys and "@search" in row.acl_categories:
+            for position, prefix, needed in self._find_prefixes(row, argv):
+                if not selector.allows_prefix(prefix, needed):
                     return Reason.KEY, position
         channels = row.declaration.channels
         if channels is not None and not selector.all_channels:

@@ -14,7 +14,7 @@ _NUMBER: Final = re.compile(rb"[+-]?\d+")
 _INDEX_MAX: Final = (1 << 31) - 1
 _NAMED_AT: Final = {b"select": (1,), b"swapdb": (1, 2), b"move": (2,)}
 _USING_ALL: Final = frozenset({b"flushall", b"cluster|flushslot"})
-_CATEGORIES_OF_DATA: Final = frozenset({"@keyspace", "@read", "@write"})
+_CATEGORIES_OF_DATA: Final = frozenset({"@keyspace", "@read", "@write", "@search"})
 
 
 def parse_databases(text: bytes) -> frozenset[int]:

@@ -15,7 +15,7 @@ from cluster.acl import errors
 from cluster.acl.catalog import ALL_COMMANDS, NO_COMMANDS, Catalog, CatalogCommand
 from cluster.acl.databases import parse_databases
 from cluster.acl.errors import RuleError, UnknownCommandError
-from cluster.keyspace.glob import Glob
+from cluster.keyspace.glob import Glob, ends_with_star
 
 _BLANKS: Final = frozenset(b" \t\n\v\f\r\0")
 _DATABASE_WORDS: Final[dict[bytes, frozenset[int] | None]] = {b"alldbs": None, b"resetdbs": frozenset()}
@@ -48,9 +48,10 @@ class Selector:
         """Under redis-7.0: whether each command of JSON and search is allowed, if a rule has named it."""
         self.databases: frozenset[int] | None = None
         """The databases that may be used; None: all."""
-        # The checks fill these three on first use, and each rule empties them.
+        # The checks fill these four on first use, and each rule empties them.
         self._allowed_names: set[bytes] = set()
         self._key_globs: list[tuple[Glob, int]] = []
+        self._prefix_globs: list[tuple[Glob, int]] = []
         self._channel_globs: list[Glob] = []
 
     def copy(self) -> Selector:
@@ -93,6 +94,19 @@ class Selector:
             self._key_globs = [(Glob(pattern), permission) for pattern, permission in self.key_patterns.items()]
         return any(permission & needed == needed and glob.matches(key) for glob, permission in self._key_globs)
 
+    def allows_prefix(self, prefix: bytes, needed: int) -> bool:
+        """Return whether a single key pattern gives all ``needed`` permissions on every key that begins with a text.
+
+        Such a pattern matches the text itself, and its last star takes the rest of each key.
+        """
+        if not self._prefix_globs:
+            self._prefix_globs = [
+                (Glob(each), given) for each, given in self.key_patterns.items() if ends_with_star(each)
+            ]
+        return self.all_keys or any(
+            given & needed == needed and glob.matches(prefix) for glob, given in self._prefix_globs
+        )
+
     def allows_channel(self, channel: bytes, *, is_pattern: bool) -> bool:
         """Return whether a channel matches a pattern. A pattern to subscribe to must be equal to one."""
         if is_pattern:
@@ -103,7 +117,7 @@ class Selector:
 
     def apply(self, rule: bytes) -> None:
         """Apply one rule. On RuleError nothing has changed."""
-        self._allowed_names, self._key_globs, self._channel_globs = set(), [], []
+        self._allowed_names, self._key_globs, self._prefix_globs, self._channel_globs = set(), [], [], []
         word = c_string(rule)
         action = _WORDS.get(word.lower())
         if action is not None:
@@ -137,8 +151,8 @@ class Selector:
         """Apply a rule to the commands that have no bits. Return True if it concerns only these."""
         covered = self.catalog.module_commands(name)
         if name.startswith(b"@") and name[1:] in self.catalog.categories:
-            for command in covered:  # The commands that stand for them are in this category too.
-                self.module_rules.pop(command, None)
+            # The commands without a rule follow those that stand for them.
+            self.module_rules.update({command: allow for command in covered if command in self.module_rules})
             return False
         if covered:
             self.module_rules.update(dict.fromkeys(covered, allow))

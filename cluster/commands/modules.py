@@ -7,14 +7,18 @@ JSON.SET is the function ``json_set`` of the Python module that its row names.
 from __future__ import annotations
 
 import importlib
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
+from cluster.acl.checks import NeededPrefix, every_key
 from cluster.errors import CommandError
 from cluster.persistence.added_types import DOCUMENT
-from cluster.resp.encode import array, bulk_array
+from cluster.resp.encode import array
 from cluster.sessions.metadata import KeySpec, Metadata, key_range
-from cluster.sessions.registry import Handler, command
+from cluster.sessions.registry import Command, Handler, command
 from cluster.sessions.session import Session
+
+if TYPE_CHECKING:
+    from cluster.node.server import Server
 
 _READS: Final = [key_range("RO", "access")]
 _CHANGES: Final = [key_range("RW", "access", "update")]
@@ -34,7 +38,7 @@ _JSON: Final[dict[str, tuple[int, str, list[KeySpec], str, str]]] = {
     "json.get": (-2, "readonly", _READS, "reading", "Get values as JSON"),
     "json.merge": (-4, _GROWS, _CHANGES, "writing", "Merge a patch into values"),
     "json.mget": (-3, "readonly", [key_range("RO", "access", last=-2)], "reading", "Get values of several keys"),
-    "json.mset": (-4, _GROWS, [key_range("RW", "update", last=-1, step=3)], "writing", "Set values of several keys"),
+    "json.mset": (-4, _GROWS, [key_range("RW", "access", "update", last=-1, step=3)], "writing", "Set several values"),
     "json.numincrby": (4, "write", _CHANGES, "writing", "Add to numbers"),
     "json.nummultby": (4, "write", _CHANGES, "writing", "Multiply numbers"),
     "json.numpowby": (4, "write", _CHANGES, "writing", "Raise numbers to a power"),
@@ -67,7 +71,7 @@ _SEARCH: Final[dict[str, tuple[int, str, list[KeySpec], str, str]]] = {
     "ft._dropifx": (-2, "write", [], "commands", "Delete an index and its documents if it exists"),
     "ft._dropindexifx": (-2, "write", [], "commands", "Delete an index if it exists"),
     # For other nodes and the CLI.
-    "ft._definitions": (1, "readonly", [], "", "List the commands that create the indexes"),
+    "ft._definitions": (1, "readonly", [], "commands", "List the commands that create the indexes"),
     "ft._part": (2, "readonly noscript", [], "cluster.shard", "Give another node this shard's part of a result"),
     "ft._purge": (2, "write noscript", [], "cluster.shard", "Delete this shard's documents for FT.DROPINDEX DD"),
     # Queries.
@@ -76,6 +80,37 @@ _SEARCH: Final[dict[str, tuple[int, str, list[KeySpec], str, str]]] = {
     "ft.search": (-3, "readonly", [], "result_commands", "Find documents"),
 }
 """The same for cluster/search/. An index is no key, so a cluster client may ask any node."""
+
+_DROPS: Final = "write slow dangerous"
+SEARCH_RIGHTS: Final[dict[str, tuple[str, str]]] = {
+    **dict.fromkeys(("ft.create", "ft._createifnx"), ("", "new_index")),
+    **dict.fromkeys(("ft.alter", "ft._alterifnx", "ft.aliasdel", "ft._aliasdelifx", "ft.info"), ("", "first_name")),
+    **dict.fromkeys(("ft.aliasadd", "ft._aliasaddifnx"), ("", "second_name")),
+    "ft.aliasupdate": ("", "both_names"),
+    **dict.fromkeys(("ft.dropindex", "ft._dropindexifx"), (_DROPS, "deletes_on_request")),
+    **dict.fromkeys(("ft.drop", "ft._dropifx"), (_DROPS, "deletes_by_default")),
+    **dict.fromkeys(("ft.search", "ft.aggregate"), ("read", "first_name")),
+    "ft.cursor": ("read", "second_name"),
+    "ft.tagvals": ("read slow dangerous", "first_name"),
+    "ft.config": ("admin", ""),
+    "ft._part": ("read slow", "all_keys"),
+    "ft._purge": (_DROPS, "all_keys"),
+    # These two leave out the indexes that the user may not read.
+    "ft._list": ("admin slow", ""),
+    "ft._definitions": ("read slow", ""),
+}
+"""The ACL categories besides @search, as in Redis 8, and the function of cluster/search/permissions.py that finds the
+prefixes of a request. A command without an entry needs all keys."""
+
+
+def needed_prefixes(server: Server, row: Command, argv: list[bytes]) -> list[NeededPrefix]:
+    """Return the key permissions that a request of search needs."""
+    try:
+        finder = SEARCH_RIGHTS[row.name.decode()][1]
+        find = getattr(importlib.import_module("cluster.search.permissions"), finder) if finder else None
+    except (KeyError, ImportError, OSError):
+        return every_key(row, argv)
+    return [] if find is None else list(find(server, argv))
 
 
 class _LateHandler:
@@ -107,22 +142,24 @@ class _LateHandler:
         return reply
 
 
-def _definitions(client: Session, _argv: list[bytes]) -> bytes:
-    """Handle FT._DEFINITIONS. The CLI sends it to nodes without indexes too, which must not load search for that."""
-    catalog = client.server.search
-    return array([] if catalog is None else list(map(bulk_array, catalog.commands())))
+def _unless_unused(run: Handler) -> Handler:
+    """Wrap FT._DEFINITIONS. The CLI sends it to nodes without indexes too, which must not load search for that."""
+    return lambda client, argv: array([]) if client.server.search is None else run(client, argv)
+
+
+def _categories(name: str, flags: str) -> str:
+    if name in _JSON:
+        return "json slow write" if "write" in flags else "json slow read"
+    return "search " + SEARCH_RIGHTS.get(name, ("", ""))[0]
 
 
 def _declare() -> None:
-    for rows, folder, category, owner in (
-        (_JSON, "documents", "json", "ReJSON"),
-        (_SEARCH, "search", "search", "search"),
-    ):
+    for rows, folder, owner in ((_JSON, "documents", "ReJSON"), (_SEARCH, "search", "search")):
         for name, (arity, flags, keys, module, summary) in rows.items():
             docs = {"summary": summary, "group": "module", "module": owner}
-            metadata = Metadata(arity, f"{flags} module", category, keys=keys, docs=docs)
+            metadata = Metadata(arity, f"{flags} module", _categories(name, flags), keys=keys, docs=docs)
             late = _LateHandler(f"cluster.{folder}.{module}", name, flags)
-            command(name, metadata=metadata)(late.run if module else _definitions)
+            command(name, metadata=metadata)(_unless_unused(late.run) if name == "ft._definitions" else late.run)
 
 
 _declare()

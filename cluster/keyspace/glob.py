@@ -80,6 +80,17 @@ def text_within(pattern: bytes) -> bytes:
     return longest
 
 
+def ends_with_star(pattern: bytes) -> bool:
+    """Return True if ``pattern`` ends with a star that is neither escaped nor in a class."""
+    place = 0
+    while place < len(pattern) - 1:
+        if pattern[place] == 0x5B:
+            place = _read_class(pattern, place + 1, ignore_case=False)[2]
+        else:
+            place += 2 if pattern[place] == 0x5C else 1
+    return pattern[place:] == b"*"
+
+
 def is_pattern(name: bytes) -> bool:
     """Return True if CONFIG GET treats ``name`` as a pattern, not as the name of a directive."""
     return b"*" in name or b"?" in name or b"[" in name

@@ -11,6 +11,7 @@ import trio
 
 from cluster import clock
 from cluster.acl.access import AccessControl
+from cluster.commands.modules import needed_prefixes
 from cluster.keyspace.keyspace import Keyspace
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.machine import MACHINE
@@ -130,7 +131,9 @@ class Server:
 
         # Clients
         known = partial(with_sentinel, records) if self.settings.cluster_plain_port else records
-        self.acl = AccessControl(self.settings, known, key_positions_or_none, len(self.keyspace.databases))
+        self.acl = AccessControl(
+            self.settings, known, key_positions_or_none, len(self.keyspace.databases), partial(needed_prefixes, self)
+        )
         """Users and their permissions; ``acl.check`` decides about a request."""
         self.access = UserChanges(self)
         """Changes to users that affect sessions, and the ACL file (ACL LOAD, ACL SAVE)."""

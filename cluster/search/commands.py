@@ -11,12 +11,13 @@ from typing import Final
 
 from cluster import clock, errors
 from cluster.errors import CommandError
-from cluster.resp.encode import OK, bulk
+from cluster.resp.encode import OK, array, bulk, bulk_array
 from cluster.search.catalog import FIRST_SLICE_US, catalog_of, postpone
 from cluster.search.cluster.routes import count_shards, needs_other_shards, on_all_nodes, purge_shards
 from cluster.search.description import counters_of, describe
+from cluster.search.permissions import may_use
 from cluster.search.schema import Definition, parse_definition, with_fields
-from cluster.search.visibility import admits_of, readable_patterns, writable_patterns
+from cluster.search.visibility import admits_of
 from cluster.sessions.blocking import may_block
 from cluster.sessions.registry import Handler
 from cluster.sessions.session import Session
@@ -104,7 +105,7 @@ def _drop(client: Session, argv: list[bytes], *, deletes: bool) -> bytes | None:
         size = len(follower.index)
         # Each step also deletes as many documents as other clients have added since the last one.
         goal = min(size, follower.goal or size) - DELETED_AT_ONCE if may_block(client) else 0
-        admits = admits_of(client.db, writable_patterns(client, argv))
+        admits = admits_of(client.db)
         deleted = catalog.delete_documents(follower, size - goal, admits)
         if goal > 0 and deleted == size - goal:
             follower.goal = goal
@@ -153,11 +154,20 @@ def ft_aliasdel(client: Session, argv: list[bytes]) -> bytes:
 # Describing -------------------------------------------------------------------------------------------------
 
 
+def _readable_names(client: Session, argv: list[bytes]) -> list[bytes]:
+    followers = {} if client.server.search is None else client.server.search.followers
+    return [name for name, follower in followers.items() if may_use(client, argv, follower.definition.prefixes)]
+
+
+def ft__definitions(client: Session, argv: list[bytes]) -> bytes:
+    names, commands = set(_readable_names(client, argv)), catalog_of(client.server).commands()
+    return array([bulk_array(words) for words in commands if words[1 if words[0] == b"FT.CREATE" else 2] in names])
+
+
 def ft__list(client: Session, argv: list[bytes]) -> bytes:
     if len(argv) > 1:
         raise CommandError(errors.SYNTAX)
-    catalog = client.server.search
-    return client.encoder.set([] if catalog is None or client.db.index else list(map(bulk, catalog.followers)))
+    return client.encoder.set([] if client.db.index else list(map(bulk, _readable_names(client, argv))))
 
 
 def ft_info(client: Session, argv: list[bytes]) -> bytes | None:
@@ -165,7 +175,7 @@ def ft_info(client: Session, argv: list[bytes]) -> bytes | None:
         raise CommandError(errors.SYNTAX)
     follower = catalog_of(client.server).follower(argv[1], client.db)
     failure = follower.last_failure
-    admits = admits_of(client.db, readable_patterns(client, argv))
+    admits = admits_of(client.db)
     if failure is not None and admits is not None and not admits(failure[1]):
         failure = None
     reply = partial(describe, client.encoder, follower.definition, failure=failure)

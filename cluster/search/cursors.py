@@ -12,7 +12,6 @@ from cluster.resp.encode import Encoder, array, integer
 from cluster.search.parts import row_bytes
 from cluster.search.requests import encode_results, encode_row
 from cluster.search.values import Row
-from cluster.search.visibility import readable_patterns
 
 if TYPE_CHECKING:
     from cluster.acl.users import User
@@ -32,8 +31,6 @@ class Cursor:
 
     index_name: bytes
     user: User
-    patterns: list[bytes] | None
-    """The key patterns under which the rows were found."""
     total: int
     rows: list[Row]
     """In reverse order."""
@@ -108,5 +105,5 @@ def open_cursor(
         return array([encode_rows(total, rows, client.encoder), integer(0)])
     assert client.server.search is not None
     cursors = client.server.search.cursors
-    cursor = Cursor(index_name, client.user, readable_patterns(client, argv), total, rows[::-1], count, idle_ms)
+    cursor = Cursor(index_name, client.user, total, rows[::-1], count, idle_ms)
     return cursors.read(client, cursors.add(client, cursor))

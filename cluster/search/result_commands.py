@@ -10,7 +10,7 @@ from cluster.search.cluster.routes import needs_other_shards, query_shards
 from cluster.search.requests import Request
 from cluster.search.schema import Definition, Words
 from cluster.search.searching import Search
-from cluster.search.visibility import admits_of, readable_patterns
+from cluster.search.visibility import admits_of
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.session import Session
 
@@ -37,7 +37,7 @@ def _answer(client: Session, argv: list[bytes]) -> bytes | None:
     if needs_other_shards(client):
         query_shards(client, argv, request)
         return None
-    admits = admits_of(client.db, readable_patterns(client, argv))
+    admits = admits_of(client.db)
     return request.finish([request.run(index, client.db, admits, is_alone=True)], client)
 
 
@@ -58,9 +58,5 @@ def ft_cursor(client: Session, argv: list[bytes]) -> bytes:
     if action == b"DEL":
         cursors.close(number)
         return OK
-    patterns = readable_patterns(client, [b"FT.CURSOR", *argv[1:]])
-    if patterns is not None and (cursor.patterns is None or not set(cursor.patterns) <= set(patterns)):
-        cursors.close(number)
-        raise CommandError(b"NOPERM The user has lost the permission for keys that the cursor may contain")
     cursor.count = count or cursor.count
     return cursors.read(client, number)

@@ -86,6 +86,8 @@ class Metadata:
             found.add("read")
         if "admin" in flags:
             found.add("dangerous")
+        if "module" in flags:  # Redis implies no category for the command of a module.
+            found = set(self.categories)
         return [f"@{category}" for category in (*CATEGORIES, *MODULE_CATEGORIES) if category in found]
 
 

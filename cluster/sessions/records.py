@@ -54,16 +54,18 @@ LENT_BY_REDIS_8_8: Final[dict[str, tuple[str, ...]]] = {
     "xnack": ("xclaim",),
 }
 """The same for commands of Redis 8.8. That server is not recorded, so each handler declares its metadata."""
-DELETING_IN_MODULES: Final = (
-    "json.del",
-    "json.forget",
-    "ft.drop",
-    "ft.dropindex",
-    "ft._dropifx",
-    "ft._dropindexifx",
-    "ft._purge",
-)
-"""The commands that need the permission for DEL under redis-7.0. The others of JSON and search need SET or GET."""
+STAND_INS_OF_MODULES: Final[dict[str, tuple[str, ...]]] = {
+    **dict.fromkeys(("json.del", "json.forget"), ("del",)),
+    **dict.fromkeys(
+        ("ft.drop", "ft.dropindex", "ft._dropifx", "ft._dropindexifx", "ft._purge"), ("del", "restore-asking")
+    ),
+    "ft.config": ("config|set",),
+    "ft.tagvals": ("get", "sort_ro"),
+}
+"""The commands whose permissions those of JSON and search need under redis-7.0. The others need SET or GET.
+
+RESTORE-ASKING and SORT_RO stand for @dangerous: they are in that category, and rules seldom name them.
+"""
 ONLY_REPLICATED: Final = ("trimslots",)
 """The commands of Redis 8.8 that only a master or a file may use."""
 BORROWED_ARITIES: Final = {b"zrank": -3, b"zrevrank": -3}

@@ -515,8 +515,8 @@ def load_command_table(dialect: str, *, is_strict: bool = False) -> CommandTable
     if not DIALECTS[dialect].acl_repeats_rules:
         for name in module_commands():
             each = table.by_name.get(name.encode()) or table.of_other_dialects[name.encode()]
-            stand_in = b"del" if name in recorded.DELETING_IN_MODULES else b"set" if each.is_write else b"get"
-            each.acl_names = (stand_in,)
+            stand_ins = recorded.STAND_INS_OF_MODULES.get(name, ("set" if each.is_write else "get",))
+            each.acl_names = tuple(stand_in.encode() for stand_in in stand_ins)
     declared = {name: each for name, each in declared.items() if each.metadata is None}  # The others await offer().
     if declared:
         raise RuntimeError(f"handlers of commands without metadata: {sorted(declared)}")

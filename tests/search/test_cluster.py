@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from cluster import clock
 from cluster.gossip.messages import MessageType
 from cluster.search.cluster import shard
 from cluster.search.cluster.messages import Question
@@ -237,19 +238,55 @@ def test_nodes_log_in_or_name_the_remedy(settings: dict[str, str | bool], works:
     assert reply == FOUND if works else "Set masterauth" in reply
 
 
-def test_key_patterns_hold_on_all_shards_and_for_the_internal_commands() -> None:
+def test_each_node_checks_the_prefixes_of_a_shared_index_and_the_internal_commands() -> None:
     world = start(2)
     first, second = world.nodes
     login: list[Word] = ["AUTH", "app", "word"]
-    ask(first, CREATE, ["ACL", "SETUSER", "app", "on", ">word", "+@all", "~d1*", "%R~d2"])
+    ask(first, CREATE, ["ACL", "SETUSER", "app", "on", ">word", "+@all", "~d*"])
+    ask(second, ["ACL", "SETUSER", "app", "on", ">word", "+@all", "~d1*"])
 
-    assert ask(first, login, SEARCH) == [12, b"d1", b"d2", *KEYS[10:20]]
+    assert ask(first, login, SEARCH) == FOUND
+    for request in (SEARCH, SUM, ["FT.INFO", "i"], ["FT.DROPINDEX", "i"]):
+        assert ask(second, login, request).startswith("NOPERM")
     for name, words in ((b"FT._PART", b"FT.SEARCH"), (b"FT._PURGE", b"FT._PURGE")):
         question = msgspec.msgpack.encode(Question([words, b"i", b"*"], b"", None))
         assert ask(first, login, [name, question]).startswith("NOPERM")
     assert ask(first, ["FT._PART", question]) == ask(first, ["FT._PART", "x"]) == "ERR syntax error"
     assert ask(first, login, ["FT.DROPINDEX", "i", "DD"]) == b"OK"
-    assert ask(first, ["DBSIZE"]) + ask(second, ["DBSIZE"]) == len(KEYS) - 11
+    assert ask(first, ["DBSIZE"]) + ask(second, ["DBSIZE"]) == 0
+
+
+def test_a_master_obeys_the_key_patterns_that_a_node_of_0_2_sends() -> None:
+    first = start(1).nodes[0]
+    ask(first, CREATE)
+    checksum = shard.checksum_of(first.server.search.followers[b"i"].definition)
+    question = Question([b"FT._PURGE", b"i", b"*"], checksum, [b"d1*"], b"\xff" * 2048)
+
+    ask(first, ["FT._PURGE", msgspec.msgpack.encode(question)])
+
+    assert ask(first, ["DBSIZE"]) == len(KEYS) - 11
+
+
+def test_dd_spares_a_foreign_index_that_has_taken_the_name_meanwhile() -> None:
+    world = start(2)
+    first, second = world.nodes
+    ask(first, CREATE, ["ACL", "SETUSER", "app", "on", ">word", "+@all", "~d*"])
+    replies: list[Reply] = []
+    Connection(first, PORT).send([["AUTH", "app", "word"], ["FT.DROPINDEX", "i", "DD"]], replies.extend)
+    send, held = first.server.peer_requests.send, []
+
+    def send_slowly(_self: object, node: Any, words: Any, take: Callable[[object], None]) -> Callable[[], None]:
+        due_ms = clock.monotonic_ms() + 1000
+        return send(node, words, lambda reply: held.append(first.server.timers.call_at(due_ms, lambda: take(reply))))
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(type(first.server.peer_requests), "send", send_slowly)
+        world.run_until(lambda: bool(held))
+    assert ask(second, ["FT.DROPINDEX", "i"], ["FT.CREATE", "i", "SCHEMA", "t", "TAG"]) == b"OK"
+    world.run_until(lambda: bool(replies))
+
+    assert str(replies[-1]).startswith("NOPERM")
+    assert names(first) == names(second) == [b"i"]
 
 
 def test_a_restore_brings_the_indexes_of_a_backup_back() -> None:

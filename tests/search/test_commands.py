@@ -309,14 +309,12 @@ def test_a_json_value_is_indexed_or_counts_as_a_failure(
     assert info(client)[b"hash_indexing_failures"] == (query is None)
 
 
-def test_a_wrong_value_takes_a_hash_out_and_is_shown_to_its_readers(client: BenchClient) -> None:
+def test_a_wrong_value_takes_a_hash_out_and_is_shown(client: BenchClient) -> None:
     ask(client, CREATE)
     ask(client, "HSET d:1 t x n 1")
     ask(client, "HSET d:1 n one")
     assert found(client) == []
     assert info(client)[b"Index Errors"][1::2] == [1, b"Invalid numeric value: 'one'", b"d:1"]
-    ask(client, "ACL SETUSER default resetkeys ~other")
-    assert info(client)[b"Index Errors"][1::2] == [1, b"N/A", b"N/A"]
 
 
 @pytest.mark.parametrize("has_times", [False, True])
@@ -401,14 +399,6 @@ def test_dd_deletes_in_steps_also_what_others_add(
     still_time.per_look_ms = 1
     assert awaited(bench, client) == OK
     assert decode(ask(other, "KEYS *")) == [b"kept"]
-
-
-def test_dd_spares_the_keys_that_the_user_may_not_write(client: BenchClient) -> None:
-    ask(client, CREATE)
-    fill(client, 2)
-    ask(client, "ACL SETUSER default resetkeys %R~* ~d:0")
-    assert ask(client, "FT.DROPINDEX i DD") == OK
-    assert decode(ask(client, "KEYS *")) == [b"d:1"]
 
 
 # Costs --------------------------------------------------------------------------------------------------------

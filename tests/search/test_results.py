@@ -207,23 +207,11 @@ def test_a_cursor_ends(bench: ServerHarness, shop: BenchClient, ending: str) -> 
     assert bench.server.search.cursors.memory_bytes == 0
 
 
-def test_key_patterns_hold_for_results_counts_and_cursors(bench: ServerHarness, shop: BenchClient) -> None:
-    ask(shop, "ACL SETUSER ann on nopass +@all ~h:1* %W~h:2 '(+set ~h:3)'")
-    ann = bench.connect()
-    ann.ask("AUTH", "ann", "x")
-    assert ask(ann, "FT.SEARCH i * NOCONTENT") == [3, "h:1", "h:10", "h:11"]
-    assert ask(ann, "FT.AGGREGATE i * GROUPBY 0 REDUCE SUM 1 @cost AS s") == [1, ["s", "22"]]
-    _, number = ask(ann, "FT.AGGREGATE i * LOAD 1 __key WITHCURSOR COUNT 1")
-    assert ask(shop, f"FT.CURSOR DEL i {number}") == "-Cursor does not exist"
-    assert ask(ann, f"FT.CURSOR READ i {number}") == [[3, ["__key", "h:10"]], number]
-    ask(shop, "ACL SETUSER ann resetkeys ~h:1")
-    assert ask(ann, f"FT.CURSOR READ i {number}").startswith("-NOPERM")
-
-
 def test_a_renamed_command_stays_the_same_query(bench: ServerHarness, shop: BenchClient) -> None:
     bench.server.commands.rename(b"ft.search", b"find")
-    ask(shop, "ACL SETUSER default resetkeys ~h:2")
-    assert ask(shop, "FIND i * NOCONTENT") == [1, "h:2"]
+    ask(shop, "ACL SETUSER default resetkeys ~h:*")
+    assert ask(shop, "FIND i * LIMIT 0 0") == [12]
+    assert ask(shop, "FIND j *").startswith("-NOPERM")
 
 
 def test_queries_run_in_transactions_and_scripts(shop: BenchClient) -> None:

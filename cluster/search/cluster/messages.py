@@ -18,7 +18,7 @@ class Question(msgspec.Struct, frozen=True):
     checksum: bytes
     """The checksum of the definition."""
     patterns: list[bytes] | None
-    """The key patterns of the client's user. None: all keys."""
+    """None: all keys. A node of 0.2 checks no prefixes, and sends the key patterns of its client's user instead."""
     slots: bytes = b""
     followed: bytes = b""
     """The slots among ``slots`` whose owner has answered, and has named this master as the target of their move."""

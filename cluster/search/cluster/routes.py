@@ -12,9 +12,9 @@ from cluster.search.cluster.collecting import collect
 from cluster.search.cluster.messages import Question, to_bits
 from cluster.search.cluster.shard import ALL_SLOTS, INFO, PURGE, checksum_of, usable_slots
 from cluster.search.parts import Part
+from cluster.search.permissions import check_again
 from cluster.search.requests import Request
 from cluster.search.schema import Definition
-from cluster.search.visibility import readable_patterns, writable_patterns
 from cluster.sessions.redirections import has_foreign_data
 from cluster.sessions.registry import Handler
 from cluster.sessions.session import Session
@@ -41,11 +41,15 @@ def needs_other_shards(client: Session) -> bool:
 def on_all_nodes(handler: Handler) -> Handler:
     """Return a handler whose changes of indexes and aliases reach all nodes of a cluster."""
 
+    def run_checked(client: Session, argv: list[bytes]) -> bytes | None:
+        check_again(client, argv)  # The shared definitions have just been put into effect.
+        return handler(client, argv)
+
     def run(client: Session, argv: list[bytes]) -> bytes | None:
         if client.server.cluster is None:
             return handler(client, argv)
         sharing = client.server.share_indexes()
-        return handler(client, argv) if _is_replayed(client) else sharing.change_indexes(client, argv, handler)
+        return handler(client, argv) if _is_replayed(client) else sharing.change_indexes(client, argv, run_checked)
 
     return run
 
@@ -58,7 +62,7 @@ def query_shards(client: Session, argv: list[bytes], request: Request) -> None:
     def finish(parts: list[bytes]) -> bytes:
         return request.finish([msgspec.msgpack.decode(part, type=Part) for part in parts], client)
 
-    collect(client, Question(words, checksum_of(definition), readable_patterns(client, argv)), finish)
+    collect(client, Question(words, checksum_of(definition), None), finish)
 
 
 def count_shards(client: Session, definition: Definition, describe: Callable[[Counters], bytes]) -> None:
@@ -78,12 +82,10 @@ def purge_shards(client: Session, definition: Definition, drop: Handler) -> None
     def finish(_parts: list[bytes]) -> bytes | None:
         if client.server.scripting.is_busy:
             raise CommandError(client.server.scripting.busy_text())
-        return drop(client, [b"FT.DROPINDEX", definition.name])
+        return drop(client, [client.last_command, definition.name])
 
     collect(
         client,
-        Question(
-            [PURGE, definition.name, b"*"], checksum_of(definition), writable_patterns(client, [client.last_command])
-        ),
+        Question([PURGE, definition.name, b"*"], checksum_of(definition), None),
         finish,
     )

@@ -1,7 +1,7 @@
 """A master's side of a query: the slots for which it can answer, and its part for them.
 
-Permissions The asking node names the key patterns of its client. Its own login must be allowed the carried command on
-            all keys. So no client gains a key or a command, and a narrow login makes no result partial.
+Permissions The asking node has checked its client. Its own login must be allowed the carried command on all keys.
+            So no client gains a key or a command, and a narrow login makes no result partial.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from cluster import errors
+from cluster.acl.selectors import READ, WRITE
 from cluster.errors import CommandError
 from cluster.resp.encode import bulk
 from cluster.search.aggregating import Aggregate
@@ -21,10 +22,11 @@ from cluster.search.catalog import catalog_of
 from cluster.search.cluster.messages import Answer, Question, to_bitmap, to_bits
 from cluster.search.description import counters_of
 from cluster.search.follower import Follower
+from cluster.search.permissions import may_use
 from cluster.search.requests import Request
 from cluster.search.schema import Definition
 from cluster.search.searching import Search
-from cluster.search.visibility import admits_of, readable_patterns, writable_patterns
+from cluster.search.visibility import admits_of
 from cluster.sessions.session import Session
 from cluster.slots.hashing import SLOT_COUNT, key_slot
 
@@ -139,7 +141,7 @@ def ft__part(client: Session, argv: list[bytes]) -> bytes | None:
         raise CommandError(errors.SYNTAX)
     is_purge = question.argv[0] == PURGE
     carried = [b"FT.DROPINDEX", *question.argv[1:]] if is_purge else question.argv
-    if client.db.index or (writable_patterns if is_purge else readable_patterns)(client, carried) is not None:
+    if client.db.index or not may_use(client, carried, [b""], WRITE if is_purge else READ):
         raise CommandError(b"NOPERM this command needs the permission for %b on all keys of database 0" % carried[0])
     if question.argv[0] != INFO and catalog_of(server).wait_until_built(client, question.argv[1]):
         return None
