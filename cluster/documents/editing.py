@@ -32,6 +32,10 @@ class Edit:
         self._holder = [document.tree() if self._is_in_place else load(document.text)]
         self.matches = path.matches(self._holder, work)
 
+    @property
+    def is_root_empty(self) -> bool:
+        return self._holder[0] in ({}, [])
+
     def vacancy(self) -> Match | None:
         """Return the place for a new member, if the path has no matches. Raises CommandError."""
         return self._path.vacancy(self._holder, self.work)

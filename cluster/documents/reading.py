@@ -64,7 +64,7 @@ def byte_length(text: str, work: Work) -> int:
 
 
 def json_get(client: Session, argv: list[bytes]) -> bytes:
-    layout, paths = _NO_LAYOUT, {}
+    layout, paths, path_count = _NO_LAYOUT, {}, 0
     words = iter(argv[2:])
     for word in words:
         option = word.lower()
@@ -76,11 +76,12 @@ def json_get(client: Session, argv: list[bytes]) -> bytes:
             raise CommandError(b"ERR the option FORMAT is not supported")
         elif option != b"noescape":  # Redis accepts it, and escapes no text anyway.
             paths[word] = compile_path(word)
+            path_count += 1
     paths = paths or {b".": compile_path(b".")}
     if (document := checked(client.db.lookup_for_read(argv[1]))) is None:
         return client.encoder.null
-    first, *others = paths.values()
-    if first.is_root and not others and layout == _NO_LAYOUT:
+    first, is_single = next(iter(paths.values())), path_count < 2
+    if first.is_root and is_single and layout == _NO_LAYOUT:
         return bulk(document.text if first.is_legacy else b"[%b]" % document.text)
     root, work, results = document.tree(), Work(), {}
     is_legacy = all(path.is_legacy for path in paths.values())
@@ -89,10 +90,10 @@ def json_get(client: Session, argv: list[bytes]) -> bytes:
         if is_legacy and not values:
             raise no_path(path)
         results[name.decode()] = values[0] if is_legacy else values
-    result = results if others else results.popitem()[1]
+    result = results.popitem()[1] if is_single else results
     if layout != _NO_LAYOUT:
         return bulk(layout.write(result, work))
-    if not others:
+    if is_single:
         return bulk(_text(result, is_legacy, work))
     return bulk(b"{%b}" % b",".join(dump(name) + b":" + _text(results[name], is_legacy, work) for name in results))
 

@@ -6,6 +6,7 @@ Canonical text is the result of ``dump``: no blanks, the shortest digits of each
 
 from __future__ import annotations
 
+import codecs
 import re
 from typing import Any, Final, NamedTuple
 
@@ -39,7 +40,6 @@ _COMPLAINTS: Final = {
     "invalid number": b"invalid number",
     "out of range": b"number out of range",
     "too large": b"number out of range",
-    "utf-8": b"invalid unicode code point",
     "escape": b"invalid escape",
 }
 """Redis's words, by a part of those of the parser."""
@@ -59,11 +59,26 @@ def parse(text: bytes) -> tuple[Any, bytes]:
     except RecursionError:
         raise CommandError(TOO_DEEP) from None
     except (msgspec.DecodeError, ValueError, OverflowError) as failure:
-        raise _refusal(text, "utf-8" if isinstance(failure, UnicodeError) else str(failure)) from None
+        raise _refusal(text, str(failure)) from None
     return tree, canonical
 
 
+def _other_encoding(text: bytes) -> bytes | None:
+    """Return the likely encoding of a text that is not plain UTF-8."""
+    if text.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) or (len(text) > 1 and text[:2].count(0) == 1):
+        return b"UTF-16"
+    if text.startswith(codecs.BOM_UTF8):
+        return b"UTF-8 with a byte order mark"
+    try:
+        text.decode()
+    except UnicodeDecodeError as failure:
+        return b"Windows-1252 or a similar encoding, from byte %d on" % failure.start
+    return None
+
+
 def _refusal(text: bytes, reason: str) -> CommandError:
+    if encoding := _other_encoding(text):
+        return CommandError(b"ERR Couldn't parse as UTF-8 string: the text seems to be " + encoding)
     complaint = next((words for part, words in _COMPLAINTS.items() if part in reason), b"expected value")
     if place := _PLACE.search(reason):
         text = text[: int(place[1]) + (complaint != b"trailing characters")]

@@ -111,6 +111,8 @@ def json_set(client: Session, argv: list[bytes]) -> bytes:
         numbers.narrow_arrays(parsed[0], float_type, _work(client))
         parsed = parsed[0], dump(parsed[0])
     old = checked(client.db.claim(argv[1]))
+    if client.is_master_link and path.is_root and old is not None and old.size == len(b"{}"):
+        condition = b""  # A master of Redis 8 has deleted the key with its last member, and has not said so.
     return _store(client, argv[1], old, _assign(old, path, parsed, _work(client), condition=condition), b"json.set")
 
 
@@ -157,7 +159,15 @@ def json_del(client: Session, argv: list[bytes]) -> bytes:
         groups.setdefault(id(match.container), (match.container, set()))[1].add(match.key)
     for container, keys in groups.values():
         edit.remove(container, keys)
-    _commit(client, [b"json.del", key], edit)
+    # An emptied root ends its key, and the stream says so. Older masters and files go on using the key.
+    if matches and edit.is_root_empty and not client.is_master_link:
+        edit.commit()
+        client.db.changed(key)
+        client.db.delete(key)
+        client.db.notify("d", b"json.del", key)
+        client.propagated_commands = [[b"JSON.DEL", key]]
+    else:
+        _commit(client, [b"json.del", key], edit)
     return integer(len(matches))
 
 

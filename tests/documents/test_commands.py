@@ -98,7 +98,7 @@ CHANGES = [
     ("JSON.MSET k $.t {} k $.t.u 1", b"OK", "t", '{"u":1}'),
     ('JSON.MERGE k b {"a":null,"c":{"d":null}}', b"OK", "b", '{"n":5,"c":{}}'),
     ("JSON.DEL k $.a[0,-1,0]", 2, "a", "[2.0]"),
-    ("JSON.DEL k $..*", 4, ".", "{}"),
+    ("JSON.DEL k $.b..*", 2, "b", "{}"),
     ("JSON.CLEAR k $..*", 2, ".", '{"a":[],"b":{},"t":true,"z":null}'),
     ("JSON.NUMINCRBY k $.a[*] 1", b"[2,3.0,null]", "a", '[2,3.0,"x"]'),
     ("JSON.NUMMULTBY k b.n 0.4", b"2.0", "b.n", "2.0"),
@@ -135,6 +135,34 @@ def test_the_root_is_replaced_with_its_expiry_and_deleted_with_its_key(client: B
     client.pipeline(("EXPIRE", "k", 1000), ("JSON.SET", "k", ".", "1"))
     assert ask(client, "TTL k") > 0
     assert (ask(client, "JSON.FORGET k"), ask(client, "EXISTS k")) == (1, 0)
+
+
+@pytest.mark.parametrize(("text_", "path", "count"), [('{"a":1}', "a", 1), ("[1]", "$[0]", 1), (DOCUMENT, "$..*", 4)])
+def test_the_last_member_takes_the_key_with_it(client: BenchClient, text_: str, path: str, count: int) -> None:
+    client.ask("JSON.SET", "k", "$", text_)
+    assert (ask(client, f"JSON.DEL k {path}"), ask(client, "EXISTS k")) == (count, 0)
+    client.ask("JSON.SET", "k", "$", "{}")
+    assert (ask(client, "JSON.DEL k $.*"), ask(client, "EXISTS k")) == (0, 1)
+
+
+def test_a_stream_can_use_an_emptied_key_or_set_it_anew(client: BenchClient) -> None:
+    client.session.is_master_link = True
+    client.pipeline(("JSON.DEL", "k", "$.*"), ("JSON.SET", "k", "$.kept", 1))
+    client.pipeline(("JSON.SET", "j", "$", "[1]"), ("JSON.DEL", "j", "$[0]"), ("JSON.SET", "j", "$", "[2]", "NX"))
+    client.session.is_master_link = False
+    assert ask(client, "JSON.MGET k j .") == [b'{"kept":1}', b"[2]"]
+
+
+def test_one_path_twice_gives_an_object(client: BenchClient) -> None:
+    assert [ask(client, f"JSON.GET k {path} {path}") for path in ("$.t", ".t")] == [b'{"$.t":[true]}', b'{".t":true}']
+
+
+@pytest.mark.parametrize(
+    ("encoding", "name"),
+    [("cp1252", b"Windows-1252"), ("utf-16", b"UTF-16"), ("utf-16-be", b"UTF-16"), ("utf-8-sig", b"byte order mark")],
+)
+def test_a_refusal_names_the_encoding(client: BenchClient, encoding: str, name: bytes) -> None:
+    assert name in client.ask("JSON.SET", "k", "$", DOCUMENT.encode(encoding))
 
 
 def test_a_key_of_another_type_stays(client: BenchClient) -> None:
@@ -221,8 +249,10 @@ def test_a_replica_has_the_same_documents() -> None:
         for number, (request, *_) in enumerate(CHANGES):
             master.call("JSON.SET", number, "$", DOCUMENT)
             master.call(*request.replace(" k ", f" {number} ").split())
+        master.call("JSON.SET", "emptied", "$", "[1]")
+        master.call("JSON.DEL", "emptied", "$[0]")
         in_step(master, replica)
-        everything = ("JSON.MGET", *range(len(CHANGES)), ".")
+        everything = ("JSON.MGET", *range(len(CHANGES)), "emptied", ".")
         assert replica.call(*everything) == master.call(*everything)
 
 
