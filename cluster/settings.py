@@ -395,6 +395,12 @@ class Settings:
     stream_idmp_duration: int = 100  # seconds for which `XADD … IDMP` knows a message; as in Redis 8.8
     stream_idmp_maxsize: int = 100  # messages of one producer that `XADD … IDMP` knows; as in Redis 8.8
 
+    # --- Search
+    search_default_dialect: int = 1  # dialect of a query without DIALECT; as in Redis 8
+    search_default_scorer: str = "bm25std"  # scorer of a query without SCORER; as in Redis 8.4
+    search_timeout: int = 500  # milliseconds for a query in Redis 8 (here only the query's TIMEOUT counts)
+    search_on_timeout: str = "fail"  # reply to a query past its time in Redis 8 (here it always fails)
+
     # --- Scheduling
     hz: int = 10  # housekeeping rounds per second, 1 to 500
     dynamic_hz: bool = True  # more rounds with more clients (here each round checks all clients)

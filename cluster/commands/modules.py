@@ -59,6 +59,7 @@ _SEARCH: Final[dict[str, tuple[int, str, list[KeySpec], str, str]]] = {
     "ft.aliasdel": (2, "write", [], "commands", "Remove an alias"),
     "ft.aliasupdate": (3, _GROWS, [], "commands", "Add an alias, or move it to another index"),
     "ft.alter": (-2, _GROWS, [], "commands", "Add fields to an index"),
+    "ft.config": (-2, "admin noscript", [], "configuration", "Get or set an option of search"),
     "ft.create": (-2, _GROWS, [], "commands", "Create an index"),
     "ft.drop": (-2, "write", [], "commands", "Delete an index and its documents"),
     "ft.dropindex": (-2, "write", [], "commands", "Delete an index"),
@@ -78,6 +79,7 @@ _SEARCH: Final[dict[str, tuple[int, str, list[KeySpec], str, str]]] = {
     "ft.aggregate": (-3, "readonly", [], "result_commands", "Group, compute and sort the results of a query"),
     "ft.cursor": (-4, "readonly", [], "result_commands", "Read or delete a cursor of FT.AGGREGATE"),
     "ft.search": (-3, "readonly", [], "result_commands", "Find documents"),
+    "ft.tagvals": (3, "readonly", [], "result_commands", "List the different tags of a field"),
 }
 """The same for cluster/search/. An index is no key, so a cluster client may ask any node."""
 
@@ -96,6 +98,8 @@ SEARCH_RIGHTS: Final[dict[str, tuple[str, str]]] = {
     "ft._part": ("read slow", "all_keys"),
     "ft._purge": (_DROPS, "all_keys"),
     # These two leave out the indexes that the user may not read.
+    "ft.tagvals": ("dangerous read slow", "first_name"),
+    "ft.config": ("admin", "all_keys"),  # The defaults hold for the queries of all users.
     "ft._list": ("admin slow", ""),
     "ft._definitions": ("read slow", ""),
 }

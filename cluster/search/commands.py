@@ -14,7 +14,7 @@ from cluster.errors import CommandError
 from cluster.resp.encode import OK, array, bulk, bulk_array
 from cluster.search.catalog import FIRST_SLICE_US, catalog_of, postpone
 from cluster.search.cluster.routes import count_shards, needs_other_shards, on_all_nodes, purge_shards
-from cluster.search.description import counters_of, describe
+from cluster.search.description import counters_of, describe, usage_of
 from cluster.search.permissions import may_use
 from cluster.search.schema import Definition, parse_definition, with_fields
 from cluster.search.visibility import admits_of
@@ -178,7 +178,8 @@ def ft_info(client: Session, argv: list[bytes]) -> bytes | None:
     admits = admits_of(client.db)
     if failure is not None and admits is not None and not admits(failure[1]):
         failure = None
-    reply = partial(describe, client.encoder, follower.definition, failure=failure)
+    usage = usage_of(follower, catalog_of(client.server).cursors)
+    reply = partial(describe, client.encoder, follower.definition, failure=failure, usage=usage)
     if needs_other_shards(client):
         count_shards(client, follower.definition, reply)
         return None

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from cluster.resp.encode import Encoder, array, bulk, integer
+from cluster.search.cursors import CURSORS_OF_INDEX_MAX, Cursors
 from cluster.search.follower import Follower
 from cluster.search.schema import DEFAULT_STOPWORDS, HINTS, Definition, Field, Kind, Vector
 
@@ -20,6 +21,9 @@ _ORDER: Final = b"""num_docs max_doc_id num_terms num_records inverted_sz_mb vec
     records_per_doc_avg bytes_per_record_avg offsets_per_term_avg offset_bits_per_record_avg hash_indexing_failures
     indexing percent_indexed""".split()
 """The figures that node-redis 4 reads by position. Those about structures that only Redis has are 0."""
+_LATER: Final = b"geoshapes_sz_mb tag_overhead_sz_mb text_overhead_sz_mb total_indexing_time cleaning".split()
+_GC_STATS: Final = b"""bytes_collected total_ms_run total_cycles average_cycle_time_ms last_run_time_ms
+    gc_numeric_trees_missed gc_blocks_denied""".split()
 
 
 def counters_of(follower: Follower) -> dict[bytes, float]:
@@ -41,28 +45,52 @@ def counters_of(follower: Follower) -> dict[bytes, float]:
     }
 
 
+def usage_of(follower: Follower, cursors: Cursors) -> dict[bytes, dict[bytes, int]]:
+    """Return the cursors and dialects of this node's clients. An open cursor is always idle."""
+    total = len(cursors.by_id)
+    own = sum(cursor.index_name == follower.definition.name for cursor in cursors.by_id.values())
+    return {
+        b"cursor_stats": {
+            b"global_idle": total,
+            b"global_total": total,
+            b"index_capacity": CURSORS_OF_INDEX_MAX,
+            b"index_total": own,
+        },
+        b"dialect_stats": {b"dialect_%d" % number: int(number in follower.dialects) for number in range(1, 5)},
+    }
+
+
 def describe(
-    encoder: Encoder, definition: Definition, counters: Mapping[bytes, float], failure: tuple[bytes, bytes] | None
+    encoder: Encoder,
+    definition: Definition,
+    counters: Mapping[bytes, float],
+    failure: tuple[bytes, bytes] | None,
+    usage: Mapping[bytes, object],
 ) -> bytes:
     """Return the reply. ``failure`` has the reason and the key of the last document that could not be indexed."""
     reply: dict[bytes, Any] = {
         b"index_name": definition.name,
         b"index_options": [hint for hint in HINTS if hint in definition.hints],
         b"index_definition": _rules(definition),
-        b"attributes": [_attribute(field, is_resp3=encoder.version == 3) for field in definition.fields],
+        b"attributes": [_attribute(field, definition.is_json, encoder.version == 3) for field in definition.fields],
         **dict.fromkeys(_ORDER, 0),
-        b"gc_stats": {},
+        b"gc_stats": dict.fromkeys(_GC_STATS, 0),
         b"cursor_stats": {},
     }
     if definition.stopwords is not DEFAULT_STOPWORDS:
         reply[b"stopwords_list"] = sorted(definition.stopwords)
-    reply |= counters
+    reply |= {**dict.fromkeys(_LATER, 0), **usage, **counters}
+    if documents := counters[b"num_docs"]:
+        reply[b"records_per_doc_avg"] = counters[b"num_records"] / documents
+    if records := counters[b"num_records"]:
+        reply[b"bytes_per_record_avg"] = counters[b"inverted_sz_mb"] * _MEGABYTE / records
     reason, key = failure or (b"N/A", b"N/A")
     reply[b"Index Errors"] = {
         b"indexing failures": counters[b"hash_indexing_failures"],
         b"last indexing error": reason,
         b"last indexing error key": key,
     }
+    reply[b"field statistics"] = [{b"identifier": field.path, b"attribute": field.name} for field in definition.fields]
     return _encode(encoder, reply)
 
 
@@ -79,7 +107,7 @@ def _rules(definition: Definition) -> dict[bytes, Any]:
     return {name: value for name, value in rules.items() if value is not None}
 
 
-def _attribute(field: Field, *, is_resp3: bool) -> object:
+def _attribute(field: Field, is_json: bool, is_resp3: bool) -> object:
     pairs: dict[bytes, Any] = {b"identifier": field.path, b"attribute": field.name, b"type": field.kind.value}
     if field.kind is Kind.TEXT:
         pairs[b"WEIGHT"] = field.weight
@@ -90,7 +118,7 @@ def _attribute(field: Field, *, is_resp3: bool) -> object:
     options = {
         b"CASESENSITIVE": field.is_case_sensitive,
         b"SORTABLE": field.is_sortable,
-        b"UNF": field.is_unnormalized or (field.is_sortable and field.kind is Kind.NUMERIC),
+        b"UNF": field.is_unnormalized or (field.is_sortable and (is_json or field.kind is Kind.NUMERIC)),
         b"NOSTEM": not field.is_stemmed,
         b"NOINDEX": not field.is_indexed,
         b"WITHSUFFIXTRIE": field.has_suffix_trie,

@@ -49,6 +49,8 @@ class Follower:
         self._expired_counts: dict[bytes, int] = {}
         """For a hash that waits for the sweep: how many of its fields had expired when it was indexed."""
         self.uses = 0
+        self.dialects: set[int] = set()
+        """Those of the queries that clients have sent to this node."""
         self.failures = 0
         self.last_failure: tuple[bytes, bytes] | None = None
         """The reason and the key."""

@@ -61,6 +61,15 @@ class Request(abc.ABC):
         self._query = parse_query(argv[2], definition, self._params, self._dialect, Options(**self._options))
         self._nearest = None if self._query.knn is None else self._query.knn.count
 
+    @property
+    def dialect(self) -> int:
+        return self._dialect
+
+    @property
+    def needs_all_scores(self) -> bool:
+        """Whether a score depends on those of the other hits."""
+        return self._query.scorer.divides_by_best
+
     @abc.abstractmethod
     def _parse_option(self, option: bytes, words: Words) -> bool:
         """Parse an option that only this command has. Return False for any other."""

@@ -6,10 +6,12 @@ from cluster.errors import CommandError
 from cluster.resp.encode import OK
 from cluster.search.aggregating import Aggregate
 from cluster.search.catalog import catalog_of
-from cluster.search.cluster.routes import needs_other_shards, query_shards
+from cluster.search.cluster.routes import needs_other_shards, query_shards, tags_of_shards
+from cluster.search.configuration import with_defaults
 from cluster.search.requests import Request
 from cluster.search.schema import Definition, Words
 from cluster.search.searching import Search
+from cluster.search.tag_values import encode_tags, tags_in
 from cluster.search.visibility import admits_of
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.session import Session
@@ -33,12 +35,25 @@ def _answer(client: Session, argv: list[bytes]) -> bytes | None:
     if catalog.wait_until_built(client, argv[1]):
         return None
     definition, index = catalog.find(argv[1], client.db)
+    argv = with_defaults(argv, client.server.settings)
     request = parse_request(argv, definition)
+    catalog.followers[definition.name].dialects.add(request.dialect)
     if needs_other_shards(client):
         query_shards(client, argv, request)
         return None
     admits = admits_of(client.db)
     return request.finish([request.run(index, client.db, admits, is_alone=True)], client)
+
+
+def ft_tagvals(client: Session, argv: list[bytes]) -> bytes | None:
+    catalog, argv = catalog_of(client.server), [b"FT.TAGVALS", *argv[1:]]
+    if catalog.wait_until_built(client, argv[1]):
+        return None
+    definition, index = catalog.find(argv[1], client.db)
+    if needs_other_shards(client):
+        tags_of_shards(client, argv, definition)
+        return None
+    return encode_tags([tags_in(index, argv[2], admits_of(client.db))], client.encoder)
 
 
 def ft_cursor(client: Session, argv: list[bytes]) -> bytes:

@@ -99,6 +99,15 @@ def test_sharing_begins_with_the_first_index_and_any_node_answers_for_all_shards
     assert b"own" not in ask(world.nodes[1], ["ACL", "USERS"])
 
 
+def test_tags_and_the_default_dialect_hold_for_all_shards() -> None:
+    node = start(2).nodes[0]
+    ask(node, ["FT.CREATE", "i", "SCHEMA", "n", "TAG", "n", "AS", "m", "NUMERIC"])
+
+    assert ask(node, ["FT.TAGVALS", "i", "n"]) == sorted(b"%d" % number for number in range(len(KEYS)))
+    assert ask(node, ["FT.CONFIG", "SET", "DEFAULT_DIALECT", 2], ["FT.SEARCH", "i", "@m>=10", "LIMIT", 0, 0]) == [30]
+    assert "not supported in a cluster" in ask(node, ["FT.SEARCH", "i", "*", "SCORER", "BM25STD.NORM"])
+
+
 def test_dd_deletes_on_all_shards_and_their_replicas(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shard, "PURGED_AT_ONCE", 7)
     world = start(2, 1)

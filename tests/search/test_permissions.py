@@ -33,13 +33,14 @@ REQUESTS = [
     "FT.DROPINDEX {0}",
     "FT._DROPINDEXIFX {0}",
     "FT.INFO {0}",
+    "FT.TAGVALS {0} t",
     "FT.SEARCH {0} *",
     "FT.SEARCH {0}-alias *",
     "FT.AGGREGATE {0} *",
     "FT.CURSOR READ {0} 1",
 ]
 """Requests that need to read the keys of one index."""
-WITHOUT_NAME = {"ft._list", "ft._definitions", "ft._part", "ft._purge", "ft.config"}
+WITHOUT_NAME = {"ft.config", "ft._list", "ft._definitions", "ft._part", "ft._purge"}
 
 
 @pytest.fixture
@@ -72,6 +73,11 @@ def test_no_command_of_search_lacks_its_rights_or_a_test_of_them() -> None:
 
     assert names <= set(SEARCH_RIGHTS)
     assert names - WITHOUT_NAME == {line.split()[0].lower() for line in REQUESTS}
+
+
+@pytest.mark.usefixtures("admin")
+def test_the_defaults_of_all_queries_need_all_keys(bench: ServerHarness) -> None:
+    assert ask(log_in(bench, "+@all ~shop:*"), "FT.CONFIG SET DEFAULT_DIALECT 2") == REFUSED
 
 
 def test_a_command_without_an_entry_needs_all_keys(

@@ -127,6 +127,7 @@ _LONG = Number(0, LONG_MAX)
 _SIZE = Number(0, LONG_MAX, unsigned=True)
 _SIZE_BYTES = Number(0, LONG_MAX, Notation.MEMORY, unsigned=True)
 _UNLIMITED_BYTES = Number(0, ULONG_MAX, Notation.MEMORY, unsigned=True)
+_SCORER = Choice(("bm25std", "bm25std.norm", "bm25std.tanh", "bm25", "tfidf", "tfidf.docnorm", "dismax", "docscore"))
 _PERMISSION = Choice(("no", "yes", "local"))
 _REDIS_SHUTDOWN = ("default", "save", "nosave", "now", "force")
 _VALKEY_SHUTDOWN = (*_REDIS_SHUTDOWN, "safe", "failover")
@@ -409,6 +410,11 @@ TABLE: Final[tuple[Directive, ...]] = (
     _row("stream-node-max-entries", _LONG),
     _row("stream-idmp-duration", Number(1, 86_400), HIDDEN | Flag.OWN),
     _row("stream-idmp-maxsize", Number(1, 10_000), HIDDEN | Flag.OWN),
+    # Search
+    _row("search-default-dialect", Number(1, 4), HIDDEN | Flag.OWN),
+    _row("search-default-scorer", _SCORER, HIDDEN | Flag.OWN),
+    _row("search-timeout", _LONG, HIDDEN | Flag.OWN, REMEMBERED),
+    _row("search-on-timeout", Choice(("return", "fail")), HIDDEN | Flag.OWN, REMEMBERED),
     # Scheduling
     _row("hz", Number(0, INT_MAX, clamp=(1, 500))),
     _row("dynamic-hz", _SWITCH, NONE, REMEMBERED, known=IN_REDIS),

@@ -20,6 +20,7 @@ from cluster.errors import LOADING, CommandError, ConfigError, reason_of
 from cluster.keyspace.glob import compile_glob, is_pattern
 from cluster.machine import MACHINE
 from cluster.node.config import file as config_file
+from cluster.node.config import module_directives
 from cluster.node.config.checks import check_whole
 from cluster.node.config.command_line import LaunchOptions, absolute_path
 from cluster.node.config.compound_value_types import WRONG_NUMBER
@@ -74,7 +75,7 @@ class Config:
         self.sentinel_lines: list[ConfigLine] = []
         """The ``sentinel ...`` directives in the order of the file. Sentinel reads them when it starts."""
         self.module_settings: dict[str, str] = {}
-        """The ``module.name value`` directives: settings of modules, which this server does not load."""
+        """The directives of modules that have no effect, such as ``module.name`` and ``search-workers``."""
         self.after_rewrite: list[Callable[[], None]] = []
         """The functions that CONFIG REWRITE calls when the new file is on disk."""
         self._on_command_line: set[bytes] = set()
@@ -203,7 +204,7 @@ class Config:
             pass
         elif name in _FILE_DIRECTIVES and len(arguments) in _FILE_DIRECTIVES[name][0]:
             _FILE_DIRECTIVES[name][1](self, arguments)
-        elif b"." in name:
+        elif b"." in name or name.startswith(module_directives.PREFIXES):
             if not arguments:
                 raise ConfigError("Module config specified without value")
             self.module_settings[decode_text(name)] = decode_text(b" ".join(arguments))
@@ -234,6 +235,8 @@ class Config:
 
     def _queue_module(self, arguments: list[bytes]) -> None:
         self.settings.loadmodule.append(arguments)
+        for name, value in module_directives.search_arguments(arguments[0], arguments[1:]):
+            self._assign(BY_NAME[name], [value])
 
     def _queue_sentinel_line(self, line: ConfigLine) -> None:
         if len(line.arguments) == 1:

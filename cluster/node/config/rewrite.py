@@ -15,6 +15,7 @@ import attrs
 
 from cluster.durable_files import Replacement, may_write_in_place, write_in_place
 from cluster.machine import MACHINE
+from cluster.node.config import module_directives
 from cluster.node.config.directives import BY_NAME
 from cluster.resp.parser import split_inline
 
@@ -55,7 +56,9 @@ class ConfText:
         arguments = split_inline(line)
         name = arguments[0].lower() if arguments else b""
         row = BY_NAME.get(name)
-        if not arguments or (row is None and name not in _FILE_ONLY):
+        if not arguments or (
+            row is None and name not in _FILE_ONLY and not name.startswith(module_directives.PREFIXES)
+        ):
             self.lines.append(b"# ??? " + line)
             return
         option = row.name.encode() if row else name

@@ -143,6 +143,8 @@ async def _serve(server: Server, in_background: bool) -> int:
             f"The module {path.decode('utf-8', 'backslashreplace')} is not loaded: Hashslot has no modules. "
             "JSON and search are built in. The commands of other modules are unknown, and their types are refused."
         )
+    if names := server.config.module_settings:
+        server.log.warning(f"These directives of modules have no effect: {' '.join(names)}")
     trio.socket.set_custom_hostname_resolver(Resolver())
     cron = Cron(server)
     server.cron = cron

@@ -15,6 +15,7 @@ from cluster.search.parts import Part
 from cluster.search.permissions import check_again
 from cluster.search.requests import Request
 from cluster.search.schema import Definition
+from cluster.search.tag_values import encode_tags
 from cluster.sessions.redirections import has_foreign_data
 from cluster.sessions.registry import Handler
 from cluster.sessions.session import Session
@@ -56,12 +57,24 @@ def on_all_nodes(handler: Handler) -> Handler:
 
 def query_shards(client: Session, argv: list[bytes], request: Request) -> None:
     """Block a client until the parts of all shards make its reply. Raises CommandError."""
+    if request.needs_all_scores:
+        raise CommandError(b"SCORER BM25STD.NORM is not supported in a cluster with several shards")
     definition = request.definition
     words = [argv[0].upper(), definition.name, *argv[2:]]
 
     def finish(parts: list[bytes]) -> bytes:
         return request.finish([msgspec.msgpack.decode(part, type=Part) for part in parts], client)
 
+    collect(client, Question(words, checksum_of(definition), None), finish)
+
+
+def tags_of_shards(client: Session, argv: list[bytes], definition: Definition) -> None:
+    """Block a client until it gets the reply of FT.TAGVALS, with the tags of all shards."""
+
+    def finish(parts: list[bytes]) -> bytes:
+        return encode_tags([msgspec.msgpack.decode(part, type=list[bytes]) for part in parts], client.encoder)
+
+    words = [argv[0], definition.name, argv[2]]
     collect(client, Question(words, checksum_of(definition), None), finish)
 
 

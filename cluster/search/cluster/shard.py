@@ -26,6 +26,7 @@ from cluster.search.permissions import may_use
 from cluster.search.requests import Request
 from cluster.search.schema import Definition
 from cluster.search.searching import Search
+from cluster.search.tag_values import tags_in
 from cluster.search.visibility import admits_of
 from cluster.sessions.session import Session
 from cluster.slots.hashing import SLOT_COUNT, key_slot
@@ -108,6 +109,11 @@ def _query(kind: type[Request], server: Server, follower: Follower, argv: list[b
     return msgspec.msgpack.encode(kind(argv, definition).run(index, database, admits))
 
 
+def _tags(server: Server, follower: Follower, argv: list[bytes], admits: Admits) -> bytes:
+    _, index = catalog_of(server).find(follower.definition.name, server.keyspace.databases[0])
+    return msgspec.msgpack.encode(tags_in(index, argv[2], admits))
+
+
 def _info(server: Server, follower: Follower, _argv: list[bytes], _admits: Admits) -> bytes:
     assert server.cluster is not None
     return msgspec.msgpack.encode((server.cluster.myself.node_id, counters_of(follower)))
@@ -123,6 +129,7 @@ def _purge(server: Server, follower: Follower, _argv: list[bytes], admits: Admit
 _PARTS: Final[dict[bytes, Callable[[Server, Follower, list[bytes], Admits], bytes | None]]] = {
     b"FT.SEARCH": partial(_query, Search),
     b"FT.AGGREGATE": partial(_query, Aggregate),
+    b"FT.TAGVALS": _tags,
     INFO: _info,
     PURGE: _purge,
 }

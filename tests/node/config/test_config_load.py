@@ -13,6 +13,7 @@ from cluster.errors import ConfigError
 from cluster.node.config.command_line import LaunchOptions
 from cluster.node.config.directives import BY_NAME
 from cluster.node.config.live import INCLUDE_DEPTH_MAX, Config
+from cluster.node.config.rewrite import ConfText
 from cluster.node.monitoring.log import Log
 from cluster.settings import MasterAddress, SavePoint, Settings
 from tests.node.config.config_support import in_directory, loaded, quiet_config
@@ -193,6 +194,16 @@ def test_modules_and_retired_directives_are_noted_and_forgotten() -> None:
 
     assert config.settings.loadmodule == [[b"/x.so", b"a", b"b"]]
     assert config.module_settings == {"mod.name": "1 2"}
+
+
+def test_the_directives_of_the_modules_of_redis_8_are_accepted_and_kept() -> None:
+    text = "search-workers 2\nbf-error-rate 0.01\nsearch-on-timeout RETURN\nsearch-default-dialect 3\n"
+    config = loaded(text)
+
+    assert config.settings.search_default_dialect == 3
+    assert list(config.module_settings) == ["search-workers", "bf-error-rate"]
+    assert ConfText.parse(text.encode()).render().split() == text.encode().split()
+    assert loaded("loadmodule /lib/redisearch.so NOGC default_dialect 2").settings.search_default_dialect == 2
 
 
 def test_sentinel_mode() -> None:
