@@ -142,7 +142,7 @@ def persist(client: Session, argv: list[bytes]) -> bytes:
     db, key = client.db, argv[1]
     if db.claim(key) is None or not db.persist(key):
         return ZERO
-    db.changed(key)
+    db.expiry_changed(key)
     db.notify("g", b"persist", key)
     return ONE
 

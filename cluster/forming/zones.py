@@ -7,12 +7,14 @@ Invariants  A process takes the role at most once, and only until the cluster ha
             do not flap, and a later failover by an operator stays.
             One replica of the cluster acts at a time. It sets the flag CLAIMS_ROLE, and listens before it acts. Of two
             that set it together, the smaller id goes first. The other one counts the masters again afterwards.
+            A replica that builds a search index waits, because it would refuse the queries of the whole cluster.
 Units       Monotonic milliseconds.
 """
 
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Callable
 from typing import Final
 
 from cluster.causes import Cause, Motive
@@ -42,8 +44,9 @@ TAKING_ROLE: Final = "this replica takes the role of its master, to even the zon
 class EvenZones:
     """The chance of one process to even the zones."""
 
-    def __init__(self, ctx: Context) -> None:
+    def __init__(self, ctx: Context, builds_index: Callable[[], bool] = lambda: False) -> None:
         self._ctx = ctx
+        self._builds_index = builds_index
         self.is_over = False
         self._master: Node | None = None
         """The master with which this replica first was in step."""
@@ -55,7 +58,7 @@ class EvenZones:
         """Return why /ready waits, or None."""
         is_late = self._master is not None and self._ctx.age_ms(self._in_step_ms) >= READY_MS
         is_due = not self.is_over and not is_late and self._ctx.facts.is_in_sync() and self._would_even()
-        return TAKING_ROLE if is_due else None
+        return TAKING_ROLE if is_due and not self._builds_index() else None
 
     def tick(self, stage: Stage) -> None:
         """Take the next step."""
@@ -67,6 +70,8 @@ class EvenZones:
         if self._master is None and has_role:
             self._master = state.myself.shard_master
             self._in_step_ms = self._restless_ms = ctx.now_ms
+        if self._builds_index():
+            self._in_step_ms = ctx.now_ms  # The limits count from the end of the build.
         self.is_over = stage is Stage.FOUNDING or (self._master is not None and self._has_lost_chance())
         if self.is_over:
             self._claim(False)
@@ -141,7 +146,7 @@ class EvenZones:
         """Return whether a failover now would be quick, and would disturb no stop and no move of slots."""
         ctx, state, facts, master = self._ctx, self._ctx.state, self._ctx.facts, self._ctx.state.myself.master
         assert master is not None
-        if ctx.age_ms(self._tried_ms) < RETRY_MS or ctx.hooks.objection_to_failover(False):
+        if ctx.age_ms(self._tried_ms) < RETRY_MS or ctx.hooks.objection_to_failover(False) or self._builds_index():
             return False
         if state.health is not ClusterHealth.OK or state.importing or state.migrating or state.moves.moving:
             return False

@@ -434,8 +434,19 @@ class Database:
     def change_expiry(self, key: bytes, at_ms: int) -> None:
         """Do the same as :meth:`set_expiry`, and signal the change with its keyspace event."""
         self.set_expiry(key, at_ms)
-        self.changed(key)
+        self.expiry_changed(key)
         self.notify("g", b"expire", key)
+
+    def expiry_changed(self, key: bytes) -> None:
+        """Do the same as :meth:`changed`, and let the observers know that the value is the same."""
+        keyspace = self.keyspace
+        keyspace.dirty += 1
+        if keyspace.observed:
+            keyspace.keeps_value = True
+            try:
+                self.touched(key)
+            finally:
+                keyspace.keeps_value = False
 
     def schedule_fields(self, key: bytes, value: ExpiringHash) -> None:
         """Let the sweep delete the expired fields of the hash at ``key``."""

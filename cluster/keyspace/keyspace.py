@@ -81,6 +81,8 @@ class Keyspace:
         self.observers: list[Observer] = []
         self.observed = False
         """True while ``observers`` is not empty; :meth:`observe` and :meth:`unobserve` update it."""
+        self.keeps_value = False
+        """True while the observers are called for a key of which only the expiry time has changed."""
         self.notifier: Notifier | None = None
         self.hits = 0
         self.misses = 0

@@ -40,7 +40,7 @@ class FormingAdapter:
         assert server.engine is not None and server.bus is not None
         self._server, self._bus, self._ctx = server, server.bus, server.engine.context
         self.engine = Forming(self._ctx, server.engine.operations, OwnShard(durability))
-        self.zones = EvenZones(self._ctx)
+        self.zones = EvenZones(self._ctx, lambda: server.search is not None and server.search.progress.lacks_keys)
         self._asked: set[str] = set()
         self._logged, self._calm_ms = "", self._ctx.now_ms
         """The last trouble in the log, and the last time at which there was none, or the log got one."""

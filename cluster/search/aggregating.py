@@ -83,6 +83,10 @@ class Aggregate(Request):
             raise CommandError(b"The request has more than %d steps" % STEPS_MAX)
         return True
 
+    def fields_read(self) -> set[bytes]:
+        paths = {source.path for source in self._sources.values()}
+        return super().fields_read() | {field.name for field in self.definition.fields if field.path in paths}
+
     def _parse_load(self, words: Words) -> None:
         if any(isinstance(step, Group) for step in self._parsed):
             raise CommandError(b"LOAD cannot be applied after projectors or reducers")

@@ -2,7 +2,9 @@
 
 Role        Observes database 0, and hands each changed key to the indexes with one of its prefixes (follower.py).
             Builds new indexes and frees dropped ones in slices, between which the node serves its clients.
-Invariants  :meth:`Catalog.find` returns only complete indexes. They include hidden slots and expired keys.
+Invariants  :meth:`Catalog.find` returns only indexes with all their keys, also hidden and expired ones. A query that
+            reads a new field must first pass :meth:`Catalog.wait_until_built`.
+            No request builds for longer than BORROWED_US, however many commands it has.
             Keys that come or go without observers need a call: :meth:`Catalog.replace` after a flush, and
             :meth:`Catalog.rebuild` after a load or a swap.
 Units       Monotonic ms and µs.
@@ -19,9 +21,11 @@ from cluster import clock
 from cluster.errors import CommandError
 from cluster.housekeeping import attempt
 from cluster.keyspace.database import Database
+from cluster.resp.encode import error
 from cluster.search.cursors import Cursors
 from cluster.search.follower import Follower
 from cluster.search.index import Index
+from cluster.search.progress import Progress, refusal_for
 from cluster.search.schema import Definition, parse_definition
 from cluster.sessions.blocking import may_block
 from cluster.sessions.session import BlockedState, Session
@@ -34,8 +38,17 @@ MAX_NAMES: Final = 10_000
 SLICE_US: Final = 3000
 FIRST_SLICE_US: Final = 10_000
 """The time for which the command that defines an index builds it. A small index is then complete with the reply."""
+BORROWED_US: Final = 40_000
+"""The time for which all commands between two slices together may build."""
+WAIT_MS: Final = 4000
+"""The longest wait of a query for a build. It ends before the 5 s after which many clients give up without a reason."""
+PURGE_US: Final = 20_000
+"""The time of one step of FT.DROPINDEX DD."""
 UNKNOWN_INDEX: Final = b"Unknown index name"
-_FREED_AT_ONCE: Final = 32
+_PURGED_AT_LEAST: Final = 8
+_PURGE_GAP_MS: Final = 1000
+"""The pause after which a step of FT.DROPINDEX DD belongs to a new request."""
+_FREED_AT_ONCE_BYTES: Final = 256 * 1024
 _ALIAS_BYTES: Final = 128
 
 
@@ -76,6 +89,8 @@ class Catalog:
         self._dropped: list[tuple[Index, list[bytes]]] = []
         """The indexes to free, each with the keys that it still has."""
         self._has_timer = False
+        self._borrowed_us = 0
+        self.progress = Progress(server, self._building)
 
     # Finding ------------------------------------------------------------------------------------------------
 
@@ -86,13 +101,18 @@ class Catalog:
             raise CommandError(refusal)
         return follower
 
+    def queried(self, name: bytes, database: Database) -> Follower:
+        """Do the same as :meth:`follower`, with the refusal that a query gets."""
+        return self.follower(name, database, b"%b: no such index" % name[:128])
+
     def _named(self, name: bytes) -> Follower | None:
         return self.followers.get(self.aliases.get(name, name))
 
     def find(self, name: bytes, database: Database) -> tuple[Definition, Index]:
-        """Return an index for a query. Completes it first, however long that takes. Raises CommandError."""
-        follower = self.follower(name, database, b"%b: no such index" % name[:128])
-        self.build(follower, None)
+        """Return an index for a query. Raises CommandError, also if the index still lacks keys."""
+        follower = self.queried(name, database)
+        if follower.lacks_keys:
+            raise CommandError(refusal_for(follower))
         follower.uses += 1
         try:
             follower.hide_expired_fields()
@@ -100,15 +120,25 @@ class Catalog:
             self._count(follower)
         return follower.definition, follower.index
 
-    def is_building(self, name: bytes) -> bool:
-        """Return whether there is such an index, and it is not complete."""
-        follower = self._named(name)
-        return follower is not None and follower.is_building
+    def wait_until_built(
+        self,
+        client: Session,
+        name: bytes,
+        needs_build: Callable[[Follower], bool] = lambda _follower: True,
+        wait_ms: int | None = WAIT_MS,
+        reply_for: Callable[[bytes], bytes] = error,
+    ) -> bool:
+        """Postpone the client's request while it needs a build of the index, and return True if it was postponed.
 
-    def wait_until_built(self, client: Session, name: bytes) -> bool:
-        """Postpone the client's request while the index is being built, and return True if it was postponed."""
+        After ``wait_ms``, the client gets a refusal. Raises that as a CommandError if the client cannot wait.
+        """
         follower = self._named(name)
-        if follower is None or not follower.is_building or not may_block(client):
+        if follower is None or client.db is not self._database or not (follower.is_building and needs_build(follower)):
+            return False
+        if not may_block(client):
+            self.build_now(follower, BORROWED_US)
+            if follower.is_building:
+                raise CommandError(refusal_for(follower))
             return False
 
         def forget() -> None:
@@ -118,18 +148,38 @@ class Catalog:
             if client.blocked is blocked:
                 self._server.sessions.unblock(client, None)
 
-        blocked = postpone(client, None, forget)
+        def refuse() -> bytes:
+            client.queued.popleft()
+            text = refusal_for(follower)
+            self._server.statistics.count_error(text)
+            return reply_for(text)
+
+        blocked = postpone(client, None if wait_ms is None else clock.monotonic_ms() + wait_ms, forget)
+        blocked.on_timeout = refuse
         follower.waiters[client] = resume
         return True
 
     # Definitions --------------------------------------------------------------------------------------------
 
     def define(self, definition: Definition, *, scans: bool = True) -> Follower:
-        """Add an index, or replace the one with this name. Raises CommandError."""
-        name = definition.name
-        if name not in self.followers:
+        """Add an index, or extend or replace the one with this name. Raises CommandError."""
+        follower = self.followers.get(definition.name)
+        if follower is None:
             self._check_room()
-        follower = Follower(definition, self._database, scans=scans)
+        if follower is None or not follower.extend(definition):
+            follower = self._begin(definition, scans)
+        self._count(follower)
+        self.version += 1
+        if follower.is_building:
+            self._building[definition.name] = follower
+            self.progress.began(follower)
+            self._start_timer()
+        else:
+            self._end_building(follower)
+        return follower
+
+    def _begin(self, definition: Definition, scans: bool) -> Follower:
+        name, follower = definition.name, Follower(definition, self._database, scans=scans)
         if name in self.followers:
             self._retire(self.followers[name])
         self.followers[name] = follower
@@ -137,11 +187,6 @@ class Catalog:
             self._by_prefix.setdefault(prefix, {})[name] = follower
             self._prefix_lengths[len(prefix)] = self._prefix_lengths.get(len(prefix), 0) + 1
         self._server.keyspace.observe(self._key_changed)
-        self._count(follower)
-        self.version += 1
-        if follower.is_building:
-            self._building[name] = follower
-            self._start_timer()
         return follower
 
     def drop(self, name: bytes) -> None:
@@ -165,7 +210,7 @@ class Catalog:
                 del self._prefix_lengths[len(prefix)]
         self.memory_bytes -= follower.counted_bytes
         self._end_building(follower)
-        if len(follower.index) > _FREED_AT_ONCE:
+        if follower.index.memory_bytes > _FREED_AT_ONCE_BYTES:
             self._dropped.append((follower.index, list(follower.index.keys())))
             self._start_timer()
 
@@ -192,18 +237,18 @@ class Catalog:
         return indexes + [[b"FT.ALIASADD", alias, name] for alias, name in self.aliases.items()]
 
     def replace(self, commands: Iterable[Sequence[bytes]]) -> None:
-        """Have exactly the indexes and aliases of such commands. Equal indexes stay. Logs what it must skip."""
+        """Have the indexes and aliases of such commands. Equal and extended indexes stay. Logs what it must skip."""
         commands = [command for command in commands if len(command) > 2]
         wanted = {command[1]: tuple(command[1:]) for command in commands if command[0] == b"FT.CREATE"}
         aliases = {command[1]: command[2] for command in commands if command[0] == b"FT.ALIASADD"}
-        for name in [
-            name for name, follower in self.followers.items() if wanted.get(name) != follower.definition.words
-        ]:
-            self.drop(name)
+        for name, follower in list(self.followers.items()):
+            words = follower.definition.words
+            if wanted.get(name, ())[: len(words)] != words:
+                self.drop(name)
         for alias in [alias for alias, name in self.aliases.items() if aliases.get(alias) != name]:
             self.remove_alias(alias)
         for name, words in wanted.items():
-            if name not in self.followers:
+            if name not in self.followers or self.followers[name].definition.words != words:
                 self._try(name, partial(self._define_by, words))
         for alias, name in aliases.items():
             if name in self.followers and alias not in self.aliases and alias not in self.followers:
@@ -230,7 +275,7 @@ class Catalog:
     # Following ----------------------------------------------------------------------------------------------
 
     def _key_changed(self, database: Database, key: bytes) -> None:
-        if database is self._database:
+        if database is self._database and not database.keyspace.keeps_value:
             for length in self._prefix_lengths:
                 if length <= len(key) and (followers := self._by_prefix.get(key[:length])):
                     for follower in followers.values():
@@ -246,16 +291,22 @@ class Catalog:
 
     # Work in slices -----------------------------------------------------------------------------------------
 
-    def build(self, follower: Follower, budget_us: int | None) -> None:
-        """Go on building an index for this time. None: until it is complete."""
-        if follower.is_building:
-            is_complete = follower.build(None if budget_us is None else clock.monotonic_us() + budget_us)
-            self._count(follower)
-            if is_complete:
-                self._end_building(follower)
+    def build_now(self, follower: Follower, budget_us: int) -> None:
+        """Build within a command, as far as earlier commands have left time for that."""
+        if follower.is_building and self._borrowed_us < BORROWED_US:
+            began_us = clock.monotonic_us()
+            self._build(follower, began_us + min(budget_us, BORROWED_US - self._borrowed_us))
+            self._borrowed_us += clock.monotonic_us() - began_us
+
+    def _build(self, follower: Follower, deadline_us: int) -> None:
+        is_complete = follower.build(deadline_us)
+        self._count(follower)
+        if is_complete:
+            self._end_building(follower)
 
     def _end_building(self, follower: Follower) -> None:
         self._building.pop(follower.definition.name, None)
+        self.progress.ended(follower)
         waiters, follower.waiters = follower.waiters, {}
         for waiter in waiters.values():
             attempt(self._server.report_exception, waiter)
@@ -267,14 +318,15 @@ class Catalog:
 
     def _run_slice(self) -> None:
         """Free a dropped index, or else build the next one in turn. So a small index never waits for a large one."""
-        self._has_timer = False
+        self._has_timer, self._borrowed_us = False, 0
         try:
             if self._dropped:
                 self._free(clock.monotonic_us() + SLICE_US // 2)
             if self._building and not self._server.loader.is_loading:
                 name = next(iter(self._building))
                 follower = self._building[name] = self._building.pop(name)
-                self.build(follower, SLICE_US)
+                self._build(follower, clock.monotonic_us() + SLICE_US)
+                self.progress.log()
         finally:
             if self._dropped or self._building:
                 self._start_timer()
@@ -282,23 +334,43 @@ class Catalog:
     def _free(self, deadline_us: int) -> None:
         while self._dropped and clock.monotonic_us() < deadline_us:
             index, keys = self._dropped.pop()
-            for _ in range(min(len(keys), _FREED_AT_ONCE)):
+            while keys:
                 index.remove(keys.pop())
+                if clock.monotonic_us() >= deadline_us:
+                    break
             if keys:
                 self._dropped.append((index, keys))
 
     # Deleting documents -------------------------------------------------------------------------------------
 
-    def delete_documents(self, follower: Follower, count: int, admits: Callable[[bytes], bool] | None) -> int:
-        """Delete up to ``count`` documents that pass a test of ``admits_of``, as UNLINK would; return how many."""
-        database, keyspace = self._database, self._server.keyspace
-        keys = follower.index.keys()
-        keys = list(islice(keys if admits is None else filter(admits, keys), count))
+    def delete_some(self, follower: Follower, most: int, admits: Callable[[bytes], bool] | None) -> bool:
+        """Delete documents that pass a test of ``admits_of``, for one step. Return whether none is left.
+
+        A step also deletes as many documents as clients have added since the last one. So the steps come to an end.
+        """
+        now_us, (left, last_ms) = clock.monotonic_us(), follower.purged
+        added = max(len(follower.index) - left, 0) if now_us // 1000 - last_ms < _PURGE_GAP_MS else 0
+        found = follower.index.keys()
+        keys = list(islice(found if admits is None else filter(admits, found), added + most))
+        count = 0
+        for count, key in enumerate(keys, 1):
+            self._delete(key)
+            if count >= added + _PURGED_AT_LEAST and clock.monotonic_us() >= now_us + PURGE_US:
+                break
+        follower.purged = len(follower.index), clock.monotonic_ms()
+        return count == len(keys) < added + most
+
+    def drop_with_documents(self, follower: Follower, admits: Callable[[bytes], bool] | None) -> None:
+        """Drop an index and delete its documents in one piece. The index goes first, so they cost it no work."""
+        keys = dict.fromkeys(key for key in follower.covered_keys() if admits is None or admits(key))
+        self.drop(follower.definition.name)
         for key in keys:
-            database.delete(key, lazily=True)
-            keyspace.propagate(0, [b"UNLINK", key])
-            database.notify("g", b"del", key)
-        return len(keys)
+            self._delete(key)
+
+    def _delete(self, key: bytes) -> None:
+        self._database.delete(key, lazily=True)
+        self._server.keyspace.propagate(0, [b"UNLINK", key])
+        self._database.notify("g", b"del", key)
 
 
 def _shortest(prefixes: Iterable[bytes]) -> list[bytes]:

@@ -15,6 +15,7 @@ from cluster.resp.encode import OK, array, bulk, bulk_array
 from cluster.search.catalog import FIRST_SLICE_US, catalog_of, postpone
 from cluster.search.cluster.routes import count_shards, needs_other_shards, on_all_nodes, purge_shards
 from cluster.search.description import counters_of, describe, usage_of
+from cluster.search.follower import Follower
 from cluster.search.permissions import may_use
 from cluster.search.schema import Definition, parse_definition, with_fields
 from cluster.search.visibility import admits_of
@@ -23,7 +24,7 @@ from cluster.sessions.registry import Handler
 from cluster.sessions.session import Session
 
 DELETED_AT_ONCE: Final = 128
-"""The number of documents by which each step of FT.DROPINDEX DD shrinks the index."""
+"""The most documents by which a step of FT.DROPINDEX DD shrinks the index."""
 MAX_ALIAS_BYTES: Final = 64 * 1024
 _INDEX_EXISTS: Final = b"Index already exists"
 _ALIAS_EXISTS: Final = b"Alias already exists"
@@ -38,7 +39,7 @@ def _changed(client: Session) -> bytes:
 
 def _define(client: Session, definition: Definition, *, scans: bool) -> bytes:
     catalog = catalog_of(client.server)
-    catalog.build(catalog.define(definition, scans=scans), FIRST_SLICE_US)
+    catalog.build_now(catalog.define(definition, scans=scans), FIRST_SLICE_US)
     return _changed(client)
 
 
@@ -88,6 +89,10 @@ def ft_drop(client: Session, argv: list[bytes]) -> bytes | None:
     return _drop(client, argv, deletes=not _has_option(argv, b"KEEPDOCS"))
 
 
+def _lacks_keys(follower: Follower) -> bool:
+    return follower.lacks_keys
+
+
 def _drop(client: Session, argv: list[bytes], *, deletes: bool) -> bytes | None:
     """Drop an index. Many documents go in steps before it, each a run of this request.
 
@@ -98,21 +103,18 @@ def _drop(client: Session, argv: list[bytes], *, deletes: bool) -> bytes | None:
     if deletes and needs_other_shards(client):
         purge_shards(client, follower.definition, ft_dropindex)
         return None
-    if deletes:
-        if catalog.wait_until_built(client, name):
-            return None
-        catalog.build(follower, None)
-        size = len(follower.index)
-        # Each step also deletes as many documents as other clients have added since the last one.
-        goal = min(size, follower.goal or size) - DELETED_AT_ONCE if may_block(client) else 0
-        admits = admits_of(client.db)
-        deleted = catalog.delete_documents(follower, size - goal, admits)
-        if goal > 0 and deleted == size - goal:
-            follower.goal = goal
-            client.propagated_commands = []
-            postpone(client, clock.monotonic_ms() + 1)
-            return None
-    catalog.drop(follower.definition.name)
+    admits = admits_of(client.db)
+    # The stream and the append-only file can neither wait nor get a refusal.
+    if deletes and not client.is_master_link and catalog.wait_until_built(client, name, _lacks_keys, None):
+        return None
+    if deletes and not may_block(client):
+        catalog.drop_with_documents(follower, admits)
+    elif deletes and not catalog.delete_some(follower, DELETED_AT_ONCE, admits):
+        client.propagated_commands = []
+        postpone(client, clock.monotonic_ms() + 1)
+        return None
+    else:
+        catalog.drop(follower.definition.name)
     client.propagated_commands = [[b"FT.DROPINDEX", follower.definition.name]]
     return _changed(client)
 

@@ -132,6 +132,23 @@ class Extractor:
                 values[field.name] = [_FROM_HASH[field.kind](content[field.path])]
         return Document(values, self._score(content), self._language(content))
 
+    def accepts(self, database: Database, key: bytes) -> bool:
+        """Return whether the index is for a key, and the values have the types and sizes of their fields."""
+        try:
+            document = self.read(database, key)
+        except CommandError:
+            return False
+        return document is not None and all(
+            len(value) == (field.vector.dimensions if self._definition.is_json else field.vector.size_bytes)
+            for field in self._definition.fields
+            if field.vector is not None
+            for value in document.values.get(field.name, ())
+        )
+
+    def filters_by(self, names: set[bytes]) -> bool:
+        """Return whether the filter reads one of these names."""
+        return self._filter is not None and not names.isdisjoint(self._filter.names)
+
     def _first(self, content: Any, path: bytes | None) -> Value:
         """Return the first text or number at a path, or None."""
         if path is None:

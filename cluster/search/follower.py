@@ -2,11 +2,13 @@
 
 The catalog reports each changed key. A scan adds the keys that were there before, in steps. It finds every key that
 exists all the time, and the others are reported, so the index is complete when the scan ends.
+After FT.ALTER, another scan fills the new fields. The other fields answer queries meanwhile.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from cluster import clock
@@ -20,6 +22,7 @@ from cluster.search.parts import TIMEOUT_MS_MAX, Budget
 from cluster.search.schema import Definition
 
 _KEYS_AT_ONCE: Final = 64
+_EARLIER_KEPT: Final = 8
 _FIELD_BYTES: Final = 1024
 """The memory of a field's description and of its empty structures."""
 
@@ -33,19 +36,19 @@ class Follower:
         self._extractor = Extractor(definition)
         self._database = database
         self.index = Index(definition)
-        self.is_building = scans and len(database) > 0
-        self._cursor: int | None = 0
-        """The cursor of the scan; None after its last step."""
-        self._scanned: list[bytes] = []
-        """The keys of the last step that are still to index, the next one last."""
-        self._scanned_count = 0
-        self._own_bytes = _FIELD_BYTES * len(definition.fields) + sum(64 + len(word) for word in definition.words)
+        self.earlier: deque[Definition] = deque(maxlen=_EARLIER_KEPT)
+        """The definitions before the last FT.ALTERs. A query of another node may have begun with one of them."""
+        self._begin_scan(scans)
+        self.lacks_keys = self.is_building
+        """True until the first scan has ended."""
+        self.new_fields: set[bytes] = set()
+        """The fields that the present scan fills in documents that the index has already."""
         self.counted_bytes = 0
         """The part of the catalog's memory that belongs to this index."""
         self.waiters: dict[object, Callable[[], None]] = {}
         """The functions to call when the scan ends, or the index is dropped or replaced."""
-        self.goal: int | None = None
-        """While FT.DROPINDEX deletes documents: how many its last step has left."""
+        self.purged = 0, 0
+        """For FT.DROPINDEX DD: how many documents its last step has left, and the monotonic ms of that step."""
         self._expired_counts: dict[bytes, int] = {}
         """For a hash that waits for the sweep: how many of its fields had expired when it was indexed."""
         self.uses = 0
@@ -54,6 +57,33 @@ class Follower:
         self.failures = 0
         self.last_failure: tuple[bytes, bytes] | None = None
         """The reason and the key."""
+
+    def _begin_scan(self, scans: bool) -> None:
+        self.is_building = scans and len(self._database) > 0
+        self._cursor: int | None = 0
+        """The cursor of the scan; None after its last step."""
+        self._scanned: list[bytes] = []
+        """The keys of the last step that are still to index, the next one last."""
+        self._scanned_count = 0
+        self._own_bytes = _FIELD_BYTES * len(self.definition.fields) + sum(64 + len(w) for w in self.definition.words)
+
+    def extend(self, definition: Definition) -> bool:
+        """Take a definition that only adds fields. Return False for any other. Raises CommandError."""
+        old = self.definition
+        added = {field.name for field in definition.fields[len(old.fields) :]}
+        is_longer = (
+            definition.words[: len(old.words)] == old.words and definition.fields[: len(old.fields)] == old.fields
+        )
+        if not is_longer or not added or self._extractor.filters_by(added):
+            return False
+        extractor = Extractor(definition)
+        self.index.extend(definition)
+        self.definition, self._extractor = definition, extractor
+        self.earlier.append(old)
+        self._begin_scan(True)
+        self.new_fields = self.new_fields | added if self.is_building else set()
+        self.lacks_keys &= self.is_building
+        return True
 
     @property
     def memory_bytes(self) -> int:
@@ -101,20 +131,39 @@ class Follower:
         except Exception:
             self._database.keyspace.report_exception()
 
-    def build(self, deadline_us: int | None) -> bool:
+    def build(self, deadline_us: int) -> bool:
         """Scan until the index is complete or the monotonic clock reaches the deadline; return if it is complete."""
         while self.is_building:
             if self._scanned:
                 key = self._scanned.pop()
-                if key not in self.index:
+                if self._must_read(key):
                     self.update(key)
             elif self._cursor is None:
-                self.is_building = False
+                self.is_building = self.lacks_keys = False
+                self.new_fields = set()
             else:
                 cursor, keys = self._database.table.scan(self._cursor, _KEYS_AT_ONCE)  # With the hidden slots.
                 self._cursor = cursor or None
                 self._scanned_count += len(keys)
                 self._scanned = [key for key in reversed(keys) if key.startswith(self.definition.prefixes)]
-            if deadline_us is not None and clock.monotonic_us() >= deadline_us:
+            if clock.monotonic_us() >= deadline_us:
                 break
         return not self.is_building
+
+    def _must_read(self, key: bytes) -> bool:
+        if key in self.index:
+            return bool(self.new_fields)
+        return self.lacks_keys or self.definition.skips_initial_scan
+
+    def covered_keys(self) -> Iterator[bytes]:
+        """Yield the keys of the index, and those that its first scan would still add. Indexes nothing."""
+        yield from self.index.keys()
+        cursor = 0
+        while self.lacks_keys:
+            cursor, keys = self._database.table.scan(cursor, _KEYS_AT_ONCE)
+            for key in keys:
+                if key.startswith(self.definition.prefixes) and key not in self.index:
+                    if self._extractor.accepts(self._database, key):
+                        yield key
+            if not cursor:
+                return

@@ -109,6 +109,8 @@ class Query(NamedTuple):
     scorer: Scorer
     knn: Knn | None
     distance_names: tuple[bytes, ...]
+    fields: frozenset[bytes]
+    """The names of the fields that it searches."""
 
 
 def parse_query(
@@ -130,7 +132,7 @@ def parse_query(
         plans.append(partial(matching.with_keys, options.in_keys))
     if len(plans) > 1:
         plan = partial(Intersection, plans)
-    return Query(plan, scorer, knn, tuple(parser.distance_names))
+    return Query(plan, scorer, knn, tuple(parser.distance_names), frozenset(parser.fields))
 
 
 def _error(text: bytes, *parts: bytes) -> CommandError:
@@ -176,6 +178,7 @@ class _Parser:
             field for field in definition.fields if field.kind is Kind.TEXT and field.name in chosen
         )
         self.distance_names: dict[bytes, None] = {}
+        self.fields: set[bytes] = set()
         self.boosts_conditions = False
         """Whether ``$weight`` or ``~`` applies to a condition: a clause without words, such as a tag or a range."""
         self._counts_conditions = False
@@ -259,6 +262,7 @@ class _Parser:
         """Return a field of the schema. In dialect 1, a wrong name is no error, and matches nothing."""
         field = self._definition.by_name.get(unescaped(name))
         if field is not None and kind in (None, field.kind):
+            self.fields.add(field.name)
             return field
         if self._is_old:
             return None
@@ -387,6 +391,7 @@ class _Parser:
 
     def _text(self, scope: Scope) -> Plan | None:
         fields = self._text_fields if scope is None else scope
+        self.fields.update(field.name for field in fields)
         if self._kind == "quoted":
             return self._phrase(fields)
         if self._kind == "%":

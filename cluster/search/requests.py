@@ -95,6 +95,10 @@ class Request(abc.ABC):
             return option in (b"WITHCOUNT", b"WITHOUTCOUNT")  # The count is always exact.
         return True
 
+    def fields_read(self) -> set[bytes]:
+        """Return the names of the fields for which the request may use the index."""
+        return set(self._query.fields)
+
     def _parse_params(self, words: list[bytes]) -> None:
         if not words or len(words) % 2:
             raise CommandError(b"Parameters must be specified in PARAM VALUE pairs")

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from cluster.errors import CommandError
 from cluster.resp.encode import OK
 from cluster.search.aggregating import Aggregate
 from cluster.search.catalog import catalog_of
 from cluster.search.cluster.routes import needs_other_shards, query_shards, tags_of_shards
 from cluster.search.configuration import with_defaults
+from cluster.search.needs import needs_build
 from cluster.search.requests import Request
 from cluster.search.schema import Definition, Words
 from cluster.search.searching import Search
@@ -31,28 +34,28 @@ def ft_aggregate(client: Session, argv: list[bytes]) -> bytes | None:
 
 
 def _answer(client: Session, argv: list[bytes]) -> bytes | None:
-    catalog = catalog_of(client.server)
-    if catalog.wait_until_built(client, argv[1]):
-        return None
-    definition, index = catalog.find(argv[1], client.db)
-    argv = with_defaults(argv, client.server.settings)
-    request = parse_request(argv, definition)
-    catalog.followers[definition.name].dialects.add(request.dialect)
+    catalog, argv = catalog_of(client.server), with_defaults(argv, client.server.settings)
+    follower = catalog.queried(argv[1], client.db)
+    request = parse_request(argv, follower.definition)
+    follower.dialects.add(request.dialect)
     if needs_other_shards(client):
         query_shards(client, argv, request)
         return None
+    if catalog.wait_until_built(client, argv[1], partial(needs_build, argv)):
+        return None
+    _, index = catalog.find(argv[1], client.db)
     admits = admits_of(client.db)
     return request.finish([request.run(index, client.db, admits, is_alone=True)], client)
 
 
 def ft_tagvals(client: Session, argv: list[bytes]) -> bytes | None:
     catalog, argv = catalog_of(client.server), [b"FT.TAGVALS", *argv[1:]]
-    if catalog.wait_until_built(client, argv[1]):
-        return None
-    definition, index = catalog.find(argv[1], client.db)
     if needs_other_shards(client):
-        tags_of_shards(client, argv, definition)
+        tags_of_shards(client, argv, catalog.queried(argv[1], client.db).definition)
         return None
+    if catalog.wait_until_built(client, argv[1], partial(needs_build, argv)):
+        return None
+    _, index = catalog.find(argv[1], client.db)
     return encode_tags([tags_in(index, argv[2], admits_of(client.db))], client.encoder)
 
 

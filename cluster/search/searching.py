@@ -61,6 +61,10 @@ class Search(Request):
             return False
         return True
 
+    def fields_read(self) -> set[bytes]:
+        sorted_by = {self._sort.name} if self._sort else set()
+        return super().fields_read() | sorted_by | {field.name for field in self._highlighted}
+
     def _parse_highlight(self, words: Words) -> None:
         definition = self.definition
         if definition.is_json or definition.hints & {b"NOHL", b"NOOFFSETS"}:

@@ -30,7 +30,8 @@ class Bench(NodeHarness):
         self.replicate(self.find("a"))
         self.myself.profile = Profile(availability_zone="y")
         self.be_ok()
-        self.zones = EvenZones(self.ctx)
+        self.builds_index = False
+        self.zones = EvenZones(self.ctx, lambda: self.builds_index)
 
     def step(self, after_ms: int = 0, stage: Stage = Stage.MEMBER) -> bool:
         """Tick, and return whether this node has asked its master for a pause."""
@@ -45,6 +46,18 @@ class Bench(NodeHarness):
     def change(self, path: str, value: Any) -> None:
         owner, name = path.split(".")
         setattr(self.find(owner) if len(owner) == 1 else getattr(self, owner), name, value)
+
+
+def test_a_replica_takes_the_role_only_after_it_has_built_its_indexes() -> None:
+    bench = Bench()
+    bench.builds_index = True
+    assert not bench.acts() and not bench.acts(READY_MS)
+    assert bench.zones.reason_to_wait() is None
+
+    bench.builds_index = False
+
+    assert bench.zones.reason_to_wait() == TAKING_ROLE
+    assert bench.acts()
 
 
 def test_a_replica_claims_listens_and_begins_a_manual_failover() -> None:

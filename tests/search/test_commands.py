@@ -372,12 +372,6 @@ def test_a_query_waits_for_the_whole_index_while_others_are_served(bench: Server
 
 
 @pytest.mark.usefixtures("building")
-def test_a_transaction_completes_the_index(client: BenchClient) -> None:
-    reply = client.pipeline(("MULTI",), ("FT.SEARCH", "i", "*", "LIMIT", 0, 0, "TIMEOUT", 0), ("EXEC",))
-    assert reply.endswith(b"*1\r\n:300\r\n")
-
-
-@pytest.mark.usefixtures("building")
 def test_a_waiting_query_learns_that_its_index_is_gone(bench: ServerHarness, client: BenchClient) -> None:
     assert ask(client, "FT.SEARCH i *") == b""
     ask(bench.connect(), "FT.DROPINDEX i")

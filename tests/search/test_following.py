@@ -86,7 +86,7 @@ changes = st.one_of(
     step("restore", keys, keys),
     step("move_back", keys),
     step("flush", st.sampled_from(["FLUSHDB", "FLUSHALL"])),
-    step(st.sampled_from(["wait", "sweep", "evict", "define", "slice"])),
+    step(st.sampled_from(["wait", "sweep", "evict", "define", "alter", "slice"])),
 )
 
 
@@ -113,14 +113,19 @@ class Story:
         self.time.per_look_ms = 0
         self.bench.run()
 
-    def define(self) -> None:
+    def define(self, first_count: int = len(SCHEMA)) -> None:
         """Create the indexes anew. The clock races, so that the next steps meet incomplete ones."""
         for kind, path in (("HASH", "{0}"), ("JSON", "$.{0} AS {0}")):
-            schema = " ".join(f"{path.format(name)} {options}" for name, options in SCHEMA.items())
+            fields = [f"{path.format(name)} {options}" for name, options in SCHEMA.items()]
+            lines = [f"FT.CREATE {kind} ON {kind} PREFIX 2 d: d:long SCHEMA {' '.join(fields[:first_count])}"]
             self.call("FT.DROPINDEX", kind)
-            self.time.per_look_ms = 4
-            assert self.call(*f"FT.CREATE {kind} ON {kind} PREFIX 2 d: d:long SCHEMA {schema}".split()) == b"OK"
-            self.time.per_look_ms = 0
+            for line in lines + [f"FT.ALTER {kind} SCHEMA ADD {field}" for field in fields[first_count:]]:
+                self.time.per_look_ms = 4
+                assert self.call(*line.split()) == b"OK"
+                self.time.per_look_ms = 0
+
+    def alter(self) -> None:
+        self.define(2)
 
     def write_hash(self, key: str, content: Content) -> None:
         texts = {name: struct.pack("<f", *value) if name == "v" else value for name, value in content.items()}

@@ -18,7 +18,7 @@ from cluster.admin.command_table import CERTIFICATE_DAYS, PROGRAM
 from cluster.admin.connection import info_fields
 from cluster.admin.inspection.doctor_differences import differences
 from cluster.admin.inspection.doctor_facts import Facts, Finding, Severity, gather
-from cluster.admin.inspection.doctor_notices import lost_shards, unconfigured_users
+from cluster.admin.inspection.doctor_notices import index_builds, lost_shards, unconfigured_users
 from cluster.admin.nodes import durable_shards, failing_replicas
 from cluster.admin.nodes.databases import total_keys
 from cluster.admin.nodes.node_config import read_setting, redis_cli, shell_line
@@ -314,6 +314,7 @@ _EXAMINATIONS = (
     _zones,
     _epochs,
     _lag,
+    index_builds,
     _unexamined,
     differences,
     unconfigured_users,

@@ -1,4 +1,4 @@
-"""The findings of ``doctor`` that nodes report by themselves in CLUSTER INFO: lost shards, and users without a line."""
+"""The findings of ``doctor`` that nodes report by themselves: lost shards, users without a line, and builds."""
 
 from __future__ import annotations
 
@@ -6,7 +6,9 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from cluster.admin.command_table import PROGRAM
+from cluster.admin.connection import info_fields
 from cluster.admin.inspection.doctor_facts import Facts, Finding, Severity
+from cluster.admin.nodes.indexes import build_percent
 
 _LOSS_SHOWN_S: Final = 86_400
 
@@ -19,6 +21,19 @@ def lost_shards(facts: Sequence[Facts]) -> Iterator[Finding]:
                 Severity.WARNING,
                 f"keys are lost: {fact.node.address} took over its shard {age_s // 60} minutes ago without a full copy",
                 f"'{PROGRAM} history' names the slots; restore them from a backup, with --slots and --missing",
+            )
+
+
+def index_builds(facts: Sequence[Facts]) -> Iterator[Finding]:
+    """Find the nodes that build search indexes."""
+    for fact in facts:
+        if (percent := build_percent(info_fields(fact.info))) is not None:
+            yield Finding(
+                Severity.WARNING,
+                f"{fact.node.address} builds search indexes: {percent}% done",
+                "queries that need them get LOADING until then"
+                if fact.node.is_master
+                else "wait for that before you stop its master, or let it take over",
             )
 
 

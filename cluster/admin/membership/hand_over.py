@@ -42,6 +42,7 @@ from cluster.admin.membership.orders import forget
 from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.databases import require_databases
 from cluster.admin.nodes.failing_replicas import failure_of
+from cluster.admin.nodes.indexes import build_percent
 from cluster.admin.nodes.node_table import ownership
 from cluster.admin.nodes.plain_shards import has_plain_port
 from cluster.admin.nodes.types import module_names
@@ -280,10 +281,13 @@ class HandOver:
             successor = self.node(shard.successor_id)
             self.promote(successor, master)
             self.wait_for_sync(successor, [node for node in new_nodes if node is not successor])
+        for node in new_nodes:
+            self._wait_for_indexes(node)
         self.unused = [node for node in self.unused if node not in new_nodes]
 
     def promote(self, successor: ClusterNode, master: ClusterNode) -> None:
         """Let a replica that is in step take over from its master, and wait until all nodes know of that."""
+        self._wait_for_indexes(successor)
         self._wait_for_voters(successor, master)
         self._fail_over(successor, master)
         self.unused = [node for node in self.unused if node is not successor]
@@ -313,6 +317,21 @@ class HandOver:
                 return done == len(replicas)
 
             self.context.wait_until(are_in_sync, _SYNC_TIMEOUT_MS, _POLL_MS)
+
+    def _wait_for_indexes(self, node: ClusterNode) -> None:
+        """Wait until a node has built its search indexes. As a master, it would refuse queries until then."""
+        if build_percent(read_info(node.link)) is None:
+            return
+        self.context.console.info(f">>> Waiting until {node.address} has built its search indexes")
+        with self.context.console.progress("Building the indexes", 100) as bar:
+
+            def is_built() -> bool:
+                percent = build_percent(read_info(node.link))
+                bar.show(100 if percent is None else percent)
+                return percent is None
+
+            if not self.context.wait_until(is_built, _SYNC_TIMEOUT_MS, _POLL_MS):
+                raise Refused(f"[ERR] {node.address} still builds its search indexes.")
 
     def _wait_for_voters(self, successor: ClusterNode, master: ClusterNode) -> None:
         """Wait until ``master`` and most voters know the role of ``successor``, or the time is up.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from typing import TypeAlias
 
 from cluster.admin.connection import ErrorReply, Link
@@ -25,6 +25,12 @@ def read_indexes(link: Link) -> Indexes | None:
     link.send("FT._LIST")
     names = link.receive()
     return {name: [] for name in names} if isinstance(names, list) else None
+
+
+def build_percent(info: Mapping[str, str]) -> int | None:
+    """Return how far a node is with building its indexes, according to its INFO. None: it builds none."""
+    text = info.get("search_index_build_perc", "")
+    return int(text) if text.isdecimal() else None
 
 
 def create_indexes(link: Link, wanted: Indexes) -> Iterator[tuple[str, str]]:

@@ -40,6 +40,10 @@ def add_own_metrics(page: Page, server: Server) -> None:
     page.add("hashslot_kept_files_with_missing_keys", "Kept files that have keys which the cluster lacks.", alarms)
     backup_s = server.metrics.last_backup.unix_s
     page.add("hashslot_last_backup_timestamp_seconds", "End of the last complete backup, or 0.", backup_s)
+    if server.search is not None:
+        builds = server.search.progress
+        page.add("hashslot_index_builds", "Search indexes that are being built.", builds.count)
+        page.add("hashslot_index_build_ratio", "Progress of the build that is furthest behind, or 1.", builds.share)
     if server.forming is not None:
         page.add("hashslot_forming", "1 while the node waits for members.", server.forming.reason_to_wait() is not None)
     if server.cluster is not None:

@@ -4,6 +4,7 @@ Invariants  A node that has restarted is not ready before it has the shard's dat
             A node stays ready when another shard fails, or when its master is gone. Otherwise one failure would take
             all nodes out of a load balancer.
             A spare (forming/spares.py) is ready, although it serves no slot. Otherwise it would block rolling updates.
+            A node that has loaded its data is not ready before it has built its indexes (search/progress.py).
 """
 
 from __future__ import annotations
@@ -20,11 +21,13 @@ if TYPE_CHECKING:
 def reason_to_wait(server: Server) -> str | None:
     """Return why the node is not ready for clients, or None if it is."""
     reason = obstacle(server)
-    return reason if reason is None or server.forming is None else server.forming.trouble() or reason
+    if reason is None:
+        return None if server.search is None else server.search.progress.reason_to_wait()
+    return reason if server.forming is None else server.forming.trouble() or reason
 
 
 def obstacle(server: Server) -> str | None:
-    """Return the first condition of readiness that the node does not meet, or None."""
+    """Return the first condition of readiness that the node does not meet, or None. Builds do not count."""
     if server.stopping.in_progress or server.stopping.is_requested:
         return "the node stops"
     if server.loader.is_loading or (server.bus is not None and not server.bus.has_started):

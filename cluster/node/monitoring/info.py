@@ -284,6 +284,8 @@ def _persistence(server: Server, text: list[str]) -> None:
         f"current_cow_peak:{child.cow_peak_bytes if child else 0}\r\n"
         f"current_cow_size:{child.cow_bytes if child else 0}\r\n"
     )
+    if server.search is not None and (builds := server.search.progress).count:
+        text.append(f"search_index_builds:{builds.count}\r\nsearch_index_build_perc:{int(100 * builds.share)}\r\n")
     measured_ms = child.cow_updated_ms if child else 0
     text.append(f"current_cow_size_age:{(clock.monotonic_ms() - measured_ms) // 1000 if measured_ms else 0}\r\n")
     done, total = (child.keys_processed, child.keys_total) if child else (0, 0)

@@ -88,6 +88,8 @@ class ImportStream:
     def _run_until(self, deadline_ns: int) -> bool:
         link, parser = self._link, self._parser
         runs_batches = self._server.conditions.is_ordinary and self._session.user.is_unrestricted and link.takes_data
+        if self._server.search is not None and self._server.search.followers:
+            runs_batches = False  # With an index, a batch could take far longer than a slice.
         while not link.failure:
             if not (runs_batches and self._run_batch()):
                 argv = parser.take()

@@ -4,6 +4,8 @@ Coverage    A round gives each missing slot to one master, so no two parts have 
             for the slots that it serves, and the others stay missing.
 Key by key  The owner of such a slot answers first, and lists its keys. The next round asks the target for the other
             keys of the slot. Keys move only from the owner to the target, so each is in exactly one of the two parts.
+Builds      A master that builds the index says so at once, and is asked again. A question that waited there would
+            hold a connection that the queries of other indexes need.
 Units       Monotonic ms. Sets of slots are numbers with one bit for each slot.
 """
 
@@ -18,8 +20,9 @@ import msgspec
 from cluster import clock
 from cluster.errors import CommandError
 from cluster.resp.encode import error
+from cluster.search.catalog import WAIT_MS
 from cluster.search.cluster.messages import Answer, Question, to_bitmap, to_bits
-from cluster.search.cluster.shard import ALL_SLOTS, answer, command_for
+from cluster.search.cluster.shard import ALL_SLOTS, PURGE, answer, command_for
 from cluster.sessions.blocking import may_block
 from cluster.sessions.session import BlockedState, Session
 from cluster.slots.ranges import bits_to_ranges
@@ -30,6 +33,7 @@ if TYPE_CHECKING:
 COLLECT_MS: Final = 10_000
 """The longest time for which a query waits for its parts."""
 RETRY_MS: Final = 20
+BUILD_RETRY_MS: Final = 100
 RETRIES_MAX: Final = 50
 """The most rounds after a master has left out a slot."""
 _RANGES_SHOWN: Final = 8
@@ -62,7 +66,9 @@ class _Collection:
     def __init__(self, client: Session, question: Question, finish: Finish) -> None:
         assert client.server.cluster is not None
         self._client, self._server, self._state = client, client.server, client.server.cluster
-        self._question = msgspec.structs.replace(question, needs_commit=client.server.shard.has_promised(client))
+        needs_commit = client.server.shard.has_promised(client)
+        self._question = msgspec.structs.replace(question, needs_commit=needs_commit, asks_again=True)
+        self._is_purge = question.argv[0] == PURGE
         self._finish = finish
         self._missing = ALL_SLOTS
         self._targets: dict[int, str] = {}
@@ -73,6 +79,9 @@ class _Collection:
         """The masters of this round that have not answered. Each function cancels the question."""
         self._obstacle = b""
         """The first reason why this round has left out a slot."""
+        self._building = b""
+        """The refusal of a master that has reported a build in this round."""
+        self._began_ms = clock.monotonic_ms()
         self._retries = 0
         self._blocked = BlockedState("shards", clock.monotonic_ms() + COLLECT_MS, self._time_out, self._cancel)
 
@@ -87,7 +96,7 @@ class _Collection:
         for slot, node_id in self._targets.items():
             followed[node_id] = followed.get(node_id, 0) | 1 << slot
         owned = self._missing & ~sum(followed.values())
-        self._targets, self._obstacle = {}, b""
+        self._targets, self._obstacle, self._building = {}, b"", b""
         for node in self._state.nodes.values():
             extra = followed.get(node.node_id, 0)
             if slots := (owned & to_bits(node.slots) if node.slot_count else 0) | extra:
@@ -136,19 +145,32 @@ class _Collection:
         self._skipped.update(found.kept)
         if found.part is not None:
             self._parts.append((asked & -asked, found.part))
-        if (asked & ~complete).bit_count() > len(leaving) and not found.goes_on:
+        self._building = self._building or found.building
+        if self._is_purge and (found.goes_on or found.building):
+            self._renew_time()
+        if (asked & ~complete).bit_count() > len(leaving) and not (found.goes_on or found.building):
             self._obstacle = self._obstacle or b"%b %b" % (_name(node), found.obstacle)
         if not self._awaited:
             self._end_round()
+
+    def _renew_time(self) -> None:
+        """Begin the time limit anew. A deletion takes as long as it makes progress."""
+        assert self._blocked.timer is not None
+        self._blocked.timer.cancel()
+        self._blocked.deadline_ms = clock.monotonic_ms() + COLLECT_MS
+        self._server.sessions.block(self._client, self._blocked)
 
     def _end_round(self) -> None:
         if not self._missing:
             self._conclude()
         elif self._obstacle and self._retries == RETRIES_MAX:
             self._end(self._lack(self._obstacle))
+        elif self._building and not self._is_purge and clock.monotonic_ms() - self._began_ms >= WAIT_MS:
+            self._end(error(self._building))
         else:
             self._retries += bool(self._obstacle)
-            self._server.timers.call_at(clock.monotonic_ms() + (RETRY_MS if self._obstacle else 0), self._ask_all)
+            pause_ms = RETRY_MS if self._obstacle else BUILD_RETRY_MS if self._building else 0
+            self._server.timers.call_at(clock.monotonic_ms() + pause_ms, self._ask_all)
 
     def _conclude(self) -> None:
         self._blocked.cancel()

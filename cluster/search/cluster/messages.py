@@ -26,6 +26,8 @@ class Question(msgspec.Struct, frozen=True):
     """The keys for which such owners have answered."""
     needs_commit: bool = False
     """True if the client has sent CLIENT DURABLE ON. A durable shard then answers once its part is committed."""
+    asks_again: bool = False
+    """True if the asking node understands ``Answer.building``. The question of Hashslot 0.2 waits at the master."""
 
 
 class Answer(msgspec.Struct, frozen=True):
@@ -44,6 +46,8 @@ class Answer(msgspec.Struct, frozen=True):
     """The reason why the master does not answer for the other slots."""
     error: bytes = b""
     """An error of the query itself, which the client gets."""
+    building: bytes = b""
+    """Set if the question needs a build: the error that the client gets if its wait ends first."""
 
 
 def to_bitmap(slots: int) -> bytes:

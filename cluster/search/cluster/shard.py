@@ -22,7 +22,9 @@ from cluster.search.catalog import catalog_of
 from cluster.search.cluster.messages import Answer, Question, to_bitmap, to_bits
 from cluster.search.description import counters_of
 from cluster.search.follower import Follower
+from cluster.search.needs import needs_build
 from cluster.search.permissions import may_use
+from cluster.search.progress import refusal_for
 from cluster.search.requests import Request
 from cluster.search.schema import Definition
 from cluster.search.searching import Search
@@ -66,7 +68,7 @@ def answer(server: Server, question: Question) -> Answer:
     state, database = server.cluster, server.keyspace.databases[0]
     assert state is not None
     follower = catalog_of(server).followers.get(question.argv[1])
-    if follower is None or checksum_of(follower.definition) != question.checksum:
+    if follower is None or question.checksum not in map(checksum_of, (follower.definition, *follower.earlier)):
         return Answer(obstacle=b"lacks the index, or has another definition of it")
     importing = sum(1 << slot for slot in state.importing) & to_bits(question.followed)
     slots = to_bits(question.slots) & (to_bits(state.myself.slots) | importing) & usable_slots(server)
@@ -76,6 +78,9 @@ def answer(server: Server, question: Question) -> Answer:
     obstacle = b"does not serve them now"
     if not slots:
         return Answer(obstacle=obstacle)
+    if _needs_build(question, follower):
+        place = f" on master {state.myself.ip}:{state.myself.port}".encode(errors="replace")
+        return Answer(building=refusal_for(follower, place))
     try:
         part = _PARTS[question.argv[0]](server, follower, question.argv, _admits(server, question, slots))
     except CommandError as failure:
@@ -85,6 +90,16 @@ def answer(server: Server, question: Question) -> Answer:
     leaving = {slot: target.node_id for slot, target in state.migrating.items() if slots >> slot & 1}
     kept = [key for slot in leaving for key in database.table.slot_keys(slot, -1) if key in follower.index]
     return Answer(part, to_bitmap(slots & ~sum(1 << slot for slot in leaving)), leaving, kept, obstacle=obstacle)
+
+
+def _needs_build(question: Question, follower: Follower) -> bool:
+    if question.argv[0] == PURGE:
+        return follower.lacks_keys
+    return question.argv[0] != INFO and needs_build(question.argv, follower)
+
+
+def _failed(text: bytes) -> bytes:
+    return bulk(msgspec.msgpack.encode(Answer(error=text)))
 
 
 Admits = Callable[[bytes], bool]
@@ -121,9 +136,7 @@ def _info(server: Server, follower: Follower, _argv: list[bytes], _admits: Admit
 
 def _purge(server: Server, follower: Follower, _argv: list[bytes], admits: Admits) -> bytes | None:
     """Delete some documents. Return None if there may be more."""
-    catalog = catalog_of(server)
-    catalog.build(follower, None)
-    return None if catalog.delete_documents(follower, PURGED_AT_ONCE, admits) == PURGED_AT_ONCE else b""
+    return b"" if catalog_of(server).delete_some(follower, PURGED_AT_ONCE, admits) else None
 
 
 _PARTS: Final[dict[bytes, Callable[[Server, Follower, list[bytes], Admits], bytes | None]]] = {
@@ -150,7 +163,8 @@ def ft__part(client: Session, argv: list[bytes]) -> bytes | None:
     carried = [b"FT.DROPINDEX", *question.argv[1:]] if is_purge else question.argv
     if client.db.index or not may_use(client, carried, [b""], WRITE if is_purge else READ):
         raise CommandError(b"NOPERM this command needs the permission for %b on all keys of database 0" % carried[0])
-    if question.argv[0] != INFO and catalog_of(server).wait_until_built(client, question.argv[1]):
+    catalog, needs = catalog_of(server), partial(_needs_build, question)
+    if not question.asks_again and catalog.wait_until_built(client, question.argv[1], needs, reply_for=_failed):
         return None
     client.prevent_propagation = True
     if question.needs_commit:
