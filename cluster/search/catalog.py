@@ -255,7 +255,7 @@ class Catalog:
                 self._try(alias, partial(self.set_alias, alias, name))
 
     def _define_by(self, words: Sequence[bytes]) -> None:
-        self.define(parse_definition(list(words)))
+        self.build_now(self.define(parse_definition(list(words))), FIRST_SLICE_US)
 
     def _try(self, name: bytes, action: Callable[[], None]) -> None:
         try:

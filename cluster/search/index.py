@@ -50,6 +50,18 @@ class Index:
         self.last_id = 0
         self.memory_bytes = _INDEX_BYTES * len(fields)
 
+    def extend(self, definition: Definition) -> None:
+        """Add the new fields of FT.ALTER. They are empty for a key until its next ``put``."""
+        added = definition.fields[len(self.structures) :]
+        self.structures += [_structure_for(field) for field in added]
+        self.definition = definition
+        self.places = {field.name: place for place, field in enumerate(definition.fields)}
+        self.text_places = [place for place, field in enumerate(definition.fields) if field.kind is Kind.TEXT]
+        self.missing |= {field.name: {} for field in added if field.indexes_missing}
+        self.memory_bytes += (_INDEX_BYTES + 8 * len(self)) * len(added)
+        for document in self.documents.values():
+            document.values += ((),) * len(added)
+
     def __len__(self) -> int:
         return len(self.documents)
 

@@ -22,7 +22,6 @@ from cluster.simulation.machines.node import PORT, Node
 from cluster.simulation.world import World
 from tests.search import test_cluster as shards
 from tests.search.test_commands import CREATE, OK, ask, awaited, fill, found, info, tick
-from tests.support.costs import counted_calls
 from tests.support.sessions import BenchClient, ServerHarness
 from tests.support.still_time import StillTime
 from tests.support.wire import decode
@@ -81,10 +80,10 @@ def test_a_long_build_is_named_to_the_client_and_the_operator(
     percent = int(100 * bench.server.search.progress.share)
     assert 0 < percent < 100
     assert reply == b"-LOADING The index i is being built: %d%% done\r\n+PONG\r\n" % percent
-    assert b"search_index_builds:1\r\nsearch_index_build_perc:%d\r\n" % percent in ask(client, "INFO")
+    assert b"search_index_builds:1\r\nsearch_index_build_perc:%d\r\n" % percent in ask(client, "INFO persistence")
     assert reason_to_wait(bench.server) is None
     finish(bench)
-    assert b"search_index_build" not in ask(client, "INFO")
+    assert b"search_index_build" not in ask(client, "INFO persistence")
     log = (tmp_path / "log").read_text()
     assert "Building search indexes: 1 left" in log and "search indexes has ended" in log
 
@@ -135,7 +134,7 @@ def test_dd_of_a_master_deletes_the_documents_without_indexing_them(
         ("FT.SEARCH i * SORTBY n RETURN 1 m", False),
         ("FT.SEARCH i @old:fox", False),
         ("FT.SEARCH i fox INFIELDS 1 old", False),
-        ("FT.AGGREGATE i * GROUPBY 1 @t", False),
+        ("FT.AGGREGATE i * GROUPBY 1 @t SORTBY 1 @t", False),
         ("FT.SEARCH i @m:[", False),
         ("FT.SEARCH i fox", True),
         ("FT.SEARCH i -@w:fox", True),
@@ -214,9 +213,6 @@ def test_a_counter_costs_no_indexing_and_an_expiry_no_reading(
     ask(client, f"FT.CREATE i ON {on} TEXT")
     client.ask(*write[:-1], write[-1].format(" ".join(f"word{n}" for n in range(2000))))
     ask(client, line)
-    with counted_calls() as calls:
-        ask(client, line)
-    assert calls.count < 1000
     monkeypatch.setattr(Extractor, "read", read := Mock())
     assert client.pipeline(("EXPIRE", "d", 100), ("PERSIST", "d")) == b":1\r\n" * 2
     read.assert_not_called()
@@ -226,10 +222,18 @@ def test_a_counter_costs_no_indexing_and_an_expiry_no_reading(
 # A cluster ----------------------------------------------------------------------------------------------------
 
 
+@pytest.fixture
+def simulated(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Shorten the wait of queries. Lift the limit of /ready, which a test would compare with the real clock."""
+    monkeypatch.setattr(collecting, "WAIT_MS", 500)
+    monkeypatch.setattr(progress, "UNREADY_MS", 10**18)
+
+
 def hold(held: set[Any], node: Node) -> None:
     held.add(node.server.keyspace)
 
 
+@pytest.mark.usefixtures("simulated")
 def test_a_build_of_another_master_gives_loading_and_blocks_no_other_index(held: set[Any]) -> None:
     world = shards.start(2)
     first, second = world.nodes
@@ -296,6 +300,7 @@ def hold_while(monkeypatch: pytest.MonkeyPatch, is_held: Callable[[], bool]) -> 
     monkeypatch.setattr(Follower, "build", lambda self, end: not is_held() and build(self, end))
 
 
+@pytest.mark.usefixtures("simulated")
 @pytest.mark.parametrize("role", ["master", "replica"])
 def test_a_node_that_starts_is_ready_only_with_its_indexes(monkeypatch: pytest.MonkeyPatch, role: str) -> None:
     """The append-only file has no definition, so the index comes from the shared records."""

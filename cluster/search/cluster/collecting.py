@@ -34,6 +34,7 @@ COLLECT_MS: Final = 10_000
 """The longest time for which a query waits for its parts."""
 RETRY_MS: Final = 20
 BUILD_RETRY_MS: Final = 100
+"""The longest pause between two rounds that wait for a build. The first ones are shorter."""
 RETRIES_MAX: Final = 50
 """The most rounds after a master has left out a slot."""
 _RANGES_SHOWN: Final = 8
@@ -161,15 +162,16 @@ class _Collection:
         self._server.sessions.block(self._client, self._blocked)
 
     def _end_round(self) -> None:
+        waited_ms = clock.monotonic_ms() - self._began_ms
         if not self._missing:
             self._conclude()
         elif self._obstacle and self._retries == RETRIES_MAX:
             self._end(self._lack(self._obstacle))
-        elif self._building and not self._is_purge and clock.monotonic_ms() - self._began_ms >= WAIT_MS:
+        elif self._building and not self._is_purge and waited_ms >= WAIT_MS:
             self._end(error(self._building))
         else:
             self._retries += bool(self._obstacle)
-            pause_ms = RETRY_MS if self._obstacle else BUILD_RETRY_MS if self._building else 0
+            pause_ms = RETRY_MS if self._obstacle else min(1 + waited_ms // 4, BUILD_RETRY_MS) if self._building else 0
             self._server.timers.call_at(clock.monotonic_ms() + pause_ms, self._ask_all)
 
     def _conclude(self) -> None:
