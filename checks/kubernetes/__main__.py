@@ -4,7 +4,7 @@
     python -m checks.kubernetes update lost-zone      the first start, and then these steps
 
 The commands come from docs/how-to/run-in-containers.md. After each step, all pods must form one cluster that has every
-acknowledged write. The run ends at the first fault, and then keeps its folder with all logs.
+acknowledged write. The first fault or Ctrl-C ends all processes, and leaves only the folder with the logs.
 The check needs what tests/support/containers.py needs, `bash`, `hostname` and `openssl`.
 """
 
@@ -21,6 +21,7 @@ from pathlib import Path
 from checks.kubernetes.control_plane import control_plane, find_programs
 from checks.kubernetes.deployment import Deployment
 from checks.kubernetes.kubelet import Kubelet
+from checks.kubernetes.pod import EXAMPLES, unknown_fields
 from checks.kubernetes.steps import STEPS, first_start
 from checks.kubernetes.terminal import Terminal
 from tests.support.containers import Containers
@@ -32,6 +33,7 @@ def play(deployment: Deployment, name: str) -> None:
     step, began = STEPS[name], time.monotonic()
     with deployment.writing() as writer:
         step.play(deployment)
+        deployment.wait_until_ready()
     deployment.settle()
     account, (lost, lost_in_windows) = writer.account, deployment.lost_writes()
     print(
@@ -45,9 +47,8 @@ def play(deployment: Deployment, name: str) -> None:
     assert not deployment.site.faults
 
 
-def run(names: list[str], folder: Path) -> None:
+def run(names: list[str], programs: dict[str, str], folder: Path) -> None:
     """Start Kubernetes and the example, and play the steps."""
-    programs = find_programs()
     with Network() as network:
         view = Containers(network, folder, password="")
         with (
@@ -79,12 +80,15 @@ def main(arguments: list[str]) -> int:
             parser.error(f"no such step: {name}")
         if STEPS[name].needs not in (None, *names[:position]):
             parser.error(f"{name} must follow {STEPS[name].needs}")
+    if fields := unknown_fields((EXAMPLES / "kubernetes.yaml").read_text()):
+        sys.exit(f"the stand-in for the kubelet cannot run a manifest with: {', '.join(fields)}")
     if reason := machines_missing():
         sys.exit(reason)
+    programs = find_programs()
     folder = Path(tempfile.mkdtemp(prefix="hashslot-kubernetes-"))
     try:
-        run(names, folder)
-    except Exception:
+        run(names, programs, folder)
+    except (Exception, KeyboardInterrupt):
         print(f"{traceback.format_exc()}The logs are in {folder}", file=sys.stderr)
         return 1
     shutil.rmtree(folder)

@@ -75,7 +75,9 @@ class Deployment:
     # The pods ---------------------------------------------------------------------------------------------------------
 
     def running(self) -> list[Pod]:
-        return [pod for _, pod in sorted(self.kubelet.pods.items()) if pod.container and pod.container.process]
+        """Return the pods that can answer. A pod without power keeps its process until its thread sees the end."""
+        pods = [pod for _, pod in sorted(self.kubelet.pods.items())]
+        return [pod for pod in pods if pod.has_power and pod.container and pod.container.process]
 
     def rows(self, pod: Pod) -> list[list[str]]:
         """Return the lines of a pod's CLUSTER NODES as words."""
@@ -91,10 +93,10 @@ class Deployment:
     def masters_by_zone(self) -> Counter[str]:
         return Counter(master.zone for master in self.shards())
 
-    def settle(self) -> None:
-        """Wait until the controller has finished, and all pods form one cluster of shards with one replica each."""
+    def wait_until_ready(self) -> None:
+        """Wait until the controller has finished, and all pods are ready in shards with one replica each."""
 
-        def is_settled() -> bool:
+        def is_ready() -> bool:
             found = self.site.api.get(_STATEFUL_SET)
             status, count = found["status"], found["spec"]["replicas"]
             assert status["observedGeneration"] == found["metadata"]["generation"]
@@ -103,7 +105,11 @@ class Deployment:
             assert [len(replicas) for replicas in self.shards().values()] == [1] * (count // 2), "the shards"
             return True
 
-        eventually(is_settled, SETTLING_MAX, interval=0.5, message="all pods to be ready and in shards with slots")
+        eventually(is_ready, SETTLING_MAX, interval=0.5, message="all pods to be ready and in shards with slots")
+
+    def settle(self) -> None:
+        """Wait until all pods are ready, know just one another, and have as many keys as their masters."""
+        self.wait_until_ready()
         self.view.nodes = [pod.container for pod in self.running() if pod.container]
         self.view.wait_until_whole(self.view.nodes)
 
@@ -127,6 +133,7 @@ class Deployment:
             self._account = writer.account
             yield writer
             writer.wait_for_writes(20)
+        assert writer.account.writes <= _WRITES_MAX, "the step has written keys twice"
         self._written |= writer.account.acknowledged
 
     def wait_for_writes(self) -> None:

@@ -1,4 +1,4 @@
-"""One pod, as a kubelet runs it: address, volumes, command, probes, hooks and status. Units: seconds, monotonic.
+"""One pod, as a kubelet runs it: address, volumes, command, probes and status. Units: seconds, monotonic.
 
 The container is a process of this installation, with its own network, host name and hosts file. It has no image, so
 the path of a volume's folder replaces each mount path in its command lines.
@@ -37,6 +37,12 @@ TURN: Final = 0.1
 _RESTART_PAUSE: Final = 10
 _GONE: Final = (404, 409, 422)
 """The statuses of a request about a pod that is deleted, or that a namesake has replaced."""
+_UNKNOWN_FIELDS: Final = ("lifecycle", "initContainers", "startupProbe", "envFrom", "exec", "tcpSocket", "grpc")
+
+
+def unknown_fields(manifest: str) -> list[str]:
+    """Return the fields of a manifest that a kubelet acts on, and the stand-in does not. Hooks are in `lifecycle`."""
+    return [name for name in _UNKNOWN_FIELDS if re.search(rf"^[^#\n]*\b{name}:", manifest, re.MULTILINE)]
 
 
 @attrs.define
@@ -94,8 +100,8 @@ class Pod:
         self.container: Container | None = None
         self.is_ready = False
         self.is_stopping = False
+        self.has_power = True
         self._names: list[str] = []
-        self._has_power = True
 
     def live(self) -> None:
         """Run the container, and again after each end, until the pod is deleted."""
@@ -113,7 +119,7 @@ class Pod:
     def cut_power(self) -> None:
         """Silence the address, and then kill the container. So no peer sees a connection end."""
         assert self.container and self.container.process, f"{self.name} does not run"
-        self._has_power = False
+        self.has_power = False
         self.site.network.unplug(self.container.machine)
         self.container.process.send_signal(signal.SIGKILL)
 
@@ -131,22 +137,24 @@ class Pod:
         variables = self._variables()
         words = [re.sub(r"\$\((\w+)\)", lambda found: variables.get(found[1], found[0]), word) for word in words]
         container = Container(self.name, self._with_real_paths(words), self.volumes["data"], machine)
-        self._has_power, self._names = True, []
+        self.has_power, self._names = True, []
         self._refresh_files(machine)
         named = ["unshare", "--uts", "sh", "-c", 'hostname "$0" && exec "$@"', self.name, *container.command]
-        process = container.process = self._spawn(container, machine.command(with_names(named)))
+        command = machine.command(with_names(named))
+        process = container.process = processes.spawn(command, cwd=self.folder, log=container.log, env=variables)
         self.container = container
         try:
             self._write_exec_script(process)
             self._report(is_ready=False)
             self._watch(container, process)
         finally:
+            (self.folder / "exec").unlink(missing_ok=True)  # Another process can get the number that it names.
             status = processes.kill(process)
             container.process = None
             self.site.network.unplug(machine)
         # SIGTERM ends a node at once while Python starts.
         is_orderly = self.is_stopping and (status == 0 or (status == -signal.SIGTERM and not self.is_ready))
-        if self._has_power and not self.site.is_closing and not is_orderly:
+        if self.has_power and not self.site.is_closing and not is_orderly:
             self.site.faults.append(f"the container of {self.name} has ended with status {status}")
         self.is_stopping = False
         self._report(is_ready=False)
@@ -175,41 +183,27 @@ class Pod:
     def _probe(self, container: Container, probe: Probe) -> None:
         if time.monotonic() >= probe.due:
             probe.due = time.monotonic() + probe.spec["periodSeconds"]
-            has_passed = self._act(container, probe.spec, probe.spec["timeoutSeconds"])
+            has_passed = self._answers(container, probe.spec["httpGet"], probe.spec["timeoutSeconds"])
             probe.has_passed |= has_passed
             probe.failures = 0 if has_passed else probe.failures + 1
 
     def _stop(self, container: Container, process: processes.Process, grace_period: float) -> None:
-        """Run the hook, send SIGTERM, and wait for the rest of the grace period. The caller then sends SIGKILL."""
+        """Send SIGTERM, and wait for at most the grace period. The caller then sends SIGKILL."""
         self.is_stopping = True
         deadline = time.monotonic() + grace_period
-        hook = self.container_spec.get("lifecycle", {}).get("preStop")
-        if hook and not self._act(container, hook, grace_period):
-            self.site.faults.append(f"the preStop hook of {self.name} has failed")
         process.send_signal(signal.SIGTERM)
         while process.poll() is None and time.monotonic() < deadline and not self.site.is_closing:
             self._refresh_files(container.machine)
             time.sleep(TURN)
 
-    def _act(self, container: Container, action: Object, timeout: float) -> bool:
-        """Run the action of a probe or hook. Return whether it succeeds in time."""
-        if "exec" in action:
-            process = self._spawn(container, [str(self.folder / "exec"), *action["exec"]["command"]])
-            deadline = time.monotonic() + timeout
-            while process.poll() is None and time.monotonic() < deadline and not self.site.is_closing:
-                self._refresh_files(container.machine)
-                time.sleep(TURN)
-            return processes.kill(process) == 0
-        request = action["httpGet"]
+    def _answers(self, container: Container, request: Object, timeout: float) -> bool:
+        """Send the request of a probe. Return whether it succeeds in time."""
         ports = {port["name"]: port["containerPort"] for port in self.container_spec["ports"]}
         link = http.client.HTTPConnection(container.machine.ip, ports.get(request["port"], request["port"]), timeout)
         with contextlib.closing(link), contextlib.suppress(OSError, http.client.HTTPException):
             self.site.api.machine.call(lambda: link.request("GET", request["path"]))
             return 200 <= link.getresponse().status < 400
         return False
-
-    def _spawn(self, container: Container, command: Sequence[str]) -> processes.Process:
-        return processes.spawn(command, cwd=self.folder, log=container.log, env=self._variables())
 
     def _variables(self) -> dict[str, str]:
         fields = {
@@ -228,7 +222,7 @@ class Pod:
         folder = self.folder / str(volume["name"])
         if claim := volume.get("persistentVolumeClaim"):
             bound = self.site.api.get(f"{CORE}/persistentvolumeclaims/{claim['claimName']}")
-            folder = self.site.folder / "volumes" / bound["spec"]["volumeName"]
+            folder = self.site.folder / "volumes" / str(bound["spec"]["volumeName"])
         folder.mkdir(parents=True, exist_ok=True)
         return folder
 

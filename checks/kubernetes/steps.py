@@ -1,11 +1,14 @@
-"""The events in the life of the example. A step causes faults, and types only what the page says. Units: seconds."""
+"""The events in the life of the example. Units: seconds.
+
+A step causes faults, and types only what the page says. In `scale_without_the_list`, the typed mistake is the fault.
+"""
 
 from __future__ import annotations
 
+import contextlib
 import shutil
 import time
-from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
 from checks.kubernetes.deployment import SETTLING_MAX, Deployment
@@ -13,7 +16,7 @@ from checks.kubernetes.pod import CORE, Pod
 from checks.kubernetes.terminal import blocks
 from tests.support.containers import PORT
 from tests.support.waiting import eventually
-from tests.support.wire import RawConnection, ReplyError
+from tests.support.wire import RawConnection
 
 PLANNED_PAUSE_MAX: Final = 10
 """This is less than `cluster-node-timeout`, so a step fails if the nodes have to find a silent master by themselves."""
@@ -36,9 +39,8 @@ def first_start(deployment: Deployment) -> None:
 
 def update(deployment: Deployment) -> None:
     """Replace all pods."""
-    before = deployment.running()
-    deployment.terminal.follow("Updates")
-    assert not set(before) & set(deployment.running()), "the commands have ended before the update"
+    with _updating(deployment):
+        pass
 
 
 def update_beside_a_missing_pod(deployment: Deployment) -> None:
@@ -49,35 +51,28 @@ def update_beside_a_missing_pod(deployment: Deployment) -> None:
     )
     (partner,) = shard - {missing}
     _evict(deployment, missing, blocks_start=True)
-    with ThreadPoolExecutor(1) as thread:
-        typing = thread.submit(update, deployment)
-        try:
-            eventually(
-                lambda: partner.is_stopping or partner not in deployment.running(),
-                2 * SETTLING_MAX,
-                message=f"the controller to stop {partner.name}",
-            )
-            time.sleep(_ABSENCE)
-            has_served_on = partner in deployment.running()
-        finally:
-            deployment.site.blocked.clear()
-        typing.result()
-    assert has_served_on, f"{partner.name} has stopped as the last copy of its shard"
+    with _updating(deployment):
+        eventually(
+            lambda: partner.is_stopping or partner not in deployment.running(),
+            2 * SETTLING_MAX,
+            message=f"the controller to stop {partner.name}",
+        )
+        time.sleep(_ABSENCE)
+        assert partner in deployment.running(), f"{partner.name} has stopped as the last copy of its shard"
+        deployment.site.blocked.clear()
 
 
 def lost_zone(deployment: Deployment) -> None:
     """Cut the power of the zone with the most masters, until the other zones serve all slots."""
-    eventually(
-        lambda: max(deployment.masters_by_zone().values()) * 2 < len(deployment.shards()),
-        interval=0.5,
-        message=lambda: f"no zone to have half of the masters: {deployment.masters_by_zone()}",
-    )
+    _wait_for_even_zones(deployment)
     ((zone, _),) = deployment.masters_by_zone().most_common(1)
     count = len(deployment.shards())
     deployment.site.blocked.add(zone)
     deployment.cut_power(*(pod for pod in deployment.running() if pod.zone == zone))
     _wait_for_failover(deployment, count)
     deployment.site.blocked.clear()
+    deployment.wait_until_ready()
+    _wait_for_even_zones(deployment)
 
 
 def scale_without_the_list(deployment: Deployment) -> None:
@@ -115,6 +110,8 @@ def lost_volume(deployment: Deployment) -> None:
     shutil.rmtree(volume)
     (block,) = blocks("A lost volume")
     deployment.terminal.type(block.replace("hashslot-1", master.name))
+    successor = deployment.kubelet.pods[master.name]
+    assert successor is not master and successor.is_ready, "the commands have ended before the new pod is ready"
     _wait_for_failover(deployment, len(shards))
 
 
@@ -130,16 +127,25 @@ def new_password(deployment: Deployment) -> None:
     eventually(lambda: (pod := deployment.kubelet.pods[restarted.name]) is not restarted and pod.is_ready)
     secret = (deployment.kubelet.pods[restarted.name].volumes["secrets"] / "hashslot.conf").read_text()
     assert view.password in secret and old not in secret, "the secret has the old password"
-
-    def log_in(pod: Pod) -> object:
-        assert pod.container
-        with RawConnection(PORT, pod.container.machine.ip) as connection:
-            return connection.ask("AUTH", old)
-
     for pod in deployment.running():
-        assert isinstance(view.client.call(lambda pod=pod: log_in(pod)), ReplyError), (
-            f"{pod.name} takes the old password"
-        )  # type: ignore[misc]
+        assert "WRONGPASS" in str(_log_in(deployment, pod, old)), f"{pod.name} takes the old password"
+
+
+def _log_in(deployment: Deployment, pod: Pod, password: str) -> object:
+    """Return a pod's reply to AUTH."""
+    assert pod.container
+    ip = pod.container.machine.ip
+    with deployment.view.client.call(lambda: RawConnection(PORT, ip)) as connection:
+        return connection.ask("AUTH", password)
+
+
+@contextlib.contextmanager
+def _updating(deployment: Deployment) -> Iterator[None]:
+    """Type the commands of an update beside the caller. They must replace all pods."""
+    before = deployment.running()
+    with deployment.terminal.typing("".join(blocks("Updates"))):
+        yield
+    assert not set(before) & set(deployment.running()), "the commands have ended before the update"
 
 
 def _evict(deployment: Deployment, pod: Pod, *, blocks_start: bool = False) -> None:
@@ -149,6 +155,14 @@ def _evict(deployment: Deployment, pod: Pod, *, blocks_start: bool = False) -> N
     eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod.name}}
     eventually(lambda: deployment.site.api.send("POST", f"{CORE}/pods/{pod.name}/eviction", eviction), interval=0.5)
     eventually(lambda: deployment.kubelet.pods[pod.name] is not pod, message=f"{pod.name} to be replaced")
+
+
+def _wait_for_even_zones(deployment: Deployment) -> None:
+    eventually(
+        lambda: max(deployment.masters_by_zone().values()) * 2 < len(deployment.shards()),
+        interval=0.5,
+        message=lambda: f"no zone to have half of the masters: {deployment.masters_by_zone()}",
+    )
 
 
 def _wait_for_failover(deployment: Deployment, shards: int) -> None:

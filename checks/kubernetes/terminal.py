@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 import shutil
 import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
@@ -64,13 +66,21 @@ class Terminal:
         self._log = folder / "terminal.log"
         self._log.touch()
 
-    def type(self, block: str) -> str:
-        """Run a block of commands, and return its output. A command that fails raises AssertionError."""
+    def type(self, block: str) -> None:
+        """Run a block of commands. A command that fails raises AssertionError."""
+        with self.typing(block):
+            pass
+
+    @contextlib.contextmanager
+    def typing(self, block: str) -> Iterator[None]:
+        """Run a block of commands beside the caller, and then wait for it. An exception of the caller kills it."""
         with self._log.open("a") as log:
-            start = log.write(f"$ {block}\n") and log.tell()
+            log.write(f"$ {block}\n")
+            start = log.tell()
         command = self._machine.command(["bash", "-e", "-o", "pipefail", "-c", _WITH_STATE.format(block)])
         process = processes.spawn(command, cwd=self._home, log=self._log, env=self._environment)
         try:
+            yield
             outcome = f"status {process.wait(BLOCK_SECONDS_MAX)}"
         except subprocess.TimeoutExpired:
             outcome = f"no end within {BLOCK_SECONDS_MAX} s"
@@ -78,7 +88,6 @@ class Terminal:
             status = processes.kill(process)
         output = self._log.read_bytes()[start:].decode()
         assert status == 0, f"{outcome}:\n{block}\n{output[-3000:]}"
-        return output
 
     def follow(self, heading: str) -> None:
         """Type all commands under a heading."""
@@ -90,4 +99,6 @@ class Terminal:
         self.manifest.write_text(patched(self.manifest.read_text(), diff, undo=undo))
 
     def variable(self, name: str) -> str:
-        return self.type(f'printf %s "${name}"')
+        """Return the value of a variable of the shell."""
+        self.type(f'printf %s "${name}" > "$HOME/value"')
+        return (self._home / "value").read_text()
