@@ -219,7 +219,7 @@ class Pod:
     # Its files --------------------------------------------------------------------------------------------------------
 
     def _folder_of(self, volume: Object) -> Path:
-        folder = self.folder / str(volume["name"])
+        folder: Path = self.folder / str(volume["name"])
         if claim := volume.get("persistentVolumeClaim"):
             bound = self.site.api.get(f"{CORE}/persistentvolumeclaims/{claim['claimName']}")
             folder = self.site.folder / "volumes" / str(bound["spec"]["volumeName"])
