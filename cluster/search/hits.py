@@ -1,4 +1,4 @@
-"""The result of a query. Scores are computed on demand, so it is valid only until its index changes."""
+"""The result of a query: a snapshot of the documents that match. Scores are computed on demand."""
 
 from __future__ import annotations
 
@@ -7,10 +7,12 @@ import math
 from collections.abc import Callable, Iterable, Sequence
 from itertools import islice, pairwise
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
-from cluster.search.matching import Ball, Clause, Search
+from cluster.search.matching import Ball, Clause
+from cluster.search.pacing import Work, finished
 from cluster.search.query import Knn, Query
+from cluster.search.runs import Search
 from cluster.search.scorers import spread
 from cluster.search.structures import Document, Documents
 from cluster.search.words import STEM, is_word
@@ -18,69 +20,127 @@ from cluster.search.words import STEM, is_word
 if TYPE_CHECKING:
     from cluster.search.index import Index
 
+BATCH_MIN: Final = 32
+"""Fewer hits are scored sooner one by one."""
+_COPIED_MAX: Final = 256
+
 
 class Hits:
-    """The documents that match a query. The methods that need scores may raise CommandError."""
+    """The documents that match a query when ``match`` ends. The methods that need scores may raise CommandError.
+
+    The hits stay usable after the index has changed. They answer for the version of each document that has matched.
+    """
 
     def __init__(
         self, index: Index, query: Query, admits: Callable[[bytes], bool] | None, check_time: Callable[[], None]
     ) -> None:
         self._index = index
+        self._query = query
+        self._admits = admits
         self._search = Search(index, query.scorer, check_time)
-        self._root = query.plan(self._search)
-        self._scores: dict[bytes, float] = {}
+        self._root = self._search.planned(query.plan)
+        self._documents: Documents = ()
+        self._last_id = 0
+        """No hit has a larger number."""
+        self._by_key: dict[bytes, Document] = {}
+        self._has_equal_scores = False
+        self._scores: dict[Document, float] = {}
+        """Before the division by the best score."""
         self._best_score: float | None = None
-        self._documents: Documents
-        if query.knn is not None:
-            self._documents = self._nearest(query.knn, lambda document: admits is None or admits(document.key))
-        elif admits is None:
-            self._documents = self._root.documents()
-        else:
-            self._documents = [document for document in self._root.documents() if admits(document.key)]
 
-    def _nearest(self, knn: Knn, admits: Callable[[Document], bool]) -> Documents:
-        among = None if type(self._root) is Clause else self._root.documents()
-        ball = Ball(knn.field, knn.blob, math.inf, knn.name, self._search)
-        if among is None or 2 * len(among) < len(self._index):
-            return ball.nearest(among, knn.count, admits)
-        wanted = set(among)  # To gather most of the vectors takes longer than to compare all.
-        return ball.nearest(None, knn.count, lambda document: document in wanted and admits(document))
+    # Matching -----------------------------------------------------------------------------------------------
+
+    def match(self) -> Work[None]:
+        """Find the hits. Documents that are written during a pause are tested afterwards, so no key is missed."""
+        index, knn = self._index, self._query.knn
+        self._documents = yield from (self._matching() if knn is None else self._nearest(knn))
+        self._last_id = index.last_id
+        self._has_equal_scores = not self._search.texts and len(index.scores) < 2
+        if len(self._documents) <= _COPIED_MAX:
+            self.copy_documents()
+        elif not isinstance(self._documents, list):
+            index.borrowers.add(self)  # A copy would make `*` with a LIMIT cost by the size of the index.
+
+    def copy_documents(self) -> None:
+        """Stop sharing the collection of the documents with the index."""
+        self._documents = list(self._documents)
+
+    def _matching(self) -> Work[Documents]:
+        search = self._search
+        found = yield from self._root.documents()
+        if self._admits is not None:
+            found = yield from search.selected(found, self._admitted)
+        for may_pause in (True, False):  # The last round has only the writes during the round before it.
+            if search.is_outdated:
+                found = search.unchanged(found)
+                newer = self._newer_matches()
+                found += (yield from newer) if may_pause else finished(newer)
+        return found
+
+    def _admitted(self, documents: Documents) -> Documents:
+        admits = self._admits
+        return documents if admits is None else [document for document in documents if admits(document.key)]
+
+    def _newer_matches(self) -> Work[list[Document]]:
+        """Return the matches among the documents that were written since the plan was made."""
+        newer = self._index.newer_than(self._search.last_id)
+        root = self._root = self._search.planned(self._query.plan)
+        return (yield from self._search.selected(newer, lambda piece: self._admitted(root.select(piece))))
+
+    def _nearest(self, knn: Knn) -> Work[Documents]:
+        search, admits, last_id = self._search, self._admits, self._search.last_id
+        among = None if type(self._root) is Clause else (yield from self._root.documents())
+        wanted = None
+        if among is not None and 2 * len(among) >= len(self._index):
+            among, wanted = None, set(among)  # To gather most of the vectors takes longer than to compare all.
+
+        def accepts(document: Document) -> bool:
+            is_match = document.number <= last_id and (wanted is None or document in wanted)
+            return is_match and (admits is None or admits(document.key))
+
+        ball = Ball(knn.field, knn.blob, math.inf, knn.name, search)
+        pairs = yield from ball.pairs(among)
+        found = yield from ball.taken(pairs, knn.count, accepts)
+        if search.is_outdated:
+            found = search.unchanged(found)
+            found += finished(ball.taken(pairs, knn.count - len(found), accepts))
+            found += finished(self._newer_matches())
+            found = finished(ball.nearest(found, knn.count))
+        return found
+
+    def still_matches(self, key: bytes) -> bool:
+        """Return whether the present version of a key matches the query, apart from its KNN."""
+        document = self._index.documents.get(key)
+        if document is None:
+            return False
+        if document.number > self._search.last_id:
+            self._root = self._search.planned(self._query.plan)
+        return bool(self._admitted(self._root.select([document])))
+
+    # Documents ----------------------------------------------------------------------------------------------
 
     def __len__(self) -> int:
         return len(self._documents)
 
-    def keys(self) -> Iterable[bytes]:
-        """Return the keys in the order of indexing. After KNN, the nearest comes first."""
-        return map(attrgetter("key"), self._documents)
+    def documents(self, count: int | None = None) -> list[Document]:
+        """Return all hits or the first ones, in the order of indexing. After KNN, the nearest comes first."""
+        return list(islice(self._documents, None if count is None else min(count, len(self))))
 
-    def best(self, count: int) -> list[bytes]:
-        """Return the keys with the highest scores. Equal scores keep the order of ``keys``."""
-        count = min(count, len(self))
-        if not self._search.texts and len(self._index.scores) < 2:
-            return list(islice(self.keys(), count))
-        return heapq.nlargest(count, self.keys(), key=self.score)
+    def keys(self, count: int | None = None) -> Iterable[bytes]:
+        return map(attrgetter("key"), self.documents(count))
 
-    def score(self, key: bytes) -> float:
-        """Return the relevance of a hit. Without words in the query, that is the score of the document."""
-        if not self._search.scorer.divides_by_best:
-            return self._plain_score(key)
-        if self._best_score is None:
-            self._best_score = max(map(self._plain_score, self.keys()))
-        return self._plain_score(key) / (self._best_score or 1.0)
-
-    def _plain_score(self, key: bytes) -> float:
-        document, scorer = self._index.documents[key], self._search.scorer
-        if not self._search.texts:
-            return document.score
-        if key not in self._scores:
-            self._search.check_time()
-            score = scorer.of_document(self._index, document, self._root.score(document))
-            self._scores[key] = score / spread(self._root.lists(document)) if scorer.divides_by_spread else score
-        return self._scores[key]
+    def document(self, key: bytes) -> Document:
+        """Return the version of a hit that has matched."""
+        document = self._index.documents.get(key)
+        if document is not None and document.number <= self._last_id:
+            return document
+        if not self._by_key:
+            self._by_key = {each.key: each for each in self._documents}
+        return self._by_key[key]
 
     def values(self, key: bytes, name: bytes) -> Sequence[Any]:
         """Return what the index has for a field of a hit."""
-        return self._index.documents[key].values[self._index.places[name]]
+        return self.document(key).value(self._index.places[name])
 
     def matching_words(self, key: bytes, name: bytes) -> set[str]:
         """Return the words in a text field of a hit that the query asks for, also by their stems."""
@@ -93,5 +153,69 @@ class Hits:
 
     def distances(self, key: bytes) -> dict[bytes, float]:
         """Return the distances of a hit, by the names that the query gives them."""
-        document = self._index.documents[key]
+        document = self.document(key)
         return {name: found[document] for name, found in self._search.distances.items() if document in found}
+
+    # Scores -------------------------------------------------------------------------------------------------
+
+    def best(self, count: int) -> list[bytes]:
+        """Rank without a pause."""
+        return finished(self.ranking(count))
+
+    def ranking(self, count: int) -> Work[list[bytes]]:
+        """Return the keys with the highest scores. Equal scores keep the order of ``keys``."""
+        if not count or (self._has_equal_scores and not self._search.scorer.divides_by_best):
+            return list(self.keys(count))
+        yield from self.scoring()
+        documents = self.documents()
+        if self._is_batch():
+            from cluster.search.batches import highest  # noqa: PLC0415  (numpy is large.)
+
+            best = highest(documents, map(self._scores.__getitem__, documents), count)
+        else:
+            best = heapq.nlargest(count, documents, key=self._scores.__getitem__)
+        return [document.key for document in best]
+
+    def score(self, key: bytes) -> float:
+        """Return the relevance of a hit. Without words in the query, that is the score of the document."""
+        if self._search.scorer.divides_by_best:
+            finished(self.scoring())
+        document = self.document(key)
+        score = self._scores[document] if document in self._scores else self._score_of(document)
+        return score / (self._best_score or 1.0) if self._search.scorer.divides_by_best else score
+
+    def scoring(self) -> Work[None]:
+        """Compute the scores of all hits, which is much quicker than a call of ``score`` for each."""
+        if self._best_score is not None:
+            return
+        search, documents = self._search, self.documents()
+        totals: Iterable[float | None] = [None] * len(documents)
+        if search.texts and self._is_batch():
+            from cluster.search.batches import Batch  # noqa: PLC0415
+
+            batch = Batch(self._index, search.scorer, documents)
+            yield
+            totals = (yield from self._root.scores(batch, all_match=True)).tolist()
+        rest = iter(totals)
+        for piece in search.pieces(documents):
+            search.check_time()
+            self._scores.update(zip(piece, map(self._score_of, piece, rest), strict=True))
+            yield
+        self._best_score = max(self._scores.values(), default=0.0)
+
+    def _is_batch(self) -> bool:
+        return self._index.is_large and len(self) >= BATCH_MIN
+
+    def _score_of(self, document: Document, total: float | None = None) -> float:
+        """Return the score of a hit. ``total`` is the sum over its terms, if a batch has computed it."""
+        search = self._search
+        if not search.texts:
+            return document.score
+        if total is None or not document.is_current:
+            search.check_time()
+            total = self._root.score(document)
+        score = search.scorer.of_document(self._index, document, total)
+        if not search.scorer.divides_by_spread:
+            return score
+        search.spend(sum([len(document.value(place)) for place in self._index.text_places]) // 4)
+        return score / spread(self._root.lists(document))

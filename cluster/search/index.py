@@ -2,22 +2,37 @@
 
 from __future__ import annotations
 
+import importlib
+import marshal
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import takewhile
 from typing import Any, Final
+from weakref import WeakSet
+
+from xxhash import xxh3_128_digest
 
 from cluster.errors import CommandError
 from cluster.search.hits import Hits
+from cluster.search.pacing import Work, finished
 from cluster.search.query import Query
 from cluster.search.schema import Definition, Field, Kind
-from cluster.search.structures import Document, Numbers, Terms, geohash_of
-from cluster.search.words import Stems, entries_of, is_word, tags_of
+from cluster.search.structures import ENTRY_BYTES, TUPLE_BYTES, Document, Numbers, Tags, geohash_of, shrink
+from cluster.search.texts import Texts, Vocabulary
+from cluster.search.words import decoded, encoded, entries_of, tags_of, word_count, words_of
 
 INDEXED_BYTES_MAX: Final = 4 << 20
+STEMS_MAX: Final = 50_000
+LARGE_DOCUMENTS: Final = 1000
+"""From this size on, an index ranks with numpy. A smaller one saves the import."""
 _VALUE_BYTES: Final = 32
 _INDEX_BYTES: Final = 1000
-_DOCUMENT_BYTES: Final = 240
-_ENTRY_BYTES: Final = 40
+_DOCUMENT_BYTES: Final = 310
+_DIGEST_BYTES: Final = 16
+_NO_DIGEST: Final = bytes(_DIGEST_BYTES)
+_STRUCTURES: Final = {Kind.TEXT: Texts, Kind.TAG: Tags, Kind.NUMERIC: Numbers, Kind.GEO: Numbers}
+_NO_DOCUMENT: Final = Document(b"", 0, 0.0)
+"""It has no values. It stands for the state before a key's first ``put``, and after its removal."""
 
 
 def _structure_for(field: Field) -> Any:
@@ -25,42 +40,48 @@ def _structure_for(field: Field) -> Any:
         from cluster.search.vectors import Vectors  # noqa: PLC0415  (numpy is large.)
 
         return Vectors(field.vector)
-    return Numbers() if field.kind in (Kind.NUMERIC, Kind.GEO) else Terms(is_text=field.kind is Kind.TEXT)
+    return _STRUCTURES[field.kind]()
 
 
 class Index:
     """The searchable form of the keys that a definition covers."""
 
     def __init__(self, definition: Definition) -> None:
-        self.definition = definition
-        fields = definition.fields
         self.documents: dict[bytes, Document] = {}
         """By key, in the order of their numbers."""
-        self.places = {field.name: place for place, field in enumerate(fields)}
-        self.text_places = [place for place, field in enumerate(fields) if field.kind is Kind.TEXT]
-        self.structures = [_structure_for(field) for field in fields]
-        """For each field, its ``Terms``, ``Numbers`` or ``Vectors``."""
-        self.missing: dict[bytes, dict[Document, None]] = {field.name: {} for field in fields if field.indexes_missing}
-        self.term_documents: Counter[str] = Counter()
-        """For each word and stem, the number of documents that have it in any text field."""
+        self.places: dict[bytes, int] = {}
+        self.text_places: list[int] = []
+        self.structures: list[Any] = []
+        """For each field, its ``Texts``, ``Tags``, ``Numbers`` or ``Vectors``."""
+        self.missing: dict[bytes, dict[Document, None]] = {}
+        self.vocabulary = Vocabulary()
         self.scores: Counter[float] = Counter()
         """For each score of a document, the number of documents that have it."""
         self.total_length = 0.0
         self.record_count = 0
         self.last_id = 0
-        self.memory_bytes = _INDEX_BYTES * len(fields)
+        self.version = 0
+        """Grows with each change of a document."""
+        self.borrowers: WeakSet[Hits] = WeakSet()
+        """The hits whose documents are a part of the index. They copy that part before the next change."""
+        self._sorted_places: dict[int, int] = {}
+        """For the place of a SORTABLE field, its position in ``Document.sort_values``."""
+        self._own_bytes = 0
+        self.extend(definition)
 
     def extend(self, definition: Definition) -> None:
-        """Add the new fields of FT.ALTER. They are empty for a key until its next ``put``."""
-        added = definition.fields[len(self.structures) :]
-        self.structures += [_structure_for(field) for field in added]
+        """Add the fields that a longer definition has at its end. The next ``put`` of a key fills them."""
         self.definition = definition
-        self.places = {field.name: place for place, field in enumerate(definition.fields)}
-        self.text_places = [place for place, field in enumerate(definition.fields) if field.kind is Kind.TEXT]
-        self.missing |= {field.name: {} for field in added if field.indexes_missing}
-        self.memory_bytes += (_INDEX_BYTES + 8 * len(self)) * len(added)
-        for document in self.documents.values():
-            document.values += ((),) * len(added)
+        for field in definition.fields[len(self.structures) :]:
+            place = self.places[field.name] = len(self.structures)
+            self.structures.append(_structure_for(field))
+            self._own_bytes += _INDEX_BYTES
+            if field.kind is Kind.TEXT:
+                self.text_places.append(place)
+            if field.indexes_missing:
+                self.missing[field.name] = {}
+            if field.is_sortable and field.kind is not Kind.GEO:
+                self._sorted_places[place] = len(self._sorted_places)
 
     def __len__(self) -> int:
         return len(self.documents)
@@ -73,80 +94,190 @@ class Index:
 
     @property
     def term_count(self) -> int:
-        return len(self.term_documents)
+        return len(self.vocabulary.counts)
+
+    @property
+    def memory_bytes(self) -> int:
+        return self._own_bytes + ENTRY_BYTES * len(self.scores) + self.vocabulary.memory_bytes
+
+    @property
+    def is_large(self) -> bool:
+        return len(self.documents) >= LARGE_DOCUMENTS
+
+    # Reading ------------------------------------------------------------------------------------------------
+
+    def search(
+        self, query: Query, admits: Callable[[bytes], bool] | None = None, check_time: Callable[[], None] = lambda: None
+    ) -> Work[Hits]:
+        """Return the documents that match, as far as ``admits`` accepts their keys. Raises CommandError."""
+        hits = Hits(self, query, admits, check_time)
+        yield from hits.match()
+        return hits
 
     def find(
         self, query: Query, admits: Callable[[bytes], bool] | None = None, check_time: Callable[[], None] = lambda: None
     ) -> Hits:
-        """Return the documents that match, as far as ``admits`` accepts their keys. Raises CommandError."""
-        return Hits(self, query, admits, check_time)
+        """Search without a pause."""
+        return finished(self.search(query, admits, check_time))
+
+    def newer_than(self, number: int) -> list[Document]:
+        return list(takewhile(lambda document: document.number > number, reversed(self.documents.values())))[::-1]
+
+    def sort_value(self, document: Document, place: int) -> bytes | float | None:
+        """Return the first value of a SORTABLE text, tag or number, or else None."""
+        position = self._sorted_places.get(place)
+        return document.sort_values[position] if position is not None and position < len(document.sort_values) else None
+
+    # Writing ------------------------------------------------------------------------------------------------
 
     def put(
         self, key: bytes, values: Mapping[bytes, Sequence[Any]], score: float = 1.0, language: str | None = None
     ) -> None:
-        """Index a key anew. If a value does not fit its field, remove the key and raise CommandError."""
-        self.remove(key)
-        fields = self.definition.fields
-        if sum(_size_of(field, values.get(field.name, ())) for field in fields) > INDEXED_BYTES_MAX:
-            raise CommandError(b"The indexed values of a document are limited to %d bytes" % INDEXED_BYTES_MAX)
-        stems = Stems(language or self.definition.language)
-        prepared = [self._prepared(place, values.get(field.name, ()), stems) for place, field in enumerate(fields)]
+        """Index the fields of a key that have changed. If a value does not fit, remove the key and raise CommandError.
+
+        After any change, the key has a new document, which is the last one in the order of indexing.
+        """
+        fields, language = self.definition.fields, language or self.definition.language
+        old = self.documents.get(key, _NO_DOCUMENT)
+        digests = [_digest(field, values.get(field.name), language) for field in fields]
+        known = old.digests.ljust(_DIGEST_BYTES * len(fields), b"\0")
+        changed = [place for place, digest in enumerate(digests) if not known.startswith(digest, _DIGEST_BYTES * place)]
+        if not changed and score == old.score and old is not _NO_DOCUMENT:
+            return
+        try:
+            prepared = self._prepared(changed, values, language)
+        except CommandError:
+            self.remove(key)
+            raise
         self.last_id += 1
-        document = self.documents[key] = Document(key, self.last_id, score)
-        for place, structure in enumerate(self.structures):
-            if prepared[place]:
-                self.memory_bytes -= structure.memory_bytes
-                prepared[place] = structure.add(document, prepared[place])
-                self.memory_bytes += structure.memory_bytes
-        document.values = tuple(value or () for value in prepared)
+        new = Document(key, self.last_id, score)
+        new.digests = b"".join(digests)
+        new.sort_values = tuple([
+            self._sortable(fields[place], values) if place in prepared else self.sort_value(old, place)
+            for place in self._sorted_places
+        ])  # fmt: skip
+        self._replace(old, new, prepared)
         for name, documents in self.missing.items():
             if name not in values:
-                documents[document] = None
-                self.memory_bytes += _ENTRY_BYTES
-        for place in self.text_places:
-            document.length += fields[place].weight * sum(map(is_word, prepared[place]))
-        self._count(document, 1)
+                documents[new] = None
+                self._own_bytes += ENTRY_BYTES
+        if self.text_places and len(self.documents) == LARGE_DOCUMENTS:
+            importlib.import_module("cluster.search.batches")  # No query waits for numpy.
 
     def remove(self, key: bytes) -> bool:
         """Remove a key, and return whether the index had it."""
-        document = self.documents.pop(key, None)
-        if document is None:
-            return False
-        for structure, value in zip(self.structures, document.values, strict=True):
-            if value:
-                self.memory_bytes -= structure.memory_bytes
-                structure.remove(document, value)
-                self.memory_bytes += structure.memory_bytes
+        old = self.documents.get(key)
+        if old is not None:
+            self._replace(old, _NO_DOCUMENT, dict.fromkeys(range(len(self.structures)), ()))
+            shrink(self.documents)
+        return old is not None
+
+    def _prepared(
+        self, places: list[int], values: Mapping[bytes, Sequence[Any]], language: str
+    ) -> dict[int, Sequence[Any]]:
+        """Return the values of some fields as their structures take them. Raises CommandError."""
+        fields = self.definition.fields
+        size_bytes = sum([_size_of(field, values.get(field.name, ())) for field in fields])
+        if size_bytes > INDEXED_BYTES_MAX:
+            raise CommandError(b"The indexed values of a document are limited to %d bytes" % INDEXED_BYTES_MAX)
+        prepared: dict[int, Sequence[Any]] = {}
+        texts: dict[int, Sequence[bytes]] = {}
+        for place in places:
+            field = fields[place]
+            if not (found := values.get(field.name)) or not field.is_indexed:
+                prepared[place] = ()
+            elif field.kind is Kind.TEXT:
+                texts[place] = found
+            elif field.kind is Kind.TAG:
+                prepared[place] = tags_of(found, field)
+            elif field.kind is Kind.GEO:
+                prepared[place] = [geohash_of(*value) for value in found]
+            else:
+                prepared[place] = list(map(self.structures[place].converted, found)) if field.vector else found
+        if texts and size_bytes > 2 * STEMS_MAX:  # A word and its separator take two bytes.
+            self._check_stems(values)
+        for place, found in texts.items():  # They come last, because a refused document must leave no stems.
+            stems = self.vocabulary.stems(language)
+            prepared[place] = entries_of(found, fields[place], self.definition.stopwords, stems)
+        return prepared
+
+    def _check_stems(self, values: Mapping[bytes, Sequence[Any]]) -> None:
+        words: set[str] = set()
+        for field in self.definition.fields:
+            if field.kind is Kind.TEXT and field.is_indexed and field.is_stemmed:
+                for text in values.get(field.name, ()):
+                    words.update(words_of(text, self.definition.stopwords))
+        if len(words) > STEMS_MAX:
+            raise CommandError(b"A document is limited to %d different words with stems" % STEMS_MAX)
+
+    def _sortable(self, field: Field, values: Mapping[bytes, Sequence[Any]]) -> bytes | float | None:
+        """Return the value by which a field sorts. Redis keeps the text of a hash in lower case."""
+        value: bytes | float | None = next(iter(values.get(field.name, ())), None)
+        keeps_case = self.definition.is_json or field.is_unnormalized or field.is_case_sensitive
+        return encoded(decoded(value).lower()) if isinstance(value, bytes) and not keeps_case else value
+
+    def _replace(self, old: Document, new: Document, prepared: Mapping[int, Sequence[Any]]) -> None:
+        """Put one document in the place of another. The new one inherits the fields that are not prepared."""
+        while self.borrowers:
+            self.borrowers.pop().copy_documents()
+        self.version += 1
+        values = []
+        for place, structure in enumerate(self.structures):
+            value = old.value(place)
+            self._own_bytes -= structure.memory_bytes
+            if place in prepared:
+                if value:
+                    structure.remove(old, value)
+                    self.record_count -= len(set(value))
+                value = structure.add(new, prepared[place]) if prepared[place] else ()
+                self.record_count += len(set(value))
+            elif value:
+                structure.move(old, new, value)
+            self._own_bytes += structure.memory_bytes
+            values.append(value)
+        length = old.length
+        if not prepared.keys().isdisjoint(self.text_places):
+            places, fields = self.text_places, self.definition.fields
+            self.vocabulary.replace(set().union(*map(old.value, places)), set().union(*[values[at] for at in places]))
+            length = sum([fields[place].weight * word_count(values[place]) for place in places], 0.0)
+        if old is not _NO_DOCUMENT:
+            self._leave(old)
+        if new is not _NO_DOCUMENT:
+            new.values, new.length = tuple(values), length
+            self.documents[new.key] = new
+            self._count(new, 1)
+
+    def _leave(self, document: Document) -> None:
+        document.is_current = False
+        del self.documents[document.key]
         for documents in self.missing.values():
             if document in documents:
                 del documents[document]
-                self.memory_bytes -= _ENTRY_BYTES
+                shrink(documents)
+                self._own_bytes -= ENTRY_BYTES
         self._count(document, -1)
-        return True
-
-    def _prepared(self, place: int, values: Sequence[Any], stems: Stems) -> Sequence[Any]:
-        """Return the values of a field as its structure takes them."""
-        field = self.definition.fields[place]
-        if not values or not field.is_indexed:
-            return ()
-        if field.kind is Kind.TEXT:
-            return entries_of(values, field, self.definition.stopwords, stems)
-        if field.kind is Kind.TAG:
-            return tags_of(values, field)
-        if field.kind is Kind.GEO:
-            return [geohash_of(*value) for value in values]
-        return values if field.kind is Kind.NUMERIC else list(map(self.structures[place].converted, values))
 
     def _count(self, document: Document, sign: int) -> None:
         """Add a document to the sums, or subtract it."""
-        terms = {term for place in self.text_places for term in document.values[place]}
-        self.memory_bytes -= _ENTRY_BYTES * (len(self.term_documents) + len(self.scores))
-        _change(self.term_documents, terms, sign)
-        _change(self.scores, (document.score,), sign)
-        self.memory_bytes += _ENTRY_BYTES * (len(self.term_documents) + len(self.scores))
-        self.memory_bytes += sign * (_DOCUMENT_BYTES + len(document.key) + 8 * len(document.values))
+        if count := self.scores.get(document.score, 0) + sign:
+            self.scores[document.score] = count
+        else:
+            self.scores.pop(document.score)
+            shrink(self.scores)
+        size_bytes = _DOCUMENT_BYTES + len(document.key) + 8 * len(document.values) + len(document.digests)
+        if document.sort_values:
+            size_bytes += TUPLE_BYTES + 8 * len(document.sort_values)
+            size_bytes += sum([_VALUE_BYTES + len(each) for each in document.sort_values if isinstance(each, bytes)])
+        self._own_bytes += sign * size_bytes
         self.total_length += sign * document.length
-        self.record_count += sign * sum(len(set(value)) for value in document.values)
+
+
+def _digest(field: Field, values: Sequence[Any] | None, language: str) -> bytes:
+    """Return bytes that change with all that an index takes from a field."""
+    if not (field.is_indexed or field.is_sortable) or (values is None and not field.indexes_missing):
+        return _NO_DIGEST
+    # Version 2 writes equal values alike. Later ones also note which objects are shared.
+    return xxh3_128_digest(marshal.dumps((values, field.kind is Kind.TEXT and field.is_stemmed and language), 2))
 
 
 def _size_of(field: Field, values: Sequence[Any]) -> int:
@@ -156,11 +287,3 @@ def _size_of(field: Field, values: Sequence[Any]) -> int:
     texts = values if field.kind in (Kind.TEXT, Kind.TAG) else ()
     count = len(values) + (sum(text.count(field.separator) for text in texts) if field.separator else 0)
     return _VALUE_BYTES * count + sum(map(len, texts))
-
-
-def _change(counts: Counter[Any], names: Iterable[Any], sign: int) -> None:
-    for name in names:
-        if count := counts.get(name, 0) + sign:
-            counts[name] = count
-        else:
-            counts.pop(name)

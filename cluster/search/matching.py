@@ -2,73 +2,72 @@
 
 A clause can list its documents, or select among given ones. An intersection lists only its smallest part, and lets the
 other parts select. So the wide parts of a query cost nothing by their width.
+
+The methods that return `Work` let the index change at each pause. Their results are right for the documents that stay
+unchanged, and hits.py tests the others again.
 """
 
 from __future__ import annotations
 
 import math
 from bisect import bisect_left
-from collections.abc import Callable, Sequence
-from itertools import chain, takewhile
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import chain
 from typing import TYPE_CHECKING, Final
 
 from cluster.errors import CommandError
 from cluster.keyspace import geohash
+from cluster.search.pacing import Work, finished
+from cluster.search.runs import PIECE_MAX, Search
 from cluster.search.schema import Field, Kind
-from cluster.search.scorers import Scorer
 from cluster.search.structures import Document, Documents, Numbers, in_order
 from cluster.search.words import GAP, GAP_WORDS, STEM, Pattern, is_word
 
 if TYPE_CHECKING:
-    from cluster.search.index import Index
+    from cluster.search.arrays import Array
+    from cluster.search.batches import Batch
     from cluster.search.vectors import Vectors
 
 EXPANSIONS_MAX: Final = 100_000
-STEPS_MAX: Final = 20_000_000
 _ELEMENTS_PER_STEP: Final = 256
-_STEPS_PER_CHECK: Final = 1000
-
-
-class Search:
-    """One run of a query."""
-
-    def __init__(self, index: Index, scorer: Scorer, check_time: Callable[[], None]) -> None:
-        self.index = index
-        self.scorer = scorer
-        self.check_time = check_time
-        self.texts: list[frozenset[str] | Pattern] = []
-        """The words that clauses ask for, outside of negations. The clauses themselves would make a cycle."""
-        self.distances: dict[bytes, dict[Document, float]] = {}
-        """By the name that the query gives them."""
-        self._steps = self._checked_steps = 0
-
-    def spend(self, steps: int) -> None:
-        """Count work. A step is about one look at a document or a word."""
-        self._steps += steps
-        if self._steps > STEPS_MAX:
-            raise CommandError(b"The query needs more than %d steps" % STEPS_MAX)
-        if self._steps > self._checked_steps + _STEPS_PER_CHECK:
-            self._checked_steps = self._steps
-            self.check_time()
 
 
 class Clause:
     """A part of a query. By itself, it matches all documents."""
 
     expands = False
-    """Whether ``size`` may have to search the terms of a field."""
+    """Whether the clause has a pattern, for which ``expand`` searches the terms of a field."""
     _parts: Sequence[Clause] = ()
 
     def __init__(self, search: Search) -> None:
         self.search = search
 
-    def size(self, bound: float) -> int:
-        """Estimate the work of ``documents``. Any number from ``bound`` on may stand for a larger one."""
+    def size(self) -> int:
+        """Estimate the work of ``documents``. A pattern that is not expanded counts the terms to search."""
         return len(self.search.index)
 
-    def documents(self) -> Documents:
+    def expand(self, bound: float) -> Work[None]:
+        """Find the terms of each pattern that has fewer than ``bound`` terms to search."""
+        for part in self._parts:
+            if part.expands:
+                yield from part.expand(bound)
+
+    def documents(self) -> Work[Documents]:
         """Return all documents that match. The result may be a part of the index."""
-        return self.select(self.search.index.documents.values())
+        documents = self.search.index.documents.values()
+        return documents if type(self) is Clause else (yield from self.search.selected(documents, self.select))
+
+    def gather(self, found: set[Document]) -> Work[None]:
+        """Add all documents that match to a set."""
+        documents = yield from self.documents()
+        self.search.spend(len(documents))
+        found.update(documents)
+        yield
+
+    def _gathered(self) -> Work[Documents]:
+        found: set[Document] = set()
+        yield from self.gather(found)
+        return self.search.ordered(found)
 
     def select(self, documents: Documents) -> Documents:
         """Return those of ``documents`` that match."""
@@ -77,6 +76,14 @@ class Clause:
     def score(self, document: Document) -> float:
         """Return the relevance of the clause's words for any document: 0 if it does not match."""
         return 0.0
+
+    def scores(self, batch: Batch, *, all_match: bool) -> Work[Array]:
+        """Return ``score`` for each document of a batch. ``all_match`` promises that all of them match the clause."""
+        yield
+        return batch.zeros()
+
+    def _where_it_matches(self, batch: Batch, scores: Array) -> Work[Array]:
+        return batch.only(scores, (yield from self.search.selected(batch.documents, self.select)))
 
     def positions(self, document: Document) -> list[int]:
         """Return the sorted positions of the matching words in any document."""
@@ -100,6 +107,8 @@ class Words(Clause):
         self._places = [search.index.places[field.name] for field in fields]
         self._is_text = fields[0].kind is Kind.TEXT
         self._terms = terms
+        self._occurring: Iterable[str] | None = None if isinstance(terms, Pattern) else terms
+        """The terms to look up. None: the pattern is not expanded yet."""
         self._postings: list[Documents] | None = None
         self.expands = isinstance(terms, Pattern)
         search.texts += [terms] * self._is_text
@@ -108,17 +117,30 @@ class Words(Clause):
     def _found(self) -> list[Documents]:
         """Return the documents of each term that occurs."""
         if self._postings is None:
-            postings: list[Documents] = []
-            for place in self._places:
-                structure, terms = self.search.index.structures[place], self._terms
-                if isinstance(terms, Pattern):
-                    count, candidates = structure.starting_with(terms.prefix)
-                    self.search.spend(count * terms.steps)
-                    postings += map(structure.documents_with, filter(terms.accepts, candidates))
-                else:
-                    postings += filter(None, map(structure.documents_with, terms))
-            self._postings = postings
+            assert self._occurring is not None
+            structures = self.search.index.structures
+            found = [structures[place].documents_with(term) for place in self._places for term in self._occurring]
+            self._postings = list(filter(None, found))
         return self._postings
+
+    def _candidate_count(self, pattern: Pattern) -> int:
+        return sum([self.search.index.structures[place].starting_with(pattern.prefix)[0] for place in self._places])
+
+    def expand(self, bound: float) -> Work[None]:
+        pattern = self._terms
+        if self._occurring is not None or not isinstance(pattern, Pattern) or self._candidate_count(pattern) >= bound:
+            return
+        occurring: dict[str, None] = {}
+        postings: list[Documents] = []
+        for place in self._places:
+            structure = self.search.index.structures[place]
+            for piece in self.search.pieces(structure.starting_with(pattern.prefix)[1]):
+                self.search.spend(len(piece) * pattern.steps)
+                accepted = dict.fromkeys(filter(pattern.accepts, piece))
+                occurring |= accepted
+                postings += map(structure.documents_with, accepted)
+                yield
+        self._occurring, self._postings = occurring, postings
 
     def _within(self, entries: Sequence[str]) -> list[str]:
         """Return the entries of a document's field that match."""
@@ -129,9 +151,12 @@ class Words(Clause):
         self.search.spend(2 + len(entries) // 8)
         return list(filter(terms.__contains__, entries))
 
+    def _has(self, document: Document) -> bool:
+        return any(self._within(document.value(place)) for place in self._places)
+
     def _may_have(self, document: Document) -> bool:
         """Rule out most documents without a look at their words."""
-        if self.expands:
+        if self.expands or not document.is_current:
             return True
         postings = self._found()
         self.search.spend(1 + len(postings))
@@ -140,29 +165,33 @@ class Words(Clause):
                 return True
         return False
 
-    def size(self, bound: float) -> int:
-        if isinstance(self._terms, Pattern):
-            structures = self.search.index.structures
-            candidates: int = sum(structures[place].starting_with(self._terms.prefix)[0] for place in self._places)
-            if candidates >= bound:
-                return candidates
+    def size(self) -> int:
+        if self._occurring is None and isinstance(self._terms, Pattern):
+            return self._candidate_count(self._terms)
         return sum(map(len, self._found()))
 
-    def documents(self) -> Documents:
-        postings = self._found()
-        if len(postings) == 1:
-            return postings[0]
-        if self.expands and len(postings) > EXPANSIONS_MAX:
+    def documents(self) -> Work[Documents]:
+        if self.expands:
+            yield from self.expand(math.inf)
+        if not self._is_text and len(self._found()) == 1:
+            return self._found()[0]
+        return (yield from self._gathered())
+
+    def gather(self, found: set[Document]) -> Work[None]:
+        yield from self.expand(math.inf)
+        if self.expands and len(self._found()) > EXPANSIONS_MAX:
             raise CommandError(b"A pattern of the query matches more than %d terms" % EXPANSIONS_MAX)
-        self.search.spend(sum(map(len, postings)))
-        return in_order(chain.from_iterable(postings))
+        for posting in self._found():
+            self.search.spend(len(posting))
+            found.update(posting)
+            yield
 
     def select(self, documents: Documents) -> Documents:
         if self.expands or len(self._found()) > 8:
-            return [each for each in documents if any(self._within(each.values[place]) for place in self._places)]
+            return list(filter(self._has, documents))
         self.search.spend(1 + len(documents) * len(self._found()))
         found = {document for posting in self._found() for document in documents if document in posting}
-        return list(filter(found.__contains__, documents))
+        return [each for each in documents if each in found or (not each.is_current and self._has(each))]
 
     def score(self, document: Document) -> float:
         if not self._is_text or not self._may_have(document):
@@ -170,11 +199,27 @@ class Words(Clause):
         index, scorer = self.search.index, self.search.scorer
         frequencies: dict[str, float] = {}
         for place in self._places:
-            terms = self._within(document.values[place])
+            terms = self._within(document.value(place))
             for term in dict.fromkeys(terms) if b"NOFREQS" in index.definition.hints else terms:
                 frequencies[term] = frequencies.get(term, 0.0) + index.definition.fields[place].weight
-        scores = [scorer.of_term(index, document, term, count) for term, count in frequencies.items() if count]
+        scores = [scorer.of_term(index, term, count, document.length) for term, count in frequencies.items() if count]
         return scorer.of_union(scores) if scores else 0.0
+
+    def scores(self, batch: Batch, *, all_match: bool) -> Work[Array]:
+        if not self._is_text:
+            return batch.zeros()
+        if self._occurring is None or 2 * len(self._found()) > len(batch.documents):  # The documents cost less.
+            one_by_one: list[float] = []
+            for piece in self.search.pieces(batch.documents):
+                one_by_one += map(self.score, piece)
+                yield
+            return batch.array(one_by_one)
+        scores, counts = batch.zeros(), self.search.index.vocabulary.counts
+        for term in sorted(filter(counts.__contains__, self._occurring)):
+            self.search.spend(50 * len(self._places) + counts[term] // 8)
+            batch.join_term(scores, term, self._places)
+            yield
+        return scores
 
     def positions(self, document: Document) -> list[int]:
         if not self._is_text or not self._may_have(document):
@@ -183,7 +228,7 @@ class Words(Clause):
         found: dict[int, None] = {}
         position = 0
         for place in self.search.index.text_places:
-            entries = document.values[place]
+            entries = document.value(place)
             terms = set(self._within(entries)) if place in self._places else ()
             if not terms and place >= max(self._places):
                 break
@@ -207,17 +252,19 @@ class Range(Clause):
         self._numbers: Numbers = search.index.structures[self._place]
         self._low, self._high = low, high
 
-    def size(self, bound: float) -> int:
+    def size(self) -> int:
         return self._numbers.count(self._low, self._high)
 
-    def documents(self) -> Documents:
-        self.search.spend(2 * self.size(math.inf))
-        return in_order(self._numbers.between(self._low, self._high))
+    def documents(self) -> Work[Documents]:
+        self.search.spend(2 * self.size())
+        found = set(self._numbers.between(self._low, self._high))
+        yield
+        return self.search.ordered(found)
 
     def select(self, documents: Documents) -> Documents:
         self.search.spend(1 + len(documents))
         place, low, high = self._place, self._low, self._high
-        return {each: None for each in documents for number in each.values[place] if low <= number <= high}
+        return {each: None for each in documents for number in each.value(place) if low <= number <= high}
 
 
 class Circle(Clause):
@@ -230,18 +277,20 @@ class Circle(Clause):
         self._shape = shape
         self._squares = set(geohash.scores_to_search(shape))
 
-    def size(self, bound: float) -> int:
+    def size(self) -> int:
         return sum(self._numbers.count(*square) for square in self._squares)
 
-    def documents(self) -> Documents:
-        return self.select(in_order(chain.from_iterable(self._numbers.between(*square) for square in self._squares)))
+    def documents(self) -> Work[Documents]:
+        near = set(chain.from_iterable(self._numbers.between(*square) for square in self._squares))
+        yield
+        return (yield from self.search.selected(self.search.ordered(near), self.select))
 
     def select(self, documents: Documents) -> Documents:
         self.search.spend(1 + 20 * len(documents))
         return {
             document: None
             for document in documents
-            for number in document.values[self._place]
+            for number in document.value(self._place)
             if self._shape.distance_m(*geohash.place_of(number)) is not None
         }
 
@@ -256,29 +305,44 @@ class Ball(Clause):
         self._blob = blob
         self._radius = radius
         self._distances = {} if yields is None else search.distances.setdefault(yields, {})
+        search.named_balls += yields is not None
 
-    def nearest(self, among: Documents | None, count: int, admits: Callable[[Document], object]) -> list[Document]:
-        """Return the ``count`` nearest documents that are admitted, and note their distances."""
+    def pairs(self, among: Documents | None) -> Work[Iterator[tuple[Document, float]]]:
+        """Return some or all documents with their distances, the nearest first."""
         vectors = self._vectors
         rows = len(vectors) if among is None else len(among)
         self.search.spend(200 + rows + (rows + 8) * vectors.shape.dimensions // _ELEMENTS_PER_STEP)
-        pairs = vectors.nearest(vectors.converted(self._blob), self._place, among)
+        return vectors.nearest(vectors.converted(self._blob), self._place, among)
+
+    def taken(
+        self, pairs: Iterator[tuple[Document, float]], count: int, accepts: Callable[[Document], object]
+    ) -> Work[list[Document]]:
+        """Return the next ``count`` documents within the radius that are accepted, and note their distances."""
         found: list[Document] = []
-        for document, distance in takewhile(lambda pair: len(found) < count and pair[1] <= self._radius, pairs):
+        for seen, (document, distance) in enumerate(pairs if count else (), 1):
+            if distance > self._radius:
+                break
             self.search.spend(4)
-            if admits(document):
+            if document.is_current and accepts(document):
                 found.append(document)
                 self._distances[document] = distance
+                if len(found) == count:
+                    break
+            if not seen % PIECE_MAX:
+                yield
         return found
 
-    def size(self, bound: float) -> int:
+    def nearest(self, among: Documents | None, count: int) -> Work[list[Document]]:
+        return (yield from self.taken((yield from self.pairs(among)), count, bool))
+
+    def size(self) -> int:
         return len(self._vectors)
 
-    def documents(self) -> Documents:
-        return in_order(self.nearest(None, len(self._vectors), bool))
+    def documents(self) -> Work[Documents]:
+        return self.search.ordered(set((yield from self.nearest(None, len(self._vectors)))))
 
     def select(self, documents: Documents) -> Documents:
-        return in_order(self.nearest(documents, len(documents), bool))
+        return in_order(finished(self.nearest(documents, len(documents))))
 
 
 class Listed(Clause):
@@ -288,10 +352,11 @@ class Listed(Clause):
         super().__init__(search)
         self._documents = documents
 
-    def size(self, bound: float) -> int:
+    def size(self) -> int:
         return len(self._documents)
 
-    def documents(self) -> Documents:
+    def documents(self) -> Work[Documents]:
+        yield
         return self._documents
 
     def select(self, documents: Documents) -> Documents:
@@ -331,9 +396,9 @@ class Optional(Clause):
 
     def __init__(self, plan: Plan, search: Search) -> None:
         super().__init__(search)
-        named = len(search.distances)
+        named = search.named_balls
         self._part = plan(search)
-        self._yields = len(search.distances) > named
+        self._yields = search.named_balls > named
 
     def select(self, documents: Documents) -> Documents:
         if self._yields:
@@ -342,6 +407,9 @@ class Optional(Clause):
 
     def score(self, document: Document) -> float:
         return self._part.score(document)
+
+    def scores(self, batch: Batch, *, all_match: bool) -> Work[Array]:
+        return self._part.scores(batch, all_match=False)
 
 
 class Weighted(Clause):
@@ -353,10 +421,13 @@ class Weighted(Clause):
         self._weight = weight
         self.expands = self._part.expands
 
-    def size(self, bound: float) -> int:
-        return self._part.size(bound)
+    def size(self) -> int:
+        return self._part.size()
 
-    def documents(self) -> Documents:
+    def expand(self, bound: float) -> Work[None]:
+        return self._part.expand(bound)
+
+    def documents(self) -> Work[Documents]:
         return self._part.documents()
 
     def select(self, documents: Documents) -> Documents:
@@ -364,6 +435,9 @@ class Weighted(Clause):
 
     def score(self, document: Document) -> float:
         return self._weight * self._part.score(document)
+
+    def scores(self, batch: Batch, *, all_match: bool) -> Work[Array]:
+        return batch.scaled((yield from self._part.scores(batch, all_match=all_match)), self._weight)
 
     def positions(self, document: Document) -> list[int]:
         return self._part.positions(document)
@@ -382,6 +456,9 @@ class Counted(Weighted):
     def score(self, document: Document) -> float:
         return float(len(self._part.select((document,))))
 
+    def scores(self, batch: Batch, *, all_match: bool) -> Work[Array]:
+        return batch.ones() if all_match else (yield from self._where_it_matches(batch, batch.ones()))
+
 
 class Union(Clause):
     """The documents that match any part."""
@@ -391,16 +468,15 @@ class Union(Clause):
         self._parts = [plan(search) for plan in plans]
         self.expands = any(part.expands for part in self._parts)
 
-    def size(self, bound: float) -> int:
-        return sum([part.size(bound) for part in self._parts])
+    def size(self) -> int:
+        return sum([part.size() for part in self._parts])
 
-    def documents(self) -> Documents:
-        found: set[Document] = set()
+    def documents(self) -> Work[Documents]:
+        return self._gathered()
+
+    def gather(self, found: set[Document]) -> Work[None]:
         for part in self._parts:
-            documents = part.documents()
-            self.search.spend(len(documents))
-            found.update(documents)
-        return in_order(found)
+            yield from part.gather(found)
 
     def select(self, documents: Documents) -> Documents:
         found: set[Document] = set()
@@ -412,6 +488,14 @@ class Union(Clause):
     def score(self, document: Document) -> float:
         self.search.spend(len(self._parts))
         return self.search.scorer.of_union([part.score(document) for part in self._parts])
+
+    def scores(self, batch: Batch, *, all_match: bool) -> Work[Array]:
+        scores = batch.zeros()
+        for part in self._parts:
+            self.search.spend(len(batch.documents) // _ELEMENTS_PER_STEP)
+            scores = batch.joined(scores, (yield from part.scores(batch, all_match=False)))
+            yield
+        return scores
 
     def positions(self, document: Document) -> list[int]:
         return sorted(set(chain.from_iterable(self.lists(document))))
@@ -427,18 +511,25 @@ class Intersection(Clause):
         self._by_size = sorted(self._parts, key=lambda part: part.expands)
         self.expands = self._by_size[-1].expands
 
-    def size(self, bound: float) -> int:
+    def size(self) -> int:
         self.search.spend(10 * len(self._parts))
-        sizes = {}
-        for part in sorted(self._parts, key=lambda part: part.expands):
-            sizes[part] = part.size(bound)
-            bound = min(bound, sizes[part])
+        sizes = {part: part.size() for part in sorted(self._parts, key=lambda part: part.expands)}
         self._by_size = sorted(sizes, key=sizes.__getitem__)
         return sizes[self._by_size[0]]
 
-    def documents(self) -> Documents:
-        self.size(math.inf)
-        return self._selected(self._by_size[0].documents(), self._by_size[1:])
+    def expand(self, bound: float) -> Work[None]:
+        for part in sorted(self._parts, key=lambda part: part.expands):
+            if part.expands:
+                yield from part.expand(bound)
+            bound = min(bound, part.size())
+
+    def documents(self) -> Work[Documents]:
+        if self.expands:
+            yield from self.expand(math.inf)
+        self.size()
+        first, *others = self._by_size
+        documents = yield from first.documents()
+        return (yield from self.search.selected(documents, lambda piece: self._selected(piece, others)))
 
     def select(self, documents: Documents) -> Documents:
         return self._selected(documents, self._by_size)
@@ -470,6 +561,14 @@ class Intersection(Clause):
 
     def score(self, document: Document) -> float:
         return sum([part.score(document) for part in self._parts]) if self.select((document,)) else 0.0
+
+    def scores(self, batch: Batch, *, all_match: bool) -> Work[Array]:
+        scores = batch.zeros()
+        for part in self._parts:
+            self.search.spend(len(batch.documents) // _ELEMENTS_PER_STEP)
+            scores = batch.added(scores, (yield from part.scores(batch, all_match=all_match)))
+            yield
+        return scores if all_match else (yield from self._where_it_matches(batch, scores))
 
     def positions(self, document: Document) -> list[int]:
         return sorted(set(chain.from_iterable(self.lists(document)))) if self.select((document,)) else []

@@ -6,7 +6,7 @@ import math
 from collections import Counter
 from collections.abc import Callable
 from itertools import pairwise
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from cluster.search.structures import Document
 from cluster.search.words import GAP
@@ -21,8 +21,8 @@ _K1: Final = 1.2000000476837158
 class Scorer(NamedTuple):
     """A value of the option SCORER."""
 
-    of_term: Callable[[Index, Document, str, float], float]
-    """Gets a term of the document, and its weighted frequency."""
+    of_term: Callable[[Index, str, Any, Any], Any]
+    """Gets a term, its weighted frequency in a document, and the document's length: two numbers, or two arrays."""
     of_document: Callable[[Index, Document, float], float]
     """Gets the sum over the terms."""
     of_union: Callable[[list[float]], float] = sum
@@ -41,28 +41,29 @@ def spread(lists: list[list[int]]) -> int:
 
 
 def _rarity(index: Index, term: str) -> int:
-    return int(math.log2(1 + (len(index) + 1) / index.term_documents[term]))
+    """Return a weight for a term. A hit may have left the index, so the term may be in no document."""
+    return int(math.log2(1 + (len(index) + 1) / (index.vocabulary.counts[term] or 1)))
 
 
-def _tfidf(index: Index, document: Document, term: str, frequency: float) -> float:
+def _tfidf(index: Index, term: str, frequency: Any, length: Any) -> Any:
     return frequency * _rarity(index, term)
 
 
-def _bm25(index: Index, document: Document, term: str, frequency: float) -> float:
-    return _rarity(index, term) * frequency / (frequency + _K1 * (0.5 + 0.5 * index.total_length / len(index)))
+def _bm25(index: Index, term: str, frequency: Any, length: Any) -> Any:
+    return _rarity(index, term) * frequency / (frequency + _K1 * (0.5 + 0.5 * index.total_length / (len(index) or 1)))
 
 
-def _bm25_standard(index: Index, document: Document, term: str, frequency: float) -> float:
-    count, total = index.term_documents[term], len(index.documents)
+def _bm25_standard(index: Index, term: str, frequency: Any, length: Any) -> Any:
+    count, total = index.vocabulary.counts[term], len(index.documents)
     rarity = math.log(1 + (total - count + 0.5) / (count + 0.5))
-    relative_length = document.length * total / index.total_length if index.total_length > 0 else 1.0
+    relative_length = length * total / index.total_length if index.total_length > 0 else 1.0
     return rarity * frequency * (_K1 + 1) / (frequency + _K1 * (0.25 + 0.75 * relative_length))
 
 
 def _by_top_frequency(index: Index, document: Document, total: float) -> float:
     frequencies: dict[str, float] = {}
     for place in index.text_places:
-        for term, count in Counter(document.values[place]).items():
+        for term, count in Counter(document.value(place)).items():
             frequencies[term] = frequencies.get(term, 0.0) + count * index.definition.fields[place].weight
     frequencies.pop(GAP, None)
     return document.score * total / (max(frequencies.values(), default=0.0) or 1.0)
@@ -81,6 +82,6 @@ SCORERS: Final = {
     b"TFIDF.DOCNORM": Scorer(
         _tfidf, lambda _, document, total: document.score * total / (document.length or 1.0), divides_by_spread=True
     ),
-    b"DISMAX": Scorer(lambda _, __, ___, frequency: frequency, lambda _, __, total: total, of_union=max),
+    b"DISMAX": Scorer(lambda _, __, frequency, ___: frequency, lambda _, __, total: total, of_union=max),
     b"DOCSCORE": Scorer(lambda *_: 0.0, lambda _, document, __: document.score),
 }

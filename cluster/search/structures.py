@@ -1,11 +1,13 @@
 """The structures that lead from the values of one field to documents.
 
 Each document also keeps its own values. So it leaves a structure without a search, and a query can test it directly.
+A structure has `add` and `remove`, and `move`, which hands unchanged values to the next version of a document.
 The sizes in bytes are estimates of Python's objects, and each structure keeps their sum.
 """
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from operator import attrgetter
 from typing import Any, Final
@@ -14,18 +16,18 @@ from sortedcontainers import SortedList
 
 from cluster.errors import CommandError
 from cluster.keyspace import geohash
-from cluster.search.words import is_word
 
-_TUPLE_BYTES: Final = 48
+TUPLE_BYTES: Final = 48
 _POSTING_BYTES: Final = 160
-_MEMBER_BYTES: Final = 40
+ENTRY_BYTES: Final = 40
+"""An entry of a dict."""
 _NUMBER_BYTES: Final = 112
 
 
 class Document:
-    """An indexed key."""
+    """One version of an indexed key. It keeps its values when it leaves the index."""
 
-    __slots__ = ("key", "length", "number", "score", "values")
+    __slots__ = ("digests", "is_current", "key", "length", "number", "score", "sort_values", "values")
 
     def __init__(self, key: bytes, number: int, score: float) -> None:
         self.key = key
@@ -36,6 +38,15 @@ class Document:
         """The words of all text fields, each counted with the weight of its field."""
         self.values: tuple[Sequence[Any], ...] = ()
         """For each field of the schema, the result of its structure's ``add``."""
+        self.sort_values: tuple[bytes | float | None, ...] = ()
+        self.digests = b""
+        """For each field, a hash of its values. So a write finds the fields that it has changed."""
+        self.is_current = True
+        """False once the key is removed or indexed anew."""
+
+    def value(self, place: int) -> Sequence[Any]:
+        """Return the values of a field. A document that is older than the field has none."""
+        return self.values[place] if place < len(self.values) else ()
 
 
 Documents = Collection[Document]
@@ -44,6 +55,14 @@ Documents = Collection[Document]
 
 def in_order(documents: Iterable[Document]) -> list[Document]:
     return sorted(set(documents), key=attrgetter("number"))
+
+
+def shrink(table: dict[Any, Any]) -> None:
+    """Free the unused memory of a dict that has just lost an entry. Python frees it only when the dict grows."""
+    if len(table).bit_count() < 2 and sys.getsizeof(table) > 512 + 128 * len(table):
+        entries = dict(table)
+        table.clear()
+        dict.update(table, entries)
 
 
 class _Posting:
@@ -56,19 +75,12 @@ class _Posting:
         self.documents: tuple[Document] | dict[Document, None] = (document,)
 
 
-class Terms:
-    """The inverted index of a tag field or a text field."""
+class SortedTerms:
+    """The terms of a field that a pattern can find."""
 
-    def __init__(self, *, is_text: bool) -> None:
-        self._is_text = is_text
-        self._postings: dict[str, _Posting] = {}
+    def __init__(self) -> None:
         self._sorted = SortedList()
-        """The terms that a pattern can find."""
         self.memory_bytes = 0
-
-    def documents_with(self, term: str) -> Documents:
-        posting = self._postings.get(term)
-        return () if posting is None else posting.documents
 
     def starting_with(self, prefix: str) -> tuple[int, Iterator[str]]:
         """Return the number of the terms with a prefix, and these terms."""
@@ -76,6 +88,18 @@ class Terms:
         stem = prefix.rstrip("\U0010ffff")
         stop = self._sorted.bisect_left(stem[:-1] + chr(ord(stem[-1]) + 1)) if stem else len(self._sorted)
         return stop - start, self._sorted.islice(start, stop)
+
+
+class Tags(SortedTerms):
+    """The inverted index of a tag field."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._postings: dict[str, _Posting] = {}
+
+    def documents_with(self, term: str) -> Documents:
+        posting = self._postings.get(term)
+        return () if posting is None else posting.documents
 
     def add(self, document: Document, terms: Sequence[str]) -> Sequence[str]:
         postings = self._postings
@@ -85,14 +109,22 @@ class Terms:
             if posting is None:
                 postings[term] = _Posting(term, document)
                 self.memory_bytes += _POSTING_BYTES + len(term)
-                if not self._is_text or is_word(term):
-                    self._sorted.add(term)
+                self._sorted.add(term)
             elif isinstance(posting.documents, tuple):
                 posting.documents = {posting.documents[0]: None, document: None}
             else:
                 posting.documents[document] = None
-        self.memory_bytes += _TUPLE_BYTES + 8 * len(terms) + _MEMBER_BYTES * len(different)
+        self.memory_bytes += TUPLE_BYTES + 8 * len(terms) + ENTRY_BYTES * len(different)
         return tuple([postings[term].term for term in terms])  # All documents share one string for a term.
+
+    def move(self, old: Document, new: Document, terms: Sequence[str]) -> None:
+        for term in terms:
+            posting = self._postings[term]
+            if isinstance(posting.documents, tuple):
+                posting.documents = (new,)
+            else:
+                del posting.documents[old]
+                posting.documents[new] = None
 
     def remove(self, document: Document, terms: Sequence[str]) -> None:
         different = set(terms)
@@ -100,13 +132,15 @@ class Terms:
             posting = self._postings[term]
             if isinstance(posting.documents, tuple):
                 del self._postings[term]
+                shrink(self._postings)
                 self._sorted.discard(term)
                 self.memory_bytes -= _POSTING_BYTES + len(term)
             else:
                 del posting.documents[document]
+                shrink(posting.documents)
                 if len(posting.documents) == 1:
                     posting.documents = (next(iter(posting.documents)),)
-        self.memory_bytes -= _TUPLE_BYTES + 8 * len(terms) + _MEMBER_BYTES * len(different)
+        self.memory_bytes -= TUPLE_BYTES + 8 * len(terms) + ENTRY_BYTES * len(different)
 
 
 class Numbers:
@@ -132,13 +166,17 @@ class Numbers:
         different = tuple(dict.fromkeys(numbers))  # SORTBY takes the first.
         for number in different:
             self._sorted.add((number, document.number, document))
-        self.memory_bytes += _TUPLE_BYTES + _NUMBER_BYTES * len(different)
+        self.memory_bytes += TUPLE_BYTES + _NUMBER_BYTES * len(different)
         return different
+
+    def move(self, old: Document, new: Document, numbers: Sequence[float]) -> None:
+        self.remove(old, numbers)
+        self.add(new, numbers)
 
     def remove(self, document: Document, numbers: Sequence[float]) -> None:
         for number in numbers:
             self._sorted.remove((number, document.number, document))
-        self.memory_bytes -= _TUPLE_BYTES + _NUMBER_BYTES * len(numbers)
+        self.memory_bytes -= TUPLE_BYTES + _NUMBER_BYTES * len(numbers)
 
 
 def geohash_of(longitude: float, latitude: float) -> float:

@@ -6,24 +6,23 @@ during a call, because a buffer with a view cannot grow. Only an index with a ve
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator, Sequence
-from typing import Any, Final
+from typing import Final
 
 from cluster.errors import CommandError
+from cluster.search.arrays import Array, np
+from cluster.search.pacing import Work
 from cluster.search.schema import Vector
 from cluster.search.structures import Document, Documents
-
-os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # The import would start threads, and a node forks.
-import numpy as np
-
-Array = np.ndarray[Any, Any]
 
 _ELEMENTS: Final = {
     "FLOAT64": "<f8", "FLOAT32": "<f4", "FLOAT16": "<f2", "BFLOAT16": "<u2", "INT8": "i1", "UINT8": "u1",
 }  # fmt: skip
 _CHUNK_BYTES: Final = 1 << 18
 """The vectors that are compared at once. Their differences fit into the processor's cache."""
+_PIECE_BYTES: Final = 1 << 22
+_PIECE_ROWS: Final = 4096
+"""The most work between two pauses."""
 _ROW_BYTES: Final = 112
 
 
@@ -83,6 +82,10 @@ class Vectors:
             self._row_lists.append(rows)
         return rows
 
+    def move(self, old: Document, new: Document, rows: Sequence[int]) -> None:
+        for row in rows:
+            self._owners[row] = new
+
     def remove(self, document: Document, rows: Sequence[int]) -> None:
         size = self._size_bytes
         for row in sorted(rows, reverse=True):
@@ -94,14 +97,14 @@ class Vectors:
             del self._buffer[-size:]
 
     @np.errstate(all="ignore")
-    def _distances(self, query: Array, rows: Sequence[int] | None) -> Array:
-        """Return the distance of each of ``rows``, or of all rows."""
+    def _distances(self, query: Array, rows: slice | list[int]) -> Array:
+        """Return the distance of each of ``rows``."""
         matrix = np.frombuffer(self._buffer, self._type).reshape(-1, self.shape.dimensions)
-        distances = np.empty(len(self) if rows is None else len(rows), self._type)
+        distances = np.empty(len(matrix[rows]) if isinstance(rows, slice) else len(rows), self._type)
         step = max(1, _CHUNK_BYTES // self._size_bytes)
         for start in range(0, len(distances), step):
             part = slice(start, start + step)
-            chunk = matrix[part] if rows is None else matrix[rows[part]]
+            chunk = matrix[rows][part] if isinstance(rows, slice) else matrix[rows[part]]
             # Unlike a product of matrices, einsum rounds each row alike, so equal vectors have equal distances.
             if self.shape.metric == "L2":
                 chunk = chunk - query
@@ -111,23 +114,42 @@ class Vectors:
         distances[np.isnan(distances)] = np.inf
         return distances
 
-    def nearest(self, query: Array, place: int, among: Documents | None) -> Iterator[tuple[Document, float]]:
-        """Yield documents with their distances, the nearest first. ``place`` is that of the field in the schema.
+    def _pieces(self, place: int, among: Documents | None) -> Iterator[tuple[slice | list[int], list[Document]]]:
+        """Yield rows with their owners. The structure may change between two pieces."""
+        step = max(1, min(_PIECE_ROWS, _PIECE_BYTES // self._size_bytes))
+        if among is None:
+            start = len(self)
+            while stop := min(start, len(self)):  # A removal moves a row only downwards, so this order misses none.
+                start = max(0, stop - step)
+                yield slice(start, stop), self._owners[start:stop]
+            return
+        documents = list(among)
+        for start in range(0, len(documents), step):
+            rows = [row for each in documents[start : start + step] if each.is_current for row in each.value(place)]
+            yield rows, [self._owners[row] for row in rows]
 
-        The rows are sorted in growing batches, because most callers stop early.
-        """
-        rows = None if among is None else [row for document in among for row in document.values[place]]
-        distances = self._distances(query, rows)
-        numbers = np.arange(len(self)) if rows is None else np.array(rows, np.intp)
-        seen: set[Document] = set()
-        count = 16
-        while len(distances):
-            last = min(count, len(distances)) - 1
-            is_taken = distances <= np.partition(distances, last)[last]
-            owners = [self._owners[row] for row in numbers[is_taken].tolist()]
-            batch = zip(owners, distances[is_taken].tolist(), strict=True)
-            for document, distance in sorted(batch, key=lambda pair: (pair[1], pair[0].number)):
-                if document not in seen:
-                    seen.add(document)
-                    yield document, distance
-            distances, numbers, count = distances[~is_taken], numbers[~is_taken], count * 8
+    def nearest(self, query: Array, place: int, among: Documents | None) -> Work[Iterator[tuple[Document, float]]]:
+        """Return documents with their distances, the nearest first. ``place`` is that of the field in the schema."""
+        owners: list[Document] = []
+        distances = [np.empty(0, self._type)]
+        for rows, documents in self._pieces(place, among):
+            owners += documents
+            distances.append(self._distances(query, rows))
+            yield
+        return _by_distance(owners, np.concatenate(distances))
+
+
+def _by_distance(owners: list[Document], distances: Array) -> Iterator[tuple[Document, float]]:
+    """Yield each owner with its smallest distance. Sorts in growing batches, because most callers stop early."""
+    positions = np.arange(len(owners))
+    seen: set[Document] = set()
+    count = 16
+    while len(distances):
+        last = min(count, len(distances)) - 1
+        is_taken = distances <= np.partition(distances, last)[last]
+        batch = zip([owners[each] for each in positions[is_taken].tolist()], distances[is_taken].tolist(), strict=True)
+        for document, distance in sorted(batch, key=lambda pair: (pair[1], pair[0].number)):
+            if document not in seen:
+                seen.add(document)
+                yield document, distance
+        distances, positions, count = distances[~is_taken], positions[~is_taken], min(8 * count, _PIECE_ROWS)

@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
-from functools import cache, lru_cache
+from functools import cache
+from itertools import filterfalse, repeat
 from typing import Any, Final, NamedTuple
 
 import snowballstemmer
 
-from cluster.errors import CommandError
 from cluster.search.letters import caseless, caseless_bytes
 from cluster.search.schema import Field
 
@@ -21,13 +21,19 @@ STEM: Final = "S"
 GAP: Final = "G"
 """The entry between two values of one field. It keeps a phrase within one value."""
 GAP_WORDS: Final = 100
-STEMS_MAX: Final = 50_000
 LETTER: Final = rb"[0-9A-Za-z_\x80-\xff]"
 WORD: Final = rb"(?:%b++|\\.)++" % LETTER
 """The expression for a word. A backslash makes any character a part of it."""
 
 _STEMMED_LENGTHS: Final = range(4, 65)
 _WORDS: Final = re.compile(WORD, re.DOTALL)
+_BLANKS: Final = bytes(byte if re.match(LETTER, b"%c" % byte) else ord(" ") for byte in range(256))
+"""The table that turns all separators into blanks."""
+_STAND_INS: Final = {0xDC00 + byte: 0x10FF00 + byte for byte in range(128, 256)}
+"""Private characters for the bytes that are no UTF-8."""
+_STOOD_FOR: Final = {stand_in: character for character, stand_in in _STAND_INS.items()}
+_CACHED_WORD_BYTES: Final = 40
+_STRING_BYTES: Final = 56
 _ESCAPE: Final = re.compile(rb"\\(.)", re.DOTALL)
 _TAG_ESCAPE: Final = re.compile(rb"\\(?!%b(?<!_))(.)" % LETTER, re.DOTALL)
 
@@ -47,38 +53,51 @@ def unescaped(text: bytes, *, is_tag: bool = False) -> bytes:
 
 def words_of(text: bytes, stop_words: frozenset[bytes]) -> list[str]:
     """Return the words of a text, without the stop words."""
-    found = _WORDS.findall(caseless_bytes(text))
+    text = caseless_bytes(text)
     if b"\\" in text:
-        found = list(map(unescaped, found))
-    return [decoded(word) for word in found if word not in stop_words]
+        return [decoded(word) for word in map(unescaped, _WORDS.findall(text)) if word not in stop_words]
+    kept = b" ".join(filterfalse(stop_words.__contains__, text.translate(_BLANKS).split()))
+    return decoded(kept).split(" ") if kept else []
 
 
 @cache
 def _stemmer(language: str) -> Any:
-    return snowballstemmer.stemmer(language)
-
-
-@lru_cache(maxsize=1 << 14)
-def _stem(word: str, language: str) -> str:
-    return str(_stemmer(language).stemWord(word))
+    """Return the stemmer of PyStemmer, which is C. Without that library, snowballstemmer gives its own in Python."""
+    stemmer = snowballstemmer.stemmer(language)
+    stemmer.maxCacheSize = 0  # An index keeps its stems itself, and counts their memory.
+    return stemmer
 
 
 def stem_of(word: str, language: str) -> str:
     """Return the stem of a word. A very short or very long word is its own stem."""
-    return _stem(word, language) if len(word) in _STEMMED_LENGTHS and not word.isdigit() else word
+    if len(word) not in _STEMMED_LENGTHS or word.isdigit():
+        return word
+    try:
+        return str(_stemmer(language).stemWord(word))
+    except UnicodeEncodeError:
+        return str(_stemmer(language).stemWord(word.translate(_STAND_INS))).translate(_STOOD_FOR)
 
 
 class Stems(dict[str, str]):
-    """The stems for the different words of one document."""
+    """For each word of a language, the entry for its stem. It is empty if the word is its own stem."""
 
     def __init__(self, language: str) -> None:
         self._language = language
+        self.memory_bytes = 0
 
     def __missing__(self, word: str) -> str:
-        if len(self) >= STEMS_MAX:
-            raise CommandError(b"A document is limited to %d different words with stems" % STEMS_MAX)
-        stem = self[word] = stem_of(word, self._language)
-        return stem
+        stem = stem_of(word, self._language)
+        entry = self[word] = "" if stem == word else STEM + stem
+        self.memory_bytes += _cached_bytes(entry)
+        return entry
+
+    def forget(self, word: str) -> None:
+        if word in self:
+            self.memory_bytes -= _cached_bytes(self.pop(word))
+
+
+def _cached_bytes(entry: str) -> int:
+    return _CACHED_WORD_BYTES + (_STRING_BYTES + len(entry) if entry else 0)
 
 
 def marked(text: bytes, words: set[str], mark: Callable[[bytes], bytes]) -> bytes:
@@ -94,15 +113,22 @@ def entries_of(texts: Sequence[bytes], field: Field, stop_words: frozenset[bytes
             entries.append(GAP)
         if not text and field.indexes_empty:
             entries.append("")
+        if not field.is_stemmed:
+            entries += words_of(text, stop_words)
+            continue
         for word in words_of(text, stop_words):
             entries.append(word)
-            if field.is_stemmed and (stem := stems[word]) != word:
-                entries.append(STEM + stem)
+            if stem := stems[word]:
+                entries.append(stem)
     return entries
 
 
 def is_word(entry: str) -> bool:
     return not entry.startswith((STEM, GAP))
+
+
+def word_count(entries: Sequence[str]) -> int:
+    return len(entries) - sum(map(str.startswith, entries, repeat((STEM, GAP))))
 
 
 def folded(text: bytes, field: Field | None = None) -> str:

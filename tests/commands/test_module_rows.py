@@ -96,5 +96,15 @@ def test_a_node_that_uses_neither_imports_neither() -> None:
     imported = subprocess.check_output([sys.executable, "-c", program], cwd=REPOSITORY, text=True).split()
 
     assert "cluster.commands.modules" in imported
-    late = ("cluster.documents", "cluster.search", "msgspec", "jsonpath", "snowball", "cbor2", "numpy", "regex")
+    late = (
+        "cluster.documents",
+        "cluster.search",
+        "msgspec",
+        "jsonpath",
+        "snowball",
+        "Stemmer",
+        "cbor2",
+        "numpy",
+        "regex",
+    )
     assert [name for name in imported if name.startswith(late)] == []

@@ -11,7 +11,7 @@ from unittest.mock import Mock, patch
 import pytest
 
 from cluster.errors import CommandError
-from cluster.search import matching
+from cluster.search import matching, runs
 from cluster.search.index import Index
 from cluster.search.query import parse_query
 from cluster.search.schema import parse_definition
@@ -45,7 +45,8 @@ def refused_query(name: str, text: bytes, **smaller_limits: int) -> None:
         index = Index(parse_definition([b"i", b"SCHEMA", b"t", b"TEXT", b"NOSTEM"]))
         for number in range(101):
             index.put(b"%d" % number, {b"t": [b"word%d" % number]})
-        with patch.dict(vars(matching), smaller_limits), pytest.raises(CommandError) as refusal:
+        module = runs if "STEPS_MAX" in smaller_limits else matching
+        with patch.dict(vars(module), smaller_limits), pytest.raises(CommandError) as refusal:
             index.find(parse_query(text, index.definition, {b"p": b"x" * MIB}, 2))
         assert refusal.value.message.startswith(error_in(name).encode())
 

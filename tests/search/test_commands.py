@@ -162,7 +162,7 @@ def test_no_expired_field_matches_before_the_sweep(client: BenchClient, still_ti
     assert b"d:0" in found(client, "@t:{t0}")
     still_time.pass_ms(10)
     assert b"d:0" not in found(client, "@t:{t0}")
-    assert info(client)[b"max_doc_id"] == 3301  # One indexing for each write and expiry, none for a query.
+    assert info(client)[b"max_doc_id"] == 2200  # One indexing for each value that comes or expires, no other.
 
 
 def test_a_page_costs_nothing_for_keys_that_expire_later(client: BenchClient, still_time: StillTime) -> None:
@@ -196,7 +196,7 @@ def test_a_query_leaves_no_cycle(client: BenchClient) -> None:
 
 
 @pytest.mark.parametrize(
-    "words", [["|".join(["-x*"] * 1000), "LIMIT", 0, 0], ["x", "LIMIT", 0, 1]], ids=["match", "score"]
+    "words", [["|".join(["-x*"] * 1000), "LIMIT", 0, 0], ["x" + " ~x" * 100, "LIMIT", 0, 1]], ids=["match", "score"]
 )
 @pytest.mark.slow
 def test_the_time_limit_ends_the_work(client: BenchClient, still_time: StillTime, words: list[Any]) -> None:
@@ -205,7 +205,7 @@ def test_the_time_limit_ends_the_work(client: BenchClient, still_time: StillTime
     found(client)
     client.ask("INFO", "memory")  # The node measures new values once.
     still_time.per_look_ms = 1
-    with counted_calls(200_000 if len(words[0]) > 1 else 20_000):
+    with counted_calls(20_000 if words[-1] else 200_000):
         assert client.ask("FT.SEARCH", "i", *words, "TIMEOUT", 20, "DIALECT", 2) == b"-Timeout limit was reached\r\n"
 
 

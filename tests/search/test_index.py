@@ -8,19 +8,28 @@ import operator
 import random
 import struct
 import tracemalloc
-from collections.abc import Callable
-from functools import cache
+from collections.abc import Callable, Iterator
+from functools import cache, partial
+from itertools import chain, pairwise
 from typing import Any
+from unittest.mock import patch
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from cluster.errors import CommandError
 from cluster.keyspace import geohash
+from cluster.search import hits as hits_module
+from cluster.search import index as index_module
+from cluster.search import runs, vectors, words
+from cluster.search import texts as texts_module
+from cluster.search.hits import Hits
 from cluster.search.index import Index
-from cluster.search.query import parse_query
+from cluster.search.pacing import Work
+from cluster.search.query import Options, parse_query
 from cluster.search.schema import LANGUAGES, parse_definition
+from cluster.search.scorers import SCORERS
 from tests.support.costs import counted_calls
 from tests.support.examples import examples
 
@@ -134,39 +143,161 @@ def random_query(rng: random.Random, depth: int) -> tuple[str, Test]:
     return rng.choice(queries)
 
 
-@settings(max_examples=examples(50))
+def write_at_random(rng: random.Random, index: Index, stored: dict[bytes, Values]) -> None:
+    """Remove a key, replace it, or change one of its fields. Only a change moves it to the end."""
+    key, choice, values = b"%d" % rng.randrange(25), rng.random(), random_values(rng)
+    assert (key in index) == (key in stored)
+    if choice < 0.2:
+        stored.pop(key, None)
+        index.remove(key)
+        return
+    if choice < 0.5 and key in stored:
+        values = stored[key] | dict(rng.sample(list(values.items()), min(1, len(values))))
+    if values != stored.get(key):
+        stored.pop(key, None)
+        stored[key] = values
+    index.put(key, values)
+
+
+@pytest.fixture
+def small_pieces() -> Iterator[None]:
+    """Give an index of a few documents the blocks and the pauses of a large one."""
+    with (
+        patch.object(texts_module, "BLOCK_ENTRIES", 3),
+        patch.object(vectors, "_PIECE_ROWS", 4),
+        patch.multiple(runs, _PIECE_MIN=2, PIECE_MAX=4),
+    ):
+        yield
+
+
+def with_writes(work: Work[Any], write: Callable[[], None], rng: random.Random) -> Any:
+    """Run work, and write at some of its pauses."""
+    share = rng.choice([0, 0.1, 0.5])
+    while True:
+        try:
+            next(work)
+        except StopIteration as end:
+            return end.value
+        if rng.random() < share:
+            write()
+
+
+@settings(max_examples=examples(50), suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(st.integers(0, 2**32))
 @pytest.mark.slow
+@pytest.mark.usefixtures("small_pieces")
 def test_every_query_finds_what_a_scan_finds(seed: int) -> None:
     rng = random.Random(seed)
     index = new_index()
     empty_bytes = index.memory_bytes
     stored: dict[bytes, Values] = {}
+    write = partial(write_at_random, rng, index, stored)
     for _ in range(50):
-        for key in [b"%d" % rng.randrange(25) for _ in range(2)]:
-            assert (key in index) == (stored.pop(key, None) is not None)
-            if rng.random() < 0.8:
-                stored[key] = random_values(rng)
-                index.put(key, stored[key])
-            else:
-                index.remove(key)
+        write()
+        write()
         text, test = random_query(rng, rng.randint(0, 3))
         admits = rng.choice([None, lambda key: not key.endswith(b"1")])
-        expected = [key for key, values in stored.items() if test(values) and (admits is None or admits(key))]
-        hits = index.find(parse_query(text.encode(), index.definition, PARAMS, 2), admits)
+        query = parse_query(text.encode(), index.definition, PARAMS, 2)
+        hits = with_writes(index.search(query, admits), write, rng)
+        expected = scanned(stored, test, admits)
+        best = with_writes(hits.ranking(3), write, rng)
         assert (list(hits.keys()), len(hits)) == (expected, len(expected)), text
-        assert hits.best(3) == sorted(expected, key=lambda key: -hits.score(key))[:3], text
+        assert best == sorted(expected, key=lambda key: -hits.score(key))[:3], text
+        assert list(filter(hits.still_matches, stored)) == scanned(stored, test, admits), text
 
         count = rng.choice([0, 3, 100])
-        hits = index.find(
-            parse_query(f"({text})=>[KNN {count} @v $q AS d]".encode(), index.definition, PARAMS, 2), admits
-        )
-        pairs = [(key, distance(stored[key])) for key in expected if b"v" in stored[key]]
+        query = parse_query(f"({text})=>[KNN {count} @v $q AS d]".encode(), index.definition, PARAMS, 2)
+        hits = with_writes(index.search(query, admits), write, rng)
+        pairs = [(key, distance(stored[key])) for key in scanned(stored, test, admits) if b"v" in stored[key]]
         nearest = sorted(pairs, key=operator.itemgetter(1))[:count]
         assert [(key, hits.distances(key)[b"d"]) for key in hits.keys()] == nearest, text  # noqa: SIM118
     for key in list(index.keys()):
         index.remove(key)
     assert (index.memory_bytes, index.term_count, index.record_count, len(index)) == (empty_bytes, 0, 0, 0)
+
+
+def scanned(stored: dict[bytes, Values], test: Test, admits: Callable[[bytes], bool] | None) -> list[bytes]:
+    return [key for key, values in stored.items() if test(values) and (admits is None or admits(key))]
+
+
+def found(index: Index, text: bytes, scorer: bytes | None = None) -> Hits:
+    return index.find(parse_query(text, index.definition, PARAMS, 2, Options(scorer=scorer)))
+
+
+@pytest.mark.parametrize("scorer", SCORERS)
+@pytest.mark.usefixtures("small_pieces")
+def test_a_batch_has_the_scores_of_single_documents(scorer: bytes) -> None:
+    rng = random.Random(scorer)
+    schema = SCHEMA.replace(b"u TEXT", b"u TEXT WEIGHT 0.5")
+    index = new_index(rng.choice([schema, schema.replace(b"SCHEMA", b"NOFREQS SCHEMA")]))
+    for number in range(50):
+        index.put(b"%d" % (number % 30), random_values(rng), rng.choice([1.0, 0.5]))
+    for text in [b"runs | cat", b"ca* | (dog run)", *(random_query(rng, 2)[0].encode() for _ in range(15))]:
+        single, batch = found(index, text, scorer), found(index, text, scorer)
+        expected = {key: single.score(key) for key in single.keys()}  # noqa: SIM118
+        with patch.object(index_module, "LARGE_DOCUMENTS", 0), patch.object(hits_module, "BATCH_MIN", 1):
+            best = batch.best(5)
+        assert {key: batch.score(key) for key in expected} == pytest.approx(expected, rel=1e-12), text
+        assert best == sorted(expected, key=lambda key: -batch.score(key))[:5], text
+
+
+@pytest.mark.parametrize("text", [b"*", b"@g:{all}", b"common"])
+@pytest.mark.parametrize("scorer", [b"BM25STD", b"BM25"])
+def test_hits_outlast_their_documents(text: bytes, scorer: bytes) -> None:
+    index, keys = new_index(), [b"%d" % number for number in range(5)]
+    for number, key in enumerate(keys):
+        index.put(key, values_of(number))
+    with patch.object(hits_module, "_COPIED_MAX", 0):
+        hits = found(index, text, scorer)
+    index.put(b"0", values_of(9))
+    assert [document.is_current for document in hits.documents()] == [False, True, True, True, True]
+    for key in keys:
+        index.remove(key)
+    assert (hits.best(9), hits.values(b"0", b"n")) == (keys, (0.0,))
+    assert hits.score(b"0") > 0
+
+
+def test_a_write_costs_only_for_the_fields_that_it_changes() -> None:
+    index, values = new_index(), values_of(1) | {b"t": [b" ".join(b"w%d" % number for number in range(1000))]}
+    index.put(b"k", values)
+    document = index.documents[b"k"]
+    with counted_calls(at_most=60):
+        index.put(b"k", values)
+    assert index.documents[b"k"] is document
+    with counted_calls(at_most=300):
+        index.put(b"k", values | {b"n": [7.0]})
+    assert found(index, b"w999 @n:[7 7] @g:{all}").best(1) == [b"k"]
+    index.put(b"k", values, 0.5)
+    assert found(index, b"*").score(b"k") == 0.5
+
+
+def test_another_language_gives_other_stems() -> None:
+    index = new_index()
+    for language, count in ("english", 0), ("german", 1), ("english", 0):
+        index.put(b"k", {b"t": [b"Kindern"]}, 1.0, language)
+        assert len(found(index, b"kind")) == count
+
+
+def test_new_fields_are_empty_until_a_key_is_put_again() -> None:
+    index, values = new_index(b"i SCHEMA t TEXT"), values_of(1)
+    for key in b"a", b"b":
+        index.put(key, values)
+    index.extend(parse_definition(SCHEMA.replace(b"NUMERIC", b"NUMERIC SORTABLE").split()))
+    index.put(b"a", values)
+    assert found(index, b"common", b"TFIDF").best(9) == [b"b", b"a"]
+    assert found(index, b"common (@n:[1 1] | @p:[0 0 9 km] | @g:{al*} | @v:[VECTOR_RANGE 9 $q])").best(9) == [b"a"]
+    assert [index.sort_value(each, index.places[b"n"]) for each in index.documents.values()] == [None, 1.0]
+    index.put(b"b", {b"t": values[b"t"]})
+    assert found(index, b"ismissing(@g)").best(9) == [b"b"]
+
+
+def test_a_sortable_field_keeps_its_first_value() -> None:
+    index = new_index(b"i SCHEMA a TEXT SORTABLE b TAG SORTABLE UNF c TAG SORTABLE NOINDEX d TEXT n NUMERIC SORTABLE")
+    values: Values = {name: ["Ä,B".encode(), b"x"] for name in (b"a", b"b", b"c", b"d")}
+    for number in 1.0, 2.0:
+        index.put(b"k", values | {b"n": [number]})
+        stored = [index.sort_value(index.documents[b"k"], place) for place in range(5)]
+        assert stored == ["ä,b".encode(), "Ä,B".encode(), "ä,b".encode(), None, number]
 
 
 def values_of(number: int) -> Values:
@@ -229,6 +360,37 @@ def test_the_count_of_memory_is_near_the_truth() -> None:
     assert 0.75 < index.memory_bytes / traced_bytes < 1.33
 
 
+@pytest.mark.slow
+def test_the_memory_of_texts_is_counted_and_returns() -> None:
+    rng, index = random.Random(1), new_index(b"i SCHEMA t TEXT")
+    vocabulary = [b"word%dx%b" % (number, rng.choice([b"", b"ings"])) for number in range(1500)]
+    index.put(b"0", {b"t": [b"loads the stemmer"]})
+    tracemalloc.start()
+    try:
+        for number in range(400):
+            index.put(b"%d" % number, {b"t": [b" ".join(rng.choices(vocabulary, k=40))]})
+        counted_bytes, full_bytes = index.memory_bytes, tracemalloc.get_traced_memory()[0]
+        for number in range(400):
+            index.remove(b"%d" % number)
+        empty_bytes = tracemalloc.get_traced_memory()[0]
+    finally:
+        tracemalloc.stop()
+    assert 0.8 < counted_bytes / full_bytes < 1.25
+    assert empty_bytes < full_bytes / 30
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "text", [b"common", b'"common 3"', b"-common", b"%w10x%", b"common ~(3 | w1*)", b"@p:[0 0 9999 km]"]
+)
+def test_a_long_query_pauses(text: bytes) -> None:
+    index = filled(2000)
+    hits = Hits(index, parse_query(text, index.definition, PARAMS, 2), None, lambda: None)
+    with patch.object(runs, "PIECE_STEPS", 500):
+        steps = [0, *(hits._search._steps for _ in chain(hits.match(), hits.ranking(10))), hits._search._steps]
+    assert max(after - before for before, after in pairwise(steps)) < len(index) + 100
+
+
 @pytest.mark.parametrize("values", [{b"v": [b"short"]}, {b"v": [[1]]}, {b"v": [[10**400, 1]]}, {b"p": [(0.0, 89.0)]}])
 def test_a_value_that_does_not_fit_removes_the_key(values: Values) -> None:
     index = new_index()
@@ -260,6 +422,10 @@ def test_a_number_that_is_no_element_of_the_type_is_refused(element: bytes, numb
     index.put(b"k", {b"v": [[0, 127]]})
     with pytest.raises(CommandError, match="does not fit"):
         index.put(b"k", {b"v": [[0, number]]})
+
+
+def test_a_word_that_is_no_utf_8_has_a_stem() -> None:
+    assert words.stem_of("\udcffcats", "english") == "\udcffcat"
 
 
 def test_every_language_has_a_stemmer() -> None:

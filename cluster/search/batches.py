@@ -1,0 +1,93 @@
+"""The scores of many hits at once, in numpy. An array has one score for each document of the batch."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from operator import attrgetter
+from typing import TYPE_CHECKING
+
+from cluster.search.arrays import Array, np
+from cluster.search.scorers import Scorer
+from cluster.search.structures import Document
+from cluster.search.texts import FREQUENCY_BITS, FREQUENCY_MAX, Texts
+
+if TYPE_CHECKING:
+    from cluster.search.index import Index
+
+
+class Batch:
+    """Documents that a query scores together. The score of a document that leaves the index meanwhile is wrong."""
+
+    def __init__(self, index: Index, scorer: Scorer, documents: list[Document]) -> None:
+        self.documents = documents
+        self._index = index
+        self._scorer = scorer
+        self._join = np.maximum if scorer.of_union is max else np.add
+        self._lengths = self.array(map(attrgetter("length"), documents))
+        self._rows: dict[Texts, tuple[Array, Array]] = {}
+        """For a field, the sorted rows of the documents, and the position of each row's document."""
+
+    def array(self, scores: Iterable[float]) -> Array:
+        return np.fromiter(scores, np.float64, len(self.documents))
+
+    def zeros(self) -> Array:
+        return np.zeros(len(self.documents))
+
+    def ones(self) -> Array:
+        return np.ones(len(self.documents))
+
+    @np.errstate(all="ignore")
+    def added(self, one: Array, other: Array) -> Array:
+        total: Array = one + other
+        return total
+
+    @np.errstate(all="ignore")
+    def joined(self, one: Array, other: Array) -> Array:
+        """Return the scores of a union."""
+        total: Array = self._join(one, other)
+        return total
+
+    @np.errstate(all="ignore")
+    def scaled(self, scores: Array, factor: float) -> Array:
+        return factor * scores
+
+    def only(self, scores: Array, documents: Iterable[Document]) -> Array:
+        """Return the scores of some documents, and 0 for the others."""
+        return np.where(self.array(map(set(documents).__contains__, self.documents)), scores, 0.0)
+
+    @np.errstate(all="ignore")
+    def join_term(self, scores: Array, term: str, places: Sequence[int]) -> None:
+        """Join the scores of a term in some text fields to ``scores``, as a union does."""
+        index = self._index
+        weights = {place: weight for place in places if (weight := index.definition.fields[place].weight)}
+        found = [self._frequencies(index.structures[place], term, weight) for place, weight in weights.items()]
+        if not found:
+            return
+        positions, frequencies = found[0]
+        if len(found) > 1:
+            positions, groups = np.unique(np.concatenate([each for each, _ in found]), return_inverse=True)
+            frequencies = np.bincount(groups, np.concatenate([each for _, each in found]))
+        of_term = self._scorer.of_term(index, term, frequencies, self._lengths[positions])
+        scores[positions] = self._join(scores[positions], of_term)
+
+    def _frequencies(self, texts: Texts, term: str, weight: float) -> tuple[Array, Array]:
+        """Return the positions of the documents that have a term in a field, and its weighted frequencies there."""
+        if texts not in self._rows:
+            unsorted = np.fromiter(texts.rows_of(self.documents), np.int64, len(self.documents))
+            order = np.argsort(unsorted, kind="stable")
+            self._rows[texts] = unsorted[order], order
+        rows, positions = self._rows[texts]
+        entries = np.frombuffer(texts.packed(term), np.int64)
+        wanted = entries >> FREQUENCY_BITS
+        found = np.minimum(rows.searchsorted(wanted), len(rows) - 1)
+        is_hit = rows[found] == wanted
+        counts = entries[is_hit] & FREQUENCY_MAX
+        if b"NOFREQS" in self._index.definition.hints:
+            counts = np.ones_like(counts)
+        return positions[found[is_hit]], counts * weight
+
+
+def highest(documents: Sequence[Document], scores: Iterable[float], count: int) -> list[Document]:
+    """Return the documents with the highest scores. Equal scores keep their order."""
+    order = np.argsort(-np.fromiter(scores, np.float64, len(documents)), kind="stable")
+    return [documents[position] for position in order[:count].tolist()]

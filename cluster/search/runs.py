@@ -1,0 +1,87 @@
+"""One run of a query: its count of work, and the pieces between which it may pause."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from cluster.errors import CommandError
+from cluster.search.pacing import Work
+from cluster.search.scorers import Scorer
+from cluster.search.structures import Document, Documents, in_order
+from cluster.search.words import Pattern
+
+if TYPE_CHECKING:
+    from cluster.search.index import Index
+    from cluster.search.matching import Clause, Plan
+
+STEPS_MAX: Final = 20_000_000
+_STEPS_PER_CHECK: Final = 1000
+PIECE_STEPS: Final = 10_000
+"""The work between two pauses."""
+_PIECE_MIN: Final = 8
+PIECE_MAX: Final = 2048
+_Item = TypeVar("_Item")
+
+
+class Search:
+    """One run of a query."""
+
+    def __init__(self, index: Index, scorer: Scorer, check_time: Callable[[], None]) -> None:
+        self.index = index
+        self.scorer = scorer
+        self.check_time = check_time
+        self.texts: list[frozenset[str] | Pattern] = []
+        """The words that clauses ask for, outside of negations. The clauses themselves would make a cycle."""
+        self.distances: dict[bytes, dict[Document, float]] = {}
+        """By the name that the query gives them."""
+        self.named_balls = 0
+        self.last_id = self._version = 0
+        """Those of the index when the plan was made."""
+        self._steps = self._checked_steps = 0
+
+    def planned(self, plan: Plan) -> Clause:
+        """Bind a query to the present state of the index."""
+        self.last_id, self._version, self.texts = self.index.last_id, self.index.version, []
+        return plan(self)
+
+    @property
+    def is_outdated(self) -> bool:
+        return self._version != self.index.version
+
+    def unchanged(self, documents: Documents) -> list[Document]:
+        """Return those of ``documents`` that the index has had ever since the plan was made."""
+        last_id = self.last_id
+        return [document for document in documents if document.is_current and document.number <= last_id]
+
+    def pieces(self, items: Iterable[_Item]) -> Iterator[list[_Item]]:
+        """Cut items into pieces for about PIECE_STEPS steps. The steps for one piece decide the size of the next."""
+        listed, start, size = list(items), 0, 2 * _PIECE_MIN
+        while start < len(listed):
+            before = self._steps
+            yield listed[start : start + size]
+            start += size
+            size = max(_PIECE_MIN, min(4 * size, PIECE_MAX, size * PIECE_STEPS // (self._steps - before + 1)))
+
+    def selected(self, documents: Documents, select: Callable[[Documents], Documents]) -> Work[list[Document]]:
+        """Select among documents piece by piece."""
+        found: list[Document] = []
+        for piece in self.pieces(documents):
+            found += select(piece)
+            yield
+        return found
+
+    def ordered(self, documents: set[Document]) -> list[Document]:
+        """Sort documents by their numbers. Those that have left the index may be left out."""
+        if 4 * len(documents) < len(self.index):
+            return in_order(documents)
+        return list(filter(documents.__contains__, self.index.documents.values()))
+
+    def spend(self, steps: int) -> None:
+        """Count work. A step is about one look at a document or a word."""
+        self._steps += steps
+        if self._steps > STEPS_MAX:
+            raise CommandError(b"The query needs more than %d steps" % STEPS_MAX)
+        if self._steps > self._checked_steps + _STEPS_PER_CHECK:
+            self._checked_steps = self._steps
+            self.check_time()
