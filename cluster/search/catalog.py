@@ -136,8 +136,7 @@ class Catalog:
         if follower is None or client.db is not self._database or not (follower.is_building and needs_build(follower)):
             return False
         if not may_block(client):
-            self.build_now(follower, BORROWED_US)
-            if follower.is_building:
+            if not self.build_now(follower, BORROWED_US):
                 raise CommandError(refusal_for(follower))
             return False
 
@@ -291,12 +290,13 @@ class Catalog:
 
     # Work in slices -----------------------------------------------------------------------------------------
 
-    def build_now(self, follower: Follower, budget_us: int) -> None:
-        """Build within a command, as far as earlier commands have left time for that."""
+    def build_now(self, follower: Follower, budget_us: int) -> bool:
+        """Build within a command, as far as earlier commands have left time. Return whether the index is complete."""
         if follower.is_building and self._borrowed_us < BORROWED_US:
             began_us = clock.monotonic_us()
             self._build(follower, began_us + min(budget_us, BORROWED_US - self._borrowed_us))
             self._borrowed_us += clock.monotonic_us() - began_us
+        return not follower.is_building
 
     def _build(self, follower: Follower, deadline_us: int) -> None:
         is_complete = follower.build(deadline_us)

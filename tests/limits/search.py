@@ -135,6 +135,17 @@ refused_result("cursors of an index", "WITHCURSOR", "COUNT", 1, earlier=128)
 refused_result("memory of all cursors", "WITHCURSOR", "COUNT", 1, earlier=2, cursors__CURSOR_BYTES_MAX=500)
 
 
+@row("wait of a query for the [build of its index](search.md#building)")
+def _build() -> None:
+    """tests/search/test_builds.py also tries the 40 ms."""
+    world = search_cluster.start(1)
+    with patch("cluster.search.follower.Follower.build", lambda *_: False):
+        search_cluster.ask(world.nodes[0], search_cluster.CREATE)
+        began_ms = world.now_ms
+        assert search_cluster.ask(world.nodes[0], search_cluster.SEARCH).startswith("LOADING The index i")
+    assert 4000 <= world.now_ms - began_ms < 4100
+
+
 @row("wait of a [query for other shards](search-in-a-cluster.md)")
 def _other_shards() -> None:
     """tests/search/test_cluster.py also tries the 10 s and the connections."""
