@@ -94,12 +94,10 @@ SEARCH_RIGHTS: Final[dict[str, tuple[str, str]]] = {
     **dict.fromkeys(("ft.search", "ft.aggregate"), ("read", "first_name")),
     "ft.cursor": ("read", "second_name"),
     "ft.tagvals": ("read slow dangerous", "first_name"),
-    "ft.config": ("admin", ""),
+    "ft.config": ("admin", "shared_defaults"),
     "ft._part": ("read slow", "all_keys"),
     "ft._purge": (_DROPS, "all_keys"),
     # These two leave out the indexes that the user may not read.
-    "ft.tagvals": ("dangerous read slow", "first_name"),
-    "ft.config": ("admin", "all_keys"),  # The defaults hold for the queries of all users.
     "ft._list": ("admin slow", ""),
     "ft._definitions": ("read slow", ""),
 }

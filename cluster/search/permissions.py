@@ -68,6 +68,11 @@ def all_keys(_server: Server, _argv: list[bytes]) -> list[NeededPrefix]:
     return [(0, b"", READ)]
 
 
+def shared_defaults(server: Server, argv: list[bytes]) -> list[NeededPrefix]:
+    """Require all keys for FT.CONFIG SET, because the defaults hold for the queries of all users."""
+    return all_keys(server, argv) if b"SET" in map(bytes.upper, argv[1:2]) else []
+
+
 # For handlers -----------------------------------------------------------------------------------------------
 
 

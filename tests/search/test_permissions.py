@@ -77,7 +77,10 @@ def test_no_command_of_search_lacks_its_rights_or_a_test_of_them() -> None:
 
 @pytest.mark.usefixtures("admin")
 def test_the_defaults_of_all_queries_need_all_keys(bench: ServerHarness) -> None:
-    assert ask(log_in(bench, "+@all ~shop:*"), "FT.CONFIG SET DEFAULT_DIALECT 2") == REFUSED
+    ann = log_in(bench, "+@all ~shop:*")
+    assert ask(ann, "FT.CONFIG set DEFAULT_DIALECT 2") == REFUSED
+    assert decode(ask(ann, "FT.CONFIG GET DEFAULT_DIALECT")) == [[b"DEFAULT_DIALECT", b"1"]]
+    assert ask(log_in(bench, "+@read +@write ~*"), "FT.CONFIG SET DEFAULT_DIALECT 2").startswith(b"-NOPERM")
 
 
 def test_a_command_without_an_entry_needs_all_keys(
@@ -244,6 +247,8 @@ def test_the_categories_are_those_of_redis_8() -> None:
         "FT.INFO": "search",
         "FT.SEARCH": "read search",
         "FT.DROPINDEX": "write slow dangerous search",
+        "FT.TAGVALS": "read slow dangerous search",
+        "FT.CONFIG": "admin search",
         "FT._LIST": "admin slow search",
         "JSON.GET": "read slow json",
         "JSON.SET": "write slow json",
