@@ -11,15 +11,18 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 from cluster.errors import CommandError
-from cluster.search.cursors import IDLE_MS_MAX, READ_COUNT, encode_rows, open_cursor
+from cluster.search.cursors import IDLE_MS_MAX, READ_COUNT, Cursor, encode_rows, open_cursor
 from cluster.search.expressions import compile_expression
 from cluster.search.loading import KEY, Loader, Source, source_of
-from cluster.search.parts import ROW_BYTES, Budget, Entry, Part, merge
+from cluster.search.pacing import Work
+from cluster.search.parts import Budget, Entry, Part, merge
+from cluster.search.pieces import listed, paced
 from cluster.search.reducers import parse_reducer
 from cluster.search.requests import PROPERTIES_MAX, Request, parse_limit, parse_names
 from cluster.search.schema import Definition, Words
 from cluster.search.steps import Apply, Arrange, Filter, Group, Step
 from cluster.search.values import Row
+from cluster.search.walk import Walk
 
 if TYPE_CHECKING:
     from cluster.search.hits import Hits
@@ -36,7 +39,6 @@ class Aggregate(Request):
     """A request of FT.AGGREGATE."""
 
     def __init__(self, argv: list[bytes], definition: Definition) -> None:
-        self._argv = argv
         self._sources: dict[bytes, Source] = {}
         self._loads_all = self._adds_scores = False
         self._cursor: dict[bytes, int] | None = None
@@ -144,51 +146,66 @@ class Aggregate(Request):
             raise CommandError(b"Property `%b` not loaded nor in schema" % name[:128])
         if field and is_json and self._loads_all and not field.is_sortable and isinstance(step, Apply | Filter):
             raise CommandError(b"Property `%b` not loaded nor in pipeline" % name[:128])  # LOAD * gives only `$`.
-        self._sources[name] = source_of(self.definition, name, as_sorted=not self._loads_all)
+        shows_matches = is_json and self._dialect >= 3 and not any(isinstance(each, Group) for each in self._steps)
+        self._sources[name] = source_of(self.definition, name, as_sorted=not (self._loads_all or shows_matches))
 
-    def _part_of(self, hits: Hits, loader: Loader, is_alone: bool) -> Part:
+    def _part_of(self, walk: Walk, loader: Loader, is_alone: bool) -> Work[Part]:
         local, divided, budget = self._steps[: self._local_count], self._divided, loader.budget
         filters = any(isinstance(step, Filter) for step in local)
         end = divided.end if isinstance(divided, Arrange) and not divided.order and not filters else None
-        keys = list(itertools.islice(hits.keys(), end))
-        rows = [self._load(key, hits, loader) for key in keys]
+        hits = walk.hits
+        keys: list[bytes] = []
+        rows: list[Row] = budget.new_list()
+        nearest: list[Entry] = []
+
+        def take(key: bytes) -> None:
+            keys.append(key)
+            rows.append(self._load(key, hits, loader))
+            if self._nearest is not None:
+                nearest.append(Entry(rows[-1], key, distance=self._distance(hits, key)))
+
+        if end is None:
+            if self._adds_scores:
+                yield from paced(hits.scoring(), budget)
+            yield from walk.visit(hits.keys(), take)
+        else:
+            yield from walk.visit_page(lambda count: listed(hits.keys(count), budget), 0, end, take)
         if self._nearest is not None:
-            pairs = zip(rows, keys, strict=True)
-            return Part(len(hits), [Entry(row, key, distance=self._distance(hits, key)) for row, key in pairs])
+            return Part(len(walk), nearest)
         for step in local:
             assert not isinstance(step, Group)
-            rows = step.run(rows, budget)
-        total = len(rows) if filters else len(hits)
+            rows = yield from step.run(rows, budget)
+        total = len(rows) if filters else len(walk)
         if isinstance(divided, Group):
-            rows = divided.collect(rows, budget)
+            rows = yield from divided.collect(rows, budget)
         elif isinstance(divided, Arrange):
-            rows = divided.leading(rows, budget)
-        return Part(total, [Entry(row, keys[0]) for row in rows])  # Any fixed key of the shard orders the parts.
+            rows = yield from divided.leading(rows, budget)
+        # Any fixed key of the shard orders the parts.
+        return Part(total, (yield from listed((Entry(row, keys[0]) for row in rows), budget)))
 
     def _load(self, key: bytes, hits: Hits, loader: Loader) -> Row:
         row: Row = {_SCORE: hits.score(key)} if self._adds_scores else {}
         row |= hits.distances(key)
         loaded = (loader.everything(key) if self._loads_all else {}) | loader.load(key, self._sources.values())
         row |= {name: value for name, value in loaded.items() if name not in row}
-        loader.budget.spend(ROW_BYTES)
         return row
 
-    def finish(self, parts: list[Part], client: Session) -> bytes:
-        budget = Budget(self.timeout_ms)
+    def finish(self, parts: list[Part], client: Session, budget: Budget, *, is_alone: bool = False) -> Work[bytes]:
         total, entries = merge(parts, self._nearest)
         rows: list[Row] = [entry.row for entry in entries]
         for step in self._steps[self._local_count :]:
             if isinstance(step, Group):
-                states = rows if step is self._divided else step.collect(rows, budget)
-                rows = step.combine(states, budget, client.server.rng)
+                states = rows if step is self._divided else (yield from step.collect(rows, budget))
+                rows = yield from step.combine(states, budget, client.server.rng)
             else:
-                rows = step.run(rows, budget)
+                rows = yield from step.run(rows, budget)
             if isinstance(step, Group | Filter):
                 total = len(rows)
         if self._cursor is None:
-            return encode_rows(total, rows, client.encoder)
+            return (yield from encode_rows(total, rows, client.encoder, budget))
         count, idle_ms = self._cursor.get(b"COUNT") or READ_COUNT, self._cursor.get(b"MAXIDLE") or IDLE_MS_MAX
-        return open_cursor(client, self._argv, self.definition.name, total, rows, count, min(idle_ms, IDLE_MS_MAX))
+        cursor = Cursor(self.definition.name, client.user, total, count, min(idle_ms, IDLE_MS_MAX))
+        return (yield from open_cursor(client, cursor, rows, budget))
 
 
 def _parse_group(words: Words) -> Group:

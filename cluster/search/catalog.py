@@ -25,6 +25,7 @@ from cluster.resp.encode import error
 from cluster.search.cursors import Cursors
 from cluster.search.follower import Follower
 from cluster.search.index import Index
+from cluster.search.long_queries import LongQueries
 from cluster.search.progress import Progress, refusal_for
 from cluster.search.schema import Definition, parse_definition
 from cluster.sessions.blocking import may_block
@@ -82,6 +83,7 @@ class Catalog:
         self.memory_bytes = 0
         """The memory of all indexes and aliases, without dropped ones."""
         self.cursors = Cursors()
+        self.queries = LongQueries(server)
         self._by_prefix: dict[bytes, dict[bytes, Follower]] = {}
         self._prefix_lengths: dict[int, int] = {}
         """The number of prefixes of each length."""
@@ -107,6 +109,11 @@ class Catalog:
 
     def _named(self, name: bytes) -> Follower | None:
         return self.followers.get(self.aliases.get(name, name))
+
+    def index_of(self, name: bytes) -> Index | None:
+        """Return the index with this name. It is another object after a drop, a load or a swap."""
+        follower = self.followers.get(name)
+        return None if follower is None else follower.index
 
     def find(self, name: bytes, database: Database) -> tuple[Definition, Index]:
         """Return an index for a query. Raises CommandError, also if the index still lacks keys."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 import attrs
@@ -9,7 +10,9 @@ import attrs
 from cluster import clock
 from cluster.errors import CommandError
 from cluster.resp.encode import Encoder, array, integer
-from cluster.search.parts import row_bytes
+from cluster.search.pacing import Work
+from cluster.search.parts import Budget, row_bytes
+from cluster.search.pieces import listed
 from cluster.search.requests import encode_results, encode_row
 from cluster.search.values import Row
 
@@ -32,10 +35,12 @@ class Cursor:
     index_name: bytes
     user: User
     total: int
-    rows: list[Row]
-    """In reverse order."""
     count: int
     idle_ms: int
+    rows: list[Row] = attrs.Factory(list)
+    """In reverse order."""
+    sizes: list[int] = attrs.Factory(list)
+    """The memory of each row."""
     timer: Timer | None = None
 
 
@@ -50,7 +55,7 @@ class Cursors:
         """Keep a cursor, and return its id. Raises CommandError at a limit."""
         if sum(other.index_name == cursor.index_name for other in self.by_id.values()) >= CURSORS_OF_INDEX_MAX:
             raise CommandError(b"Too many cursors allocated for index")
-        size_bytes = sum(map(row_bytes, cursor.rows))
+        size_bytes = sum(cursor.sizes)
         if self.memory_bytes + size_bytes > CURSOR_BYTES_MAX:
             raise CommandError(b"The cursors of this node would need more than %d bytes" % CURSOR_BYTES_MAX)
         while (number := client.server.rng.randrange(1, 1 << 53)) in self.by_id:  # JavaScript has 53 bits.
@@ -58,6 +63,7 @@ class Cursors:
         self.by_id[number] = cursor
         self.memory_bytes += size_bytes
         client.server.memory_limit.end_credit()  # A cursor is far larger than its request.
+        self._await_read(client, number)
         return number
 
     def find(self, client: Session, index_name: bytes, number: int) -> Cursor | None:
@@ -65,19 +71,30 @@ class Cursors:
         cursor = self.by_id.get(number)
         return cursor if cursor and cursor.user is client.user and cursor.index_name == index_name else None
 
-    def read(self, client: Session, number: int) -> bytes:
-        """Return the reply with the next rows. The last of them close the cursor."""
+    def read(self, client: Session, number: int) -> Callable[[Budget], Work[bytes]]:
+        """Take the next rows, and return the work for their reply. Only a short page closes the cursor, as in Redis."""
         cursor = self.by_id[number]
-        rows = [cursor.rows.pop() for _ in range(min(cursor.count, len(cursor.rows)))]
-        self.memory_bytes -= sum(map(row_bytes, rows))
-        if cursor.timer is not None:
-            cursor.timer.cancel()
-        if cursor.rows:
-            due_ms = clock.monotonic_ms() + cursor.idle_ms
-            cursor.timer = client.server.timers.call_at(due_ms, lambda: self.close(number))
+        rest = max(len(cursor.rows) - cursor.count, 0)
+        rows = cursor.rows[rest:][::-1]
+        self.memory_bytes -= sum(cursor.sizes[rest:])
+        del cursor.rows[rest:], cursor.sizes[rest:]
+        is_full = len(rows) == cursor.count
+        if is_full:
+            self._await_read(client, number)
         else:
             self.close(number)
-        return array([encode_rows(cursor.total, rows, client.encoder), integer(number if cursor.rows else 0)])
+
+        def encode(budget: Budget) -> Work[bytes]:
+            page = yield from encode_rows(cursor.total if rows else 0, rows, client.encoder, budget)
+            return array([page, integer(number if is_full else 0)])
+
+        return encode
+
+    def _await_read(self, client: Session, number: int) -> None:
+        cursor = self.by_id[number]
+        if cursor.timer is not None:
+            cursor.timer.cancel()
+        cursor.timer = client.server.timers.call_at(clock.monotonic_ms() + cursor.idle_ms, lambda: self.close(number))
 
     def close_all(self, index_name: bytes) -> None:
         """Forget the cursors of an index."""
@@ -87,23 +104,22 @@ class Cursors:
     def close(self, number: int) -> None:
         """Forget a cursor."""
         cursor = self.by_id.pop(number)
-        self.memory_bytes -= sum(map(row_bytes, cursor.rows))
+        self.memory_bytes -= sum(cursor.sizes)
         if cursor.timer is not None:
             cursor.timer.cancel()
 
 
-def encode_rows(total: int, rows: list[Row], encoder: Encoder) -> bytes:
+def encode_rows(total: int, rows: list[Row], encoder: Encoder, budget: Budget) -> Work[bytes]:
     """Encode the reply of FT.AGGREGATE."""
-    return encode_results(total, [{b"extra_attributes": encode_row(row, encoder)} for row in rows], encoder)
+    return encode_results(total, rows, lambda row: {b"extra_attributes": encode_row(row, encoder)}, encoder, budget)
 
 
-def open_cursor(
-    client: Session, argv: list[bytes], index_name: bytes, total: int, rows: list[Row], count: int, idle_ms: int
-) -> bytes:
-    """Return the reply with the first rows, and keep the others."""
-    if len(rows) <= count:
-        return array([encode_rows(total, rows, client.encoder), integer(0)])
+def open_cursor(client: Session, cursor: Cursor, rows: list[Row], budget: Budget) -> Work[bytes]:
+    """Return the reply with the first rows, and keep the others. No pause follows the opening of the cursor."""
+    page = yield from encode_rows(cursor.total, rows[: cursor.count], client.encoder, budget)
+    if len(rows) < cursor.count:
+        return array([page, integer(0)])
+    cursor.rows = rows[cursor.count :][::-1]
+    cursor.sizes = list((yield from listed(map(row_bytes, cursor.rows), budget)))
     assert client.server.search is not None
-    cursors = client.server.search.cursors
-    cursor = Cursor(index_name, client.user, total, rows[::-1], count, idle_ms)
-    return cursors.read(client, cursors.add(client, cursor))
+    return array([page, integer(client.server.search.cursors.add(client, cursor))])

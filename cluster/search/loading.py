@@ -1,4 +1,7 @@
-"""Takes the properties that RETURN, LOAD and SORTBY name out of a hash or a JSON document."""
+"""Takes the properties that RETURN, LOAD and SORTBY name out of a hash or a JSON document.
+
+The index has the values of SORTABLE fields, so sorting and grouping by those read no key.
+"""
 
 from __future__ import annotations
 
@@ -16,6 +19,7 @@ from cluster.search.values import Row, Value, number_or_none, size_of
 
 if TYPE_CHECKING:
     from cluster.keyspace.database import Database
+    from cluster.search.index import Index
 
 KEY: Final = b"__key"
 SHOWN: Final = b"\0"
@@ -31,8 +35,8 @@ class Source:
     path: bytes
     """The field of a hash, a JSONPath, or KEY."""
     is_number: bool = False
-    is_folded: bool = False
-    """The text is in lower case, as Redis keeps it for a SORTABLE field."""
+    place: int | None = None
+    """The place of the field in the schema, if the value comes from the index."""
 
 
 def source_of(definition: Definition, word: bytes, name: bytes | None = None, *, as_sorted: bool = False) -> Source:
@@ -40,15 +44,16 @@ def source_of(definition: Definition, word: bytes, name: bytes | None = None, *,
     field = definition.by_name.get(word)
     if field is None:
         return Source(name or word, word)
-    keeps_case = definition.is_json or field.is_unnormalized or field.is_case_sensitive
-    is_folded = as_sorted and field.is_sortable and field.kind in (Kind.TEXT, Kind.TAG) and not keeps_case
-    return Source(name or word, field.path, field.kind is Kind.NUMERIC, is_folded)
+    is_stored = as_sorted and field.is_sortable and field.kind in (Kind.TEXT, Kind.TAG, Kind.NUMERIC)
+    place = list(definition.by_name).index(word) if is_stored else None
+    return Source(name or word, field.path, field.kind is Kind.NUMERIC, place)
 
 
 @attrs.frozen
 class Loader:
     """The reader of documents for one request."""
 
+    index: Index
     database: Database
     is_json: bool
     shows_all_matches: bool
@@ -64,6 +69,11 @@ class Loader:
         self.budget.spend(row_bytes(row))
         return row
 
+    def stored(self, key: bytes, place: int) -> Value:
+        """Return the value of a SORTABLE field from the index, or None."""
+        value: Value = self.index.sort_value(self.index.documents[key], place)
+        return value
+
     def load(self, key: bytes, sources: Iterable[Source], *, as_text: bool = False) -> Row:
         """Return the properties that the document has. ``as_text`` gives numbers as they are stored."""
         row: Row = {}
@@ -71,6 +81,9 @@ class Loader:
         for source in sources:
             if source.path == KEY:
                 row[source.name] = key
+            elif source.place is not None and not as_text:
+                if (value := self.stored(key, source.place)) is not None:
+                    row[source.name] = value
             elif not self.is_json:
                 document = hash_fields(self.database, key) or {} if document is None else document
                 if (text := document.get(source.path)) is not None:
@@ -86,9 +99,7 @@ class Loader:
 
 
 def _of_hash(text: bytes, source: Source) -> Value:
-    if source.is_number and (number := number_or_none(text)) is not None:
-        return number
-    return text.decode(errors="surrogateescape").lower().encode(errors="surrogateescape") if source.is_folded else text
+    return number if source.is_number and (number := number_or_none(text)) is not None else text
 
 
 def _of_json(value: object, as_text: bool) -> Value:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import Any, Final
 
 import msgspec
@@ -11,7 +12,7 @@ from cluster.errors import CommandError
 from cluster.search.values import Row, size_of
 
 TIMEOUT_MS_MAX: Final = 5000
-"""The time limit of a query. TIMEOUT can only shorten it, because the node serves no other client meanwhile."""
+"""The time limit of a query, without its pauses. TIMEOUT can only shorten it."""
 RESULT_BYTES_MAX: Final = 256 << 20
 ROW_BYTES: Final = 200
 """The memory of a row without its properties."""
@@ -58,14 +59,44 @@ def row_bytes(row: Row) -> int:
 class Budget:
     """The time and the memory that are left to a request."""
 
-    def __init__(self, timeout_ms: int) -> None:
-        self._deadline_ms = clock.monotonic_ms() + timeout_ms
-        self._left_bytes = RESULT_BYTES_MAX
+    def __init__(self, timeout_ms: int = TIMEOUT_MS_MAX, *, piece_ms: float = math.inf) -> None:
+        self.timeout_ms = timeout_ms
+        self.used_bytes = 0
+        self.used_ms = 0
+        """The time of all pieces up to the last pause."""
+        self.has_paused = False
+        self.lists: list[list[Any]] = []
+        """The lists that the node empties in pieces after a long query."""
+        self._origin_ms = clock.monotonic_ms()
+        """The time at which the request would have begun without its pauses."""
+        self._piece_ms = piece_ms
+        self._pause_ms = self._origin_ms + piece_ms
 
-    def spend(self, size_bytes: int = 0) -> None:
-        """Count memory for results. Raises CommandError if the memory or the time is used up."""
-        self._left_bytes -= size_bytes
-        if self._left_bytes < 0:
+    def spend(self, size_bytes: int = 0) -> bool:
+        """Count memory for results, and return whether a pause is due. Raises CommandError at a limit."""
+        self.used_bytes += size_bytes
+        if self.used_bytes > RESULT_BYTES_MAX:
             raise CommandError(b"The results of the query need more than %d bytes" % RESULT_BYTES_MAX)
-        if clock.monotonic_ms() > self._deadline_ms:
+        now_ms = clock.monotonic_ms()
+        if now_ms - self._origin_ms > self.timeout_ms:
             raise CommandError(b"Timeout limit was reached")
+        return now_ms >= self._pause_ms
+
+    def check(self) -> None:
+        """Raise CommandError if the time is used up."""
+        self.spend()
+
+    def new_list(self) -> list[Any]:
+        """Return an empty list that nothing uses after the request."""
+        self.lists.append([])
+        return self.lists[-1]
+
+    def pause(self) -> None:
+        """Stop counting time."""
+        self.has_paused = True
+        self.used_ms = clock.monotonic_ms() - self._origin_ms
+
+    def resume(self) -> None:
+        """Begin the next piece."""
+        now_ms = clock.monotonic_ms()
+        self._origin_ms, self._pause_ms = now_ms - self.used_ms, now_ms + self._piece_ms

@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Hashable, Iterable
 from random import Random
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 import attrs
 
 from cluster.errors import CommandError
+from cluster.search.pacing import Work
+from cluster.search.parts import Budget
+from cluster.search.pieces import in_batches, listed, ordered
 from cluster.search.schema import Words
 from cluster.search.values import Row, Value, identity_of, number_or_none, sort_by
 
 SAMPLE_MAX: Final = 1000
+
+Prepare: TypeAlias = Callable[[list[Any], Budget], Work[list[Any]]]
 
 
 @attrs.frozen
@@ -27,6 +32,8 @@ class Reducer:
     """Returns the state for the rows of one shard."""
     combine: Callable[[list[Any], Random], Value]
     """Returns the result for the joined states of all shards."""
+    prepare: Prepare | None = None
+    """Turns joined states into the state that ``combine`` needs. It does the work that grows with the rows."""
 
 
 def _present(values: Iterable[Value]) -> list[Any]:
@@ -43,6 +50,17 @@ def _numbers(values: Iterable[Value]) -> list[Any]:
 
 def _distinct(values: Iterable[Value]) -> list[Any]:
     return list({identity_of(value): value for value in _present(values)}.values())
+
+
+def _without_repetitions(values: list[Any], budget: Budget) -> Work[list[Any]]:
+    found: dict[Hashable, Value] = {}
+    yield from in_batches(values, lambda batch: found.update(zip(map(identity_of, batch), batch, strict=True)), budget)
+    return list(found.values())
+
+
+def _ascending(numbers: list[Any], budget: Budget) -> Work[list[Any]]:
+    in_order = yield from ordered(numbers, float, False, budget)
+    return (yield from listed(in_order, budget))
 
 
 def _moments(values: Iterable[Value]) -> list[Any]:
@@ -73,17 +91,21 @@ def _greatest(numbers: list[Any]) -> float:
     return float(max(numbers, default=-math.inf))
 
 
-_OF_ONE_PROPERTY: Final[dict[bytes, tuple[Callable[[Iterable[Value]], list[Any]], Callable[[list[Any]], Value]]]] = {
+_Halves: TypeAlias = tuple[Callable[[Iterable[Value]], list[Any]], Callable[[list[Any]], Value]]
+_OF_ONE_PROPERTY: Final[dict[bytes, _Halves]] = {
     b"SUM": (_moments, lambda moments: float(sum(each[1] for each in moments))),
     b"AVG": (_moments, _mean),
     b"STDDEV": (_moments, _deviation),
     b"MIN": (lambda values: [_least(_numbers(values))], _least),
     b"MAX": (lambda values: [_greatest(_numbers(values))], _greatest),
-    b"COUNT_DISTINCT": (_distinct, lambda values: float(len(_distinct(values)))),
-    b"COUNT_DISTINCTISH": (_distinct, lambda values: float(len(_distinct(values)))),
-    b"TOLIST": (lambda values: _distinct(_flat(values)), _distinct),
 }
 """The two halves of the reducers whose only argument is a property."""
+_OF_DISTINCT_VALUES: Final[dict[bytes, _Halves]] = {
+    b"COUNT_DISTINCT": (_distinct, lambda values: float(len(values))),
+    b"COUNT_DISTINCTISH": (_distinct, lambda values: float(len(values))),
+    b"TOLIST": (lambda values: _distinct(_flat(values)), list),
+}
+"""The same for those whose second half gets each value once."""
 
 
 def parse_reducer(words: Words) -> Reducer:
@@ -98,8 +120,11 @@ def parse_reducer(words: Words) -> Reducer:
         case _, [source] if function in _OF_ONE_PROPERTY:
             collect, combine = _OF_ONE_PROPERTY[function]
             return _of_property(name, source, collect, lambda state, _: combine(state))
+        case _, [source] if function in _OF_DISTINCT_VALUES:
+            collect, combine = _OF_DISTINCT_VALUES[function]
+            return _of_property(name, source, collect, lambda state, _: combine(state), _without_repetitions)
         case b"QUANTILE", [source, share] | [source, share, _]:  # Redis's third argument tunes its approximation.
-            return _of_property(name, source, _numbers, _quantile(number_or_none(share)))
+            return _of_property(name, source, _numbers, _quantile(number_or_none(share)), _ascending)
         case b"RANDOM_SAMPLE", [source, text]:
             size = Words([text]).whole(function)
             if size > SAMPLE_MAX:
@@ -110,7 +135,7 @@ def parse_reducer(words: Words) -> Reducer:
         case b"FIRST_VALUE", [source, word, by, *order] if word.upper() == b"BY" and len(order) < 2:
             if (direction := b"".join(order).upper()) in (b"", b"ASC", b"DESC"):
                 return _first_by(name, source, by, direction == b"DESC")
-    if function in (b"COUNT", b"QUANTILE", b"RANDOM_SAMPLE", b"FIRST_VALUE", *_OF_ONE_PROPERTY):
+    if function in (b"COUNT", b"QUANTILE", b"RANDOM_SAMPLE", b"FIRST_VALUE", *_OF_ONE_PROPERTY, *_OF_DISTINCT_VALUES):
         raise CommandError(b"Bad arguments for %b" % function)
     raise CommandError(b"No such reducer `%b`" % function[:128])
 
@@ -120,14 +145,15 @@ def _of_property(
     source: bytes,
     collect: Callable[[Iterable[Value]], list[Any]],
     combine: Callable[[list[Any], Random], Value],
+    prepare: Prepare | None = None,
 ) -> Reducer:
-    return Reducer(name, (source,), lambda rows: collect(row.get(source) for row in rows), combine)
+    return Reducer(name, (source,), lambda rows: collect(row.get(source) for row in rows), combine, prepare)
 
 
 def _quantile(share: float | None) -> Callable[[list[Any], Random], Value]:
     if share is None or not 0 <= share <= 1:
         raise CommandError(b"Percentage must be between 0.0 and 1.0")
-    return lambda numbers, _: sorted(numbers)[max(math.ceil(share * len(numbers)) - 1, 0)] if numbers else math.nan
+    return lambda numbers, _: numbers[max(math.ceil(share * len(numbers)) - 1, 0)] if numbers else math.nan
 
 
 def _first_by(name: bytes, source: bytes, by: bytes, descends: bool) -> Reducer:

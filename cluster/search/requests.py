@@ -1,21 +1,25 @@
 """The base of FT.SEARCH and FT.AGGREGATE: their common options, and their two halves.
 
-``run`` works on the keys of one shard, and ``finish`` makes the reply from the parts of all shards.
+``run`` works on the keys of one shard, and ``finish`` makes the reply from the parts of all shards. Both can
+pause (long_queries.py).
 """
 
 from __future__ import annotations
 
 import abc
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from cluster.errors import CommandError
 from cluster.resp.encode import EMPTY_ARRAY, Encoder, array, bulk, integer
 from cluster.search.loading import SHOWN, Loader
+from cluster.search.pacing import Work
 from cluster.search.parts import TIMEOUT_MS_MAX, Budget, Part
+from cluster.search.pieces import Item, paced
 from cluster.search.query import Options, parse_query
 from cluster.search.schema import Definition, Words
 from cluster.search.values import Row, Value, number_text
+from cluster.search.walk import Walk
 
 if TYPE_CHECKING:
     from cluster.keyspace.database import Database
@@ -44,6 +48,9 @@ _QUERY_OPTIONS: Final[dict[bytes, tuple[str, Callable[[Words], object]]]] = {
 
 class Request(abc.ABC):
     """A parsed request. The constructor and both halves raise CommandError."""
+
+    walk: Walk
+    """The hits of the last ``run``."""
 
     def __init__(self, argv: list[bytes], definition: Definition) -> None:
         if len(argv) > ARGUMENTS_MAX:
@@ -107,19 +114,28 @@ class Request(abc.ABC):
                 raise CommandError(b"Duplicate parameter `%b`" % name[:128])
             self._params[name] = value
 
-    def run(self, index: Index, database: Database, admits: Admits, *, is_alone: bool = False) -> Part:
+    def reply(self, index: Index, client: Session, admits: Admits, budget: Budget) -> Work[bytes]:
+        """Return the reply of a node that has all documents."""
+        part = yield from self.run(index, client.db, admits, budget, is_alone=True)
+        return (yield from self.finish([part], client, budget, is_alone=True))
+
+    def run(
+        self, index: Index, database: Database, admits: Admits, budget: Budget, *, is_alone: bool = False
+    ) -> Work[Part]:
         """Return the part of one shard. ``is_alone`` promises that there is no other part, which saves work."""
-        budget = Budget(self.timeout_ms)
-        hits = index.find(self._query, admits, budget.spend)
-        budget.spend()
-        return self._part_of(hits, Loader(database, self.definition.is_json, self._dialect >= 3, budget), is_alone)
+        budget.timeout_ms = self.timeout_ms
+        self.walk = walk = Walk((yield from paced(index.search(self._query, admits, budget.check), budget)), budget)
+        if budget.spend():
+            yield
+        loader = Loader(index, database, self.definition.is_json, self._dialect >= 3, budget)
+        return (yield from self._part_of(walk, loader, is_alone))
 
     @abc.abstractmethod
-    def _part_of(self, hits: Hits, loader: Loader, is_alone: bool) -> Part: ...
+    def _part_of(self, walk: Walk, loader: Loader, is_alone: bool) -> Work[Part]: ...
 
     @abc.abstractmethod
-    def finish(self, parts: list[Part], client: Session) -> bytes:
-        """Return the reply."""
+    def finish(self, parts: list[Part], client: Session, budget: Budget, *, is_alone: bool = False) -> Work[bytes]:
+        """Return the reply. ``is_alone`` is that of ``run``."""
 
     def _distance(self, hits: Hits, key: bytes) -> float:
         return 0.0 if self._query.knn is None else hits.distances(key)[self._query.knn.name]
@@ -162,14 +178,23 @@ def encode_row(row: Row, encoder: Encoder) -> bytes:
     return encoder.map_header(len(pairs)) + b"".join(pairs)
 
 
-def encode_results(total: int, results: list[dict[bytes, bytes]], encoder: Encoder) -> bytes:
+def encode_results(
+    total: int, items: Iterable[Item], result_of: Callable[[Item], dict[bytes, bytes]], encoder: Encoder, budget: Budget
+) -> Work[bytes]:
     """Encode a reply. A result maps its names in RESP3 to encoded values; RESP2 lists only the values."""
-    if encoder.version == 2:
-        return array([integer(total), *(value for result in results for value in result.values())])
 
     def named(values: dict[bytes, bytes]) -> bytes:
         return encoder.map_header(len(values)) + b"".join(b"+%b\r\n%b" % pair for pair in values.items())
 
-    listed = array([named(result | {b"values": EMPTY_ARRAY}) for result in results])
-    start = {b"attributes": EMPTY_ARRAY, b"format": b"+STRING\r\n", b"results": listed}
+    encoded = [integer(total)] if encoder.version == 2 else []
+    for item in items:
+        if encoder.version == 2:
+            encoded += result_of(item).values()
+        else:
+            encoded.append(named(result_of(item) | {b"values": EMPTY_ARRAY}))
+        if budget.spend():
+            yield
+    if encoder.version == 2:
+        return array(encoded)
+    start = {b"attributes": EMPTY_ARRAY, b"format": b"+STRING\r\n", b"results": array(encoded)}
     return named(start | {b"total_results": integer(total), b"warning": EMPTY_ARRAY})

@@ -8,7 +8,7 @@ from cluster.errors import CommandError
 from cluster.resp.encode import OK
 from cluster.search.aggregating import Aggregate
 from cluster.search.catalog import catalog_of
-from cluster.search.cluster.routes import needs_other_shards, query_shards, tags_of_shards
+from cluster.search.cluster.routes import ground_of, needs_other_shards, query_shards, tags_of_shards
 from cluster.search.configuration import with_defaults
 from cluster.search.needs import needs_build
 from cluster.search.requests import Request
@@ -44,8 +44,11 @@ def _answer(client: Session, argv: list[bytes]) -> bytes | None:
     if catalog.wait_until_built(client, argv[1], partial(needs_build, argv)):
         return None
     _, index = catalog.find(argv[1], client.db)
-    admits = admits_of(client.db)
-    return request.finish([request.run(index, client.db, admits, is_alone=True)], client)
+    return catalog.queries.reply(
+        client,
+        lambda budget: request.reply(index, client, admits_of(client.db), budget),
+        lambda: (ground_of(client, argv, request.definition), needs_other_shards(client)),
+    )
 
 
 def ft_tagvals(client: Session, argv: list[bytes]) -> bytes | None:
@@ -59,7 +62,7 @@ def ft_tagvals(client: Session, argv: list[bytes]) -> bytes | None:
     return encode_tags([tags_in(index, argv[2], admits_of(client.db))], client.encoder)
 
 
-def ft_cursor(client: Session, argv: list[bytes]) -> bytes:
+def ft_cursor(client: Session, argv: list[bytes]) -> bytes | None:
     action, words = argv[1].upper(), Words(argv[4:])
     if action not in (b"READ", b"DEL"):
         raise CommandError(b"Unknown subcommand `%b`" % argv[1][:128])
@@ -77,4 +80,4 @@ def ft_cursor(client: Session, argv: list[bytes]) -> bytes:
         cursors.close(number)
         return OK
     cursor.count = count or cursor.count
-    return cursors.read(client, number)
+    return catalog.queries.reply(client, cursors.read(client, number), lambda: None)

@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from itertools import islice
+from operator import attrgetter, itemgetter
 from typing import TYPE_CHECKING, Final
 
 from cluster.errors import CommandError
 from cluster.resp.encode import Encoder, bulk
 from cluster.search.loading import Loader, Source, source_of
-from cluster.search.parts import ROW_BYTES, Entry, Part, merge
+from cluster.search.pacing import Work
+from cluster.search.parts import Budget, Entry, Part, merge
+from cluster.search.pieces import in_batches, listed, ordered, paced
 from cluster.search.requests import Request, encode_results, encode_row, parse_limit, parse_names
 from cluster.search.schema import Definition, Field, Kind, Words
-from cluster.search.values import Row, Value, number_text, sort_by
+from cluster.search.values import Row, Value, number_text
+from cluster.search.walk import Walk
 from cluster.search.words import marked
 
 if TYPE_CHECKING:
@@ -88,33 +93,55 @@ class Search(Request):
         escaped = b"".join(b"%c" % byte if chr(byte).isalnum() or byte > 127 else b"\\%c" % byte for byte in name)
         return b"@%b:[%b]" % (escaped, b" ".join(values))
 
-    def _part_of(self, hits: Hits, loader: Loader, is_alone: bool) -> Part:
+    def _part_of(self, walk: Walk, loader: Loader, is_alone: bool) -> Work[Part]:
         # KNN chooses among the hits of all shards before the page is cut.
-        is_cut = is_alone or self._nearest is None
-        end = self._end if is_cut else len(hits)
-        if self._sort is None:
-            entries = [Entry({}, key) for key in hits.best(end)] if end else []
-        else:
-            keys = hits.keys() if end else ()
-            entries = [Entry({}, key, sort_value=self._sort_value(key, hits, loader)) for key in keys]
-            entries = sort_by(entries, lambda entry: entry.sort_value, self._descends)[:end]
-        for position, entry in enumerate(entries):
+        end = self._end if is_alone or self._nearest is None else len(walk)
+        start = self._start if is_alone else 0
+        hits, budget = walk.hits, loader.budget
+        entries: list[Entry] = budget.new_list()
+
+        def take(key: bytes) -> None:
+            entry = Entry({}, key, distance=self._distance(hits, key))
             if self._sort is None or b"WITHSCORES" in self._flags:
-                entry.score = hits.score(entry.key)
-            entry.distance = self._distance(hits, entry.key)
-            if b"NOCONTENT" not in self._flags and (position >= self._start or not is_alone):
-                entry.row = self._content(entry, hits.distances(entry.key), loader)
-                self._highlight(entry, hits, loader)
-            loader.budget.spend(ROW_BYTES)
-        return Part(len(hits), entries)
+                entry.score = hits.score(key)
+            if self._sort is not None:
+                entry.sort_value = self._sort_value(key, hits, loader)
+            if b"NOCONTENT" not in self._flags:
+                entry.row = self._content(entry, hits.distances(key), loader)
+                if self._highlighted:
+                    self._highlight(entry, hits, loader)
+            entries.append(entry)
+
+        def best(count: int) -> Work[list[bytes]]:
+            return paced(hits.ranking(count), budget)
+
+        if start < end:
+            first = best if self._sort is None else (yield from self._sorted(walk, loader))
+            yield from walk.visit_page(first, start, end, take)
+        return Part(len(walk), entries)
+
+    def _sorted(self, walk: Walk, loader: Loader) -> Work[Callable[[int], Work[list[bytes]]]]:
+        """Return the function that gives the first keys in the order of SORTBY."""
+        pairs: list[tuple[Value, bytes]] = loader.budget.new_list()
+        yield from walk.visit(walk.keys(), lambda key: pairs.append((self._sort_value(key, walk.hits, loader), key)))
+        rest = map(itemgetter(1), (yield from ordered(pairs, itemgetter(0), self._descends, loader.budget)))
+        keys: list[bytes] = []
+
+        def first(count: int) -> Work[list[bytes]]:
+            yield from in_batches(islice(rest, count - len(keys)), keys.extend, loader.budget)
+            return keys
+
+        return first
 
     def _sort_value(self, key: bytes, hits: Hits, loader: Loader) -> Value:
         assert self._sort is not None
         name = self._sort.name
         if name in self._query.distance_names:
             return hits.distances(key).get(name)
-        if self._sort.is_number and (numbers := hits.values(key, name)):
+        if self._sort.is_number and (numbers := loader.index.documents[key].value(loader.index.places[name])):
             return float(numbers[0])
+        if self._sort.place is not None:
+            return loader.stored(key, self._sort.place)
         return loader.load(key, [self._sort]).get(name)
 
     def _highlight(self, entry: Entry, hits: Hits, loader: Loader) -> None:
@@ -138,15 +165,16 @@ class Search(Request):
             row |= loader.load(entry.key, [self._sort], as_text=True)
         return row | loader.everything(entry.key)
 
-    def finish(self, parts: list[Part], client: Session) -> bytes:
+    def finish(self, parts: list[Part], client: Session, budget: Budget, *, is_alone: bool = False) -> Work[bytes]:
         total, entries = merge(parts, self._nearest)
-        if self._sort:
-            entries = sort_by(entries, lambda entry: entry.sort_value, self._descends)
-        else:
-            entries.sort(key=lambda entry: -entry.score)
+        page = slice(self._end - self._start) if is_alone else slice(self._start, self._end)
+        if not is_alone or budget.has_paused or self._nearest is not None:
+            value_of = attrgetter("sort_value" if self._sort else "score")
+            in_order = yield from ordered(entries, value_of, self._descends or not self._sort, budget)
+            entries = yield from listed(islice(in_order, page.stop), budget)
         encoder = client.encoder
-        return encode_results(
-            total, [self._encode(each, encoder) for each in entries[self._start : self._end]], encoder
+        return (
+            yield from encode_results(total, entries[page], lambda each: self._encode(each, encoder), encoder, budget)
         )
 
     def _encode(self, entry: Entry, encoder: Encoder) -> dict[bytes, bytes]:

@@ -1,10 +1,10 @@
-"""The steps of FT.AGGREGATE. Each turns a list of rows into another."""
+"""The steps of FT.AGGREGATE. Each turns a list of rows into another, and can pause."""
 
 from __future__ import annotations
 
 import itertools
 import math
-from collections.abc import Hashable, Iterable
+from collections.abc import Hashable
 from operator import methodcaller
 from random import Random
 from typing import Final, TypeAlias
@@ -14,9 +14,11 @@ import attrs
 from cluster.errors import CommandError
 from cluster.search.expressions import Expression
 from cluster.search.loading import SHOWN
+from cluster.search.pacing import Work
 from cluster.search.parts import Budget, row_bytes
+from cluster.search.pieces import BATCH, listed, ordered
 from cluster.search.reducers import Reducer
-from cluster.search.values import Row, Value, identity_of, is_true, size_of, sort_by
+from cluster.search.values import Row, Value, identity_of, is_true, size_of
 
 GROUPS_OF_ROW_MAX: Final = 10_000
 
@@ -28,11 +30,12 @@ class Apply:
     expression: Expression
     name: bytes
 
-    def run(self, rows: list[Row], budget: Budget) -> list[Row]:
+    def run(self, rows: list[Row], budget: Budget) -> Work[list[Row]]:
         for row in rows:
             row[self.name] = value = self.expression.evaluate(row)
             row.pop(SHOWN + self.name, None)
-            budget.spend(size_of(value))
+            if budget.spend(size_of(value)):
+                yield
         return rows
 
 
@@ -42,10 +45,11 @@ class Filter:
 
     expression: Expression
 
-    def run(self, rows: list[Row], budget: Budget) -> list[Row]:
+    def run(self, rows: list[Row], budget: Budget) -> Work[list[Row]]:
         kept = []
         for row in rows:
-            budget.spend()
+            if budget.spend():
+                yield
             if is_true(self.expression.evaluate(row)):
                 kept.append(row)
         return kept
@@ -61,14 +65,16 @@ class Arrange:
     end: int | None = None
     has_limit: bool = False
 
-    def run(self, rows: list[Row], budget: Budget) -> list[Row]:
-        return self.leading(rows, budget)[self.start :]
+    def run(self, rows: list[Row], budget: Budget) -> Work[list[Row]]:
+        return (yield from self.leading(rows, budget))[self.start :]
 
-    def leading(self, rows: list[Row], budget: Budget) -> list[Row]:
+    def leading(self, rows: list[Row], budget: Budget) -> Work[list[Row]]:
         """Return the rows up to the end of the page. No other row of a shard can reach the reply."""
-        for name, descends in reversed(self.order):
-            rows = sort_by(rows, methodcaller("get", name), descends)
-            budget.spend()
+        for rank, (name, descends) in reversed(list(enumerate(self.order))):
+            in_order = yield from ordered(rows, methodcaller("get", name), descends, budget)
+            rows = yield from listed(itertools.islice(in_order, None if rank else self.end), budget)
+            if budget.spend():
+                yield
         return rows[: self.end]
 
 
@@ -79,30 +85,42 @@ class Group:
     names: list[bytes]
     reducers: list[Reducer]
 
-    def collect(self, rows: list[Row], budget: Budget) -> list[Row]:
+    def collect(self, rows: list[Row], budget: Budget) -> Work[list[Row]]:
         """Return a row for each group, with the states of the reducers in place of their results."""
-        states = []
-        for state, members in self._groups(rows, budget):
+        states: list[Row] = budget.new_list()
+        for state, members in (yield from self._groups(rows, budget)):
             for reducer in self.reducers:
-                state[reducer.name] = value = reducer.collect(members)
-                budget.spend(size_of(value))
+                joined: list[Value] = []
+                for start in range(0, len(members), BATCH):  # The states of batches combine like those of shards.
+                    value = reducer.collect(members[start : start + BATCH])
+                    joined += value
+                    if budget.spend(size_of(value)):
+                        yield
+                if reducer.prepare is not None and len(members) > BATCH:
+                    joined = yield from reducer.prepare(joined, budget)
+                state[reducer.name] = joined
             states.append(state)
         return states
 
-    def combine(self, states: list[Row], budget: Budget, rng: Random) -> list[Row]:
+    def combine(self, states: list[Row], budget: Budget, rng: Random) -> Work[list[Row]]:
         """Return the results for the collected rows of all shards."""
-        results = []
-        for result, members in self._groups(states, budget):
+        results: list[Row] = budget.new_list()
+        for result, members in (yield from self._groups(states, budget)):
             for reducer in self.reducers:
                 joined = [element for member in members for element in _elements(member[reducer.name])]
+                if reducer.prepare is not None:
+                    joined = yield from reducer.prepare(joined, budget)
                 result[reducer.name] = reducer.combine(joined, rng)
-                budget.spend()
+                if budget.spend():
+                    yield
             results.append(result)
         return results
 
-    def _groups(self, rows: list[Row], budget: Budget) -> Iterable[tuple[Row, list[Row]]]:
+    def _groups(self, rows: list[Row], budget: Budget) -> Work[list[tuple[Row, list[Row]]]]:
         """Return the properties and the rows of each group. A row with a list joins the group of every element."""
-        groups: dict[Hashable, tuple[Row, list[Row]]] = {}
+        groups: dict[Hashable, list[Row]] = {}
+        identities: list[Hashable] = budget.new_list()  # So the end of ``groups`` frees none of them.
+        found: list[tuple[Row, list[Row]]] = budget.new_list()
         for row in rows:
             choices = [_leaves(row.get(name)) for name in self.names]
             if math.prod(map(len, choices)) > GROUPS_OF_ROW_MAX:
@@ -110,11 +128,14 @@ class Group:
             for values in itertools.product(*choices):
                 identity = tuple(map(identity_of, values))
                 if identity not in groups:
-                    groups[identity] = dict(zip(self.names, values, strict=True)), []
-                    budget.spend(row_bytes(groups[identity][0]))
-                groups[identity][1].append(row)
-                budget.spend(8)
-        return groups.values()
+                    groups[identity] = []
+                    identities.append(identity)
+                    found.append((dict(zip(self.names, values, strict=True)), groups[identity]))
+                    budget.spend(row_bytes(found[-1][0]))
+                groups[identity].append(row)
+                if budget.spend(8):
+                    yield
+        return found
 
 
 def _elements(value: Value) -> list[Value]:

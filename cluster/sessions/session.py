@@ -120,7 +120,7 @@ class BlockedState:
         off: its queued requests run before the loop sleeps); ``late reply`` (DEBUG FAULT); ``import`` (the
         connection is the link of a whole move); ``backup`` (until a child has written more of its snapshot);
         ``sharing`` (until other nodes have a change of users, functions or indexes); ``shards`` (until the other
-        masters have answered a query).
+        masters have answered a query); ``query`` (until the last piece of a long query).
         """
         self.deadline_ms = deadline_ms
         self.on_timeout = on_timeout

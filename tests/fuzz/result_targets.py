@@ -13,7 +13,8 @@ from cluster.errors import CommandError
 from cluster.resp.encode import RESP2
 from cluster.search.expressions import compile_expression
 from cluster.search.index import Index
-from cluster.search.parts import Part
+from cluster.search.pacing import finished
+from cluster.search.parts import Budget, Part
 from cluster.search.requests import encode_value
 from cluster.search.result_commands import parse_request
 from cluster.search.schema import parse_definition
@@ -62,11 +63,11 @@ def request_target() -> Target:
         if any(word.upper() == b"WITHCURSOR" for word in argv):
             return b""  # A cursor needs a server.
         request = parse_request(argv, definition)
-        part = request.run(index, database, None, is_alone=not travels)
+        part = finished(request.run(index, database, None, Budget(), is_alone=not travels))
         if travels:
             part = msgspec.msgpack.decode(msgspec.msgpack.encode(part), type=Part)
         client: Any = SimpleNamespace(encoder=RESP2, server=SimpleNamespace(rng=Random(0)))
-        return request.finish([part], client)
+        return finished(request.finish([part], client, Budget(), is_alone=not travels))
 
     def compare(data: bytes) -> None:
         with contextlib.suppress(CommandError):

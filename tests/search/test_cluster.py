@@ -10,7 +10,8 @@ import pytest
 
 from cluster import clock
 from cluster.gossip.messages import MessageType
-from cluster.search.cluster import shard
+from cluster.search import pieces
+from cluster.search.cluster import collecting, messages, shard
 from cluster.search.cluster.messages import Question
 from cluster.simulation.clients.connection import Connection, Reply, Word
 from cluster.simulation.machines.node import PORT, Node
@@ -153,6 +154,60 @@ def test_results_have_each_document_once_while_slots_move(way: str) -> None:
         return all(node.state.owners[FULL_SLOT] is node.state.find(target.node_id) for node in world.nodes)
 
     assert query_until(world, has_moved, world.nodes, 5 if way == "whole" else 2) == []
+
+
+def pause_always(world: World) -> None:
+    for node in world.nodes:
+        node.server.turns.query_piece_ms = 0
+
+
+@pytest.mark.parametrize("masters", [1, 2])
+@pytest.mark.parametrize("way", ["whole", "key by key"])
+def test_results_have_each_document_once_if_a_slot_leaves_during_pauses(way: str, masters: int) -> None:
+    world = start(masters)
+    source = world.nodes[0]
+    ask(source, CREATE)
+    target = add_master(world) if masters == 1 else world.nodes[1]
+    pause_always(world)
+    replies: list[Reply] = []
+    for request in (SEARCH, SUM):
+        Connection(source, PORT).send([request], replies.extend)
+    queries = source.server.search.queries
+    world.run_until(lambda: len(queries.paused) == 2)
+    world.run(15)
+    held, queries.paused = queries.paused, []  # The pause lasts for the whole move.
+    assert len(held) == 2
+    if way == "whole":
+        ask(source, ["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", FULL_SLOT, FULL_SLOT, "NODE", target.node_id])
+        world.run_until(lambda: source.state.owners[FULL_SLOT] is source.state.find(target.node_id))
+    else:
+        perform(world, f"open-slot {target} {FULL_SLOT}; wait 50")
+        assert ask(source, ["MIGRATE", target.ip, PORT, "", 0, 1000, "KEYS", *KEYS[20::2]]) == b"OK"
+    queries.paused = held
+    Connection(source, PORT).send([SUM], replies.extend)  # It starts the timer again.
+
+    world.run_until(lambda: len(replies) == 3)
+
+    assert sorted(replies, key=len) == [SUMMED, SUMMED, FOUND]
+
+
+def test_queries_wait_for_masters_that_work_through_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = start(2)
+    ask(world.nodes[0], CREATE)
+    pause_always(world)
+    monkeypatch.setattr(collecting, "COLLECT_MS", 200)
+    monkeypatch.setattr(messages, "_DECODED_AT_ONCE_BYTES", 0)
+    for module in (messages, pieces):
+        monkeypatch.setattr(module, "BATCH", 8)
+    replies: list[Reply] = []
+    began_ms = world.now_ms
+    for _ in range(10):
+        Connection(world.nodes[0], PORT).send([SEARCH], replies.extend)
+
+    world.run_until(lambda: len(replies) == 10)
+
+    assert replies == [FOUND] * 10
+    assert world.now_ms - began_ms > 400
 
 
 @pytest.mark.parametrize("way", ["whole", "key by key", "deletion"])

@@ -1,4 +1,7 @@
-"""A property test through real commands: after any changes, each query finds what a scan of the keys finds."""
+"""A property test through real commands: after any changes, each query finds what a scan of the keys finds.
+
+A query that pauses during the changes finds each key that has matched all the time, and none that has never matched.
+"""
 
 from __future__ import annotations
 
@@ -42,6 +45,9 @@ QUERIES: dict[str, Callable[[Content], bool]] = {
     "@v:[VECTOR_RANGE 1.5 $zero]": lambda content: content.get("v", [9])[0] <= 1,
 }
 
+FORMS = ["FT.SEARCH NOCONTENT", "FT.SEARCH NOCONTENT SORTBY n", "FT.AGGREGATE LOAD 1 __key"]
+
+paused_queries = st.tuples(st.sampled_from(["HASH", "JSON"]), st.sampled_from(list(QUERIES)), st.sampled_from(FORMS))
 keys = st.sampled_from(["d:1", "d:2", "d:3", "d:long:4", "other"])
 names = st.sampled_from(sorted(SCHEMA))
 contents = st.fixed_dictionaries(
@@ -169,6 +175,43 @@ class Story:
                     documents[key] = content
         return documents
 
+    def perform(self, name: str, *arguments: Any) -> None:
+        if name.islower():
+            getattr(self, name)(*arguments)
+        else:
+            self.call(name, *arguments)
+
+    def matching(self, kind: str, query: str) -> set[bytes]:
+        return {key for key, content in self.scanned(kind).items() if QUERIES[query](content)}
+
+    def check_during(self, steps: list[Step], kind: str, query: str, form: str) -> None:
+        """Perform the steps in the pauses of a query."""
+        turns, reader = self.bench.server.turns, self.bench.connect()
+        command, *options = form.split()
+        self.call("FT.SEARCH", kind, "*")  # The index is complete afterwards.
+        states = [self.matching(kind, query)]
+        ample_ms, turns.query_piece_ms = turns.query_piece_ms, 0
+        data = reader.ask(command, kind, query, *options, "PARAMS", 2, "zero", bytes(4), "DIALECT", 2)
+        turns.query_piece_ms = ample_ms
+        assert not data
+        for each in steps:
+            self.perform(*each)
+            states.append(self.matching(kind, query))
+            self.time.pass_ms(1)
+            self.bench.server.timers.run_due(clock.monotonic_ms())
+        for _ in range(200):
+            self.bench.run()
+            if data := reader.read():
+                break
+            self.slice()
+        reply = decode(data)
+        if isinstance(reply, Exception):
+            assert any(name in ("define", "flush") for name, *_ in steps), reply
+            return
+        found = [row[-1] if isinstance(row, list) else row for row in reply[1:]]
+        assert reply[0] == len(found) == len(set(found))
+        assert set.intersection(*states) <= set(found) <= set.union(*states)
+
     def check(self) -> None:
         options = ("NOCONTENT", "PARAMS", 2, "zero", bytes(4), "DIALECT", 2)
         for kind in ("HASH", "JSON"):
@@ -187,8 +230,12 @@ def content_of(words: list[bytes]) -> Content:
 
 
 @settings(max_examples=examples(60), deadline=None)
-@given(st.lists(writes, min_size=4, max_size=6), st.lists(st.lists(writes | changes, max_size=8), max_size=4))
-def test_each_query_finds_what_a_scan_finds(first: list[Step], rounds: list[list[Step]]) -> None:
+@given(
+    st.lists(writes, min_size=4, max_size=6),
+    st.lists(st.lists(writes | changes, max_size=8), max_size=4),
+    paused_queries,
+)
+def test_each_query_finds_what_a_scan_finds(first: list[Step], rounds: list[list[Step]], paused: Step) -> None:
     time = StillTime()
     with (
         patch.multiple(clock.SOURCE, monotonic_ns=time.monotonic_ns, unix_ns=time.time_ns),
@@ -196,11 +243,11 @@ def test_each_query_finds_what_a_scan_finds(first: list[Step], rounds: list[list
         ServerHarness(dir=folder, logfile=f"{folder}/log", enable_debug_command="yes") as bench,
     ):
         story = Story(bench, time)
-        for steps in (first, *rounds):
-            for name, *arguments in steps:
-                if name.islower():
-                    getattr(story, name)(*arguments)
-                else:
-                    story.call(name, *arguments)
+        for number, steps in enumerate((first, *rounds)):
+            if number % 2:
+                story.check_during(steps, *paused)
+            else:  # These steps also meet incomplete indexes.
+                for each in steps:
+                    story.perform(*each)
             story.check()
         assert bench.server.statistics.internal_errors == 0, Path(folder, "log").read_text()

@@ -10,7 +10,8 @@ import msgspec
 import pytest
 
 from cluster import clock
-from cluster.search.parts import Part
+from cluster.search.pacing import finished
+from cluster.search.parts import Budget, Part
 from cluster.search.result_commands import parse_request
 from tests.support.sessions import BenchClient, ServerHarness
 
@@ -132,9 +133,10 @@ def over_shards(bench: ServerHarness, client: BenchClient, line: str, shards: st
     definition, index = bench.server.search.find(argv[1], database)
     request, parts = parse_request(argv, definition), []
     for shard in shards:
-        part = request.run(index, database, lambda key, shard=shard: int(key[2:]) % 3 == int(shard))  # type: ignore[misc]
+        work = request.run(index, database, lambda key, own=int(shard): int(key[2:]) % 3 == own, Budget())  # type: ignore[misc]
+        part = finished(work)
         parts.append(msgspec.msgpack.decode(msgspec.msgpack.encode(part), type=Part))
-    return decoded(request.finish(parts, client.session))
+    return decoded(finished(request.finish(parts, client.session, Budget())))
 
 
 def test_reducers_give_the_same_on_one_node_and_over_shards(bench: ServerHarness, shop: BenchClient) -> None:

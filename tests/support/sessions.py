@@ -1,9 +1,9 @@
 """A server in the test's own process, which works only when the test sends a request.
 
 The server has no listening socket, no trio and no cron. The reactor runs its passes when a client sends something, or
-when the test calls `run`. The clock is the real one, but a busy machine ends no pass and adds nothing to the slow log.
-Each client is one end of a socket pair, so it reads what a real client would read, and sees when the server closes the
-connection.
+when the test calls `run`. The clock is the real one, but a busy machine ends no pass, pauses no query, and adds nothing
+to the slow log. Each client is one end of a socket pair, so it reads what a real client would read, and sees when the
+server closes the connection.
 
     bench = ServerHarness(requirepass="sesame")
     client = bench.connect()
@@ -102,6 +102,7 @@ class ServerHarness:
         self.server = Server(Config(values, Log(values)), Log(values))
         assert os.getcwd() == directory
         values.dir = settings.get("dir", directory)  # Config has set the working directory, which all tests share.
+        self.server.turns.query_piece_ms = _AMPLE_S * 1000
         SettingsListeners(self.server).register()
         self._clients: list[BenchClient] = []
 

@@ -35,6 +35,8 @@ class Turns:
         self.is_over = False
         """True if no further piece of work may begin. Code that reads the clock anyway sets it."""
         self.owes_break = False
+        self.query_piece_ms = 5
+        """The time after which a search query lets other clients in (search/long_queries.py)."""
         self._order = trio.StrictFIFOLock()
 
     def begin(self, now_ns: int) -> None:

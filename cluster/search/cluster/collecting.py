@@ -20,9 +20,10 @@ import msgspec
 from cluster import clock
 from cluster.errors import CommandError
 from cluster.resp.encode import error
-from cluster.search.catalog import WAIT_MS
+from cluster.search.catalog import WAIT_MS, catalog_of
 from cluster.search.cluster.messages import Answer, Question, to_bitmap, to_bits
 from cluster.search.cluster.shard import ALL_SLOTS, PURGE, answer, command_for
+from cluster.search.long_queries import INTERNAL_ERROR, LongQuery
 from cluster.sessions.blocking import may_block
 from cluster.sessions.session import BlockedState, Session
 from cluster.slots.ranges import bits_to_ranges
@@ -31,7 +32,9 @@ if TYPE_CHECKING:
     from cluster.gossip.nodes import Node
 
 COLLECT_MS: Final = 10_000
-"""The longest time for which a query waits for its parts."""
+"""The time for which a query waits for a master that answers no question of this node."""
+COLLECT_MS_MAX: Final = 60_000
+"""The time for which it waits behind other long queries."""
 RETRY_MS: Final = 20
 BUILD_RETRY_MS: Final = 100
 """The longest pause between two rounds that wait for a build. The first ones are shorter."""
@@ -84,7 +87,10 @@ class _Collection:
         """The refusal of a master that has reported a build in this round."""
         self._began_ms = clock.monotonic_ms()
         self._retries = 0
-        self._blocked = BlockedState("shards", clock.monotonic_ms() + COLLECT_MS, self._time_out, self._cancel)
+        self._catalog = catalog_of(self._server)
+        self._blocked = BlockedState("shards", None, lambda: None, self._cancel)
+        self._latest_ms = self._began_ms + COLLECT_MS_MAX
+        self._timer = self._server.timers.call_at(self._began_ms + COLLECT_MS, self._check_time)
 
     def begin(self) -> None:
         self._server.sessions.block(self._client, self._blocked)
@@ -112,7 +118,7 @@ class _Collection:
             self._question, slots=to_bitmap(slots), followed=to_bitmap(followed), skipped=frozenset(self._skipped)
         )
         if node.is_myself:  # The other questions leave first.
-            timer = server.timers.call_at(clock.monotonic_ms(), lambda: take(self._answer_here(question)))
+            timer = server.timers.call_at(clock.monotonic_ms(), lambda: self._answer_here(node, question, take))
             self._awaited[node] = timer.cancel
             server.reactor.let_tasks_run()
         elif node.is_suspected or not node.has_address:
@@ -121,21 +127,36 @@ class _Collection:
             command = (command_for(question), msgspec.msgpack.encode(question))
             self._awaited[node] = server.peer_requests.send(node, command, take)
 
-    def _answer_here(self, question: Question) -> Answer:
-        server = self._server
+    def _answer_here(self, myself: Node, question: Question, take: Callable[[Answer], None]) -> None:
+        server, catalog = self._server, self._catalog
+
+        def end(result: Answer | CommandError | None, _used_ms: int = 0) -> None:
+            if result is None:
+                result = Answer(obstacle=b"is busy, or serves no data")
+            take(Answer(error=result.message) if isinstance(result, CommandError) else result)
+
         if server.scripting.is_busy or server.loader.is_loading or server.conditions.refuses_data:
-            return Answer(obstacle=b"is busy, or serves no data")
+            end(None)
+            return
         server.keyspace.now_ms = clock.unix_ms()
         try:
-            return answer(server, question)
+            found = catalog.queries.start(
+                partial(answer, server, question), lambda: catalog.index_of(question.argv[1]), end
+            )
         finally:
             if server.keyspace.effects:
                 server.dispatcher.end_unit()
+        if isinstance(found, LongQuery):
+            self._awaited[myself] = partial(catalog.queries.cancel, found)
+        else:
+            take(found)
 
     def _take(self, node: Node, asked: int, reply: object) -> None:
         """Process a master's answer, or the error in its place."""
         del self._awaited[node]
         found = _decoded(node, reply)
+        if isinstance(reply, bytes):
+            self._catalog.queries.answered_ms[node.node_id] = clock.monotonic_ms()
         if found.error:
             self._end(error(found.error))
             return
@@ -156,10 +177,9 @@ class _Collection:
 
     def _renew_time(self) -> None:
         """Begin the time limit anew. A deletion takes as long as it makes progress."""
-        assert self._blocked.timer is not None
-        self._blocked.timer.cancel()
-        self._blocked.deadline_ms = clock.monotonic_ms() + COLLECT_MS
-        self._server.sessions.block(self._client, self._blocked)
+        self._timer.cancel()
+        self._latest_ms = clock.monotonic_ms() + COLLECT_MS_MAX
+        self._timer = self._server.timers.call_at(clock.monotonic_ms() + COLLECT_MS, self._check_time)
 
     def _end_round(self) -> None:
         waited_ms = clock.monotonic_ms() - self._began_ms
@@ -182,7 +202,7 @@ class _Collection:
             reply = error(failure.message)
         except Exception:
             self._server.report_exception()
-            reply = error(b"ERR The query has failed because of an internal error. See the node's log")
+            reply = error(INTERNAL_ERROR)
         if reply is not None:
             self._end(reply)
 
@@ -194,14 +214,23 @@ class _Collection:
         self._server.sessions.unblock(self._client, reply)
 
     def _cancel(self) -> None:
+        self._timer.cancel()
         for cancel in self._awaited.values():
             cancel()
 
-    def _time_out(self) -> bytes:
-        silent = [_name(node) + b" has not answered in time" for node in self._awaited]
-        reply = self._lack(silent[0] if silent else self._obstacle or b"the time is over")
-        self._server.statistics.count_error(reply[1:-2])
-        return reply
+    def _check_time(self) -> None:
+        """End the query, unless the masters that it awaits are working through other queries."""
+        now_ms, answered_ms = clock.monotonic_ms(), self._catalog.queries.answered_ms
+        heard_ms = {
+            node: now_ms if node.is_myself else answered_ms.get(node.node_id, self._began_ms) for node in self._awaited
+        }
+        due_ms = min(min(heard_ms.values(), default=now_ms) + COLLECT_MS, self._latest_ms)
+        if now_ms < due_ms:
+            self._timer = self._server.timers.call_at(due_ms, self._check_time)
+        elif heard_ms:
+            self._end(self._lack(_name(min(heard_ms, key=heard_ms.__getitem__)) + b" has not answered in time"))
+        else:
+            self._end(self._lack(self._obstacle or b"the time is over"))
 
     def _lack(self, reason: bytes) -> bytes:
         ranges = bits_to_ranges(self._missing)

@@ -5,9 +5,16 @@ Sets of slots are bitmaps, as on the bus. Later releases may add fields.
 
 from __future__ import annotations
 
+from typing import Final
+
 import msgspec
 
+from cluster.search.pacing import Work
+from cluster.search.parts import Budget, Entry, Part
+from cluster.search.pieces import BATCH, listed
 from cluster.slots.ranges import BITMAP_BYTES
+
+_DECODED_AT_ONCE_BYTES: Final = 64 * 1024
 
 
 class Question(msgspec.Struct, frozen=True):
@@ -39,7 +46,7 @@ class Answer(msgspec.Struct, frozen=True):
     leaving: dict[int, str] = {}
     """The slots that move key by key, with the ids of their targets."""
     kept: list[bytes] = []
-    """The keys that the master still has in the slots of ``leaving``. The part covers them."""
+    """The keys that the part covers in slots that are not complete."""
     goes_on: bool = False
     """True if the master has deleted some documents, and wants the same question again."""
     obstacle: bytes = b""
@@ -48,6 +55,30 @@ class Answer(msgspec.Struct, frozen=True):
     """An error of the query itself, which the client gets."""
     building: bytes = b""
     """Set if the question needs a build: the error that the client gets if its wait ends first."""
+
+
+def encode_part(part: Part, budget: Budget) -> Work[bytes]:
+    """Return a part as MessagePack."""
+    encode = msgspec.msgpack.encode
+    if len(part.entries) <= BATCH:
+        return encode(part)
+    return encode((part.total, (yield from listed(map(msgspec.Raw, map(encode, part.entries)), budget))))
+
+
+def decode_part(data: bytes, budget: Budget) -> Work[Part]:
+    """Return the part in such bytes."""
+    if len(data) <= _DECODED_AT_ONCE_BYTES:
+        return msgspec.msgpack.decode(data, type=Part)
+    outline = msgspec.msgpack.decode(data, type=_Outline)
+    entries = yield from listed(map(msgspec.msgpack.Decoder(Entry).decode, outline.entries), budget)
+    return Part(outline.total, entries)
+
+
+class _Outline(msgspec.Struct, array_like=True):
+    """A part whose entries are not decoded yet."""
+
+    total: int
+    entries: list[msgspec.Raw]
 
 
 def to_bitmap(slots: int) -> bytes:

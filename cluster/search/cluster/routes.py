@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 import msgspec
 
 from cluster.errors import CommandError
+from cluster.search.catalog import catalog_of
 from cluster.search.cluster.collecting import collect
-from cluster.search.cluster.messages import Question, to_bits
+from cluster.search.cluster.messages import Question, decode_part, to_bits
 from cluster.search.cluster.shard import ALL_SLOTS, INFO, PURGE, checksum_of, usable_slots
-from cluster.search.parts import Part
-from cluster.search.permissions import check_again
+from cluster.search.pacing import Work
+from cluster.search.parts import Budget, Part
+from cluster.search.permissions import check_again, may_use
 from cluster.search.requests import Request
 from cluster.search.schema import Definition
 from cluster.search.tag_values import encode_tags
@@ -55,6 +58,11 @@ def on_all_nodes(handler: Handler) -> Handler:
     return run
 
 
+def ground_of(client: Session, argv: list[bytes], definition: Definition) -> object:
+    """Return the facts on which a client's long query depends: its index, and the permission for that."""
+    return catalog_of(client.server).index_of(definition.name), may_use(client, argv, definition.prefixes)
+
+
 def query_shards(client: Session, argv: list[bytes], request: Request) -> None:
     """Block a client until the parts of all shards make its reply. Raises CommandError."""
     if request.needs_all_scores:
@@ -62,8 +70,17 @@ def query_shards(client: Session, argv: list[bytes], request: Request) -> None:
     definition = request.definition
     words = [argv[0].upper(), definition.name, *argv[2:]]
 
-    def finish(parts: list[bytes]) -> bytes:
-        return request.finish([msgspec.msgpack.decode(part, type=Part) for part in parts], client)
+    def reply(encoded: list[bytes], budget: Budget) -> Work[bytes]:
+        budget.timeout_ms = request.timeout_ms
+        parts: list[Part] = []
+        for each in encoded:
+            parts.append((yield from decode_part(each, budget)))
+        return (yield from request.finish(parts, client, budget))
+
+    def finish(encoded: list[bytes]) -> bytes | None:
+        ground = partial(ground_of, client, argv, definition)
+        # It goes first, because the parts take memory while it waits.
+        return catalog_of(client.server).queries.reply(client, partial(reply, encoded), ground, goes_first=True)
 
     collect(client, Question(words, checksum_of(definition), None), finish)
 

@@ -2,10 +2,13 @@
 
 Permissions The asking node has checked its client. Its own login must be allowed the carried command on all keys.
             So no client gains a key or a command, and a narrow login makes no result partial.
+Pauses      A slot can leave while a query pauses. The answer then names the keys that the part covers in that slot, and
+            does not call the slot complete. So the next round gets exactly the other keys from their new master.
 """
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable
 from functools import partial
 from hashlib import sha256
@@ -19,11 +22,14 @@ from cluster.errors import CommandError
 from cluster.resp.encode import bulk
 from cluster.search.aggregating import Aggregate
 from cluster.search.catalog import catalog_of
-from cluster.search.cluster.messages import Answer, Question, to_bitmap, to_bits
+from cluster.search.cluster.messages import Answer, Question, encode_part, to_bitmap, to_bits
 from cluster.search.description import counters_of
 from cluster.search.follower import Follower
 from cluster.search.needs import needs_build
+from cluster.search.pacing import Work
+from cluster.search.parts import Budget
 from cluster.search.permissions import may_use
+from cluster.search.pieces import in_batches, watched
 from cluster.search.progress import refusal_for
 from cluster.search.requests import Request
 from cluster.search.schema import Definition
@@ -34,7 +40,9 @@ from cluster.sessions.session import Session
 from cluster.slots.hashing import SLOT_COUNT, key_slot
 
 if TYPE_CHECKING:
+    from cluster.keyspace.database import Database
     from cluster.node.server import Server
+    from cluster.search.index import Index
 
 ALL_SLOTS: Final = (1 << SLOT_COUNT) - 1
 PURGE: Final = b"FT._PURGE"
@@ -63,15 +71,22 @@ def usable_slots(server: Server) -> int:
     return ALL_SLOTS & ~server.keyspace.hidden.bits & ~server.pauses.closed_slots
 
 
-def answer(server: Server, question: Question) -> Answer:
+def _served(server: Server, question: Question) -> int:
+    """Return the slots of a question for which this node can answer now."""
+    state = server.cluster
+    assert state is not None
+    importing = sum(1 << slot for slot in state.importing) & to_bits(question.followed)
+    return to_bits(question.slots) & (to_bits(state.myself.slots) | importing) & usable_slots(server)
+
+
+def answer(server: Server, question: Question, budget: Budget) -> Work[Answer]:
     """Return this node's answer."""
     state, database = server.cluster, server.keyspace.databases[0]
     assert state is not None
     follower = catalog_of(server).followers.get(question.argv[1])
     if follower is None or question.checksum not in map(checksum_of, (follower.definition, *follower.earlier)):
         return Answer(obstacle=b"lacks the index, or has another definition of it")
-    importing = sum(1 << slot for slot in state.importing) & to_bits(question.followed)
-    slots = to_bits(question.slots) & (to_bits(state.myself.slots) | importing) & usable_slots(server)
+    slots = _served(server, question)
     if question.argv[0] == PURGE:
         pauses = server.pauses
         slots &= 0 if pauses.holds_writes() else ~(pauses.paused_slots | pauses.slots_under_way())
@@ -81,15 +96,33 @@ def answer(server: Server, question: Question) -> Answer:
     if _needs_build(question, follower):
         place = f" on master {state.myself.ip}:{state.myself.port}".encode(errors="replace")
         return Answer(building=refusal_for(follower, place))
+    admits, lost = _admits(server, question, slots), 0
+
+    def note_lost_slots() -> None:
+        nonlocal lost
+        lost |= slots & ~_served(server, question)
+
+    def leaving_now() -> dict[int, str]:
+        return {slot: target.node_id for slot, target in state.migrating.items() if (slots & ~lost) >> slot & 1}
+
     try:
-        part = _PARTS[question.argv[0]](server, follower, question.argv, _admits(server, question, slots))
+        if (kind := _QUERIES.get(question.argv[0])) is None:
+            part, covered = _PARTS[question.argv[0]](server, follower, question.argv, admits), {}
+        else:
+            definition, index = catalog_of(server).find(follower.definition.name, database)
+            work = _query(
+                kind(question.argv, definition), index, database, admits, budget, lambda: lost or leaving_now()
+            )
+            part, covered = yield from watched(work, note_lost_slots)
     except CommandError as failure:
         return Answer(error=failure.message)
     if part is None:
         return Answer(goes_on=True)
-    leaving = {slot: target.node_id for slot, target in state.migrating.items() if slots >> slot & 1}
+    leaving = leaving_now()
+    unfinished = lost | sum(1 << slot for slot in leaving)
     kept = [key for slot in leaving for key in database.table.slot_keys(slot, -1) if key in follower.index]
-    return Answer(part, to_bitmap(slots & ~sum(1 << slot for slot in leaving)), leaving, kept, obstacle=obstacle)
+    kept += [key for slot, keys in covered.items() if unfinished >> slot & 1 for key in keys]
+    return Answer(part, to_bitmap(slots & ~unfinished), leaving, kept, obstacle=obstacle)
 
 
 def _needs_build(question: Question, follower: Follower) -> bool:
@@ -118,10 +151,20 @@ def _admits(server: Server, question: Question, slots: int) -> Admits:
     return admits
 
 
-def _query(kind: type[Request], server: Server, follower: Follower, argv: list[bytes], admits: Admits) -> bytes:
-    database = server.keyspace.databases[0]
-    definition, index = catalog_of(server).find(follower.definition.name, database)
-    return msgspec.msgpack.encode(kind(argv, definition).run(index, database, admits))
+def _query(
+    request: Request, index: Index, database: Database, admits: Admits, budget: Budget, slots_move: Callable[[], object]
+) -> Work[tuple[bytes, dict[int, list[bytes]]]]:
+    """Return the encoded part. If keys may have left meanwhile, also return the keys that it covers in each slot."""
+    part = yield from encode_part((yield from request.run(index, database, admits, budget)), budget)
+    covered: defaultdict[int, list[bytes]] = defaultdict(list)
+
+    def note(keys: list[bytes]) -> None:
+        for key in keys:
+            covered[key_slot(key)].append(key)
+
+    if budget.has_paused and slots_move():
+        yield from in_batches(request.walk.keys(), note, budget)
+    return part, covered
 
 
 def _tags(server: Server, follower: Follower, argv: list[bytes], admits: Admits) -> bytes:
@@ -139,9 +182,8 @@ def _purge(server: Server, follower: Follower, _argv: list[bytes], admits: Admit
     return b"" if catalog_of(server).delete_some(follower, PURGED_AT_ONCE, admits) else None
 
 
+_QUERIES: Final[dict[bytes, type[Request]]] = {b"FT.SEARCH": Search, b"FT.AGGREGATE": Aggregate}
 _PARTS: Final[dict[bytes, Callable[[Server, Follower, list[bytes], Admits], bytes | None]]] = {
-    b"FT.SEARCH": partial(_query, Search),
-    b"FT.AGGREGATE": partial(_query, Aggregate),
     b"FT.TAGVALS": _tags,
     INFO: _info,
     PURGE: _purge,
@@ -157,7 +199,8 @@ def ft__part(client: Session, argv: list[bytes]) -> bytes | None:
         question = msgspec.msgpack.decode(argv[1], type=Question)
     except msgspec.DecodeError:
         raise CommandError(errors.SYNTAX) from None
-    if len(question.argv) < 3 or question.argv[0] not in _PARTS or command_for(question) != client.last_command.upper():
+    is_known = len(question.argv) >= 3 and (question.argv[0] in _QUERIES or question.argv[0] in _PARTS)
+    if not is_known or command_for(question) != client.last_command.upper():
         raise CommandError(errors.SYNTAX)
     is_purge = question.argv[0] == PURGE
     carried = [b"FT.DROPINDEX", *question.argv[1:]] if is_purge else question.argv
@@ -167,9 +210,14 @@ def ft__part(client: Session, argv: list[bytes]) -> bytes | None:
     if not question.asks_again and catalog.wait_until_built(client, question.argv[1], needs, reply_for=_failed):
         return None
     client.prevent_propagation = True
-    if question.needs_commit:
-        server.shard.holds_reply(client)
-    return bulk(msgspec.msgpack.encode(answer(server, question)))
+
+    def reply(budget: Budget) -> Work[bytes]:
+        found = yield from answer(server, question, budget)
+        if question.needs_commit:
+            server.shard.holds_reply(client)
+        return bulk(msgspec.msgpack.encode(found))
+
+    return catalog.queries.reply(client, reply, lambda: catalog.index_of(question.argv[1]))
 
 
 ft__purge = ft__part
