@@ -22,6 +22,7 @@ from cluster.simulation.machines.node import PORT, Node
 from cluster.simulation.world import World
 from tests.search import test_cluster as shards
 from tests.search.test_commands import CREATE, OK, ask, awaited, fill, found, info, tick
+from tests.support.costs import counted_calls
 from tests.support.sessions import BenchClient, ServerHarness
 from tests.support.still_time import StillTime
 from tests.support.wire import decode
@@ -213,6 +214,9 @@ def test_a_counter_costs_no_indexing_and_an_expiry_no_reading(
     ask(client, f"FT.CREATE i ON {on} TEXT")
     client.ask(*write[:-1], write[-1].format(" ".join(f"word{n}" for n in range(2000))))
     ask(client, line)
+    with counted_calls() as calls:
+        ask(client, line)
+    assert calls.count < 1000
     monkeypatch.setattr(Extractor, "read", read := Mock())
     assert client.pipeline(("EXPIRE", "d", 100), ("PERSIST", "d")) == b":1\r\n" * 2
     read.assert_not_called()
