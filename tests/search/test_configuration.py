@@ -56,3 +56,7 @@ def test_info_has_the_cursors_and_dialects_in_use(client: BenchClient) -> None:
 def test_a_sortable_text_in_json_is_not_normalized(client: BenchClient) -> None:
     ask(client, "FT.CREATE j ON JSON SCHEMA $.t TEXT SORTABLE")
     assert info(client, "j")[b"attributes"][0][-2:] == [b"SORTABLE", b"UNF"]
+
+
+def test_info_has_a_section_for_search(client: BenchClient) -> None:
+    assert b"# Search\r\nsearch_number_of_indexes:1\r\n" in ask(client, "INFO search")

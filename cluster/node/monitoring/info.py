@@ -46,6 +46,8 @@ _SCALES: Final = [10**places for places in range(7)]
 
 def is_shown(name: str, server: Server) -> bool:
     """Return whether the server's dialect has a field of a Sentinel, or the section of this title."""
+    if name == "Search":
+        return bool(listed_modules(server))
     return name not in _SHOWN or server.settings.compatible_with in _SHOWN[name]
 
 
@@ -480,6 +482,14 @@ def _modules(server: Server, text: list[str]) -> None:
         text.append(f"module:name={name},ver={MODULE_VERSION},api=1,filters=0,usedby=[],using=[],options=[]\r\n")
 
 
+def _search(server: Server, text: list[str]) -> None:
+    catalog = server.search
+    text.append(
+        f"search_number_of_indexes:{0 if catalog is None else len(catalog.followers)}\r\n"
+        f"search_used_memory_indexes:{server.memory.indexes_bytes()}\r\n"
+    )
+
+
 def _command_stats(server: Server, text: list[str]) -> None:
     for row in server.commands.used_rows():
         each = row.usec / row.calls if row.calls else 0.0
@@ -552,6 +562,7 @@ SECTIONS: dict[bytes, tuple[str, Section]] = {
     b"replication": ("Replication", _replication),
     b"cpu": ("CPU", _cpu),
     b"modules": ("Modules", _modules),
+    b"search": ("Search", _search),
     b"commandstats": ("Commandstats", _command_stats),
     b"errorstats": ("Errorstats", _error_stats),
     b"latencystats": ("Latencystats", _latency_stats),
@@ -562,7 +573,7 @@ SECTIONS: dict[bytes, tuple[str, Section]] = {
     b"unsaved": ("Unsaved", _unsaved),
 }
 _NOT_DEFAULT: Final = frozenset({b"commandstats", b"latencystats", b"cluster_info"})
-_ONLY_BY_NAME: Final = frozenset({b"debug", b"unsaved"})
+_ONLY_BY_NAME: Final = frozenset({b"debug", b"search", b"unsaved"})
 
 
 def info_text(server: Server, wanted: set[bytes], plain: Callable[[str, object], object] | None = None) -> bytes:
