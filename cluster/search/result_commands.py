@@ -1,4 +1,4 @@
-"""The handlers of FT.SEARCH, FT.AGGREGATE and FT.CURSOR."""
+"""The handlers of FT.SEARCH, FT.AGGREGATE, FT.TAGVALS and FT.CURSOR."""
 
 from __future__ import annotations
 
@@ -8,20 +8,22 @@ from cluster.errors import CommandError
 from cluster.resp.encode import OK
 from cluster.search.aggregating import Aggregate
 from cluster.search.catalog import catalog_of
-from cluster.search.cluster.routes import ground_of, needs_other_shards, query_shards, tags_of_shards
+from cluster.search.cluster.routes import ground_of, needs_other_shards, query_shards
 from cluster.search.configuration import with_defaults
 from cluster.search.needs import needs_build
 from cluster.search.requests import Request
 from cluster.search.schema import Definition, Words
 from cluster.search.searching import Search
-from cluster.search.tag_values import encode_tags, tags_in
+from cluster.search.tag_values import TagValues
 from cluster.search.visibility import admits_of
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.session import Session
 
 
 def parse_request(argv: list[bytes], definition: Definition) -> Request:
-    """Parse FT.SEARCH or FT.AGGREGATE. Raises CommandError."""
+    """Parse FT.SEARCH, FT.AGGREGATE or FT.TAGVALS. Raises CommandError."""
+    if argv[0].upper() == b"FT.TAGVALS":
+        return TagValues(argv, definition)
     return Search(argv, definition) if argv[0].upper() == b"FT.SEARCH" else Aggregate(argv, definition)
 
 
@@ -31,6 +33,10 @@ def ft_search(client: Session, argv: list[bytes]) -> bytes | None:
 
 def ft_aggregate(client: Session, argv: list[bytes]) -> bytes | None:
     return _answer(client, [b"FT.AGGREGATE", *argv[1:]])
+
+
+def ft_tagvals(client: Session, argv: list[bytes]) -> bytes | None:
+    return _answer(client, [b"FT.TAGVALS", *argv[1:]])
 
 
 def _answer(client: Session, argv: list[bytes]) -> bytes | None:
@@ -49,17 +55,6 @@ def _answer(client: Session, argv: list[bytes]) -> bytes | None:
         lambda budget: request.reply(index, client, admits_of(client.db), budget),
         lambda: (ground_of(client, argv, request.definition), needs_other_shards(client)),
     )
-
-
-def ft_tagvals(client: Session, argv: list[bytes]) -> bytes | None:
-    catalog, argv = catalog_of(client.server), [b"FT.TAGVALS", *argv[1:]]
-    if needs_other_shards(client):
-        tags_of_shards(client, argv, catalog.queried(argv[1], client.db).definition)
-        return None
-    if catalog.wait_until_built(client, argv[1], partial(needs_build, argv)):
-        return None
-    _, index = catalog.find(argv[1], client.db)
-    return encode_tags([tags_in(index, argv[2], admits_of(client.db))], client.encoder)
 
 
 def ft_cursor(client: Session, argv: list[bytes]) -> bytes | None:

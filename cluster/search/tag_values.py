@@ -2,28 +2,48 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from cluster.errors import CommandError
-from cluster.resp.encode import Encoder, bulk
-from cluster.search.query import parse_query
-from cluster.search.schema import Kind
+from cluster.resp.encode import bulk
+from cluster.search.pacing import Work
+from cluster.search.parts import Budget, Entry, Part
+from cluster.search.pieces import in_batches, listed, ordered
+from cluster.search.requests import Request
+from cluster.search.schema import Definition, Kind, Words
 from cluster.search.words import encoded
 
 if TYPE_CHECKING:
-    from cluster.search.index import Index
+    from cluster.search.loading import Loader
+    from cluster.search.walk import Walk
+    from cluster.sessions.session import Session
 
 
-def tags_in(index: Index, name: bytes, admits: Callable[[bytes], bool] | None) -> list[bytes]:
-    """Return the tags of one shard. Raises CommandError."""
-    field = index.definition.by_name.get(name)
-    if field is None or field.kind is not Kind.TAG:
-        raise CommandError(b"No such field" if field is None else b"Not a tag field")
-    hits = index.find(parse_query(b"*", index.definition, {}, 1), admits)
-    return list(map(encoded, {tag for key in hits.keys() for tag in hits.values(key, name)}))  # noqa: SIM118
+class TagValues(Request):
+    """A request of FT.TAGVALS. In its parts, the key of an entry is a tag."""
 
+    def __init__(self, argv: list[bytes], definition: Definition) -> None:
+        field = definition.by_name.get(argv[2])
+        if field is None or field.kind is not Kind.TAG:
+            raise CommandError(b"No such field" if field is None else b"Not a tag field")
+        self._name = field.name
+        super().__init__([*argv[:2], b"*"], definition)
 
-def encode_tags(parts: list[list[bytes]], encoder: Encoder) -> bytes:
-    """Return the reply for the tags of all shards."""
-    return encoder.set(list(map(bulk, sorted({tag for part in parts for tag in part}))))
+    def _parse_option(self, option: bytes, words: Words) -> bool:
+        return False
+
+    def fields_read(self) -> set[bytes]:
+        return {self._name}
+
+    def _part_of(self, walk: Walk, loader: Loader, is_alone: bool) -> Work[Part]:
+        place = loader.index.places[self._name]
+        tags: set[str] = set()
+        values = (document.value(place) for document in walk.hits.documents())
+        yield from in_batches(values, lambda batch: tags.update(*batch), loader.budget)
+        return Part(len(tags), (yield from listed((Entry({}, encoded(tag)) for tag in tags), loader.budget)))
+
+    def finish(self, parts: list[Part], client: Session, budget: Budget, *, is_alone: bool = False) -> Work[bytes]:
+        tags: set[bytes] = set()
+        yield from in_batches((entry.key for part in parts for entry in part.entries), tags.update, budget)
+        in_order = yield from ordered(list(tags), bytes, False, budget)
+        return client.encoder.set((yield from listed(map(bulk, in_order), budget)))

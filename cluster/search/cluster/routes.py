@@ -18,7 +18,6 @@ from cluster.search.parts import Budget, Part
 from cluster.search.permissions import check_again, may_use
 from cluster.search.requests import Request
 from cluster.search.schema import Definition
-from cluster.search.tag_values import encode_tags
 from cluster.sessions.redirections import has_foreign_data
 from cluster.sessions.registry import Handler
 from cluster.sessions.session import Session
@@ -82,16 +81,6 @@ def query_shards(client: Session, argv: list[bytes], request: Request) -> None:
         # It goes first, because the parts take memory while it waits.
         return catalog_of(client.server).queries.reply(client, partial(reply, encoded), ground, goes_first=True)
 
-    collect(client, Question(words, checksum_of(definition), None), finish)
-
-
-def tags_of_shards(client: Session, argv: list[bytes], definition: Definition) -> None:
-    """Block a client until it gets the reply of FT.TAGVALS, with the tags of all shards."""
-
-    def finish(parts: list[bytes]) -> bytes:
-        return encode_tags([msgspec.msgpack.decode(part, type=list[bytes]) for part in parts], client.encoder)
-
-    words = [argv[0], definition.name, argv[2]]
     collect(client, Question(words, checksum_of(definition), None), finish)
 
 

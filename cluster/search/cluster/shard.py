@@ -34,7 +34,7 @@ from cluster.search.progress import refusal_for
 from cluster.search.requests import Request
 from cluster.search.schema import Definition
 from cluster.search.searching import Search
-from cluster.search.tag_values import tags_in
+from cluster.search.tag_values import TagValues
 from cluster.search.visibility import admits_of
 from cluster.sessions.session import Session
 from cluster.slots.hashing import SLOT_COUNT, key_slot
@@ -167,11 +167,6 @@ def _query(
     return part, covered
 
 
-def _tags(server: Server, follower: Follower, argv: list[bytes], admits: Admits) -> bytes:
-    _, index = catalog_of(server).find(follower.definition.name, server.keyspace.databases[0])
-    return msgspec.msgpack.encode(tags_in(index, argv[2], admits))
-
-
 def _info(server: Server, follower: Follower, _argv: list[bytes], _admits: Admits) -> bytes:
     assert server.cluster is not None
     return msgspec.msgpack.encode((server.cluster.myself.node_id, counters_of(follower)))
@@ -182,9 +177,12 @@ def _purge(server: Server, follower: Follower, _argv: list[bytes], admits: Admit
     return b"" if catalog_of(server).delete_some(follower, PURGED_AT_ONCE, admits) else None
 
 
-_QUERIES: Final[dict[bytes, type[Request]]] = {b"FT.SEARCH": Search, b"FT.AGGREGATE": Aggregate}
+_QUERIES: Final[dict[bytes, type[Request]]] = {
+    b"FT.SEARCH": Search,
+    b"FT.AGGREGATE": Aggregate,
+    b"FT.TAGVALS": TagValues,
+}
 _PARTS: Final[dict[bytes, Callable[[Server, Follower, list[bytes], Admits], bytes | None]]] = {
-    b"FT.TAGVALS": _tags,
     INFO: _info,
     PURGE: _purge,
 }
