@@ -184,11 +184,12 @@ class Aggregate(Request):
         return Part(total, (yield from listed((Entry(row, keys[0]) for row in rows), budget)))
 
     def _load(self, key: bytes, hits: Hits, loader: Loader) -> Row:
+        loaded = loader.load(key, self._sources.values())
+        if self._loads_all:
+            loaded = loader.everything(key) | loaded
         row: Row = {_SCORE: hits.score(key)} if self._adds_scores else {}
-        row |= hits.distances(key)
-        loaded = (loader.everything(key) if self._loads_all else {}) | loader.load(key, self._sources.values())
-        row |= {name: value for name, value in loaded.items() if name not in row}
-        return row
+        row |= self._distances(hits, key)
+        return row | loaded | row if row else loaded  # Scores and distances come first, and win.
 
     def finish(self, parts: list[Part], client: Session, budget: Budget, *, is_alone: bool = False) -> Work[bytes]:
         total, entries = merge(parts, self._nearest)
@@ -196,7 +197,9 @@ class Aggregate(Request):
         for step in self._steps[self._local_count :]:
             if isinstance(step, Group):
                 states = rows if step is self._divided else (yield from step.collect(rows, budget))
-                rows = yield from step.combine(states, budget, client.server.rng)
+                rows = yield from step.combine(
+                    states, budget, client.server.rng, has_shards=step is self._divided and not is_alone
+                )
             else:
                 rows = yield from step.run(rows, budget)
             if isinstance(step, Group | Filter):

@@ -6,16 +6,16 @@ The index has the values of SORTABLE fields, so sorting and grouping by those re
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 import attrs
 
 from cluster.documents.text import dump
 from cluster.documents.value import JsonValue
-from cluster.search.parts import Budget, row_bytes
+from cluster.search.parts import ROW_BYTES, Budget
 from cluster.search.reading import MISSING, hash_fields, json_root, matches
 from cluster.search.schema import Definition, Kind
-from cluster.search.values import Row, Value, number_or_none, size_of
+from cluster.search.values import VALUE_BYTES, Row, Value, number_or_none, size_of
 
 if TYPE_CHECKING:
     from cluster.keyspace.database import Database
@@ -49,7 +49,7 @@ def source_of(definition: Definition, word: bytes, name: bytes | None = None, *,
     return Source(name or word, field.path, field.kind is Kind.NUMERIC, place)
 
 
-@attrs.frozen
+@attrs.define
 class Loader:
     """The reader of documents for one request."""
 
@@ -61,13 +61,13 @@ class Loader:
 
     def everything(self, key: bytes) -> Row:
         """Return all fields of a hash, or a JSON document as the property ``$``."""
-        row: Row = {}
+        texts: dict[bytes, bytes] = {}
         if not self.is_json:
-            row.update(hash_fields(self.database, key) or {})
+            texts = hash_fields(self.database, key) or texts
         elif isinstance(value := self.database.peek(key), JsonValue):
-            row[b"$"] = b"[%b]" % value.text if self.shows_all_matches else value.text
-        self.budget.spend(row_bytes(row))
-        return row
+            texts[b"$"] = b"[%b]" % value.text if self.shows_all_matches else value.text
+        self.budget.used_bytes += ROW_BYTES + sum([VALUE_BYTES + len(name) + len(text) for name, text in texts.items()])
+        return cast(Row, texts)  # The visit of this key checks the budget.
 
     def stored(self, key: bytes, place: int) -> Value:
         """Return the value of a SORTABLE field from the index, or None."""

@@ -43,6 +43,8 @@ def merge(parts: list[Part], nearest: int | None) -> tuple[int, list[Entry]]:
 
     The first key of a part is the same for every page and on every node. So it orders the parts, and thereby the ties.
     """
+    if len(parts) == 1 and nearest is None:
+        return parts[0].total, parts[0].entries
     filled = sorted((part.entries for part in parts if part.entries), key=lambda entries: entries[0].key)
     entries, total = [entry for entries in filled for entry in entries], sum(part.total for part in parts)
     if nearest is None:

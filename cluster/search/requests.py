@@ -137,6 +137,9 @@ class Request(abc.ABC):
     def finish(self, parts: list[Part], client: Session, budget: Budget, *, is_alone: bool = False) -> Work[bytes]:
         """Return the reply. ``is_alone`` is that of ``run``."""
 
+    def _distances(self, hits: Hits, key: bytes) -> dict[bytes, float]:
+        return hits.distances(key) if self._query.distance_names else {}
+
     def _distance(self, hits: Hits, key: bytes) -> float:
         return 0.0 if self._query.knn is None else hits.distances(key)[self._query.knn.name]
 
@@ -163,17 +166,23 @@ def parse_names(words: Words, option: bytes) -> Iterator[tuple[bytes, bytes | No
 
 def encode_value(value: Value, encoder: Encoder) -> bytes:
     """Encode a value. Numbers are strings in both protocols."""
+    if isinstance(value, bytes):
+        return bulk(value)
     if isinstance(value, list):
         return array([encode_value(element, encoder) for element in value])
-    return encoder.bulk_or_null(number_text(value) if isinstance(value, float) else value)
+    return encoder.null if value is None else bulk(number_text(value))
 
 
 def encode_row(row: Row, encoder: Encoder) -> bytes:
     """Encode the properties of a result."""
+    if b"".join(row).find(SHOWN) >= 0:
+        shown = (name for name in row if not (name.startswith(SHOWN) and name[1:] in row))
+        row = {name: row.get(SHOWN + name, row[name]) for name in shown}
     pairs = [
-        bulk(name) + encode_value(row.get(SHOWN + name, value), encoder)
+        b"$%d\r\n%b\r\n$%d\r\n%b\r\n" % (len(name), name, len(value), value)
+        if isinstance(value, bytes)
+        else bulk(name) + encode_value(value, encoder)
         for name, value in row.items()
-        if not (name.startswith(SHOWN) and name[1:] in row)
     ]
     return encoder.map_header(len(pairs)) + b"".join(pairs)
 
@@ -186,15 +195,20 @@ def encode_results(
     def named(values: dict[bytes, bytes]) -> bytes:
         return encoder.map_header(len(values)) + b"".join(b"+%b\r\n%b" % pair for pair in values.items())
 
-    encoded = [integer(total)] if encoder.version == 2 else []
+    is_flat, count = encoder.version == 2, 0
+    joined: list[bytes] = []  # One string for each piece. To join and free all values at the end takes too long.
+    encoded = [integer(total)] if is_flat else []
     for item in items:
-        if encoder.version == 2:
+        if is_flat:
             encoded += result_of(item).values()
         else:
             encoded.append(named(result_of(item) | {b"values": EMPTY_ARRAY}))
         if budget.spend():
+            joined.append(b"".join(encoded))
+            count, encoded = count + len(encoded), []
             yield
-    if encoder.version == 2:
-        return array(encoded)
-    start = {b"attributes": EMPTY_ARRAY, b"format": b"+STRING\r\n", b"results": array(encoded)}
+    listed = b"".join([b"*%d\r\n" % (count + len(encoded)), *joined, *encoded])
+    if is_flat:
+        return listed
+    start = {b"attributes": EMPTY_ARRAY, b"format": b"+STRING\r\n", b"results": listed}
     return named(start | {b"total_results": integer(total), b"warning": EMPTY_ARRAY})

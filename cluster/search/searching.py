@@ -107,7 +107,7 @@ class Search(Request):
             if self._sort is not None:
                 entry.sort_value = self._sort_value(key, hits, loader)
             if b"NOCONTENT" not in self._flags:
-                entry.row = self._content(entry, hits.distances(key), loader)
+                entry.row = self._content(entry, self._distances(hits, key), loader)
                 if self._highlighted:
                     self._highlight(entry, hits, loader)
             entries.append(entry)
@@ -160,6 +160,8 @@ class Search(Request):
             row: Row = {source.name: distances[source.path] for source in self._returned if source.path in distances}
             stored = [source for source in self._returned if source.path not in distances]
             return row | loader.load(entry.key, stored, as_text=True)
+        if not distances and self._sort is None:
+            return loader.everything(entry.key)
         row = dict(distances)
         if self._sort and self._sort.name not in distances:
             row |= loader.load(entry.key, [self._sort], as_text=True)

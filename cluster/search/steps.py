@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 import math
-from collections.abc import Hashable
+from collections.abc import Hashable, Iterable, Sequence
 from operator import methodcaller
 from random import Random
 from typing import Final, TypeAlias
@@ -102,10 +102,13 @@ class Group:
             states.append(state)
         return states
 
-    def combine(self, states: list[Row], budget: Budget, rng: Random) -> Work[list[Row]]:
-        """Return the results for the collected rows of all shards."""
+    def combine(self, states: list[Row], budget: Budget, rng: Random, *, has_shards: bool) -> Work[list[Row]]:
+        """Return the results for the collected rows of all shards. Without shards, each group has one such row."""
         results: list[Row] = budget.new_list()
-        for result, members in (yield from self._groups(states, budget)):
+        groups: Iterable[tuple[Row, list[Row]]] = ((state, [state]) for state in states)
+        if has_shards:
+            groups = yield from self._groups(states, budget)
+        for result, members in groups:
             for reducer in self.reducers:
                 joined = [element for member in members for element in _elements(member[reducer.name])]
                 if reducer.prepare is not None:
@@ -122,10 +125,8 @@ class Group:
         identities: list[Hashable] = budget.new_list()  # So the end of ``groups`` frees none of them.
         found: list[tuple[Row, list[Row]]] = budget.new_list()
         for row in rows:
-            choices = [_leaves(row.get(name)) for name in self.names]
-            if math.prod(map(len, choices)) > GROUPS_OF_ROW_MAX:
-                raise CommandError(b"A row belongs to more than %d groups" % GROUPS_OF_ROW_MAX)
-            for values in itertools.product(*choices):
+            own = [row.get(name) for name in self.names]
+            for values in _combinations(own) if list in map(type, own) else (own,):
                 identity = tuple(map(identity_of, values))
                 if identity not in groups:
                     groups[identity] = []
@@ -136,6 +137,13 @@ class Group:
                 if budget.spend(8):
                     yield
         return found
+
+
+def _combinations(values: list[Value]) -> Iterable[Sequence[Value]]:
+    choices = list(map(_leaves, values))
+    if math.prod(map(len, choices)) > GROUPS_OF_ROW_MAX:
+        raise CommandError(b"A row belongs to more than %d groups" % GROUPS_OF_ROW_MAX)
+    return itertools.product(*choices)
 
 
 def _elements(value: Value) -> list[Value]:

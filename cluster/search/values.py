@@ -15,6 +15,8 @@ Row: TypeAlias = dict[bytes, Value]
 
 Item = TypeVar("Item")
 
+VALUE_BYTES: Final = 80
+"""The memory of a value in a row, without its text or elements."""
 _INTEGER_MAX: Final = 2.0**63
 
 
@@ -73,5 +75,5 @@ def identity_of(value: Value) -> Hashable:
 def size_of(value: Value) -> int:
     """Return about the bytes that a value takes in a row."""
     if isinstance(value, list):
-        return 80 + sum(map(size_of, value))
-    return 80 + len(value) if isinstance(value, bytes) else 80
+        return VALUE_BYTES + sum(map(size_of, value))
+    return VALUE_BYTES + len(value) if isinstance(value, bytes) else VALUE_BYTES

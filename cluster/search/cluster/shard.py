@@ -97,6 +97,7 @@ def answer(server: Server, question: Question, budget: Budget) -> Work[Answer]:
         place = f" on master {state.myself.ip}:{state.myself.port}".encode(errors="replace")
         return Answer(building=refusal_for(follower, place))
     admits, lost = _admits(server, question, slots), 0
+    covered: dict[int, list[bytes]] = {}
 
     def note_lost_slots() -> None:
         nonlocal lost
@@ -107,7 +108,7 @@ def answer(server: Server, question: Question, budget: Budget) -> Work[Answer]:
 
     try:
         if (kind := _QUERIES.get(question.argv[0])) is None:
-            part, covered = _PARTS[question.argv[0]](server, follower, question.argv, admits), {}
+            part = _PARTS[question.argv[0]](server, follower, question.argv, admits)
         else:
             definition, index = catalog_of(server).find(follower.definition.name, database)
             work = _query(
