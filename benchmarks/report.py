@@ -40,6 +40,9 @@ SHOWN: Final = {
         ("`JSON.SET` of 1 kB, processor time", "json", "JSON.SET, -P 1"),
         ("`JSON.GET` of 1 kB, processor time", "json", "JSON.GET, -P 1"),
         ("tag query with ten results in 100,000 documents", "search", "tag query"),
+        ("indexing a text of 50 words", "search", "indexing a text"),
+        ("ranked query for a common word in 20,000 texts", "search", "ranked query, a common word"),
+        ("the same for eight common words", "search", "ranked query, eight common words"),
     ),
     "Replicas, durable shards and the plain port": (
         ("`SET` with a replica", "replicated", "SET, -P 1, one replica"),
@@ -120,7 +123,7 @@ PEER_OF_SECTION: Final = {
     "everyday": BEST,
     "every-command": BEST,
     "json": "{peer}",
-    "search": "Hashslot with 10,000 documents",
+    "search": "FTS5 of SQLite {sqlite}",
     "durable": f"{REDIS}, `SET` and `WAIT 1`",
     "passed-on": "HAProxy before Hashslot's master",
     "large-values": VALKEY,
@@ -134,6 +137,7 @@ PEER_OF_SECTION: Final = {
 }
 """The peer that gave the second figure of a section, unless that is `REDIS`. Braces name a note of the row."""
 PEER_OF_ROW: Final = {
+    ("search", "tag query"): "Hashslot with 10,000 documents",
     ("monitoring", "scrape"): f"{REDIS} with redis_exporter",
     ("large-values", "RESTORE, list"): REDIS,
     ("large-values", "RESTORE, stream"): REDIS,
