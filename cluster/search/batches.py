@@ -51,6 +51,12 @@ class Batch:
     def scaled(self, scores: Array, factor: float) -> Array:
         return factor * scores
 
+    @np.errstate(all="ignore")
+    def times_own_scores(self, totals: Array) -> Array:
+        """Multiply by the scores that the documents have by themselves."""
+        product: Array = self.array(map(attrgetter("score"), self.documents)) * totals
+        return product
+
     def only(self, scores: Array, documents: Iterable[Document]) -> Array:
         """Return the scores of some documents, and 0 for the others."""
         return np.where(self.array(map(set(documents).__contains__, self.documents)), scores, 0.0)
@@ -87,7 +93,7 @@ class Batch:
         return positions[found[is_hit]], counts * weight
 
 
-def highest(documents: Sequence[Document], scores: Iterable[float], count: int) -> list[Document]:
-    """Return the documents with the highest scores. Equal scores keep their order."""
-    order = np.argsort(-np.fromiter(scores, np.float64, len(documents)), kind="stable")
-    return [documents[position] for position in order[:count].tolist()]
+def highest(scores: list[float], count: int) -> list[int]:
+    """Return the positions of the highest scores. Equal scores keep their order."""
+    positions: list[int] = np.argsort(-np.fromiter(scores, np.float64, len(scores)), kind="stable")[:count].tolist()
+    return positions

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import heapq
 import math
-from collections.abc import Callable, Iterable, Sequence
-from itertools import islice, pairwise
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import islice, pairwise, repeat
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
@@ -40,13 +40,15 @@ class Hits:
         self._search = Search(index, query.scorer, check_time)
         self._root = self._search.planned(query.plan)
         self._documents: Documents = ()
-        self._last_id = 0
-        """No hit has a larger number."""
+        self._last_id = self._version = 0
+        """Those of the index when matching has ended."""
         self._by_key: dict[bytes, Document] = {}
         self._has_equal_scores = False
         self._scores: dict[Document, float] = {}
         """Before the division by the best score."""
-        self._best_score: float | None = None
+        self._listed_scores: list[float] | None = None
+        """The same for all hits, in their order."""
+        self._best_score = 0.0
 
     # Matching -----------------------------------------------------------------------------------------------
 
@@ -54,7 +56,7 @@ class Hits:
         """Find the hits. Documents that are written during a pause are tested afterwards, so no key is missed."""
         index, knn = self._index, self._query.knn
         self._documents = yield from (self._matching() if knn is None else self._nearest(knn))
-        self._last_id = index.last_id
+        self._last_id, self._version = index.last_id, index.version
         self._has_equal_scores = not self._search.texts and len(index.scores) < 2
         if len(self._documents) <= _COPIED_MAX:
             self.copy_documents()
@@ -166,42 +168,62 @@ class Hits:
         """Return the keys with the highest scores. Equal scores keep the order of ``keys``."""
         if not count or (self._has_equal_scores and not self._search.scorer.divides_by_best):
             return list(self.keys(count))
-        yield from self.scoring()
-        documents = self.documents()
+        scores, documents = (yield from self._all_scores()), self.documents()
         if self._is_batch():
             from cluster.search.batches import highest  # noqa: PLC0415  (numpy is large.)
 
-            best = highest(documents, map(self._scores.__getitem__, documents), count)
+            best = highest(scores, count)
         else:
-            best = heapq.nlargest(count, documents, key=self._scores.__getitem__)
-        return [document.key for document in best]
+            best = heapq.nlargest(count, range(len(scores)), key=scores.__getitem__)
+        keys: list[bytes] = []
+        for piece in self._search.pieces(best):
+            self._scores.update({documents[position]: scores[position] for position in piece})
+            keys += [documents[position].key for position in piece]
+            yield
+        return keys
 
     def score(self, key: bytes) -> float:
         """Return the relevance of a hit. Without words in the query, that is the score of the document."""
         if self._search.scorer.divides_by_best:
-            finished(self.scoring())
+            finished(self._all_scores())
         document = self.document(key)
+        if self._listed_scores is not None and document not in self._scores:
+            finished(self.scoring())  # A new computation could differ, because the index may have changed.
         score = self._scores[document] if document in self._scores else self._score_of(document)
         return score / (self._best_score or 1.0) if self._search.scorer.divides_by_best else score
 
     def scoring(self) -> Work[None]:
         """Compute the scores of all hits, which is much quicker than a call of ``score`` for each."""
-        if self._best_score is not None:
-            return
-        search, documents = self._search, self.documents()
-        totals: Iterable[float | None] = [None] * len(documents)
+        scores = yield from self._all_scores()
+        self._scores.update(zip(self._documents, scores, strict=True))
+
+    def _all_scores(self) -> Work[list[float]]:
+        if self._listed_scores is None:
+            self._listed_scores = yield from self._computed_scores(self.documents())
+            if self._search.scorer.divides_by_best:
+                self._best_score = max(self._listed_scores, default=0.0)
+            yield
+        return self._listed_scores
+
+    def _computed_scores(self, documents: list[Document]) -> Work[list[float]]:
+        search = self._search
+        scores: list[float] = []
+        totals: Iterator[float | None] = repeat(None)
         if search.texts and self._is_batch():
             from cluster.search.batches import Batch  # noqa: PLC0415
 
             batch = Batch(self._index, search.scorer, documents)
             yield
-            totals = (yield from self._root.scores(batch, all_match=True)).tolist()
-        rest = iter(totals)
+            sums = yield from self._root.scores(batch, all_match=True)
+            if search.scorer.is_product and self._index.version == self._version:
+                scores += batch.times_own_scores(sums).tolist()
+                return scores
+            totals = iter(sums.tolist())
         for piece in search.pieces(documents):
             search.check_time()
-            self._scores.update(zip(piece, map(self._score_of, piece, rest), strict=True))
+            scores += map(self._score_of, piece, totals)
             yield
-        self._best_score = max(self._scores.values(), default=0.0)
+        return scores
 
     def _is_batch(self) -> bool:
         return self._index.is_large and len(self) >= BATCH_MIN
@@ -217,5 +239,5 @@ class Hits:
         score = search.scorer.of_document(self._index, document, total)
         if not search.scorer.divides_by_spread:
             return score
-        search.spend(sum([len(document.value(place)) for place in self._index.text_places]) // 4)
+        search.spend(sum(map(len, document.values)) // 32)
         return score / spread(self._root.lists(document))

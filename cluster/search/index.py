@@ -6,7 +6,7 @@ import importlib
 import marshal
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from itertools import takewhile
+from itertools import takewhile, zip_longest
 from typing import Any, Final
 from weakref import WeakSet
 
@@ -18,7 +18,7 @@ from cluster.search.pacing import Work, finished
 from cluster.search.query import Query
 from cluster.search.schema import Definition, Field, Kind
 from cluster.search.structures import ENTRY_BYTES, TUPLE_BYTES, Document, Numbers, Tags, geohash_of, shrink
-from cluster.search.texts import Texts, Vocabulary
+from cluster.search.texts import Text, Texts, Vocabulary
 from cluster.search.words import decoded, encoded, entries_of, tags_of, word_count, words_of
 
 INDEXED_BYTES_MAX: Final = 4 << 20
@@ -30,17 +30,18 @@ _INDEX_BYTES: Final = 1000
 _DOCUMENT_BYTES: Final = 310
 _DIGEST_BYTES: Final = 16
 _NO_DIGEST: Final = bytes(_DIGEST_BYTES)
-_STRUCTURES: Final = {Kind.TEXT: Texts, Kind.TAG: Tags, Kind.NUMERIC: Numbers, Kind.GEO: Numbers}
 _NO_DOCUMENT: Final = Document(b"", 0, 0.0)
 """It has no values. It stands for the state before a key's first ``put``, and after its removal."""
 
 
-def _structure_for(field: Field) -> Any:
+def _structure_for(field: Field, vocabulary: Vocabulary, language: str) -> Any:
     if field.vector is not None:
         from cluster.search.vectors import Vectors  # noqa: PLC0415  (numpy is large.)
 
         return Vectors(field.vector)
-    return _STRUCTURES[field.kind]()
+    if field.kind is Kind.TEXT:
+        return Texts(vocabulary, language if field.is_stemmed else None)
+    return Tags() if field.kind is Kind.TAG else Numbers()
 
 
 class Index:
@@ -58,7 +59,6 @@ class Index:
         self.scores: Counter[float] = Counter()
         """For each score of a document, the number of documents that have it."""
         self.total_length = 0.0
-        self.record_count = 0
         self.last_id = 0
         self.version = 0
         """Grows with each change of a document."""
@@ -74,7 +74,7 @@ class Index:
         self.definition = definition
         for field in definition.fields[len(self.structures) :]:
             place = self.places[field.name] = len(self.structures)
-            self.structures.append(_structure_for(field))
+            self.structures.append(_structure_for(field, self.vocabulary, definition.language))
             self._own_bytes += _INDEX_BYTES
             if field.kind is Kind.TEXT:
                 self.text_places.append(place)
@@ -94,7 +94,11 @@ class Index:
 
     @property
     def term_count(self) -> int:
-        return len(self.vocabulary.counts)
+        return len(self.vocabulary.field_counts)
+
+    @property
+    def record_count(self) -> int:
+        return sum(structure.record_count for structure in self.structures)
 
     @property
     def memory_bytes(self) -> int:
@@ -152,10 +156,10 @@ class Index:
         self.last_id += 1
         new = Document(key, self.last_id, score)
         new.digests = b"".join(digests)
-        new.sort_values = tuple([
-            self._sortable(fields[place], values) if place in prepared else self.sort_value(old, place)
-            for place in self._sorted_places
-        ])  # fmt: skip
+        for place in self._sorted_places:
+            new.sort_values += (
+                self._sortable(fields[place], values) if place in prepared else self.sort_value(old, place),
+            )
         self._replace(old, new, prepared)
         for name, documents in self.missing.items():
             if name not in values:
@@ -180,25 +184,22 @@ class Index:
         size_bytes = sum([_size_of(field, values.get(field.name, ())) for field in fields])
         if size_bytes > INDEXED_BYTES_MAX:
             raise CommandError(b"The indexed values of a document are limited to %d bytes" % INDEXED_BYTES_MAX)
+        if size_bytes > 2 * STEMS_MAX and not set(places).isdisjoint(self.text_places):  # A word takes two bytes.
+            self._check_stems(values)
         prepared: dict[int, Sequence[Any]] = {}
-        texts: dict[int, Sequence[bytes]] = {}
         for place in places:
             field = fields[place]
             if not (found := values.get(field.name)) or not field.is_indexed:
                 prepared[place] = ()
             elif field.kind is Kind.TEXT:
-                texts[place] = found
+                words = entries_of(found, field, self.definition.stopwords)
+                prepared[place] = Text(words, language) if words else ()
             elif field.kind is Kind.TAG:
                 prepared[place] = tags_of(found, field)
             elif field.kind is Kind.GEO:
                 prepared[place] = [geohash_of(*value) for value in found]
             else:
                 prepared[place] = list(map(self.structures[place].converted, found)) if field.vector else found
-        if texts and size_bytes > 2 * STEMS_MAX:  # A word and its separator take two bytes.
-            self._check_stems(values)
-        for place, found in texts.items():  # They come last, because a refused document must leave no stems.
-            stems = self.vocabulary.stems(language)
-            prepared[place] = entries_of(found, fields[place], self.definition.stopwords, stems)
         return prepared
 
     def _check_stems(self, values: Mapping[bytes, Sequence[Any]]) -> None:
@@ -222,30 +223,36 @@ class Index:
             self.borrowers.pop().copy_documents()
         self.version += 1
         values = []
-        for place, structure in enumerate(self.structures):
-            value = old.value(place)
+        structure: Any
+        value: Any
+        for place, (structure, value) in enumerate(zip_longest(self.structures, old.values, fillvalue=())):
             self._own_bytes -= structure.memory_bytes
             if place in prepared:
                 if value:
                     structure.remove(old, value)
-                    self.record_count -= len(set(value))
                 value = structure.add(new, prepared[place]) if prepared[place] else ()
-                self.record_count += len(set(value))
             elif value:
                 structure.move(old, new, value)
             self._own_bytes += structure.memory_bytes
             values.append(value)
-        length = old.length
+        if new is not _NO_DOCUMENT:
+            new.values, new.length = tuple(values), old.length
         if not prepared.keys().isdisjoint(self.text_places):
-            places, fields = self.text_places, self.definition.fields
-            self.vocabulary.replace(set().union(*map(old.value, places)), set().union(*[values[at] for at in places]))
-            length = sum([fields[place].weight * word_count(values[place]) for place in places], 0.0)
+            self._count_texts(old, new)
         if old is not _NO_DOCUMENT:
             self._leave(old)
         if new is not _NO_DOCUMENT:
-            new.values, new.length = tuple(values), length
             self.documents[new.key] = new
             self._count(new, 1)
+
+    def _count_texts(self, old: Document, new: Document) -> None:
+        places = self.text_places
+        if len(places) > 1:
+            self.vocabulary.replace([old.value(place) for place in places], [new.value(place) for place in places])
+        new.length = 0.0
+        for place in places if new.values else ():
+            if isinstance(text := new.values[place], str):
+                new.length += self.definition.fields[place].weight * word_count(text)
 
     def _leave(self, document: Document) -> None:
         document.is_current = False

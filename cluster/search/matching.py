@@ -128,7 +128,11 @@ class Words(Clause):
 
     def expand(self, bound: float) -> Work[None]:
         pattern = self._terms
-        if self._occurring is not None or not isinstance(pattern, Pattern) or self._candidate_count(pattern) >= bound:
+        if self._occurring is not None or not isinstance(pattern, Pattern):
+            return
+        for place in self._places:
+            yield from self.search.index.structures[place].sorting()
+        if self._candidate_count(pattern) >= bound:
             return
         occurring: dict[str, None] = {}
         postings: list[Documents] = []
@@ -214,11 +218,12 @@ class Words(Clause):
                 one_by_one += map(self.score, piece)
                 yield
             return batch.array(one_by_one)
-        scores, counts = batch.zeros(), self.search.index.vocabulary.counts
-        for term in sorted(filter(counts.__contains__, self._occurring)):
-            self.search.spend(50 * len(self._places) + counts[term] // 8)
-            batch.join_term(scores, term, self._places)
-            yield
+        scores = batch.zeros()
+        for term in sorted(self._occurring):
+            if count := self.search.index.vocabulary.count(term):
+                self.search.spend(50 * len(self._places) + count // 8)
+                batch.join_term(scores, term, self._places)
+                yield
         return scores
 
     def positions(self, document: Document) -> list[int]:

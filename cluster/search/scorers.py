@@ -30,6 +30,11 @@ class Scorer(NamedTuple):
     divides_by_best: bool = False
     """Whether the best hit has the score 1."""
 
+    @property
+    def is_product(self) -> bool:
+        """Whether a hit's score is the sum over its terms times the score of its document."""
+        return self.of_document is _weighted and not self.divides_by_spread
+
 
 def spread(lists: list[list[int]]) -> int:
     """Return the distance between the parts of a query in a document, at least 1. Each list has a part's positions."""
@@ -42,7 +47,7 @@ def spread(lists: list[list[int]]) -> int:
 
 def _rarity(index: Index, term: str) -> int:
     """Return a weight for a term. A hit may have left the index, so the term may be in no document."""
-    return int(math.log2(1 + (len(index) + 1) / (index.vocabulary.counts[term] or 1)))
+    return int(math.log2(1 + (len(index) + 1) / (index.vocabulary.count(term) or 1)))
 
 
 def _tfidf(index: Index, term: str, frequency: Any, length: Any) -> Any:
@@ -54,7 +59,7 @@ def _bm25(index: Index, term: str, frequency: Any, length: Any) -> Any:
 
 
 def _bm25_standard(index: Index, term: str, frequency: Any, length: Any) -> Any:
-    count, total = index.vocabulary.counts[term], len(index.documents)
+    count, total = index.vocabulary.count(term), len(index.documents)
     rarity = math.log(1 + (total - count + 0.5) / (count + 0.5))
     relative_length = length * total / index.total_length if index.total_length > 0 else 1.0
     return rarity * frequency * (_K1 + 1) / (frequency + _K1 * (0.25 + 0.75 * relative_length))

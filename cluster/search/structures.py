@@ -16,12 +16,15 @@ from sortedcontainers import SortedList
 
 from cluster.errors import CommandError
 from cluster.keyspace import geohash
+from cluster.search.pacing import Work, finished
+from cluster.search.words import unpacked_text
 
 TUPLE_BYTES: Final = 48
 _POSTING_BYTES: Final = 160
 ENTRY_BYTES: Final = 40
 """An entry of a dict."""
 _NUMBER_BYTES: Final = 112
+_SORTED_AT_ONCE: Final = 1000
 
 
 class Document:
@@ -46,7 +49,8 @@ class Document:
 
     def value(self, place: int) -> Sequence[Any]:
         """Return the values of a field. A document that is older than the field has none."""
-        return self.values[place] if place < len(self.values) else ()
+        value = self.values[place] if place < len(self.values) else ()
+        return unpacked_text(value) if type(value) is str else value
 
 
 Documents = Collection[Document]
@@ -80,10 +84,23 @@ class SortedTerms:
 
     def __init__(self) -> None:
         self._sorted = SortedList()
-        self.memory_bytes = 0
+        self._unsorted: dict[str, None] = {}
+        """New terms that the next pattern sorts. Most indexes never get a pattern."""
+        self.memory_bytes = self.record_count = 0
+
+    def sorting(self) -> Work[None]:
+        """Sort the new terms, which ``starting_with`` would else do without a pause."""
+        while self._unsorted:
+            for _ in range(min(len(self._unsorted), _SORTED_AT_ONCE)):
+                self._sorted.add(self._unsorted.popitem()[0])
+            if not self._unsorted:
+                self._unsorted.clear()  # That frees its memory.
+            yield
 
     def starting_with(self, prefix: str) -> tuple[int, Iterator[str]]:
         """Return the number of the terms with a prefix, and these terms."""
+        if self._unsorted:
+            finished(self.sorting())
         start = self._sorted.bisect_left(prefix)
         stem = prefix.rstrip("\U0010ffff")
         stop = self._sorted.bisect_left(stem[:-1] + chr(ord(stem[-1]) + 1)) if stem else len(self._sorted)
@@ -114,6 +131,7 @@ class Tags(SortedTerms):
                 posting.documents = {posting.documents[0]: None, document: None}
             else:
                 posting.documents[document] = None
+        self.record_count += len(different)
         self.memory_bytes += TUPLE_BYTES + 8 * len(terms) + ENTRY_BYTES * len(different)
         return tuple([postings[term].term for term in terms])  # All documents share one string for a term.
 
@@ -140,6 +158,7 @@ class Tags(SortedTerms):
                 shrink(posting.documents)
                 if len(posting.documents) == 1:
                     posting.documents = (next(iter(posting.documents)),)
+        self.record_count -= len(different)
         self.memory_bytes -= TUPLE_BYTES + 8 * len(terms) + ENTRY_BYTES * len(different)
 
 
@@ -149,6 +168,10 @@ class Numbers:
     def __init__(self) -> None:
         self._sorted = SortedList()
         self.memory_bytes = 0
+
+    @property
+    def record_count(self) -> int:
+        return len(self._sorted)
 
     def _span(self, low: float, high: float) -> tuple[int, int]:
         start = self._sorted.bisect_left((low,))

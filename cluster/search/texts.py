@@ -1,47 +1,77 @@
-"""The inverted index of a text field, and the words that all text fields of an index share.
+"""The inverted index of a text field, and the counts of the terms in all text fields of an index.
 
 Each text gets a row: a number that is larger than all earlier ones. A posting lists the rows of a term with their
 frequencies, 8 bytes for each. A text leaves its postings at once, so nothing waits for a compaction.
+Adding a text uses `map` where a loop would be plainer, because a line of Python for each word doubles its cost.
 """
 
 from __future__ import annotations
 
+import sys
 from array import array
 from bisect import bisect_left, bisect_right
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
-from itertools import repeat
-from operator import itemgetter
-from typing import Final
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from itertools import compress, repeat
+from operator import attrgetter, is_, itemgetter
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from cluster.search.structures import ENTRY_BYTES, TUPLE_BYTES, Document, Documents, SortedTerms, shrink
-from cluster.search.words import Stems, is_word
+from cluster.search.structures import ENTRY_BYTES, Document, Documents, SortedTerms, shrink
+from cluster.search.words import cached_stem_entry, is_word, packed_text, stem_entry, unpacked_text
+
+if TYPE_CHECKING:
+    _Block = array[int]
+else:
+    _Block = array  # It takes a parameter only from Python 3.12 on.
 
 FREQUENCY_BITS: Final = 22
 """An entry of a posting is its row, shifted by these bits, plus its frequency. No document has more words."""
 FREQUENCY_MAX: Final = (1 << FREQUENCY_BITS) - 1
 BLOCK_ENTRIES: Final = 1024
-"""A removal copies one block, however long the posting is."""
-_TEXT_BYTES: Final = TUPLE_BYTES + 32 + 2 * ENTRY_BYTES
-_POSTING_BYTES: Final = 190
-_BLOCK_BYTES: Final = 112
+"""A removal changes one block, however long the posting is."""
+_TEXT_BYTES: Final = 32 + 2 * ENTRY_BYTES
+_POSTING_BYTES: Final = 265
+_STRING_BYTES: Final = 56
+_BLOCK_BYTES: Final = 96
 _FIRST: Final = itemgetter(0)
+_STEM: Final = attrgetter("stem")
 
 
-class _Posting(list["array[int]"]):
-    """The sorted entries of a term, in blocks. No block is empty."""
+class Text(NamedTuple):
+    """The value of a text field, as its structure takes it."""
 
-    __slots__ = ("term",)
-    term: str
+    words: list[str]
+    """With gaps, but without stems."""
+    language: str
 
-    def find(self, row: int) -> tuple[int, int] | None:
-        """Return the block that has a row, and the place in that block."""
+
+class _Posting(_Block):
+    """The sorted entries of a term. The array has the latest ones, and ``blocks`` has the earlier ones."""
+
+    __slots__ = ("blocks", "in_blocks", "stem")
+    stem: str | None
+    """The entry that follows the word in the language of the index."""
+    blocks: tuple[_Block, ...]
+    in_blocks: int
+    """The number of entries in ``blocks``."""
+
+    @property
+    def size(self) -> int:
+        return self.in_blocks + len(self)
+
+    def bytes_with(self, term: str) -> int:
+        """Return the memory of the posting and its term, without the entries."""
+        return _POSTING_BYTES + len(term) + (_STRING_BYTES + len(self.stem) if self.stem else 0)
+
+    def find(self, row: int) -> tuple[_Block, int] | None:
+        """Return the array that has a row, and the place in that array."""
         low = row << FREQUENCY_BITS
-        block = bisect_right(self, low + FREQUENCY_MAX, key=_FIRST) - 1
-        if block < 0:
-            return None
-        place = bisect_left(self[block], low)
-        return (block, place) if place < len(self[block]) and self[block][place] <= low + FREQUENCY_MAX else None
+        high = low + FREQUENCY_MAX
+        block: _Block = self
+        if self.blocks and not (self and self[0] <= high):
+            block = self.blocks[bisect_right(self.blocks, high, key=_FIRST) - 1]
+        place = bisect_left(block, low)
+        return (block, place) if place < len(block) and block[place] <= high else None
 
 
 class _Owners:
@@ -53,27 +83,35 @@ class _Owners:
         self._texts, self._posting = texts, posting
 
     def __len__(self) -> int:
-        return sum(map(len, self._posting))
+        return self._posting.size
 
     def __iter__(self) -> Iterator[Document]:
-        owners = self._texts.owners
-        return iter([owners[entry >> FREQUENCY_BITS] for block in self._posting for entry in block])
+        owners, posting = self._texts.owners, self._posting
+        return iter([owners[entry >> FREQUENCY_BITS] for block in (*posting.blocks, posting) for entry in block])
 
     def __contains__(self, document: object) -> bool:
         return self._posting.find(self._texts.rows.get(document, 0)) is not None
 
 
 class Texts(SortedTerms):
-    """The structure of a text field. A document's values are its words, stems and gaps."""
+    """The structure of a text field. A document keeps its words, stems and gaps as a packed text."""
 
-    def __init__(self) -> None:
+    def __init__(self, vocabulary: Vocabulary, language: str | None) -> None:
+        """``language`` is that of the index, or None for a field without stems."""
         super().__init__()
+        self._field_counts = vocabulary.field_counts
+        self._language = language
         self._postings: dict[str, _Posting] = {}
         self.owners: dict[int, Document] = {}
         """By row."""
         self.rows: dict[object, int] = {}
         """By document. No text has the row 0."""
         self._last_row = 0
+        vocabulary.fields.append(self)
+
+    def count(self, term: str) -> int:
+        posting = self._postings.get(term)
+        return 0 if posting is None else posting.size
 
     def documents_with(self, term: str) -> Documents:
         """Return the documents with a term, which are not in the order of their numbers."""
@@ -85,84 +123,133 @@ class Texts(SortedTerms):
 
     def packed(self, term: str) -> bytes:
         """Return the entries of a term, as integers of 64 bits."""
-        return b"".join(self._postings.get(term, ()))
+        posting = self._postings.get(term)
+        return b"" if posting is None else b"".join((*posting.blocks, posting))
 
-    def add(self, document: Document, terms: Sequence[str]) -> Sequence[str]:
+    def add(self, document: Document, text: Text) -> str:
         row = self._last_row = self._last_row + 1
         self.owners[row], self.rows[document] = document, row
-        postings, low = self._postings, row << FREQUENCY_BITS
-        frequencies = Counter(terms)
-        for term, frequency in frequencies.items():
-            posting = postings.get(term)
-            if posting is None:
-                posting = postings[term] = _Posting((array("q"),))
-                posting.term = term
-                self.memory_bytes += _POSTING_BYTES + len(term) + _BLOCK_BYTES
-                if is_word(term):
-                    self._sorted.add(term)
-            elif len(posting[-1]) == BLOCK_ENTRIES:
-                posting.append(array("q"))
-                self.memory_bytes += _BLOCK_BYTES
-            posting[-1].append(low + frequency)
-        self.memory_bytes += _TEXT_BYTES + 8 * (len(terms) + len(frequencies))
-        return tuple([postings[term].term for term in terms])  # All documents share one string for a term.
+        terms, frequencies = text.words, Counter(text.words)
+        postings = self._postings_of(frequencies)
+        if self._language in (None, text.language):
+            stems = list(map(_STEM, postings))
+        else:
+            stems = [cached_stem_entry(word, text.language) for word in frequencies]
+        if any(stems):
+            stem_of = dict(zip(frequencies, stems, strict=True))
+            terms = [term for word in terms for term in (word, stem_of[word]) if term is not None]
+            frequencies = Counter(terms)
+            postings = self._postings_of(frequencies)
+        list(map(array.append, postings, map((row << FREQUENCY_BITS).__add__, frequencies.values())))
+        if max(map(len, postings)) >= BLOCK_ENTRIES:
+            for posting in postings:
+                if len(posting) >= BLOCK_ENTRIES:
+                    posting.blocks += (posting[:],)
+                    posting.in_blocks += len(posting)
+                    del posting[:]
+                    self.memory_bytes += _BLOCK_BYTES
+        packed = packed_text(terms)
+        self.record_count += len(postings)
+        self.memory_bytes += _TEXT_BYTES + sys.getsizeof(packed) + 8 * len(postings)
+        return packed
 
-    def move(self, old: Document, new: Document, terms: Sequence[str]) -> None:
+    def _postings_of(self, terms: Collection[str]) -> list[_Posting]:
+        """Return the posting of each of these different terms. Some may be new."""
+        postings: list[Any] = list(map(self._postings.get, terms))
+        for place, term in compress(enumerate(terms), map(is_, postings, repeat(None))):
+            postings[place] = self._new_posting(term)
+        return postings
+
+    def _new_posting(self, term: str) -> _Posting:
+        posting = self._postings[term] = _Posting("q")
+        posting.stem, posting.blocks, posting.in_blocks = None, (), 0
+        if is_word(term):
+            self._unsorted[term] = None
+            if self._language is not None:
+                posting.stem = stem_entry(term, self._language)
+        self._field_counts[term] = self._field_counts.get(term, 0) + 1
+        self.memory_bytes += posting.bytes_with(term)
+        return posting
+
+    def move(self, old: Document, new: Document, packed: str) -> None:
         row = self.rows[new] = self.rows.pop(old)
         self.owners[row] = new
 
-    def remove(self, document: Document, terms: Sequence[str]) -> None:
+    def remove(self, document: Document, packed: str) -> None:
         row = self.rows.pop(document)
         del self.owners[row]
         shrink(self.rows)
         shrink(self.owners)
-        different = set(terms)
+        different = set(unpacked_text(packed))
         for term in different:
-            posting = self._postings[term]
-            found = posting.find(row)
-            assert found is not None
-            block, place = found
-            entries = posting[block]
-            if len(entries) > 1:
-                posting[block] = entries[:place] + entries[place + 1 :]  # `del` would never free an array's memory.
-                continue
-            del posting[block]
-            self.memory_bytes -= _BLOCK_BYTES
-            if not posting:
-                del self._postings[term]
-                shrink(self._postings)
-                self._sorted.discard(term)
-                self.memory_bytes -= _POSTING_BYTES + len(term)
-        self.memory_bytes -= _TEXT_BYTES + 8 * (len(terms) + len(different))
+            self._remove_row(term, row)
+        self.record_count -= len(different)
+        self.memory_bytes -= _TEXT_BYTES + sys.getsizeof(packed) + 8 * len(different)
+
+    def _remove_row(self, term: str, row: int) -> None:
+        posting = self._postings[term]
+        found = posting.find(row)
+        assert found is not None
+        block, place = found
+        del block[place]
+        if not len(block) % 16:  # An array frees memory only if it loses 16 entries at once.
+            rest = block[:]
+            del block[:]
+            block.extend(rest)
+        if block is not posting:
+            posting.in_blocks -= 1
+            if not block:
+                posting.blocks = tuple(filter(None, posting.blocks))
+                self.memory_bytes -= _BLOCK_BYTES
+        if not posting and not posting.blocks:
+            del self._postings[term]
+            shrink(self._postings)
+            self._sorted.discard(term)
+            self._unsorted.pop(term, None)
+            shrink(self._unsorted)
+            _subtract(self._field_counts, term)
+            self.memory_bytes -= posting.bytes_with(term)
 
 
 class Vocabulary:
-    """The terms of all text fields. It keeps the stem of a word as long as a document has that word."""
+    """The terms of all text fields."""
 
     def __init__(self) -> None:
-        self.counts: Counter[str] = Counter()
-        """For each word and stem, the number of documents that have it in any text field."""
-        self._stems: dict[str, Stems] = {}
+        self.fields: list[Texts] = []
+        self.field_counts: dict[str, int] = {}
+        """For each word and stem, the number of fields that have it."""
+        self._repeats: Counter[str] = Counter()
+        """For a term, how often a document has it in a further field."""
 
     @property
     def memory_bytes(self) -> int:
-        return ENTRY_BYTES * len(self.counts) + sum([stems.memory_bytes for stems in self._stems.values()])
+        return ENTRY_BYTES * (len(self.field_counts) + len(self._repeats))
 
-    def stems(self, language: str) -> Stems:
-        if language not in self._stems:
-            self._stems[language] = Stems(language)
-        return self._stems[language]
+    def count(self, term: str) -> int:
+        """Return the number of documents that have a term in any text field."""
+        return sum([texts.count(term) for texts in self.fields]) - self._repeats.get(term, 0)
 
-    def replace(self, old: set[str], new: set[str]) -> None:
-        """Count a document with the terms ``new`` in place of one with the terms ``old``."""
-        counts = self.counts
-        counts.update(new - old if old else new)
-        for term in old - new:
-            if count := counts[term] - 1:
-                counts[term] = count
-                continue
-            counts.pop(term)
-            shrink(counts)
-            for stems in self._stems.values():
-                stems.forget(term)
-                shrink(stems)
+    def replace(self, old: Sequence[Sequence[str]], new: Sequence[Sequence[str]]) -> None:
+        """Count a document with the text fields ``new`` in place of one with ``old``."""
+        self._repeats.update(_repeated(new))
+        for term in _repeated(old):
+            _subtract(self._repeats, term)
+
+
+def _repeated(fields: Sequence[Sequence[str]]) -> list[str]:
+    """Return the terms that each field shares with the fields before it."""
+    seen: set[str] = set()
+    repeated: list[str] = []
+    for terms in fields:
+        if seen:
+            repeated += seen.intersection(terms)
+        seen.update(terms)
+    return repeated
+
+
+def _subtract(counts: dict[str, int], term: str) -> None:
+    if count := counts[term] - 1:
+        counts[term] = count
+    else:
+        counts.pop(term)
+        shrink(counts)

@@ -42,6 +42,10 @@ class Vectors:
         return len(self._owners)
 
     @property
+    def record_count(self) -> int:
+        return len(self._owners)
+
+    @property
     def memory_bytes(self) -> int:
         return len(self._buffer) + _ROW_BYTES * len(self._owners)
 

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
-from functools import cache
-from itertools import filterfalse, repeat
+from functools import cache, lru_cache
+from itertools import filterfalse
 from typing import Any, Final, NamedTuple
 
 import snowballstemmer
@@ -20,6 +20,8 @@ STEM: Final = "S"
 """The start of an entry that is the stem of the word before it."""
 GAP: Final = "G"
 """The entry between two values of one field. It keeps a phrase within one value."""
+START: Final = "W"
+"""The letter before each entry of a packed text."""
 GAP_WORDS: Final = 100
 LETTER: Final = rb"[0-9A-Za-z_\x80-\xff]"
 WORD: Final = rb"(?:%b++|\\.)++" % LETTER
@@ -32,8 +34,6 @@ _BLANKS: Final = bytes(byte if re.match(LETTER, b"%c" % byte) else ord(" ") for 
 _STAND_INS: Final = {0xDC00 + byte: 0x10FF00 + byte for byte in range(128, 256)}
 """Private characters for the bytes that are no UTF-8."""
 _STOOD_FOR: Final = {stand_in: character for character, stand_in in _STAND_INS.items()}
-_CACHED_WORD_BYTES: Final = 40
-_STRING_BYTES: Final = 56
 _ESCAPE: Final = re.compile(rb"\\(.)", re.DOTALL)
 _TAG_ESCAPE: Final = re.compile(rb"\\(?!%b(?<!_))(.)" % LETTER, re.DOTALL)
 
@@ -56,8 +56,14 @@ def words_of(text: bytes, stop_words: frozenset[bytes]) -> list[str]:
     text = caseless_bytes(text)
     if b"\\" in text:
         return [decoded(word) for word in map(unescaped, _WORDS.findall(text)) if word not in stop_words]
-    kept = b" ".join(filterfalse(stop_words.__contains__, text.translate(_BLANKS).split()))
-    return decoded(kept).split(" ") if kept else []
+    blanked = decoded(text.translate(_BLANKS))
+    found = blanked.split() if text.isascii() else filter(None, blanked.split(" "))  # Other blanks are letters.
+    return list(filterfalse(_decoded_set(stop_words).__contains__, found))
+
+
+@lru_cache(maxsize=16)
+def _decoded_set(words: frozenset[bytes]) -> frozenset[str]:
+    return frozenset(map(decoded, words))
 
 
 @cache
@@ -78,26 +84,18 @@ def stem_of(word: str, language: str) -> str:
         return str(_stemmer(language).stemWord(word.translate(_STAND_INS))).translate(_STOOD_FOR)
 
 
-class Stems(dict[str, str]):
-    """For each word of a language, the entry for its stem. It is empty if the word is its own stem."""
-
-    def __init__(self, language: str) -> None:
-        self._language = language
-        self.memory_bytes = 0
-
-    def __missing__(self, word: str) -> str:
-        stem = stem_of(word, self._language)
-        entry = self[word] = "" if stem == word else STEM + stem
-        self.memory_bytes += _cached_bytes(entry)
-        return entry
-
-    def forget(self, word: str) -> None:
-        if word in self:
-            self.memory_bytes -= _cached_bytes(self.pop(word))
+def stem_entry(word: str, language: str) -> str | None:
+    """Return the entry that follows a word in a text, or None if the word is its own stem."""
+    stem = stem_of(word, language)
+    return None if stem == word else STEM + stem
 
 
-def _cached_bytes(entry: str) -> int:
-    return _CACHED_WORD_BYTES + (_STRING_BYTES + len(entry) if entry else 0)
+_recent_stem_entry: Final = lru_cache(maxsize=1 << 14)(stem_entry)
+
+
+def cached_stem_entry(word: str, language: str) -> str | None:
+    """Return the same for a document in another language than its index, which keeps only the stems of its own."""
+    return _recent_stem_entry(word, language) if len(word) in _STEMMED_LENGTHS else None
 
 
 def marked(text: bytes, words: set[str], mark: Callable[[bytes], bytes]) -> bytes:
@@ -105,21 +103,15 @@ def marked(text: bytes, words: set[str], mark: Callable[[bytes], bytes]) -> byte
     return _WORDS.sub(lambda word: mark(word[0]) if folded(unescaped(word[0])) in words else word[0], text)
 
 
-def entries_of(texts: Sequence[bytes], field: Field, stop_words: frozenset[bytes], stems: Stems) -> list[str]:
-    """Return the words of a text field in their order, with stems and gaps."""
+def entries_of(texts: Sequence[bytes], field: Field, stop_words: frozenset[bytes]) -> list[str]:
+    """Return the words of a text field in their order, with gaps."""
     entries: list[str] = []
     for text in texts:
         if entries:
             entries.append(GAP)
         if not text and field.indexes_empty:
             entries.append("")
-        if not field.is_stemmed:
-            entries += words_of(text, stop_words)
-            continue
-        for word in words_of(text, stop_words):
-            entries.append(word)
-            if stem := stems[word]:
-                entries.append(stem)
+        entries += words_of(text, stop_words)
     return entries
 
 
@@ -127,8 +119,18 @@ def is_word(entry: str) -> bool:
     return not entry.startswith((STEM, GAP))
 
 
-def word_count(entries: Sequence[str]) -> int:
-    return len(entries) - sum(map(str.startswith, entries, repeat((STEM, GAP))))
+def packed_text(entries: Sequence[str]) -> str:
+    """Return entries as one string, which is smaller than a tuple of strings and no work for the garbage collector."""
+    return START + START.join(entries)
+
+
+def unpacked_text(text: str) -> list[str]:
+    return text.split(START)[1:]
+
+
+def word_count(text: str) -> int:
+    """Count the words of a packed text."""
+    return text.count(START) - text.count(STEM) - text.count(GAP)
 
 
 def folded(text: bytes, field: Field | None = None) -> str:

@@ -271,6 +271,15 @@ def test_a_write_costs_only_for_the_fields_that_it_changes() -> None:
     assert found(index, b"*").score(b"k") == 0.5
 
 
+def test_a_document_counts_once_for_a_word_in_several_fields() -> None:
+    index = new_index()
+    index.put(b"a", {b"t": [b"cat cat"], b"u": [b"cat"]})
+    index.put(b"b", {b"u": [b"cat"]})
+    assert (index.vocabulary.count("cat"), index.term_count) == (2, 1)
+    index.put(b"a", {b"t": [b"cat cat"], b"u": [b"dog"]})
+    assert (index.vocabulary.count("cat"), index.term_count) == (2, 2)
+
+
 def test_another_language_gives_other_stems() -> None:
     index = new_index()
     for language, count in ("english", 0), ("german", 1), ("english", 0):
