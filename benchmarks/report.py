@@ -40,6 +40,11 @@ SHOWN: Final = {
         ("`JSON.SET` of 1 kB, processor time", "json", "JSON.SET, -P 1"),
         ("`JSON.GET` of 1 kB, processor time", "json", "JSON.GET, -P 1"),
         ("tag query with ten results in 100,000 documents", "search", "tag query"),
+        (
+            "grouping and sorting by a `SORTABLE` tag, for each document with an embedding",
+            "search",
+            "grouping and sorting by a SORTABLE tag",
+        ),
         ("indexing a text of 50 words", "search", "indexing a text"),
         ("ranked query for a common word in 20,000 texts", "search", "ranked query, a common word"),
         ("the same for eight common words", "search", "ranked query, eight common words"),
@@ -138,6 +143,7 @@ PEER_OF_SECTION: Final = {
 """The peer that gave the second figure of a section, unless that is `REDIS`. Braces name a note of the row."""
 PEER_OF_ROW: Final = {
     ("search", "tag query"): "Hashslot with 10,000 documents",
+    ("search", "grouping and sorting by a SORTABLE tag"): "Hashslot without the embeddings",
     ("monitoring", "scrape"): f"{REDIS} with redis_exporter",
     ("large-values", "RESTORE, list"): REDIS,
     ("large-values", "RESTORE, stream"): REDIS,

@@ -22,6 +22,8 @@ TEXTS = 20_000
 INDEXING = "indexing a text"
 RANKED = {"ranked query, a common word": slice(5, 6), "ranked query, eight common words": slice(10, 18)}
 """The words of each query, by their rank in the vocabulary."""
+SORTABLE = "grouping and sorting by a SORTABLE tag"
+SORTED_DOCUMENTS = 5000
 _BATCH = 500
 _RANKED_REQUESTS = 25
 
@@ -30,7 +32,11 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
     return Section(
         command="`redis-benchmark -c 50` for tags; one client and 20,000 texts of 50 words for full text",
         unit="µs",
-        rows=[_tag_row(repetitions, scale, progress), *_text_rows(min(repetitions, 3), scale, progress)],
+        rows=[
+            _tag_row(repetitions, scale, progress),
+            *_text_rows(min(repetitions, 3), scale, progress),
+            _sortable_row(repetitions, scale, progress),
+        ],
         remark="The highest acceptable ratio is 5 for indexing, and 2 for a query. Both sides stem and rank by BM25.",
     )
 
@@ -74,6 +80,25 @@ def _text_rows(repetitions: int, scale: float, progress: Progress) -> list[Row]:
         )
         for place, name in enumerate([INDEXING, *RANKED])
     ]
+
+
+def _sortable_row(repetitions: int, scale: float, progress: Progress) -> Row:
+    """Measure the time for each JSON document, with an embedding of 1,536 numbers and with one of a single number."""
+    count = int(SORTED_DOCUMENTS * scale)
+    times: dict[int, list[float]] = {1536: [], 1: []}
+    for size, samples in times.items():
+        with OurNode() as node:
+
+            def ask(node: Server = node) -> None:
+                assert node.call("FT.AGGREGATE", "i", "*", "GROUPBY", 1, "@kind", "REDUCE", "COUNT", 0)[0] == 20
+                assert node.call("FT.SEARCH", "i", "*", "SORTBY", "kind", "NOCONTENT")[0] == count
+
+            node.call("FT.CREATE", "i", "ON", "JSON", "SCHEMA", "$.kind", "AS", "kind", "TAG", "SORTABLE")
+            embedding = [number / 8 for number in range(size)]
+            _send(node, [encode("JSON.SET", n, "$", f'{{"kind":"k{n % 20}","v":{embedding}}}') for n in range(count)])
+            samples += [_microseconds(partial(cpu_seconds, node), ask, 5) / count for _ in range(repetitions)]
+            progress(f"{samples[-1]:.0f} µs for a document")
+    return Row(SORTABLE, times[1536], times[1])
 
 
 def _microseconds(clock: Callable[[], float], work: Callable[[], object], times: int = 1) -> float:
