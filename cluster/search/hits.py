@@ -94,7 +94,7 @@ class Hits:
         among = None if type(self._root) is Clause else (yield from self._root.documents())
         wanted = None
         if among is not None and 2 * len(among) >= len(self._index):
-            among, wanted = None, set(among)  # To gather most of the vectors takes longer than to compare all.
+            wanted, among = set(among), None  # To gather most of the vectors takes longer than to compare all.
 
         def accepts(document: Document) -> bool:
             is_match = document.number <= last_id and (wanted is None or document in wanted)

@@ -283,8 +283,9 @@ def _digest(field: Field, values: Sequence[Any] | None, language: str) -> bytes:
     """Return bytes that change with all that an index takes from a field."""
     if not (field.is_indexed or field.is_sortable) or (values is None and not field.indexes_missing):
         return _NO_DIGEST
+    content: Any = values, field.kind is Kind.TEXT and field.is_stemmed and language
     # Version 2 writes equal values alike. Later ones also note which objects are shared.
-    return xxh3_128_digest(marshal.dumps((values, field.kind is Kind.TEXT and field.is_stemmed and language), 2))
+    return xxh3_128_digest(marshal.dumps(content, 2))
 
 
 def _size_of(field: Field, values: Sequence[Any]) -> int:
