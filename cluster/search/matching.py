@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_left
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain
 from typing import TYPE_CHECKING, Final
@@ -107,6 +108,7 @@ class Words(Clause):
         self._places = [search.index.places[field.name] for field in fields]
         self._is_text = fields[0].kind is Kind.TEXT
         self._terms = terms
+        self._exact = sorted(terms) if self._is_text and isinstance(terms, frozenset) else []
         self._occurring: Iterable[str] | None = None if isinstance(terms, Pattern) else terms
         """The terms to look up. None: the pattern is not expanded yet."""
         self._postings: list[Documents] | None = None
@@ -197,15 +199,22 @@ class Words(Clause):
         found = {document for posting in self._found() for document in documents if document in posting}
         return [each for each in documents if each in found or (not each.is_current and self._has(each))]
 
+    def _frequencies(self, document: Document, place: int) -> Iterable[tuple[str, int]]:
+        if isinstance(self._terms, Pattern) or not document.is_current:
+            return Counter(self._within(document.value(place))).items()
+        texts = self.search.index.structures[place]
+        return [(term, count) for term in self._exact if (count := texts.frequency(term, document))]
+
     def score(self, document: Document) -> float:
-        if not self._is_text or not self._may_have(document):
+        if not self._is_text:
             return 0.0
         index, scorer = self.search.index, self.search.scorer
+        self.search.spend(4 * len(self._places))
         frequencies: dict[str, float] = {}
         for place in self._places:
-            terms = self._within(document.value(place))
-            for term in dict.fromkeys(terms) if b"NOFREQS" in index.definition.hints else terms:
-                frequencies[term] = frequencies.get(term, 0.0) + index.definition.fields[place].weight
+            for term, found in self._frequencies(document, place):
+                counted = 1 if b"NOFREQS" in index.definition.hints else found
+                frequencies[term] = frequencies.get(term, 0.0) + counted * index.definition.fields[place].weight
         scores = [scorer.of_term(index, term, count, document.length) for term, count in frequencies.items() if count]
         return scorer.of_union(scores) if scores else 0.0
 

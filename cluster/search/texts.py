@@ -118,6 +118,12 @@ class Texts(SortedTerms):
         posting = self._postings.get(term)
         return () if posting is None else _Owners(self, posting)
 
+    def frequency(self, term: str, document: Document) -> int:
+        """Return how often a current document has a term."""
+        posting = self._postings.get(term)
+        found = None if posting is None else posting.find(self.rows.get(document, 0))
+        return 0 if found is None else found[0][found[1]] & FREQUENCY_MAX
+
     def rows_of(self, documents: Iterable[Document]) -> Iterator[int]:
         return map(self.rows.get, documents, repeat(0))
 
@@ -227,7 +233,10 @@ class Vocabulary:
 
     def count(self, term: str) -> int:
         """Return the number of documents that have a term in any text field."""
-        return sum([texts.count(term) for texts in self.fields]) - self._repeats.get(term, 0)
+        count = -self._repeats.get(term, 0)
+        for texts in self.fields:
+            count += texts.count(term)
+        return count
 
     def replace(self, old: Sequence[Sequence[str]], new: Sequence[Sequence[str]]) -> None:
         """Count a document with the text fields ``new`` in place of one with ``old``."""
