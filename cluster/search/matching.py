@@ -13,6 +13,7 @@ import math
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import cached_property
 from itertools import chain
 from typing import TYPE_CHECKING, Final
 
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
 
 EXPANSIONS_MAX: Final = 100_000
 _ELEMENTS_PER_STEP: Final = 256
+_FEW_MAX: Final = 1000
 
 
 class Clause:
@@ -205,8 +207,13 @@ class Words(Clause):
         texts = self.search.index.structures[place]
         return [(term, count) for term in self._exact if (count := texts.frequency(term, document))]
 
+    @cached_property
+    def _few(self) -> set[Document] | None:
+        """The documents of a rare word. A set rules out the others sooner than a posting does."""
+        return None if self.expands or self.size() > _FEW_MAX else set(chain.from_iterable(self._found()))
+
     def score(self, document: Document) -> float:
-        if not self._is_text:
+        if not self._is_text or (self._few is not None and document not in self._few and document.is_current):
             return 0.0
         index, scorer = self.search.index, self.search.scorer
         self.search.spend(4 * len(self._places))
