@@ -145,6 +145,16 @@ def test_the_last_member_takes_the_key_with_it(client: BenchClient, text_: str, 
     assert (ask(client, "JSON.DEL k $.*"), ask(client, "EXISTS k")) == (0, 1)
 
 
+def test_an_emptied_key_leaves_its_index_its_expiry_and_its_watchers(client: BenchClient) -> None:
+    ask(client, "FT.CREATE i ON JSON SCHEMA $.t AS t TAG")
+    client.pipeline(("EXPIRE", "k", 100), ("WATCH", "k"))
+    assert ask(client, "FT.SEARCH i * NOCONTENT") == [1, b"k"]
+    ask(client, "JSON.DEL k $.*")
+    assert client.pipeline(("MULTI",), ("EXEC",)).endswith(b"*-1\r\n")
+    assert ask(client, "FT.SEARCH i * NOCONTENT") == [0]
+    assert (ask(client, "JSON.SET k $ 1 NX"), ask(client, "TTL k")) == (b"OK", -1)
+
+
 def test_a_stream_can_use_an_emptied_key_or_set_it_anew(client: BenchClient) -> None:
     client.session.is_master_link = True
     client.pipeline(("JSON.DEL", "k", "$.*"), ("JSON.SET", "k", "$.kept", 1))
