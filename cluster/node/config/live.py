@@ -86,6 +86,8 @@ class Config:
         self._defaults = Settings()
         self._configured: set[str] = set()
         """The fields of Settings that the file or the command line has set."""
+        self._set_by_modules: set[str] = set()
+        """The fields of Settings that the arguments of ``loadmodule`` name."""
         self._known_commands = command_names
         self._command_names: set[bytes] | None = None
         self._listed_members: dict[str, None] = {}
@@ -236,7 +238,10 @@ class Config:
     def _queue_module(self, arguments: list[bytes]) -> None:
         self.settings.loadmodule.append(arguments)
         for name, value in module_directives.search_arguments(arguments[0], arguments[1:]):
-            self._assign(BY_NAME[name], [value])
+            row = BY_NAME[name]
+            self._set_by_modules.add(row.attribute)
+            if row.attribute not in self._configured:  # The directive wins, because CONFIG REWRITE changes only that.
+                self._assign(row, [value])
 
     def _queue_sentinel_line(self, line: ConfigLine) -> None:
         if len(line.arguments) == 1:
@@ -486,6 +491,8 @@ class Config:
         if row.name == "replicaof" and self.settings.cluster_enabled:
             return []  # In a cluster, nodes.conf names each replica's master.
         value, default = getattr(self.settings, row.attribute), getattr(self._defaults, row.attribute)
+        if row.attribute in self._set_by_modules:  # Without a line, the argument would win at the next start.
+            return [(line, True) for line, _force in row.kind.rewrite(row.name.encode(), value, default)]
         if (row.flags & Flag.OWN or self.settings.compatible_with not in row.known) and value == default:
             return []
         return row.kind.rewrite(row.name.encode(), value, default)
