@@ -97,7 +97,7 @@ SEARCH_RIGHTS: Final[dict[str, tuple[str, str]]] = {
     "ft.config": ("admin", "shared_defaults"),
     "ft._part": ("read slow", "all_keys"),
     "ft._purge": (_DROPS, "all_keys"),
-    # These two leave out the indexes that the user may not read.
+    # The handlers of these two check each index.
     "ft._list": ("admin slow", ""),
     "ft._definitions": ("read slow", ""),
 }

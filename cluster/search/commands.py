@@ -162,8 +162,11 @@ def _readable_names(client: Session, argv: list[bytes]) -> list[bytes]:
 
 
 def ft__definitions(client: Session, argv: list[bytes]) -> bytes:
-    names, commands = set(_readable_names(client, argv)), catalog_of(client.server).commands()
-    return array([bulk_array(words) for words in commands if words[1 if words[0] == b"FT.CREATE" else 2] in names])
+    """List all definitions or none, because the CLI would take a part for the whole."""
+    catalog = catalog_of(client.server)
+    if len(_readable_names(client, argv)) < len(catalog.followers):
+        raise CommandError(b"NOPERM this user has no permissions to access the keys of all indexes")
+    return array(list(map(bulk_array, catalog.commands())))
 
 
 def ft__list(client: Session, argv: list[bytes]) -> bytes:

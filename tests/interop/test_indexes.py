@@ -2,10 +2,18 @@
 
 from __future__ import annotations
 
+import contextlib
+import io
 import shutil
+from types import SimpleNamespace
 
 import pytest
 
+from cluster.admin.address import Address
+from cluster.admin.connection import Credentials, connect
+from cluster.admin.errors import Refused
+from cluster.admin.membership.hand_over_differences import _lost_indexes
+from tests.support.loading import tool
 from tests.support.replication import Start, follow, in_step
 from tests.support.servers import Server, eventually
 
@@ -68,3 +76,28 @@ def test_a_snapshot_with_definitions_loads_here_and_in_other_servers(start: Star
         shutil.copy(node.directory / "dump.rdb", other.directory)
         other.call("DEBUG", "RELOAD", "NOSAVE")
         assert other.call("DBSIZE") == 1
+
+
+def test_an_import_reports_the_indexes_that_its_user_may_not_list(start: Start) -> None:
+    source, target = start("ours"), start("ours")
+    source.call("ACL", "SETUSER", "default", "resetkeys", "~shop:*", "-@search")
+    assert "Left out" not in tool("import", target.address, "--from", source.address, "--copy")
+    source.call("ACL", "SETUSER", "default", "allkeys", "+@search")
+    source.call("FT.CREATE", "bank", "PREFIX", 1, "bank:", "SCHEMA", "t", "TAG")
+
+    for rules in (("resetkeys", "~shop:*"), ("allkeys", "-@search")):
+        source.call("ACL", "SETUSER", "default", *rules)
+        with pytest.raises(Refused, match="left out"):
+            tool("import", target.address, "--from", source.address, "--copy", out=(out := io.StringIO()))
+        assert "may not list all search indexes" in out.getvalue()
+
+
+def test_a_hand_over_without_the_list_of_indexes_needs_two_nodes_that_can_search(start: Start) -> None:
+    servers = start("ours"), start("ours"), start("ours", strict_compatibility="yes")
+    servers[0].call(*CREATE)
+    servers[0].call("ACL", "SETUSER", "default", "resetkeys")
+    with contextlib.ExitStack() as stack:
+        links = [connect(Address("127.0.0.1", server.port), Credentials()) for server in servers]
+        old, able, unable = (SimpleNamespace(link=stack.enter_context(contextlib.closing(link))) for link in links)
+        assert list(_lost_indexes(old, able)) == []
+        assert "may lack search indexes" in next(_lost_indexes(old, unable))

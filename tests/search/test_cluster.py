@@ -367,6 +367,20 @@ def test_a_restore_brings_the_indexes_of_a_backup_back() -> None:
     assert ask(second, ["FT.SEARCH", "a", *SEARCH[2:]]) == FOUND
 
 
+def test_the_cli_overlooks_no_index_that_its_user_may_not_read() -> None:
+    world = start(1)
+    first, tool = world.nodes[0], world.tool
+    address = f"{first.ip}:{PORT}"
+    assert tool.call("backup", address, "/backup") == 0, tool.lines
+    ask(first, CREATE, ["ACL", "SETUSER", "default", "resetkeys", "%W~*", "~shop:*"])
+
+    assert tool.call("restore", address, "/backup", "--replace") == 1, tool.lines
+    assert "may not list all search indexes" in str(tool.lines)
+    assert list(first.server.search.followers) == [b"i"]
+    tool.call("doctor", address)
+    assert f"the indexes of {address} are not compared" in str(tool.lines)
+
+
 @pytest.mark.parametrize("rules", ["+@search -ft.search -ft.dropindex", "+@all db=1"])
 def test_the_internal_commands_give_no_user_a_further_command_or_database(rules: str) -> None:
     first = start(1, compatible_with="valkey-9.1", cluster_databases=2).nodes[0]

@@ -163,6 +163,8 @@ def test_lists_have_only_the_readable_indexes(bench: ServerHarness, admin: Bench
     ann = log_in(bench, "+@all ~shop:* %W~bank:* (+set ~*)")
 
     assert decode(ask(ann, "FT._LIST")) == [b"shop"]
+    assert ask(ann, "FT._DEFINITIONS").startswith(b"-NOPERM")
+    ask(admin, "FT.DROPINDEX bank")
     assert [words[1] for words in decode(ask(ann, "FT._DEFINITIONS"))] == [b"shop", b"shop-alias"]
 
 

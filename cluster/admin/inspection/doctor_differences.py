@@ -310,6 +310,7 @@ def _libraries(masters: Sequence[Facts]) -> Iterator[Finding]:
 
 
 def _indexes(masters: Sequence[Facts]) -> Iterator[Finding]:
+    masters = [fact for fact in masters if "indexes" not in fact.refusals]
     for name in sorted({name for fact in masters for name in fact.indexes}):
         usual = next(fact.indexes[name] for fact in masters if name in fact.indexes)
         if others := [fact for fact in masters if fact.indexes.get(name) != usual]:

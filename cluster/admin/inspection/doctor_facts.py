@@ -13,7 +13,7 @@ from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import Connection, Link, call_text, info_field, info_fields
 from cluster.admin.errors import NodeError, ReplyError
-from cluster.admin.nodes.indexes import Indexes, read_indexes
+from cluster.admin.nodes.indexes import HiddenIndexes, Indexes, read_indexes
 from cluster.admin.nodes.node_config import read_categories, read_libraries, read_setting, read_settings, read_users
 from cluster.admin.nodes.node_table import NodeRow
 from cluster.admin.nodes.tokens import demands_token
@@ -105,6 +105,10 @@ def _facts_of(view: ClusterView, node: ClusterNode) -> Facts:
 
     settings = ask("settings", read_settings, ()) or {}
     cluster_info = call_text(node.link, "CLUSTER", "INFO")
+    try:
+        indexes = (read_indexes(node.link) or {}) if node.slots else {}
+    except HiddenIndexes as hidden:
+        indexes, refusals["indexes"] = {}, hidden.reason
     return Facts(
         node,
         info=info,
@@ -115,7 +119,7 @@ def _facts_of(view: ClusterView, node: ClusterNode) -> Facts:
         settings=settings,
         users=ask("users", read_users, (6, 0)),
         libraries=ask("functions", read_libraries, (7, 0)) if node.is_master else None,
-        indexes=(read_indexes(node.link) or {}) if node.slots else {},
+        indexes=indexes,
         refusals=refusals,
         wanted_replicas=_wanted_replicas(node.link),
         certificate_left_s=_certificate_left_s(node.link, info),

@@ -33,7 +33,7 @@ from cluster.admin.loading.replicas import open_target
 from cluster.admin.loading.restore_room import costs_of, free_bytes, memory_of, no_room
 from cluster.admin.loading.selection import scan
 from cluster.admin.nodes.databases import key_counts
-from cluster.admin.nodes.indexes import create_indexes, read_indexes
+from cluster.admin.nodes.indexes import HiddenIndexes, create_indexes, read_indexes
 from cluster.admin.nodes.node_table import ownership
 from cluster.admin.nodes.plain_shards import has_plain_port
 from cluster.admin.nodes.versions import release
@@ -254,7 +254,11 @@ class _Import:
     def _copy_indexes(self) -> None:
         """Give the target the search indexes of the source, which all its masters have."""
         source, target = self._source, self._loader.router
-        indexes = read_indexes(source.link(source.masters[0])) or {}
+        try:
+            indexes = read_indexes(source.link(source.masters[0])) or {}
+        except HiddenIndexes as hidden:
+            self._console.left_out("index", "*", hidden.reason)
+            return
         for name, reason in create_indexes(target.link(target.masters[0]), indexes):
             self._console.left_out("index", name, reason)
 

@@ -129,15 +129,15 @@ def _load(console: Console, files: Files, plan: Plan, loader: KeyLoader, options
     router = loader.router
     if plan.doomed.total():
         loader.require_disk_space()
+    indexes = plan.indexes
+    if options.replace and plan.selection.is_everything:  # The deletion of all keys drops the target's indexes.
+        indexes = (read_indexes(router.link(router.masters[0])) or {}) | indexes
     # The libraries come first: if a master refuses them, it still has its keys. A full master takes them later.
     for address, _, error in _load_libraries(plan, loader):
         if not (options.replace and error.startswith("OOM")):
             advice = " FUNCTION DELETE removes the target's library with that function." if "exists" in error else ""
             raise Refused(f"[ERR] {address} refuses the function libraries: {error}", f"No key was changed.{advice}")
     create_users(loader, plan.users)  # A target with keys may count as one that has deleted them.
-    indexes = plan.indexes
-    if options.replace and plan.selection.is_everything:  # The deletion of all keys drops the target's indexes.
-        indexes = (read_indexes(router.link(router.masters[0])) or {}) | indexes
     for _ in range(_ROUNDS):
         if options.replace:
             console.info(f">>> Deleting {plan.selection}")

@@ -11,7 +11,7 @@ from cluster.admin.connection import read_info
 from cluster.admin.errors import Refused, ReplyError
 from cluster.admin.inspection.copy_config import copy_command
 from cluster.admin.inspection.doctor_differences import SETTINGS, comparable
-from cluster.admin.nodes.indexes import read_indexes
+from cluster.admin.nodes.indexes import HiddenIndexes, passes_indexes_on, read_indexes
 from cluster.admin.nodes.node_config import read_libraries, read_settings, read_users
 from cluster.admin.nodes.user_differences import differing_users
 from cluster.admin.nodes.versions import release
@@ -103,8 +103,13 @@ def _lost_code(old: ClusterNode, new: ClusterNode) -> Iterator[str]:
 
 def _lost_indexes(old: ClusterNode, new: ClusterNode) -> Iterator[str]:
     """Describe the search indexes that ``new`` does not get. Only nodes of Hashslot that can search pass them on."""
-    before = read_indexes(old.link) or {}
-    after = read_indexes(new.link) if before else None
+    try:
+        before = read_indexes(old.link) or {}
+        after = read_indexes(new.link) if before else None
+    except HiddenIndexes:
+        if not (passes_indexes_on(old.link) and passes_indexes_on(new.link)):
+            yield "may lack search indexes. To list them, the user needs +@search and %R~*"
+        return
     for name, words in before.items():
         if after is None or not (words or name in after):
             yield f"would lack the search index {name.decode(errors='replace')}"
