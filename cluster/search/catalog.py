@@ -3,10 +3,13 @@
 Role        Observes database 0, and hands each changed key to the indexes with one of its prefixes (follower.py).
             Builds new indexes and frees dropped ones in slices, between which the node serves its clients.
 Invariants  :meth:`Catalog.find` returns only indexes with all their keys, also hidden and expired ones. A query that
-            reads a new field must first pass :meth:`Catalog.wait_until_built`.
-            No request builds for longer than BORROWED_US, however many commands it has.
+            reads a new field must first pass :meth:`Catalog.wait_until_built`. Each query runs in
+            :meth:`Catalog.after_expiry`.
+            No request builds more than BORROWED_US or SMALL_BUILD_COST allow, however many commands it has.
             Keys that come or go without observers need a call: :meth:`Catalog.replace` after a flush, and
             :meth:`Catalog.rebuild` after a load or a swap.
+Waits       A query waits until the build ends, because programs query right after FT.CREATE and expect no error.
+            Only after a load does it get LOADING, which programs know from the load itself.
 Units       Monotonic ms and µs.
 """
 
@@ -26,6 +29,9 @@ from cluster.search.cursors import Cursors
 from cluster.search.follower import Follower
 from cluster.search.index import Index
 from cluster.search.long_queries import LongQueries
+from cluster.search.pacing import Work
+from cluster.search.parts import Budget
+from cluster.search.pieces import Result
 from cluster.search.progress import Progress, refusal_for
 from cluster.search.schema import Definition, parse_definition
 from cluster.sessions.blocking import may_block
@@ -42,7 +48,14 @@ FIRST_SLICE_US: Final = 10_000
 BORROWED_US: Final = 40_000
 """The time for which all commands between two slices together may build."""
 WAIT_MS: Final = 4000
-"""The longest wait of a query for a build. It ends before the 5 s after which many clients give up without a reason."""
+"""The longest wait of a query for the build after a load. Many clients give up after 5 s, and learn no reason."""
+SMALL_BUILD_COST: Final = 1536 * 1024
+"""The work that a transaction does for a build, however slow the machine is. Each byte of the index costs 1."""
+_FEW_KEYS: Final = 64
+_FIRST_COST: Final = 128 * 1024
+"""The same for the command that defines an index, if the database has at most _FEW_KEYS."""
+_STEP_COST: Final = 256
+"""The further cost of each document, and of each step of the scan."""
 PURGE_US: Final = 20_000
 """The time of one step of FT.DROPINDEX DD."""
 UNKNOWN_INDEX: Final = b"Unknown index name"
@@ -91,7 +104,8 @@ class Catalog:
         self._dropped: list[tuple[Index, list[bytes]]] = []
         """The indexes to free, each with the keys that it still has."""
         self._has_timer = False
-        self._borrowed_us = 0
+        self._borrowed_us = self._borrowed_cost = 0
+        """The time and the work that commands have spent on builds since the last slice."""
         self.progress = Progress(server, self._building)
 
     # Finding ------------------------------------------------------------------------------------------------
@@ -121,11 +135,22 @@ class Catalog:
         if follower.lacks_keys:
             raise CommandError(refusal_for(follower))
         follower.uses += 1
-        try:
-            follower.hide_expired_fields()
-        finally:
-            self._count(follower)
         return follower.definition, follower.index
+
+    def after_expiry(self, name: bytes, work: Work[Result], budget: Budget) -> Work[Result]:
+        """Take the expired fields of hashes out of an index, and then do the work of a query."""
+        follower = self.followers[name]
+        if keys := follower.keys_with_expired_fields():
+            for key in keys:
+                # A query that has paused has an old time. With that, it would bring back what a later query has hidden.
+                follower.hide_expired_fields(
+                    key, clock.unix_ms() if budget.has_paused else self._server.keyspace.now_ms
+                )
+                self._count(follower)
+                if budget.spend():
+                    yield
+            budget.renew_time()
+        return (yield from work)
 
     def wait_until_built(
         self,
@@ -137,12 +162,14 @@ class Catalog:
     ) -> bool:
         """Postpone the client's request while it needs a build of the index, and return True if it was postponed.
 
-        After ``wait_ms``, the client gets a refusal. Raises that as a CommandError if the client cannot wait.
+        If the build follows a load, the client gets a refusal after ``wait_ms``. Raises the refusal as a CommandError
+        if the client cannot wait.
         """
         follower = self._named(name)
         if follower is None or client.db is not self._database or not (follower.is_building and needs_build(follower)):
             return False
         if not may_block(client):
+            self._build_up_to(follower, SMALL_BUILD_COST)
             if not self.build_now(follower, BORROWED_US):
                 raise CommandError(refusal_for(follower))
             return False
@@ -160,6 +187,7 @@ class Catalog:
             self._server.statistics.count_error(text)
             return reply_for(text)
 
+        wait_ms = wait_ms if self.progress.follows_load(follower) else None
         blocked = postpone(client, None if wait_ms is None else clock.monotonic_ms() + wait_ms, forget)
         blocked.on_timeout = refuse
         follower.waiters[client] = resume
@@ -261,7 +289,7 @@ class Catalog:
                 self._try(alias, partial(self.set_alias, alias, name))
 
     def _define_by(self, words: Sequence[bytes]) -> None:
-        self.build_now(self.define(parse_definition(list(words))), FIRST_SLICE_US)
+        self.build_first(self.define(parse_definition(list(words))))
 
     def _try(self, name: bytes, action: Callable[[], None]) -> None:
         try:
@@ -297,6 +325,12 @@ class Catalog:
 
     # Work in slices -----------------------------------------------------------------------------------------
 
+    def build_first(self, follower: Follower) -> None:
+        """Build within the command that has defined an index."""
+        if len(self._database) <= _FEW_KEYS:
+            self._build_up_to(follower, _FIRST_COST)
+        self.build_now(follower, FIRST_SLICE_US)
+
     def build_now(self, follower: Follower, budget_us: int) -> bool:
         """Build within a command, as far as earlier commands have left time. Return whether the index is complete."""
         if follower.is_building and self._borrowed_us < BORROWED_US:
@@ -304,6 +338,17 @@ class Catalog:
             self._build(follower, began_us + min(budget_us, BORROWED_US - self._borrowed_us))
             self._borrowed_us += clock.monotonic_us() - began_us
         return not follower.is_building
+
+    def _build_up_to(self, follower: Follower, most_cost: int) -> None:
+        """Build without a time limit, up to a fixed cost. A large build pays that only once."""
+        began_us = clock.monotonic_us()
+        while follower.is_building and max(follower.borrowed_cost, self._borrowed_cost) < most_cost:
+            before_bytes = follower.counted_bytes
+            self._build(follower, 0)
+            cost = _STEP_COST + max(follower.counted_bytes - before_bytes, 0)
+            follower.borrowed_cost += cost
+            self._borrowed_cost += cost
+        self._borrowed_us += clock.monotonic_us() - began_us
 
     def _build(self, follower: Follower, deadline_us: int) -> None:
         is_complete = follower.build(deadline_us)
@@ -325,7 +370,7 @@ class Catalog:
 
     def _run_slice(self) -> None:
         """Free a dropped index, or else build the next one in turn. So a small index never waits for a large one."""
-        self._has_timer, self._borrowed_us = False, 0
+        self._has_timer, self._borrowed_us, self._borrowed_cost = False, 0, 0
         try:
             if self._dropped:
                 self._free(clock.monotonic_us() + SLICE_US // 2)

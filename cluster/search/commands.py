@@ -12,7 +12,7 @@ from typing import Final
 from cluster import clock, errors
 from cluster.errors import CommandError
 from cluster.resp.encode import OK, array, bulk, bulk_array
-from cluster.search.catalog import FIRST_SLICE_US, catalog_of, postpone
+from cluster.search.catalog import catalog_of, postpone
 from cluster.search.cluster.routes import count_shards, needs_other_shards, on_all_nodes, purge_shards
 from cluster.search.description import counters_of, describe, usage_of
 from cluster.search.follower import Follower
@@ -39,7 +39,7 @@ def _changed(client: Session) -> bytes:
 
 def _define(client: Session, definition: Definition, *, scans: bool) -> bytes:
     catalog = catalog_of(client.server)
-    catalog.build_now(catalog.define(definition, scans=scans), FIRST_SLICE_US)
+    catalog.build_first(catalog.define(definition, scans=scans))
     return _changed(client)
 
 

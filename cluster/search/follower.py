@@ -18,7 +18,6 @@ from cluster.keyspace.expiring_hashes import ExpiringHash
 from cluster.keyspace.field_schedule import key_of
 from cluster.search.extraction import Extractor
 from cluster.search.index import Index
-from cluster.search.parts import TIMEOUT_MS_MAX, Budget
 from cluster.search.schema import Definition
 
 _KEYS_AT_ONCE: Final = 64
@@ -65,6 +64,8 @@ class Follower:
         self._scanned: list[bytes] = []
         """The keys of the last step that are still to index, the next one last."""
         self._scanned_count = 0
+        self.borrowed_cost = 0
+        """The work that commands have done for this scan without a time limit."""
         self._own_bytes = _FIELD_BYTES * len(self.definition.fields) + sum(64 + len(w) for w in self.definition.words)
 
     def extend(self, definition: Definition) -> bool:
@@ -109,19 +110,23 @@ class Follower:
             self._database.keyspace.report_exception()
             self._fail(key, b"Internal error")
 
-    def hide_expired_fields(self) -> None:
-        """Index the hashes anew whose expired fields the sweep has not deleted yet. Raises CommandError."""
+    def keys_with_expired_fields(self) -> Iterator[bytes] | None:
+        """Return the hashes of the database whose expired fields the sweep has not deleted yet, or None."""
         schedule, now_ms = self._database.field_schedule, self._database.keyspace.now_ms
         if schedule is None or self.definition.is_json or not (due := schedule.below_score(float(now_ms), False)):
-            return
-        budget = Budget(TIMEOUT_MS_MAX)
-        for key in map(key_of, schedule.window(0, due)[0]):
-            if key.startswith(self.definition.prefixes) and type(value := self._database.peek(key)) is ExpiringHash:
-                count = len(value.due(now_ms, len(value)))
-                if count != self._expired_counts.get(key, 0):
-                    self.update(key)
-                    self._expired_counts[key] = count
-                budget.spend()
+            return None
+        return map(key_of, schedule.window(0, due)[0])
+
+    def hide_expired_fields(self, key: bytes, now_ms: int) -> None:
+        """Index a hash anew if further fields of it have expired at this Unix time."""
+        if key.startswith(self.definition.prefixes) and type(value := self._database.peek(key)) is ExpiringHash:
+            count = len(value.due(now_ms, len(value)))
+            if count != self._expired_counts.get(key, 0):
+                keyspace = self._database.keyspace
+                own_ms, keyspace.now_ms = keyspace.now_ms, now_ms
+                self.update(key)
+                keyspace.now_ms = own_ms
+                self._expired_counts[key] = count
 
     def _fail(self, key: bytes, reason: bytes) -> None:
         self.failures += 1

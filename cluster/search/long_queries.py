@@ -32,8 +32,8 @@ if TYPE_CHECKING:
 PAUSED_MAX: Final = 4
 INTERNAL_ERROR: Final = b"ERR The query has failed because of an internal error. See the node's log"
 
-Ground: TypeAlias = Callable[[], object]
-"""Returns the facts that must stay equal."""
+Ground: TypeAlias = Callable[[], object] | None
+"""Returns the facts that must stay equal. None: the request cannot begin again, as after taking a cursor's rows."""
 
 
 @attrs.define(eq=False)
@@ -124,6 +124,8 @@ class LongQueries:
 
     def _facts(self, query: LongQuery) -> object:
         server = self._server
+        if query.ground is None:
+            return None
         return server.scripting.is_busy, server.loader.is_loading, server.conditions.refuses_data, query.ground()
 
     def cancel(self, query: LongQuery) -> None:
@@ -170,7 +172,7 @@ class LongQueries:
 
     def _advance(self, query: LongQuery) -> None:
         keyspace, result = self._server.keyspace, None
-        keyspace.now_ms = query.now_ms
+        script_ms, keyspace.now_ms = keyspace.now_ms, query.now_ms
         query.budget.resume()
         try:
             if self._facts(query) == query.facts:
@@ -185,6 +187,6 @@ class LongQueries:
             result = CommandError(INTERNAL_ERROR)
         finally:
             query.budget.pause()
-            keyspace.now_ms = clock.unix_ms()
+            keyspace.now_ms = script_ms if self._server.scripting.is_busy else clock.unix_ms()
         self.cancel(query)
         query.end(result, query.budget.used_ms)

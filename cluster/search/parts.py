@@ -93,6 +93,10 @@ class Budget:
         self.lists.append([])
         return self.lists[-1]
 
+    def renew_time(self) -> None:
+        """Let the time limit count from now."""
+        self._origin_ms = clock.monotonic_ms()
+
     def pause(self) -> None:
         """Stop counting time."""
         self.has_paused = True

@@ -1,7 +1,8 @@
 """The reports about builds: for refused clients, the log, INFO and /ready.
 
-Readiness   Only a build that begins on a node that is not ready keeps it so, as after a start or a full
-            synchronisation. FT.CREATE and FT.ALTER reach all nodes at once, and would take all out of a load balancer.
+Readiness   A build follows a load if it begins before the node is ready, as after a start or a full synchronisation.
+            Only such a build delays /ready. FT.CREATE and FT.ALTER reach all nodes at once, so their builds would take
+            all nodes out of a load balancer.
 Units       Monotonic ms.
 """
 
@@ -63,6 +64,10 @@ class Progress:
             self._unready_until_ms[follower] = now_ms + UNREADY_MS
         if not self._began_ms:
             self._began_ms, self._next_line_ms = now_ms, now_ms + FIRST_LINE_MS
+
+    def follows_load(self, follower: Follower) -> bool:
+        """Return whether a build has begun before the node was ready."""
+        return follower in self._unready_until_ms
 
     def ended(self, follower: Follower) -> None:
         """Note that an index is complete or dropped."""

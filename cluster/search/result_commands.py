@@ -49,10 +49,12 @@ def _answer(client: Session, argv: list[bytes]) -> bytes | None:
         return None
     if catalog.wait_until_built(client, argv[1], partial(needs_build, argv)):
         return None
-    _, index = catalog.find(argv[1], client.db)
+    definition, index = catalog.find(argv[1], client.db)
     return catalog.queries.reply(
         client,
-        lambda budget: request.reply(index, client, admits_of(client.db), budget),
+        lambda budget: catalog.after_expiry(
+            definition.name, request.reply(index, client, admits_of(client.db), budget), budget
+        ),
         lambda: (ground_of(client, argv, request.definition), needs_other_shards(client)),
     )
 
@@ -75,4 +77,4 @@ def ft_cursor(client: Session, argv: list[bytes]) -> bytes | None:
         cursors.close(number)
         return OK
     cursor.count = count or cursor.count
-    return catalog.queries.reply(client, cursors.read(client, number), lambda: None)
+    return catalog.queries.reply(client, cursors.read(client, number), None)

@@ -137,10 +137,11 @@ refused_result("memory of all cursors", "WITHCURSOR", "COUNT", 1, earlier=2, cur
 
 @row("wait of a query for the [build of its index](search.md#building)")
 def _build() -> None:
-    """tests/search/test_builds.py also tries the 40 ms."""
-    world = search_cluster.start(1)
+    """tests/search/test_builds.py also tries transactions, and the builds without a limit."""
+    world = search_cluster.start(1, enable_debug_command="yes")
     with patch("cluster.search.follower.Follower.build", lambda *_: False):
         search_cluster.ask(world.nodes[0], search_cluster.CREATE)
+        assert search_cluster.ask(world.nodes[0], ["DEBUG", "RELOAD"]) == b"OK"
         began_ms = world.now_ms
         assert search_cluster.ask(world.nodes[0], search_cluster.SEARCH).startswith("LOADING The index i")
     assert 4000 <= world.now_ms - began_ms < 4100

@@ -70,9 +70,11 @@ def indexed(bench: ServerHarness) -> int:
 
 
 @pytest.mark.usefixtures("building")
-def test_a_long_build_is_named_to_the_client_and_the_operator(
+def test_a_long_build_after_a_load_is_named_to_the_client_and_the_operator(
     bench: ServerHarness, client: BenchClient, still_time: StillTime, tmp_path: Path
 ) -> None:
+    assert reason_to_wait(bench.server) is None
+    assert ask(client, "DEBUG RELOAD") == OK
     assert client.pipeline(("FT.SEARCH", "i", "*"), ("PING",)) == b""
     still_time.pass_ms(catalog.WAIT_MS)
 
@@ -82,7 +84,6 @@ def test_a_long_build_is_named_to_the_client_and_the_operator(
     assert 0 < percent < 100
     assert reply == b"-LOADING The index i is being built: %d%% done\r\n+PONG\r\n" % percent
     assert b"search_index_builds:1\r\nsearch_index_build_perc:%d\r\n" % percent in ask(client, "INFO persistence")
-    assert reason_to_wait(bench.server) is None
     finish(bench)
     assert b"search_index_build" not in ask(client, "INFO persistence")
     log = (tmp_path / "log").read_text()
@@ -90,8 +91,41 @@ def test_a_long_build_is_named_to_the_client_and_the_operator(
 
 
 @pytest.mark.usefixtures("building")
+@pytest.mark.parametrize("alters", [False, True])
+def test_a_query_waits_for_the_whole_build_of_a_command(
+    bench: ServerHarness, client: BenchClient, still_time: StillTime, alters: bool
+) -> None:
+    if alters:
+        finish(bench)
+        ask(client, "FT.ALTER i SCHEMA ADD n AS m NUMERIC")
+    query = "@m:[0 inf]" if alters else "*"
+    assert client.pipeline(("FT.SEARCH", "i", query, "LIMIT", 0, 0), ("PING",)) == b""
+    still_time.pass_ms(100 * catalog.WAIT_MS)
+    assert ask(bench.connect(), "FT.ALTER i SCHEMA ADD more TAG") == OK
+
+    assert awaited(bench, client) == b"*1\r\n:%d\r\n+PONG\r\n" % COUNT
+
+
+def test_an_index_of_few_keys_is_complete_at_once_on_a_slow_machine(client: BenchClient, still_time: StillTime) -> None:
+    fill(client, 60)
+    still_time.per_look_ms = 50
+    ask(client, CREATE)
+    assert info(client)[b"indexing"] == 0
+
+
+def test_a_transaction_completes_a_small_build_on_a_slow_machine(client: BenchClient, still_time: StillTime) -> None:
+    fill(client, 1000)
+    still_time.per_look_ms = 50
+    reply = client.pipeline(("MULTI",), CREATE.split(), ("FT.SEARCH", "i", "*", "LIMIT", 0, 0), ("EXEC",))
+    assert reply.endswith(b"+OK\r\n*1\r\n:1000\r\n")
+
+
+@pytest.mark.usefixtures("building")
 @pytest.mark.parametrize("line", ["FT.SEARCH i *", "FT.AGGREGATE i *", "FT.DROPINDEX i DD"])
-def test_a_transaction_builds_only_for_a_moment(bench: ServerHarness, client: BenchClient, line: str) -> None:
+def test_a_transaction_builds_only_for_a_moment(
+    bench: ServerHarness, client: BenchClient, monkeypatch: pytest.MonkeyPatch, line: str
+) -> None:
+    monkeypatch.setattr(catalog, "SMALL_BUILD_COST", 5000)
     reply = client.pipeline(("MULTI",), *[line.split()] * 20, ("EXEC",))
 
     assert reply.count(b"-LOADING The index i is being built") == 20
@@ -238,7 +272,10 @@ def hold(held: set[Any], node: Node) -> None:
 
 
 @pytest.mark.usefixtures("simulated")
-def test_a_build_of_another_master_gives_loading_and_blocks_no_other_index(held: set[Any]) -> None:
+def test_a_load_of_another_master_gives_loading_and_blocks_no_other_index(
+    held: set[Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(progress.Progress, "follows_load", lambda *_: True)
     world = shards.start(2)
     first, second = world.nodes
     shards.ask(first, ["FT.CREATE", "other", *shards.CREATE[2:]])
@@ -264,6 +301,31 @@ def test_a_build_of_another_master_gives_loading_and_blocks_no_other_index(held:
     assert replies[10:] == [shards.FOUND]
 
 
+@pytest.mark.usefixtures("simulated")
+@pytest.mark.parametrize("is_dropped", [False, True])
+def test_a_query_outlasts_its_limits_while_a_master_builds(
+    held: set[Any], monkeypatch: pytest.MonkeyPatch, is_dropped: bool
+) -> None:
+    monkeypatch.setattr(collecting, "COLLECT_MS", 300)
+    monkeypatch.setattr(collecting, "COLLECT_MS_MAX", 600)
+    world = shards.start(2)
+    first, second = world.nodes
+    hold(held, second)
+    shards.ask(first, shards.CREATE)
+    replies: list[Reply] = []
+    for node in world.nodes:
+        Connection(node, PORT).send([shards.SEARCH], replies.extend)
+    world.run(1000)
+    assert not replies
+
+    if is_dropped:
+        shards.ask(first, ["FT.DROPINDEX", "i"])
+    held.clear()
+
+    world.run_until(lambda: len(replies) == 2, 2000)
+    assert list(map(str, replies)) == ["i: no such index" if is_dropped else str(shards.FOUND)] * 2
+
+
 def test_queries_go_on_while_all_nodes_alter_an_index(held: set[Any]) -> None:
     world = shards.start(2)
     first, second = world.nodes
@@ -272,14 +334,17 @@ def test_queries_go_on_while_all_nodes_alter_an_index(held: set[Any]) -> None:
     hold(held, second)
     assert shards.ask(first, ["FT.ALTER", "i", "SCHEMA", "ADD", "t", "TAG"]) == b"OK"
 
-    def answer_to(query: bytes) -> Answer:
-        """Ask as Hashslot 0.2 does, for a query that has begun before FT.ALTER."""
+    replies: list[Any] = []
+    for query in (b"*", b"@t:{x}"):  # These are questions of Hashslot 0.2, for queries that began before FT.ALTER.
         question = msgspec.msgpack.encode(Question([b"FT.SEARCH", b"i", query], checksum, None, b"\xff" * 2048))
-        return msgspec.msgpack.decode(shards.ask(second, ["FT._PART", question]), type=Answer)
+        Connection(second, PORT).send([["FT._PART", question]], replies.extend)
+    world.run(catalog.WAIT_MS + 100)
 
     assert [shards.ask(node, shards.SEARCH) for node in world.nodes] == [shards.FOUND] * 2
-    assert answer_to(b"*").part is not None
-    assert answer_to(b"@t:{x}").error == b"LOADING The new fields of the index i are being built: 0% done"
+    assert len(replies) == 1
+    held.clear()
+    world.run(50)
+    assert [msgspec.msgpack.decode(reply, type=Answer).part is not None for reply in replies] == [True, True]
 
 
 def test_dd_waits_for_a_build_beyond_the_limit_of_a_query(held: set[Any], monkeypatch: pytest.MonkeyPatch) -> None:
@@ -320,6 +385,7 @@ def test_a_node_that_starts_is_ready_only_with_its_indexes(monkeypatch: pytest.M
     world.run_until(lambda: not node.is_starting and obstacle(node.server) is None, 9000)
 
     assert reason_to_wait(node.server) == "the node builds its search indexes: 0% done"
+    assert shards.ask(node, ["READONLY"], shards.SEARCH) == "LOADING The index i is being built: 0% done"
     is_held = False
     world.run(50)
     assert reason_to_wait(node.server) is None

@@ -106,6 +106,16 @@ def test_keys_expire_as_of_the_arrival(pauses: Pauses) -> None:
     assert pauses.reply(client) == [1, ["k", "Z", "n", "4"]]
 
 
+def test_a_query_pauses_while_it_hides_expired_fields(pauses: Pauses) -> None:
+    pauses.other.pipeline(*(("HPEXPIRE", f"h:{number}", 10, "FIELDS", 1, "kind") for number in range(12)))
+    pauses.time.pass_ms(11)
+    assert pauses.bench.server.search is not None
+    documents = list(pauses.bench.server.search.followers[b"i"].index.documents.values())
+    client = pauses.begin(KEYS)
+    assert 0 < sum(document.is_current for document in documents) < 12
+    assert pauses.reply(client) == [0]
+
+
 @pytest.mark.parametrize(
     ("event", "expected"),
     [
@@ -167,6 +177,16 @@ def test_a_cursor_reads_in_pieces(pauses: Pauses) -> None:
     second, same = pauses.reply(pauses.begin(f"FT.CURSOR READ i {number}", 1))
     assert (len({row[1] for row in first[1:] + second[1:]}), same) == (8, number)
     assert ask(pauses.other, f"FT.CURSOR READ i {number}") == [[0], 0]  # Only a short page ends a cursor.
+
+
+def test_a_paused_read_of_a_cursor_never_begins_again(pauses: Pauses, monkeypatch: pytest.MonkeyPatch) -> None:
+    first, number = pauses.reply(pauses.begin(f"{KEYS} WITHCURSOR COUNT 4"))
+    client = pauses.begin(f"FT.CURSOR READ i {number}", 1)
+    with monkeypatch.context() as patch:
+        patch.setattr(pauses.bench.server.conditions, "refuses_data", True)
+        pauses.go_on()
+    second, _ = pauses.reply(client)
+    assert len({row[1] for row in first[1:] + second[1:]}) == 8
 
 
 def test_sorting_and_grouping_by_sortable_fields_read_no_key(

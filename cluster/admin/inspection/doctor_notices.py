@@ -31,7 +31,7 @@ def index_builds(facts: Sequence[Facts]) -> Iterator[Finding]:
             yield Finding(
                 Severity.WARNING,
                 f"{fact.node.address} builds search indexes: {percent}% done",
-                "queries that need them get LOADING until then"
+                "queries that need them wait until then, or get LOADING"
                 if fact.node.is_master
                 else "wait for that before you stop its master, or let it take over",
             )

@@ -5,7 +5,8 @@ Coverage    A round gives each missing slot to one master, so no two parts have 
 Key by key  The owner of such a slot answers first, and lists its keys. The next round asks the target for the other
             keys of the slot. Keys move only from the owner to the target, so each is in exactly one of the two parts.
 Builds      A master that builds the index says so at once, and is asked again. A question that waited there would
-            hold a connection that the queries of other indexes need.
+            hold a connection that the queries of other indexes need. Each such answer renews the time limit.
+            If the index is dropped meanwhile, the request begins again, and so gets the error of a new request.
 Units       Monotonic ms. Sets of slots are numbers with one bit for each slot.
 """
 
@@ -22,7 +23,7 @@ from cluster.errors import CommandError
 from cluster.resp.encode import error
 from cluster.search.catalog import WAIT_MS, catalog_of
 from cluster.search.cluster.messages import Answer, Question, to_bitmap, to_bits
-from cluster.search.cluster.shard import ALL_SLOTS, PURGE, answer, command_for
+from cluster.search.cluster.shard import ALL_SLOTS, PURGE, answer, command_for, is_about
 from cluster.search.long_queries import INTERNAL_ERROR, LongQuery
 from cluster.sessions.blocking import may_block
 from cluster.sessions.session import BlockedState, Session
@@ -83,8 +84,10 @@ class _Collection:
         """The masters of this round that have not answered. Each function cancels the question."""
         self._obstacle = b""
         """The first reason why this round has left out a slot."""
-        self._building = b""
-        """The refusal of a master that has reported a build in this round."""
+        self._meets_build = False
+        """True if a master has reported a build in this round."""
+        self._refusal = b""
+        """The error of such a master, if its build follows a load."""
         self._began_ms = clock.monotonic_ms()
         self._retries = 0
         self._catalog = catalog_of(self._server)
@@ -103,7 +106,7 @@ class _Collection:
         for slot, node_id in self._targets.items():
             followed[node_id] = followed.get(node_id, 0) | 1 << slot
         owned = self._missing & ~sum(followed.values())
-        self._targets, self._obstacle, self._building = {}, b"", b""
+        self._targets, self._obstacle, self._meets_build, self._refusal = {}, b"", False, b""
         for node in self._state.nodes.values():
             extra = followed.get(node.node_id, 0)
             if slots := (owned & to_bits(node.slots) if node.slot_count else 0) | extra:
@@ -167,8 +170,10 @@ class _Collection:
         self._skipped.update(found.kept)
         if found.part is not None:
             self._parts.append((asked & -asked, found.part))
-        self._building = self._building or found.building
-        if self._is_purge and (found.goes_on or found.building):
+        self._meets_build |= bool(found.building)
+        if found.follows_load and not self._is_purge:
+            self._refusal = self._refusal or found.building
+        if found.goes_on or found.building:
             self._renew_time()
         if (asked & ~complete).bit_count() > len(leaving) and not (found.goes_on or found.building):
             self._obstacle = self._obstacle or b"%b %b" % (_name(node), found.obstacle)
@@ -176,7 +181,7 @@ class _Collection:
             self._end_round()
 
     def _renew_time(self) -> None:
-        """Begin the time limit anew. A deletion takes as long as it makes progress."""
+        """Begin the time limit anew. A build or a deletion takes as long as it makes progress."""
         self._timer.cancel()
         self._latest_ms = clock.monotonic_ms() + COLLECT_MS_MAX
         self._timer = self._server.timers.call_at(clock.monotonic_ms() + COLLECT_MS, self._check_time)
@@ -185,14 +190,27 @@ class _Collection:
         waited_ms = clock.monotonic_ms() - self._began_ms
         if not self._missing:
             self._conclude()
+        elif self._obstacle and not self._is_purge and self._has_lost_index():
+            self._begin_again()
         elif self._obstacle and self._retries == RETRIES_MAX:
             self._end(self._lack(self._obstacle))
-        elif self._building and not self._is_purge and waited_ms >= WAIT_MS:
-            self._end(error(self._building))
+        elif self._refusal and waited_ms >= WAIT_MS:
+            self._end(error(self._refusal))
         else:
             self._retries += bool(self._obstacle)
-            pause_ms = RETRY_MS if self._obstacle else min(1 + waited_ms // 4, BUILD_RETRY_MS) if self._building else 0
+            build_ms = min(1 + waited_ms // 4, BUILD_RETRY_MS) if self._meets_build else 0
+            pause_ms = RETRY_MS if self._obstacle else build_ms
             self._server.timers.call_at(clock.monotonic_ms() + pause_ms, self._ask_all)
+
+    def _has_lost_index(self) -> bool:
+        follower = self._catalog.followers.get(self._question.argv[1])
+        return follower is None or not is_about(self._question, follower)
+
+    def _begin_again(self) -> None:
+        assert self._client.request is not None
+        self._cancel()
+        self._client.queued.appendleft(self._client.request)
+        self._server.sessions.unblock(self._client, None)
 
     def _conclude(self) -> None:
         self._blocked.cancel()

@@ -55,6 +55,8 @@ class Answer(msgspec.Struct, frozen=True):
     """An error of the query itself, which the client gets."""
     building: bytes = b""
     """Set if the question needs a build: the error that the client gets if its wait ends first."""
+    follows_load: bool = False
+    """True if that build follows a load. Only then does the client's wait end before the build."""
 
 
 def encode_part(part: Part, budget: Budget) -> Work[bytes]:

@@ -61,6 +61,11 @@ def checksum_of(definition: Definition) -> bytes:
     return sha256(msgspec.msgpack.encode(definition.words)).digest()
 
 
+def is_about(question: Question, follower: Follower) -> bool:
+    """Return whether a question means this index, as it is or as it was before an FT.ALTER."""
+    return question.checksum in map(checksum_of, (follower.definition, *follower.earlier))
+
+
 def usable_slots(server: Server) -> int:
     """Return the slots whose keys this master could show if it owned them."""
     state = server.cluster
@@ -84,7 +89,7 @@ def answer(server: Server, question: Question, budget: Budget) -> Work[Answer]:
     state, database = server.cluster, server.keyspace.databases[0]
     assert state is not None
     follower = catalog_of(server).followers.get(question.argv[1])
-    if follower is None or question.checksum not in map(checksum_of, (follower.definition, *follower.earlier)):
+    if follower is None or not is_about(question, follower):
         return Answer(obstacle=b"lacks the index, or has another definition of it")
     slots = _served(server, question)
     if question.argv[0] == PURGE:
@@ -95,7 +100,9 @@ def answer(server: Server, question: Question, budget: Budget) -> Work[Answer]:
         return Answer(obstacle=obstacle)
     if _needs_build(question, follower):
         place = f" on master {state.myself.ip}:{state.myself.port}".encode(errors="replace")
-        return Answer(building=refusal_for(follower, place))
+        return Answer(
+            building=refusal_for(follower, place), follows_load=catalog_of(server).progress.follows_load(follower)
+        )
     admits, lost = _admits(server, question, slots), 0
     covered: dict[int, list[bytes]] = {}
 
@@ -114,6 +121,7 @@ def answer(server: Server, question: Question, budget: Budget) -> Work[Answer]:
             work = _query(
                 kind(question.argv, definition), index, database, admits, budget, lambda: lost or leaving_now()
             )
+            work = catalog_of(server).after_expiry(definition.name, work, budget)
             part, covered = yield from watched(work, note_lost_slots)
     except CommandError as failure:
         return Answer(error=failure.message)
