@@ -7,6 +7,7 @@ from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from cluster.search.arrays import Array, np
+from cluster.search.pacing import Work
 from cluster.search.scorers import Scorer
 from cluster.search.structures import Document
 from cluster.search.texts import FREQUENCY_BITS, FREQUENCY_MAX, Texts
@@ -61,6 +62,16 @@ class Batch:
         """Return the scores of some documents, and 0 for the others."""
         return np.where(self.array(map(set(documents).__contains__, self.documents)), scores, 0.0)
 
+    def finding_rows(self, places: Sequence[int]) -> Work[None]:
+        """Look up the rows of the documents in some text fields, which ``join_term`` needs."""
+        for place in places:
+            texts = self._index.structures[place]
+            if texts not in self._rows:
+                unsorted = np.fromiter(texts.rows_of(self.documents), np.int64, len(self.documents))
+                order = np.argsort(unsorted, kind="stable")
+                self._rows[texts] = unsorted[order], order
+                yield
+
     @np.errstate(all="ignore")
     def join_term(self, scores: Array, term: str, places: Sequence[int]) -> None:
         """Join the scores of a term in some text fields to ``scores``, as a union does."""
@@ -78,10 +89,6 @@ class Batch:
 
     def _frequencies(self, texts: Texts, term: str, weight: float) -> tuple[Array, Array]:
         """Return the positions of the documents that have a term in a field, and its weighted frequencies there."""
-        if texts not in self._rows:
-            unsorted = np.fromiter(texts.rows_of(self.documents), np.int64, len(self.documents))
-            order = np.argsort(unsorted, kind="stable")
-            self._rows[texts] = unsorted[order], order
         rows, positions = self._rows[texts]
         entries = np.frombuffer(texts.packed(term), np.int64)
         wanted = entries >> FREQUENCY_BITS

@@ -212,6 +212,7 @@ class Hits:
         if search.texts and self._is_batch():
             from cluster.search.batches import Batch  # noqa: PLC0415
 
+            yield
             batch = Batch(self._index, search.scorer, documents)
             yield
             sums = yield from self._root.scores(batch, all_match=True)

@@ -190,9 +190,10 @@ class Words(Clause):
         if self.expands and len(self._found()) > EXPANSIONS_MAX:
             raise CommandError(b"A pattern of the query matches more than %d terms" % EXPANSIONS_MAX)
         for posting in self._found():
-            self.search.spend(len(posting))
-            found.update(posting)
-            yield
+            for piece in self.search.pieces(posting):
+                self.search.spend(len(piece))
+                found.update(piece)
+                yield
 
     def select(self, documents: Documents) -> Documents:
         if self.expands or len(self._found()) > 8:
@@ -238,6 +239,7 @@ class Words(Clause):
         for term in sorted(self._occurring):
             if count := self.search.index.vocabulary.count(term):
                 self.search.spend(50 * len(self._places) + count // 8)
+                yield from batch.finding_rows(self._places)
                 batch.join_term(scores, term, self._places)
                 yield
         return scores

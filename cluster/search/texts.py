@@ -1,7 +1,9 @@
 """The inverted index of a text field, and the counts of the terms in all text fields of an index.
 
-Each text gets a row: a number that is larger than all earlier ones. A posting lists the rows of a term with their
-frequencies, 8 bytes for each. A text leaves its postings at once, so nothing waits for a compaction.
+Each text gets a row: a number that is larger than all earlier ones. A term is a word or a stem. Its posting lists the
+rows that have it, with their frequencies, 8 bytes for each. A text leaves its postings at once, so nothing waits for a
+compaction. No row is used twice, and the 41 bits of a row last for 2 * 10**12 writes.
+
 Adding a text uses `map` where a loop would be plainer, because a line of Python for each word doubles its cost.
 """
 

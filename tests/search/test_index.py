@@ -7,16 +7,19 @@ import math
 import operator
 import random
 import struct
+import tomllib
 import tracemalloc
 from collections.abc import Callable, Iterator
 from functools import cache, partial
 from itertools import chain, pairwise
+from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
+from packaging.requirements import Requirement
 
 from cluster.errors import CommandError
 from cluster.keyspace import geohash
@@ -400,6 +403,31 @@ def test_a_long_query_pauses(text: bytes) -> None:
     assert max(after - before for before, after in pairwise(steps)) < len(index) + 100
 
 
+@pytest.mark.slow
+def test_a_query_pauses_within_the_documents_of_one_word() -> None:
+    index = filled(2000)
+    hits = Hits(index, parse_query(b"common", index.definition, PARAMS, 2), None, lambda: None)
+    with patch.object(runs, "PIECE_STEPS", 500):
+        steps = [0, *(hits._search._steps for _ in hits.match())]
+    assert len(hits) == 2000
+    assert max(after - before for before, after in pairwise(steps)) <= 500
+
+
+@pytest.mark.parametrize("is_batch", [False, True])
+def test_a_frequency_may_need_more_than_16_bits(is_batch: bool) -> None:
+    index, counts = new_index(b"i SCHEMA t TEXT"), {b"a": 256, b"b": 65_537, b"c": 1}
+    for key, count in counts.items():
+        index.put(key, {b"t": [b"x " * count]})
+    hits = found(index, b"x", b"DISMAX")
+    with patch.object(Hits, "_is_batch", return_value=is_batch):
+        assert hits.best(3) == [b"b", b"a", b"c"]
+    assert {key: hits.score(key) for key in counts} == counts
+
+
+def test_the_bits_of_a_frequency_suffice_for_the_largest_document() -> None:
+    assert index_module.INDEXED_BYTES_MAX // len(b"x ") < texts_module.FREQUENCY_MAX
+
+
 @pytest.mark.parametrize("values", [{b"v": [b"short"]}, {b"v": [[1]]}, {b"v": [[10**400, 1]]}, {b"p": [(0.0, 89.0)]}])
 def test_a_value_that_does_not_fit_removes_the_key(values: Values) -> None:
     index = new_index()
@@ -435,6 +463,30 @@ def test_a_number_that_is_no_element_of_the_type_is_refused(element: bytes, numb
 
 def test_a_word_that_is_no_utf_8_has_a_stem() -> None:
     assert words.stem_of("\udcffcats", "english") == "\udcffcat"
+
+
+@pytest.mark.parametrize(
+    ("machine", "has_wheel"),
+    [
+        ({}, True),
+        ({"sys_platform": "darwin", "platform_machine": "arm64"}, True),
+        ({"sys_platform": "freebsd14", "platform_machine": "arm64"}, False),
+        ({"platform_machine": "riscv64"}, False),
+        ({"python_version": "3.15"}, False),
+        ({"implementation_name": "pypy"}, False),
+    ],
+)
+def test_pystemmer_is_required_only_where_it_has_a_wheel(machine: dict[str, str], has_wheel: bool) -> None:
+    project = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())["project"]
+    (marker,) = [each.marker for each in map(Requirement, project["dependencies"]) if each.name == "pystemmer"]
+    usual = {
+        "implementation_name": "cpython",
+        "python_version": "3.14",
+        "sys_platform": "linux",
+        "platform_machine": "x86_64",
+    }
+    assert marker is not None
+    assert marker.evaluate(usual | machine) == has_wheel
 
 
 def test_every_language_has_a_stemmer() -> None:
