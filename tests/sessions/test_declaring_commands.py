@@ -125,7 +125,7 @@ def test_metadata_becomes_the_record_that_redis_would_give() -> None:
     for record in read_records(REDIS_7_0):
         for name, arity, flags, *_range, categories, tips, specs, _subcommands in (record, *record[9]):
             given = [flag for flag in flags if flag != "movablekeys"]
-            implied = {"fast", "slow", *flags, "read" if "readonly" in flags else ""}
+            implied = set() if "module" in flags else {"fast", "slow", *flags, "read" if "readonly" in flags else ""}
             named = " ".join(category[1:] for category in categories if category[1:] not in implied)
             made = Metadata(arity, " ".join(given), named, keys=specs, tips=tips).record(name)
             made[9] = record[9] if name == record[0] else []
