@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.keyspace.expiry_policy import ExpiryPolicy
 from cluster.node.execution.checks import disk_error
+from cluster.node.metrics.readiness import obstacle
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -91,6 +92,10 @@ class Conditions:
         keyspace.collects_effects = (
             replication.feed.active or server.aof.wants_effects or server.passes.export_writes is not None
         ) and not server.loader.is_loading
+
+    def is_ready(self) -> bool:
+        """Return whether /ready would answer 200, apart from builds of search indexes."""
+        return obstacle(self._server) is None
 
     def _expiry_policy(self) -> ExpiryPolicy:
         server = self._server

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from cluster import errors
+from cluster.dialects.module_directives import SEARCH_OPTIONS
 from cluster.errors import CommandError
 from cluster.keyspace.glob import Glob
-from cluster.node.config.module_directives import SEARCH_OPTIONS
 from cluster.resp.encode import OK, array, bulk, bulk_array
 from cluster.search.matching import EXPANSIONS_MAX
 from cluster.search.requests import RESULTS_MAX

@@ -12,7 +12,6 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock
-from cluster.node.metrics.readiness import obstacle
 from cluster.search.follower import Follower
 
 if TYPE_CHECKING:
@@ -60,7 +59,7 @@ class Progress:
     def began(self, follower: Follower) -> None:
         """Note that a scan has begun."""
         now_ms = clock.monotonic_ms()
-        if follower.lacks_keys and not follower.earlier and obstacle(self._server) is not None:
+        if follower.lacks_keys and not follower.earlier and not self._server.conditions.is_ready():
             self._unready_until_ms[follower] = now_ms + UNREADY_MS
         if not self._began_ms:
             self._began_ms, self._next_line_ms = now_ms, now_ms + FIRST_LINE_MS

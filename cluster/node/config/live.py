@@ -15,12 +15,12 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import cache
 from typing import Any, Final
 
+from cluster.dialects import module_directives
 from cluster.dialects.table import DIALECTS
 from cluster.errors import LOADING, CommandError, ConfigError, reason_of
 from cluster.keyspace.glob import compile_glob, is_pattern
 from cluster.machine import MACHINE
 from cluster.node.config import file as config_file
-from cluster.node.config import module_directives
 from cluster.node.config.checks import check_whole
 from cluster.node.config.command_line import LaunchOptions, absolute_path
 from cluster.node.config.compound_value_types import WRONG_NUMBER
