@@ -104,7 +104,9 @@ def test_a_cluster_has_the_metrics_of_the_rules_and_the_manual() -> None:
     with metrics_ports(cluster.nodes), cluster:
         cluster.wait_in_sync()
         master, replica = cluster.nodes
-        found = compare_with_exporter(master) | scrape(replica)
+        found = compare_with_exporter(master)
+        master.call("FT.CREATE", "index", "SCHEMA", "title", "TEXT")
+        found |= scrape(master) | scrape(replica)
     secure = OurNode(
         cluster=True,
         cluster_members="127.0.0.1:1 127.0.0.1:2 127.0.0.1:3",
