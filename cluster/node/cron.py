@@ -140,6 +140,8 @@ class Cron:
         server.keyspace.now_ms = clock.unix_ms()
         server.passes.now_ms = now_ms
         for index, (period_ms, job) in enumerate(self._jobs):
+            if server.exit_requested.is_set():
+                break  # The shutdown has left its files, and a later save or rewrite would replace them.
             if now_ms < self._due_ms[index]:
                 continue
             self._due_ms[index] = now_ms + period_ms - 5  # Tolerates a round that comes up to 5 ms early.

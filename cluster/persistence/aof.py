@@ -525,6 +525,15 @@ class AppendOnlyFile:
             self._synced_size = self.incr_size
             self._advance_synced_position()
 
+    def seal(self) -> None:
+        """Sync what the passes after the shutdown have added, and ask for no more effects.
+
+        nodes.conf then gets a digest of the files. The next start takes files that differ from it for a backup.
+        """
+        if not self.has_synced(self.position):
+            self.make_durable()
+        self.wants_effects = False
+
     def syncs_ahead(self) -> bool:
         """Prepare a rewrite by background fsyncs, as long as each halves the rest. Return True until it may start."""
         if self._is_syncing_ahead:

@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+import itertools
+
 import pytest
 
+from cluster import clock
+from cluster.settings import SavePoint
+from cluster.simulation.judge.syncs import log_paths
 from cluster.simulation.machines.node import NODES_CONF
 from cluster.simulation.story import Story, steps_in, tell
 from tests.support.simulated_clusters import given_cluster
@@ -173,3 +178,50 @@ def test_flushed_keys_stay_deleted_if_a_power_cut_follows_the_rewrite(preamble: 
         cut-power node0; start node0; wait 300; let-in node2; wait 2500; expect node0 master; writes on
     """
     tell(Story(1, steps_in(steps)))
+
+
+def test_a_durable_master_syncs_the_bookmark_of_the_pass_in_which_it_shuts_down() -> None:
+    """The write gets its mark at the end of the pass, which follows the sync of the shutdown."""
+    world = given_cluster(1, 2, durable_writes="yes", appendonly=True, appendfsync="everysec")
+    world.calm_down()
+    master = world.nodes[0]
+
+    master.request([["SET", "key", "value"], ["SHUTDOWN", "NOW"]], lambda _replies: None)
+    world.run_while(lambda: master.is_running)
+
+    path = log_paths(master)[-1]
+    assert b"value" in (master.disk.read(path) or b"")
+    assert master.disk.read(path, is_synced=True) == master.disk.read(path)
+
+
+def test_the_passes_that_send_the_last_replies_append_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    """These passes follow the last sync, and the digest for nodes.conf. Here each pass has another bookmark."""
+    world = given_cluster(1, 2, durable_writes="yes", appendonly=True, appendfsync="everysec")
+    world.calm_down()
+    master, numbers = world.nodes[0], itertools.count()
+    monkeypatch.setattr(master.server.durable.engine.files, "bookmark", lambda: f"changing{next(numbers)}")
+
+    master.request([["SHUTDOWN", "NOW"]], lambda _replies: None)
+    world.run_while(lambda: master.is_running)
+
+    path = log_paths(master)[-1]
+    assert b"changing" in (master.disk.read(path) or b"")
+    assert master.disk.read(path, is_synced=True) == master.disk.read(path)
+
+
+def test_no_save_point_follows_a_shutdown_in_the_same_round_of_the_cron() -> None:
+    world = given_cluster(1, 0, save="", shutdown_on_sigterm="nosave now")
+    world.calm_down()
+    node = world.nodes[0]
+    node.command("SET", "key", "value")
+    server = node.server
+
+    def run_a_round() -> None:
+        server.settings.save = [SavePoint(seconds=0, changes=1)]
+        server.stopping.signal("SIGTERM")
+        server.cron.run_due(clock.monotonic_ms() + 1000)
+
+    node.inside(run_a_round)
+
+    assert server.exit_requested.is_set()
+    assert not [line for line in node.log if "Background saving started" in line]

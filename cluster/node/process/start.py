@@ -180,6 +180,7 @@ async def _serve(server: Server, in_background: bool) -> int:
         await server.exit_requested.wait()
         server.reactor.output.flush()
         nursery.cancel_scope.cancel()
+    server.aof.seal()
     leave_cluster(server)
     server.reactor.output.flush()
     server.replication.feed.replicas.clear()  # No replica is lost, so none is logged as lost.
