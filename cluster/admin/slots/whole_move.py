@@ -13,9 +13,11 @@ from collections.abc import Callable, Iterable, Sequence
 import attrs
 
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import call, read_info
+from cluster.admin.command_table import PROGRAM
+from cluster.admin.connection import call, call_text, info_fields, read_info
 from cluster.admin.errors import AdminError, ConnectionLost, NodeError, Refused, ReplyError
 from cluster.admin.interrupt import StopAtNextStep
+from cluster.admin.nodes.durable_shards import lacks_majority
 from cluster.admin.nodes.node_table import slot_ranges
 from cluster.admin.nodes.view import ClusterNode, ClusterView, read_myself, read_nodes
 from cluster.admin.slots.move_jobs import Job, read_jobs
@@ -101,15 +103,14 @@ class WholeMove:
         search_ms = began_ms + _SEARCH_EVERY_MS
         while True:
             try:
-                leaderless = []
+                outages = []
                 if self._is_waiting or context.now_ms() >= search_ms:
-                    leaderless = [shard for shard in (self.target, self.source) if not self._find_master(shard)]
+                    outages = [error for shard in (self.target, self.source) if (error := self._outage(shard))]
                     search_ms = context.now_ms() + _SEARCH_EVERY_MS
                 if self._step(stop, on_progress):
                     break
-                if leaderless:
-                    address = leaderless[0].master.address
-                    raise NodeError(address, f"The shard of {address} has no master.")
+                if outages:
+                    raise outages[0]
                 self._is_waiting, well_ms = False, context.now_ms()
             except NodeError as error:
                 if stop.is_requested and not self._starts and not self._name:
@@ -228,6 +229,20 @@ class WholeMove:
         known = {job.name for job in earlier}
         new = (job for job in read_jobs(source.link) or () if job.name not in known and job.slots & self.slots)
         self._name = next((job.name for job in new), "")
+
+    def _outage(self, shard: Shard) -> NodeError | None:
+        """Return the error for a shard without a working master. After the grant, the nodes wait without a limit."""
+        has_master = self._find_master(shard)
+        master, address = shard.master, shard.master.address
+        if not has_master:
+            return NodeError(address, f"The shard of {address} has no master.")
+        if not master.is_master or not (master.slots or len(shard.members) > 1):
+            return None  # A source that has given all slots away, or a new master without replicas, needs no majority.
+        with contextlib.suppress(NodeError):  # The next search reports a node that is down.
+            if lacks_majority(info_fields(call_text(master.link, "CLUSTER", "INFO"))):
+                remedy = f"{PROGRAM} check {address}"
+                return NodeError(address, f"The durable shard of {address} has no majority. For a remedy: {remedy}")
+        return None
 
     def _find_master(self, shard: Shard) -> bool:
         """Ask the members of a shard for their roles. Return whether the shard has a master."""

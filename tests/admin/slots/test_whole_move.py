@@ -433,3 +433,22 @@ def test_a_target_that_cannot_save_ends_the_wait(status: bytes, monkeypatch: pyt
 
 def _require_end(source: MovingNode) -> None:
     assert source.jobs[-1]["looks"] < 300, "the tool waits without a limit"
+
+
+@pytest.mark.parametrize("side", [0, 1], ids=["source", "target"])
+def test_a_durable_shard_without_a_majority_ends_the_wait(side: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.admin.slots.whole_move.PATIENCE_MS", 3000)
+    scene, usual = Scene.make(), MovingNode.do_cluster_info
+    source, stuck = scene.nodes[0], scene.nodes[side]
+
+    def cluster_info(node: MovingNode, command: Sequence[bytes]) -> Reply:
+        return usual(node, command) + b"durable_state:fail\r\n" * (node is stuck)
+
+    def grant() -> None:
+        source.jobs[-1]["state"] = b"failover-granted"
+        monkeypatch.setattr(MovingNode, "do_cluster_info", cluster_info)
+        scene.cluster.after = lambda _node, _command: _require_end(source)
+
+    scene.during_job(source, grant)
+    with pytest.raises(AdminError, match=f"after 3 seconds. The durable shard of {stuck.address} has no majority"):
+        scene.reshard()
