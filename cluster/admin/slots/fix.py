@@ -17,13 +17,14 @@ from collections.abc import Iterable, Sequence
 import attrs
 
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import ErrorReply, call
+from cluster.admin.command_table import PROGRAM
+from cluster.admin.connection import ErrorReply, call, call_text, info_fields
 from cluster.admin.errors import Refused, ReplyError
 from cluster.admin.inspection.check import Findings, agree_outside, check_cluster, count_keys, uncovered_slots
 from cluster.admin.inspection.overview import show_keys
 from cluster.admin.nodes.durable_shards import require_majorities
 from cluster.admin.nodes.node_table import slots_text
-from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view, read_myself
+from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view, read_myself, read_nodes
 from cluster.admin.printable import printable_name
 from cluster.admin.slots.fix_evidence import has_changed, read_evidence
 from cluster.admin.slots.fix_plan import Node, Obstacle, Repair, plan_repairs
@@ -71,6 +72,7 @@ def _checked_repairs(
     slots = {*findings.open_slots, *findings.uncovered, *findings.multiple_owners} - findings.moving
     if not slots:
         return []
+    _require_place(view.contact)
     if view.unreachable_masters and findings.uncovered and not options.with_unreachable_masters:
         raise Refused(
             f"*** Fixing {'open slots' if findings.open_slots else 'slots coverage'} with {view.unreachable_masters} "
@@ -92,6 +94,16 @@ def _checked_repairs(
             hint="Wait until no reshard and no failover is running. Then run fix.",
         )
     return [repair for repair in plan.repairs if repair.slot not in declined]
+
+
+def _require_place(node: ClusterNode) -> None:
+    """Raise Refused for an empty node that looks for its place. With slots, it would never enter its cluster."""
+    fields = info_fields(call_text(node.link, "CLUSTER", "INFO"))
+    if fields.get("cluster_members_state") == "empty":
+        raise Refused(
+            f"[ERR] {node.address} has cluster-members, and waits for its place in the cluster. Nothing was changed.",
+            hint=f"Name another node. For the cause of the wait: {PROGRAM} doctor {node.address}",
+        )
 
 
 def _is_uncovered(repair: Repair, findings: Findings) -> bool:
@@ -157,9 +169,16 @@ class _Fixer:
     mover: SlotMover
 
     def run(self, repairs: Sequence[Repair], findings: Findings) -> None:
+        undisputed: dict[Node, list[int]] = {}
         for repair in repairs:
             self._announce_owner(repair, findings)
-            self._settle_owner(repair)
+            if repair.takes_slot and not repair.rivals and not repair.misinformed:
+                undisputed.setdefault(repair.owner, []).append(repair.slot)
+            else:
+                self._settle_owner(repair)
+        # A node syncs its nodes.conf for each claim, and a lost shard leaves thousands of slots.
+        for owner, slots in undisputed.items():
+            own_slots(self._node(owner), slots)
         for repair in repairs:
             if repair.opened:
                 self._announce_open_slot(repair)
@@ -176,7 +195,7 @@ class _Fixer:
         if repair.rivals:
             call(owner.link, "CLUSTER", "BUMPEPOCH")
         elif repair.takes_slot:
-            own_slot(owner, slot)
+            own_slots(owner, [slot])
 
     def _settle_keys(self, repair: Repair) -> None:
         slot, owner = repair.slot, self._node(repair.final_owner)
@@ -276,17 +295,20 @@ class _Fixer:
                 raise
 
 
-def own_slot(node: ClusterNode, slot: int) -> None:
-    """Give ``slot`` to ``node``, and raise its config epoch above all others, so that the other nodes accept it."""
+def own_slots(node: ClusterNode, slots: Sequence[int]) -> None:
+    """Give ``slots`` to ``node``, and raise its config epoch above all others, so that the other nodes accept that."""
+    # DELSLOTS refuses all its slots if one has no owner on that node.
+    assigned = sorted(set().union(*(row.slots for row in read_nodes(node.link))).intersection(slots))
     call(node.link, "MULTI")
-    call(node.link, "CLUSTER", "DELSLOTS", slot)  # It fails if the slot has no owner there, which is fine.
-    call(node.link, "CLUSTER", "ADDSLOTS", slot)
+    if assigned:
+        call(node.link, "CLUSTER", "DELSLOTS", *assigned)
+    call(node.link, "CLUSTER", "ADDSLOTS", *slots)
     call(node.link, "CLUSTER", "BUMPEPOCH")
     replies = call(node.link, "EXEC")
-    added = replies[1] if isinstance(replies, list) and len(replies) > 1 else None
+    added = replies[-2] if isinstance(replies, list) and len(replies) > 1 else None
     if isinstance(added, ErrorReply):
         raise ReplyError(node.address, str(added))
-    node.slots.add(slot)
+    node.slots.update(slots)
 
 
 def disown_slot(node: ClusterNode, slot: int) -> None:

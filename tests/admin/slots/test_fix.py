@@ -13,7 +13,7 @@ from cluster.admin.nodes.view import load_view
 from cluster.admin.slots.fix import FixOptions, fix_cluster
 from cluster.admin.slots.slot_move import MoveOptions
 from cluster.slots.hashing import key_slot
-from tests.admin.cluster_model import ModelCluster
+from tests.admin.cluster_model import ModelCluster, ModelNode
 from tests.admin.people import Person, person_at
 
 A, B, C = "10.0.0.1:7000", "10.0.0.2:7000", "10.0.0.3:7000"
@@ -137,6 +137,19 @@ def test_uncovered_slots_without_keys_go_to_any_master_when_accepted() -> None:
     assert sum(SLOT in node.slots for node in cluster.nodes) == 1
 
 
+def test_each_master_claims_all_its_uncovered_slots_at_once() -> None:
+    """Half of the slots have an owner in the table of the first master, which must delete only these."""
+    cluster = three_masters()
+    one, two, three = cluster.nodes
+    for slot in sorted(three.slots)[:400]:
+        for node in (one, two, three)[slot % 2 :]:
+            del node.owners[slot]
+    fixed, person = fix(cluster, "yes")
+
+    assert fixed, person.seen
+    assert sum(words[1] == b"ADDSLOTS" for words in changes(cluster)) == 3
+
+
 def test_uncovered_slots_stay_so_when_not_accepted() -> None:
     cluster = three_masters()
     for node in cluster.nodes:
@@ -258,6 +271,16 @@ def test_stale_copies_get_neither_the_slot_nor_the_keys_and_are_named(replace: b
 def changes(cluster: ModelCluster) -> list[list[bytes]]:
     changing = {b"MIGRATE", b"UNLINK", b"SETSLOT", b"ADDSLOTS", b"DELSLOTS", b"BUMPEPOCH"}
     return [words for _, words in cluster.trace if changing & set(words[:2])]
+
+
+def test_a_listed_node_that_looks_for_its_place_gets_no_slots(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = ModelCluster()
+    cluster.add("10.0.0.1", 7000)
+    monkeypatch.setattr(ModelNode, "do_cluster_info", lambda _node, _command: b"cluster_members_state:empty\r\n")
+
+    with pytest.raises(Refused, match="waits for its place"):
+        fix(cluster, "yes")
+    assert not changes(cluster)
 
 
 def test_a_silent_target_without_slots_prevents_the_repair_of_all_slots() -> None:
