@@ -66,7 +66,22 @@ def _replaced_members(facts: Sequence[Facts]) -> Iterator[Finding]:
         )
 
 
+def _has_no_place(fact: Facts) -> bool:
+    return fact.text("cluster_members_state") == "empty"
+
+
+def _members_without_place(facts: Sequence[Facts]) -> Iterator[Finding]:
+    for fact in filter(_has_no_place, facts):
+        yield Finding(
+            Severity.ERROR,
+            f"{fact.node.address} has no place in a cluster yet: {fact.text('cluster_members_waits') or 'it looks'}",
+            "if the other nodes of cluster-members are in a cluster, run doctor on one of them",
+        )
+
+
 def _coverage(facts: Sequence[Facts]) -> Iterator[Finding]:
+    if facts and all(map(_has_no_place, facts)):
+        return  # Such a node knows no owner, although its cluster may have one for each slot.
     missing = ALL_SLOTS - {slot for fact in facts for slot in fact.node.slots | fact.moving}
     if missing:
         yield Finding(Severity.ERROR, f"{len(missing)} slots have no owner: {slots_text(missing)}", "fix")
@@ -89,7 +104,7 @@ def _open_slots(facts: Sequence[Facts]) -> Iterator[Finding]:
 
 def _state(facts: Sequence[Facts]) -> Iterator[Finding]:
     for fact in facts:
-        if fact.text("cluster_state") != "ok" and not _is_replaced(fact):
+        if fact.text("cluster_state") != "ok" and not _is_replaced(fact) and not _has_no_place(fact):
             yield Finding(
                 Severity.ERROR,
                 f"{fact.node.address} refuses queries: cluster_state is {fact.text('cluster_state') or 'unknown'}",
@@ -210,6 +225,9 @@ def _link_down(replica: Facts, facts: Sequence[Facts]) -> Finding:
             "start that master. If it cannot return, give up the writes that this replica lacks: "
             + redis_cli(address, "CLUSTER", "FAILOVER", "FORCE"),
         )
+    if durable_shards.has_lost_master(replica, facts):
+        text = f"the durable shard of {address} has no majority that replaces its failed master"
+        return Finding(Severity.ERROR, text, durable_shards.NO_MAJORITY_ADVICE)
     if is_new and (replica.number("master_sync_in_progress") or _is_listed_by_its_master(replica, facts)):
         return Finding(
             Severity.WARNING,
@@ -301,6 +319,7 @@ def _erased_keys(facts: Sequence[Facts]) -> Iterator[Finding]:
 
 _EXAMINATIONS = (
     _replaced_members,  # First, because the outdated view of such a node causes further findings.
+    _members_without_place,
     _coverage,
     _agreement,
     _open_slots,

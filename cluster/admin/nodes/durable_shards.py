@@ -22,7 +22,7 @@ _MEMBERS_TIMEOUT_MS = 60_000
 _REMOVAL_TIMEOUT_MS = 5000
 _POLL_MS = 100
 _TURN_ON = ("CONFIG", "SET", "durable-writes", "yes")
-_NO_MAJORITY_ADVICE = (
+NO_MAJORITY_ADVICE = (
     "start its members; if most are gone for good, send CLUSTER FAILOVER TAKEOVER to the member with the greatest "
     "durable_position"
 )
@@ -114,6 +114,17 @@ def check_key_by_key(context: Context, node: ClusterNode, cause: str, remedy: st
 def has_stopped(fact: Facts) -> bool:
     """Return whether a node waits for an operator, and so does not replicate."""
     return fact.text("durable_stopped") in _STOPS
+
+
+def has_lost_master(replica: Facts, facts: Sequence[Facts]) -> bool:
+    """Return whether the master of a durable replica is silent, and no node that answers has any of its slots.
+
+    With such a node, the shard may have gone on without this replica, and a takeover would oust that node.
+    """
+    masters = [row for row in replica.rows if row.node_id == replica.node.master_id]
+    slots = {slot for row in masters if {"fail", "fail?"} & set(row.flags) for slot in row.slots}
+    is_unserved = bool(slots) and all(slots.isdisjoint(fact.node.slots) for fact in facts)
+    return is_unserved and rules_in(replica.text).is_durable
 
 
 def is_only_member(node: ClusterNode) -> bool:
@@ -210,7 +221,7 @@ def _majority_advice(
         return "repair the disks of its members"
     if heirs:
         return _OUTBID_ADVICE.format(", ".join(str(node.address) for node in heirs))
-    return _NO_MAJORITY_ADVICE if len(members) > 1 else "add a replica"
+    return NO_MAJORITY_ADVICE if len(members) > 1 else "add a replica"
 
 
 def turn_on(context: Context, masters: Sequence[ClusterNode]) -> None:

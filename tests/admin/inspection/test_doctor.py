@@ -381,3 +381,30 @@ def test_the_replica_of_a_failed_master_is_told_how_to_take_over() -> None:
 
     assert "CLUSTER FAILOVER FORCE" in advice
     assert not any(words in advice for words in ("del-node", "masterauth", "wait for a failover"))
+
+
+@pytest.mark.parametrize("has_successor", [False, True])
+def test_a_takeover_is_advised_for_a_durable_shard_whose_master_is_gone_unless_it_has_a_successor(
+    has_successor: bool,
+) -> None:
+    facts = facts_of(healthy())
+    replica = with_info(facts[-1], "master_link_status:down", "durable_state:fail")
+    (master,) = [fact for fact in facts if fact.node.node_id == replica.node.master_id]
+    rows = [
+        attrs.evolve(row, flags=("master", "fail")) if row.slots == master.node.slots else row for row in replica.rows
+    ]
+    successor = attrs.evolve(master, node=attrs.evolve(master.node, node_id="f" * 40))
+
+    findings = examine([attrs.evolve(replica, rows=tuple(rows)), *[successor] * has_successor], 1)
+
+    assert any("TAKEOVER" in finding.advice for finding in findings) is not has_successor
+
+
+def test_a_listed_node_that_looks_for_its_place_names_the_cause_and_is_not_sent_to_fix() -> None:
+    cluster = ModelCluster()
+    cluster.add("10.0.0.1", 7000)
+    (alone,) = facts_of(cluster)
+
+    (finding,) = examine([with_info(alone, "cluster_members_state:empty", "cluster_members_waits:waiting for b")])
+
+    assert finding.text.endswith("has no place in a cluster yet: waiting for b") and finding.advice != "fix"
