@@ -55,6 +55,8 @@ class Members(Rule):
         forming = node.server.forming.engine
         if forming.stage is not Stage.MEMBER:
             return f"{node} is {forming.stage.value}: {forming.reason}"
+        if reason := node.server.forming.zones.reason_to_wait():
+            return f"{node}: {reason}"
         for node_id in (*node.state.nodes, *node.state.durable_members):
             if (machine := self._ids.get(node_id)) is not None and machine in self.world.present:
                 if machine.node_id != node_id:

@@ -215,17 +215,32 @@ def shrink(world: World, nodes: list[Node]) -> None:
     for node in leaving:
         world.retire(node)
     world.retired = leaving
+    _renew_lists(world)
+
+
+def _renew_lists(world: World) -> None:
+    """Give each node the list of the present machines, in its file and at once."""
     entries = " ".join(f"{node.name}:{PORT}" for node in world.nodes)
     for node in world.nodes:
         node.directives["cluster_members"] = entries
-        if node.is_ready:
-            node.command("CONFIG", "SET", "cluster-members", entries)
+        node.order("CONFIG", "SET", "cluster-members", entries)
+
+
+def grow(world: World, _nodes: list[Node]) -> None:
+    """Lengthen the list by the members of one shard, and start them. They get the name ``grown``."""
+    models = world.nodes[: int(world.nodes[0].directives["cluster_replicas"]) + 1]
+    world.names["grown"] = [world.new_node(**model.directives) for model in models]
+    world.network.names |= {node.name: node.ip for node in world.names["grown"]}
+    _renew_lists(world)
+    for node in world.names["grown"]:
+        node.start()
 
 
 def grow_again(world: World, _nodes: list[Node]) -> None:
     """Start the members of the last ``shrink`` on their old disks. The others get the long list at their next start."""
     back, world.retired = world.retired, []
     world.nodes += back
+    world.names["grown"] = list(back)
     entries = " ".join(f"{node.name}:{PORT}" for node in world.nodes)
     for node in world.nodes:
         node.directives["cluster_members"] = entries
@@ -262,6 +277,7 @@ STEPS: Final[Steps] = {
     "replicate": replicate,
     "del-node": del_node,
     "hand-over": hand_over,
+    "grow": grow,
     "shrink": shrink,
     "grow-again": grow_again,
 }

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final
 
 from cluster.placement import MINIMUM_MASTERS, master_count
 from cluster.simulation import calm
+from cluster.simulation.machines.neighbour import Neighbour
 from cluster.simulation.machines.node import PORT, Node, address_of
-from cluster.simulation.steps.flow import Steps
+from cluster.simulation.steps.flow import Steps, Wait
 from cluster.simulation.system.host import Host
 from cluster.simulation.system.network import LOOPBACK
 from cluster.simulation.world import World
@@ -35,6 +37,12 @@ def form(world: World, _nodes: list[Node], count: int, replicas: int) -> None:
     for node in world.nodes:
         node.start_when_down()
     world.run_while(lambda: calm.unrest(world) or calm.lag(world))
+
+
+def zones(world: World, _nodes: list[Node], count: int) -> None:
+    """Put the machines into so many zones, in turn. The next start of each reads its zone."""
+    for place, node in enumerate(world.nodes):
+        node.directives["availability_zone"] = f"zone{place % count}"
 
 
 def expect_whole(world: World, _nodes: list[Node], within_ms: int | None = None) -> None:
@@ -94,9 +102,23 @@ def hide_callers(world: World, nodes: list[Node]) -> None:
     world.network.shown_source = nodes[0].ip if nodes else LOOPBACK
 
 
+def neighbour(world: World, nodes: list[Node], duration_ms: int) -> Iterator[Wait]:
+    """Run a node of a second deployment for a while, and fail if it joins this cluster.
+
+    That node has the entry of the first machine, and an outdated name leads it to the last one.
+    """
+    stranger = Neighbour(nodes[0], nodes[-1])
+    yield Wait(duration_ms)
+    if stranger.in_cluster and len(stranger.state.nodes) > 1:
+        world.fail(f"{stranger} has joined its neighbour's cluster")
+    stranger.cut_power()
+
+
 STEPS: Final[Steps] = {
     "list-members": list_members,
     "form": form,
+    "zones": zones,
+    "neighbour": neighbour,
     "expect-whole": expect_whole,
     "new-address": new_address,
     "swap-addresses": swap_addresses,

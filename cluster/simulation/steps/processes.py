@@ -79,6 +79,13 @@ def _start(node: Node) -> None:
         node.start_when_down()
 
 
+def start_others(world: World, nodes: list[Node]) -> None:
+    """Start all nodes but these."""
+    for node in world.present:
+        if node not in nodes:
+            node.start_when_down()
+
+
 def _crash_later(node: Node, calls: int, how: str = "") -> None:
     if node.is_running:
         node.crash_later(calls, cuts_power=how == "power")
@@ -96,6 +103,7 @@ def _skip_time(node: Node, duration_ms: int) -> None:
 
 STEPS: Final[Steps] = {
     "start": for_each(_start),
+    "start-others": start_others,
     "kill": for_each(Node.kill),
     "cut-power": for_each(lambda node: node.cut_power()),
     # End the process after so many further writes, sends, syncs and renames; with `power`, by a power cut.

@@ -23,6 +23,7 @@ from cluster.simulation.operator import (
     recovery,
     routines,
     slots,
+    updates,
 )
 from cluster.simulation.steps import (
     beginnings,
@@ -44,7 +45,7 @@ from cluster.simulation.tables.workloads import WORKLOADS
 _MODULES: Final = (
     *(beginnings, flow, processes, network, disks, orders, expectations),
     *(durable, moves, sentinels, members, sharing),
-    *(commands, advice, ballast, mistakes, slots, membership, routines, backups, recovery),
+    *(commands, advice, ballast, mistakes, slots, membership, routines, updates, backups, recovery),
 )
 STEPS: Final = {name: step for module in _MODULES for name, step in module.STEPS.items()}
 assert len(STEPS) == sum(len(module.STEPS) for module in _MODULES), "two steps have one name"
@@ -52,7 +53,7 @@ assert len(STEPS) == sum(len(module.STEPS) for module in _MODULES), "two steps h
 BEGINNINGS: Final = ("cluster", "servers", "create", "form", "list-members")
 """The steps that make the first machines."""
 BEFORE_MACHINES: Final = {
-    *("set", "share", "load-time", "child-time", "buffers", "word-size", "hide-callers"),
+    *("set", "share", "load-time", "child-time", "buffers", "word-size", "hide-callers", "add-user-line"),
     *("wait", "pace", "hurry", "writes", "slow-down", "slow-names", "skew-links", "delay", "duplicate", "mend"),
 }
 """The steps that can precede those."""
@@ -60,20 +61,21 @@ NEED_CLUSTER: Final = {
     *("migrate", "migrate-from", "open-slot", "move-keys", "switch", "introduce", "rejoin", "expect-whole"),
     *("reshard", "rebalance", "abandon-move", "uncover", "fix", "leave-strays", "shutdown", "set-timeout", "examine"),
     *("add-node", "replicate", "del-node", "hand-over", "lose-peers", "lose-masters", "take-over", "replace"),
-    *("shrink", "grow-again"),
+    *("grow", "shrink", "grow-again", "expect-even-zones"),
 }
 """The steps that cannot follow ``servers``."""
 GIVEN_NAMES: Final = {
     **dict.fromkeys(("migrate", "migrate-from", "until-move", "open-slot", "move-keys"), ("source", "target")),
     **dict.fromkeys(("create", "add-node", "hand-over", "replace", "recover-and-return"), ("newcomer",)),
     **dict.fromkeys(("lose-peers", "lose-masters"), ("lost", "survivors")),
+    **dict.fromkeys(("grow", "grow-again"), ("grown",)),
     "follow": ("follower",),
 }
 """The names that steps give to machines."""
 _MACHINES_MIN: Final = {
     **dict.fromkeys(("set", "load-time", "child-time", "migrate", "open-slot", "move-keys", "reshard", "add-node"), 0),
     **dict.fromkeys(("ballast", "abandon-move", "hide-callers"), 0),
-    **dict.fromkeys(("cut", "rejoin", "replicate", "cut-at-bookmark"), 2),
+    **dict.fromkeys(("cut", "rejoin", "replicate", "cut-at-bookmark", "neighbour"), 2),
 }
 """The least number of names of machines. Any other step needs one, unless its function ignores them as ``_nodes``."""
 _NEED_A_VALUE: Final = {"cluster": "shards", "clients": "workloads", "send": "a command", "set": "a value"}
@@ -110,7 +112,7 @@ _FORMS: Final = {
     ("watch", "options"): (r"[\w-]+=\d+", "an option, such as quorum=1"),
     ("shift-clock", "shift_ms"): _SIGNED,
     ("speed-clock", "per_mille"): _SIGNED,
-    **{(step, "count"): _COUNT for step in ("servers", "watch", "create", "form", "list-members")},
+    **{(step, "count"): _COUNT for step in ("servers", "watch", "create", "form", "list-members", "zones")},
     **{(step, "what"): _SLOTS for step in ("migrate", "open-slot", "move-keys")},
 }
 """The pattern of a value and its description. Other values are any number, or any word."""

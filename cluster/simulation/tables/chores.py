@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from cluster.simulation.tables.member_chores import MEMBER_CHORES
 from cluster.simulation.tables.row import FOLLOWED_MASTER, Chore
 from cluster.simulation.tables.tool_chores import TOOL_CHORES
 
@@ -29,6 +30,7 @@ def _move(steps: str, needs: str = "", weight: float = 1) -> Chore:
 
 CHORES: Final = {
     **TOOL_CHORES,
+    **MEMBER_CHORES,
     "no-chore": Chore("wait 300..800", weight=3),
     "reshard-in-a-state": _move("reshard", weight=3),
     "failover": Chore(

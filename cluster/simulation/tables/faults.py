@@ -313,5 +313,20 @@ FAULTS: Final = {
     "late-names": Fault(
         "hide-name {x} 0..2000; slow-names 0|700; kill {x}", "start {x}; mend", needs="listed", weight=2
     ),
+    # The victim's place looks vacant to an empty node with the same list.
+    "neighbour": Fault("kill|cut-power {x}; neighbour {x} any-node 2500", "start {x}", needs="listed"),
+    "stop-beside-missing-partner": Fault(
+        "name replica-of-{x} ={x}r; stop|kill {x}r; send {x} CONFIG SET cluster-stop-wait 4; terminate {x}; wait 1100",
+        "start {x}r; until {x} exit 15000; start {x}",
+        "master-of-any-replica",
+        needs=f"listed {_STRONG}",
+        weight=2,
+    ),
+    "stop-of-all-with-late-node": Fault(
+        "send nodes CONFIG SET cluster-stop-wait 4; terminate nodes; until nodes exit 15000; start-others {x};"
+        "wait 2000",
+        "start {x}",
+        needs=f"listed {_STRONG}",
+    ),
     "lost-records": Fault("kill {x}; lose-records {x}", "start {x}", needs="shared", weight=3),
 }

@@ -25,6 +25,9 @@ SHAPES: Final = {
     "mixed-shards": Setup("cluster 2 3:yes|3:on-request 1", f"{_ORDINARY} two-ordinary durable on-request", weight=1.5),
     "listed-durable": Setup("share; form 3 2", "cluster durable listed shared", weight=1.5),
     "listed-ordinary": Setup("share; form 6 1", f"{_ORDINARY} two-ordinary listed shared", weight=1),
+    "listed-in-zones": Setup(
+        "share; list-members 6 1; zones 3; form 6 1", f"{_ORDINARY} two-ordinary listed shared zones", weight=0.6
+    ),
     "created-shards": Setup("create 3 0", "cluster shards ordinary votes two-ordinary", weight=0.3),
     "created-durable-shard": Setup("create 3 2", "cluster durable", weight=0.3),
     "replication": Setup("servers 2|3", "ordinary", weight=4),
@@ -83,7 +86,11 @@ OPTIONS: Final = {
         needs="listed !durable|aof-always",
         weight=1.5,
     ),
+    # Nodes without a list need cluster-announce-ip behind a proxy, as in Redis.
+    "hidden-callers": Setup("hide-callers", needs="listed", weight=1.2),
+    "stop-wait": Setup("set cluster-stop-wait 0|3|3", needs="listed"),
     "shared-records": Setup("share", "shared", "cluster !listed", weight=0.3),
+    "user-line": Setup("add-user-line", needs="shared", weight=2),
     "libraries": Setup(
         "",
         then="load-library masters 0; load-library masters 1; load-library masters 2; delete-library masters 2; check",

@@ -16,6 +16,7 @@ WORDS: Final = {
     "durable": "A shard has durable writes.",
     "on-request": "That shard may have `durable-writes on-request`.",
     "listed": "The nodes form the cluster themselves, from `cluster-members`.",
+    "zones": "Those nodes are in three zones, so a node that starts may take the role of its master.",
     "replication": "The servers have neither cluster mode nor Sentinels, so only an operator replaces the master.",
     "sentinels": "Sentinels watch the servers.",
     # Kinds of files give these.
