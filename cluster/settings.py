@@ -316,7 +316,7 @@ class Settings:
     cluster_members: tuple[str, ...] = ()  # nodes that form the cluster by themselves; see forming.md
     cluster_replicas: int = 0  # replicas of each master in the shards that these members form
     cluster_even_zones: bool = True  # a member that returns takes its master's role if that evens the zones
-    cluster_stop_wait: int = 0  # seconds a member serves on after SIGTERM while its shard needs it; 0: off
+    cluster_stop_wait: int = -1  # seconds a member serves on after SIGTERM if its shard needs it; -1: 7 with an AOF
     cluster_plain_port: int = 0  # port for clients without cluster support; 0: off; see plain-port.md
     cluster_plain_name: str = "mymaster"  # name of the master for Sentinel clients on that port
     cluster_plain_open_sentinel: bool = False  # Sentinel clients need no login there; they get only the addresses

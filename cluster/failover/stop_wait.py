@@ -2,6 +2,8 @@
 
 Role        Kubernetes updates a pod although another pod of its shard is down. With ``cluster-stop-wait``, the node
             begins its shutdown only when that partner is back, or when the time is over.
+Default     Without a value, only a node whose data outlasts SIGKILL waits, because its supervisor may allow only 10 s.
+            It does not listen first, so it delays neither a stop that its shard can bear, nor a stop of all nodes.
 Order       A waiting node sets the flag WAITS_TO_STOP. Of several such nodes, replicas go before masters, and smaller
             ids first. So each counts on those that go later, and two stops at once do not wait for each other.
 Whole stop  If all running nodes wait or stop, no partner returns. Then the masters stop first, without a handover. They
@@ -20,7 +22,10 @@ from cluster.gossip.engine_context import Context
 from cluster.gossip.failure_detector import is_answering
 from cluster.gossip.nodes import ClusterHealth, Condition, Node
 from cluster.gossip.state import Todo
+from cluster.settings import Settings
 
+DEFAULT_S: Final = 7
+"""This wait leaves time for an orderly end, because Docker sends SIGKILL after 10 seconds."""
 HEARING_MS: Final = 1000
 """The time in which the other nodes get their signals, if the whole cluster stops."""
 ACKNOWLEDGEMENT_MS: Final = 2000
@@ -31,6 +36,17 @@ LAST_COPY: Final = "no other node of my shard is in step"
 LAST_MEMBERS: Final = "my durable shard would lose its majority"
 LAST_MASTERS: Final = "the masters would lose their majority"
 MASTER_FIRST: Final = "the whole cluster stops, and my master goes first"
+
+
+def limit_in_seconds(settings: Settings, *, has_working_aof: bool) -> int:
+    """Return the longest wait of this node. The default yields to an operator who wants a quick stop, or a snapshot."""
+    if not settings.cluster_members:
+        return 0
+    if settings.cluster_stop_wait >= 0:
+        return settings.cluster_stop_wait
+    if not has_working_aof or "now" in settings.shutdown_on_sigterm or "save" in settings.shutdown_on_sigterm:
+        return 0
+    return min(DEFAULT_S, settings.shutdown_timeout)
 
 
 class StopWait:
@@ -48,13 +64,16 @@ class StopWait:
         ctx.state.myself.waits_to_stop = True
         ctx.todo(Todo.ANNOUNCE)
 
-    def advance(self, now_ms: int) -> bool:
+    def advance(self, now_ms: int, limit_s: int) -> bool:
         """Return whether this node must serve on."""
         ctx = self._ctx
         ctx.now_ms = now_ms
         for node in self._partners():
             outgoing.ping_unless_pending(ctx, node)
-        limit_s, reason = ctx.settings.cluster_stop_wait, self._reason_to_stay()
+        if ctx.age_ms(self._began_ms) >= HEARING_MS:
+            reason = self._reason_to_stay()
+        else:  # The answers of the partners, and the signals of the other nodes, may be on their way.
+            reason = LISTENING if ctx.settings.cluster_stop_wait > 0 or self._reason_to_stay() else ""
         if reason and ctx.age_ms(self._began_ms) >= limit_s * 1000:
             ctx.log(LogLevel.WARNING, f"cluster-stop-wait is over. Stopping although {reason}.")
             reason = ""
@@ -71,8 +90,6 @@ class StopWait:
 
     def _reason_to_stay(self) -> str:
         ctx, state = self._ctx, self._ctx.state
-        if ctx.age_ms(self._began_ms) < HEARING_MS:
-            return LISTENING
         running = [node for node in state.nodes.values() if not node.in_handshake and self._runs(node)]
         self.is_whole_stop = all(node.waits_to_stop or node.is_stopping for node in running)
         if self.is_whole_stop:

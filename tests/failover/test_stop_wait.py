@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from cluster.failover.stop_wait import (
+    DEFAULT_S,
     HEARING_MS,
     LAST_COPY,
     LAST_MASTERS,
@@ -14,9 +15,11 @@ from cluster.failover.stop_wait import (
     LISTENING,
     MASTER_FIRST,
     StopWait,
+    limit_in_seconds,
 )
 from cluster.gossip.messages import MessageFlags, MessageType
 from cluster.gossip.nodes import ClusterHealth, Condition
+from cluster.settings import Settings
 from tests.support.engines import MY_ID, EngineHarness, logged, node_id, sent, third
 
 LIMIT_S = 60
@@ -49,7 +52,7 @@ class Bench(EngineHarness):
                 setattr(self.find(letter), name, value)
 
     def reason(self) -> str:
-        assert self.wait.advance(self.now_ms) == bool(self.wait.reason)
+        assert self.wait.advance(self.now_ms, LIMIT_S) == bool(self.wait.reason)
         return self.wait.reason
 
 
@@ -61,6 +64,41 @@ def test_a_node_announces_its_wait_and_listens_first() -> None:
     assert {MessageFlags.WAITS_TO_STOP in pong.header.mflags for pong in sent(bench.do([]), MessageType.PONG)} == {True}
     bench.now_ms += 1
     assert (bench.reason(), bench.myself.waits_to_stop) == ("", False)
+
+
+@pytest.mark.parametrize(
+    ("settings", "has_working_aof", "limit_s"),
+    [
+        ({}, True, DEFAULT_S),
+        ({}, False, 0),
+        ({"cluster_members": ()}, True, 0),
+        ({"cluster_members": (), "cluster_stop_wait": 60}, True, 0),
+        ({"cluster_stop_wait": 0}, True, 0),
+        ({"cluster_stop_wait": 60, "shutdown_on_sigterm": ("now",)}, False, 60),
+        ({"shutdown_on_sigterm": ("now",)}, True, 0),
+        ({"shutdown_on_sigterm": ("save",)}, True, 0),
+        ({"shutdown_on_sigterm": ("nosave",)}, True, DEFAULT_S),
+        ({"shutdown_timeout": 0}, True, 0),
+        ({"shutdown_timeout": 3}, True, 3),
+    ],
+)
+def test_only_a_member_whose_data_outlasts_a_kill_waits_by_default(
+    settings: dict[str, Any], has_working_aof: bool, limit_s: int
+) -> None:
+    chosen = Settings(**{"cluster_members": ("a:1",), **settings})
+
+    assert limit_in_seconds(chosen, has_working_aof=has_working_aof) == limit_s
+
+
+@pytest.mark.parametrize(("away", "stopping", "reason"), [("", "", ""), ("r", "", LISTENING), ("r", "ab", "")])
+def test_by_default_a_node_listens_only_while_its_shard_needs_it(away: str, stopping: str, reason: str) -> None:
+    bench = Bench("r")
+    bench.engine.context.settings.cluster_stop_wait = -1
+    bench.now_ms -= 1
+    bench.change(away, link=None)
+    bench.change(stopping, waits_to_stop=True)
+
+    assert bench.reason() == reason
 
 
 @pytest.mark.parametrize(

@@ -496,6 +496,34 @@ def test_an_operator_ends_the_wait_before_a_stop(order: str) -> None:
 
 
 @pytest.mark.slow
+def test_by_default_the_last_copy_serves_on_in_spite_of_a_second_sigterm_and_ends_within_ten_seconds() -> None:
+    world = formed(3, 2)
+
+    perform(world, "stop node2; terminate node0; wait 2000; terminate node0; wait 4500; expect node0 serving")
+
+    perform(world, "expect node0 not-running 1000")
+    assert world.nodes[0].process.exit_code == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("steps", ["send node0 CONFIG SET appendonly no", "send node0 CONFIG SET cluster-stop-wait 0"])
+def test_the_last_copy_begins_its_stop_without_an_append_only_file_or_without_a_wait(steps: str) -> None:
+    perform(formed(3, 2), f"stop node2; {steps}; terminate node0; expect-log node0 'User requested shutdown'")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("count", "replicas"), [(3, 2), (6, 1)])
+@pytest.mark.parametrize("gap_ms", [0, 30])
+def test_by_default_all_nodes_stop_just_after_the_last_signal(count: int, replicas: int, gap_ms: int) -> None:
+    world = formed(count, replicas)
+
+    for node in world.nodes:
+        perform(world, f"wait {gap_ms}; terminate {node}")
+
+    perform(world, "expect nodes not-running 200")
+
+
+@pytest.mark.slow
 def test_the_peers_of_a_stopping_node_keep_its_hostname_and_zone() -> None:
     world = formed(6, 1, cluster_announce_hostname="db.example", availability_zone="north")
     master, *_, replica = sorted(world.nodes, key=lambda node: node.state.myself.is_replica)

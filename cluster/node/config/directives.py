@@ -336,7 +336,7 @@ TABLE: Final[tuple[Directive, ...]] = (
     _row("cluster-members", Members(), HIDDEN | Flag.OWN),
     _row("cluster-replicas", Number(0, MEMBERS_MAX - 1), HIDDEN | Flag.OWN),
     _row("cluster-even-zones", _SWITCH, HIDDEN | Flag.OWN),
-    _row("cluster-stop-wait", _COUNT, HIDDEN | Flag.OWN),
+    _row("cluster-stop-wait", Number(-1, INT_MAX), HIDDEN | Flag.OWN),
     _row("metrics-port", _PORT, IMMUTABLE | HIDDEN | Flag.OWN),
     _row("cluster-share-users", Choice(("auto", "yes", "no")), IMMUTABLE | HIDDEN | Flag.OWN),
     _row("cluster-share-functions", Choice(("auto", "yes", "no")), IMMUTABLE | HIDDEN | Flag.OWN),

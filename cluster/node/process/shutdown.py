@@ -3,7 +3,7 @@
 Order: in a cluster, let a replica take over (handover.py). If there is none, pause writes and wait for lagging
 replicas. Both take at most shutdown-timeout. Then kill a running child, save if requested or if there are save points,
 remove the pid file, send the rest of the stream to replicas, exit with 0. A failed save cancels the shutdown unless it
-is forced. With cluster-stop-wait, SIGTERM begins all this only when the shard can do without the node
+is forced. With cluster-members, SIGTERM can put all this off until the shard can do without the node
 (cluster/failover/stop_wait.py). Units: monotonic ms.
 """
 
@@ -20,7 +20,7 @@ from cluster import clock
 from cluster.causes import CLUSTER_STOPPER, Cause, Motive
 from cluster.durable_files import remove_quietly
 from cluster.errors import CommandError
-from cluster.failover.stop_wait import StopWait
+from cluster.failover.stop_wait import LISTENING, StopWait, limit_in_seconds
 from cluster.machine import MACHINE
 from cluster.node.process.handover import Handover
 from cluster.persistence.aof_adapter import AofState
@@ -175,13 +175,27 @@ class Stopping:
         engine, bus = server.engine, server.bus
         if engine is None or bus is None or not bus.has_started or self._signal != "SIGTERM":
             return False
+        has_working_aof = server.aof.state is AofState.ON and server.aof.last_write_ok
+        limit_s = limit_in_seconds(server.settings, has_working_aof=has_working_aof)
         if self._wait is None:
-            if not server.settings.cluster_stop_wait or not server.settings.cluster_members:
+            if not limit_s:
                 return False
             self._wait = StopWait(engine.context, now_ms)
-        must_stay = self._wait.advance(now_ms)
+            if server.settings.cluster_stop_wait < 0:
+                self._look_while_listening(self._wait)
+        must_stay = self._wait.advance(now_ms, limit_s)
         bus.before_sleep()
         return must_stay
+
+    def _look_while_listening(self, wait: StopWait) -> None:
+        """Call :meth:`check` every STEP_MS at the beginning of a wait, which the next message can end."""
+
+        def look() -> None:
+            if self._wait is wait and wait.reason == LISTENING and not self._server.loader.is_loading:
+                self.check()
+                self._look_while_listening(wait)
+
+        self._server.timers.call_at(clock.monotonic_ms() + STEP_MS, look)
 
     def _end_wait(self) -> None:
         if self._wait is not None:
