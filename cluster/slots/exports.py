@@ -321,8 +321,8 @@ class Export(Job):
         self._enter(State.TAKING_BACK)
 
     def _taking_back(self) -> None:
-        """Leave the phase GRANTED only when every successor has the slots again."""
-        if not self._is_safe():
+        """Leave the phase GRANTED only when every successor has the slots again, and so has nodes.conf."""
+        if not self._is_safe() or not self._ctx.data.has_saved_owners():
             return
         moved_on = self.entry.slots & ~self._taken_back
         if moved_on:

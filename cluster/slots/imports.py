@@ -171,7 +171,7 @@ class Import(Job):
 
     def _catching_up(self) -> None:
         """Let the replicas and the disk catch up before the source pauses its writes."""
-        if self._is_stored():
+        if self._is_stored() and self._ctx.data.has_saved_owners():
             self._send(wire.REQUEST_PAUSE)
             self._enter(State.WAITING_FOR_PAUSED)
         elif self._age_ms() > self._ctx.silence_ms:
@@ -236,7 +236,7 @@ class Import(Job):
             self._enter(State.IN_DOUBT)
             self._is_granted = False
             self.close_link()  # The source asks again, if it still wants to give the slots.
-        elif self._is_safe():
+        elif self._is_safe() and self._ctx.data.has_saved_owners():  # After SUCCESS, no restart repeats the claim.
             self._record(self.entry._replace(phase=Phase.SUCCESS))
             self._log("has ended. This shard has the slots.")
             self._enter(State.CONFIRMING)

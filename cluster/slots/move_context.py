@@ -84,6 +84,9 @@ class DataFacts(Protocol):
     def ask_for_save(self) -> Callable[[], bool]:
         """Return a function that tells whether a snapshot file has all writes, if only save points write files."""
 
+    def has_saved_owners(self) -> bool:
+        """Return whether nodes.conf has the present owners of the slots."""
+
     def unix_s(self) -> int: ...
 
 

@@ -151,3 +151,17 @@ def test_a_target_without_the_keys_of_its_claim_holds_requests_only_for_a_node_t
     assert target.command("SET", "{c}own", "new") == b"OK"
     perform(world, "thaw node0; expect-moved 8000")
     assert target.command("GET", "{b}moved") == b"old"
+
+
+def test_a_move_does_not_end_before_the_target_has_its_claim_in_nodes_conf() -> None:
+    """After a restart, source and target would each name the other as the owner."""
+    world = start("1 1 1", appendonly=False, save="3600 1")
+    target, slot = world.nodes[1], world.slots[0]
+    perform(world, f"migrate node1 {slot}; until-move import:requested; fail-call node1 write error; wait 200")
+    assert target.claims(slot)
+
+    info = target.command("CLUSTER", "INFO")
+    perform(world, "kill node1; start node1; expect-moved 8000")
+
+    assert target.claims(slot)
+    assert b"cluster_config_save_status:err" in info

@@ -109,7 +109,7 @@ class Bench:
         self.stream: list[Entry] = []
         self.acknowledged: int | None = None
         """The number of entries that the replicas have. None: they do not lag."""
-        self.is_synced = self.is_saved = True
+        self.is_synced = self.is_saved = self.has_nodes_conf = True
         self.keys = 0
         self.room: int | None = None
 
@@ -204,6 +204,9 @@ class Bench:
 
     def ask_for_save(self) -> Callable[[], bool]:
         return lambda: self.is_saved
+
+    def has_saved_owners(self) -> bool:
+        return self.has_nodes_conf
 
     def unix_s(self) -> int:
         return 0

@@ -251,7 +251,9 @@ def test_the_source_takes_back_no_slot_of_a_third_master(of_third: int, message:
 
     bench.lag()
     assert bench.step() is State.TAKING_BACK
-    bench.acknowledged = None
+    bench.acknowledged, bench.has_nodes_conf = None, False
+    assert bench.step() is State.TAKING_BACK
+    bench.has_nodes_conf = True
     bench.step()
     assert (*outcome(bench), bench.job.entry.slots) == (Phase.RELEASED, message, of_third)
 

@@ -54,6 +54,17 @@ def test_the_target_answers_when_its_file_is_synced(messages: tuple[bytes, ...],
     assert bench.sent[-1] == answer
 
 
+def test_a_target_that_cannot_save_its_nodes_conf_asks_for_no_pause() -> None:
+    bench = Bench()
+    bench.has_nodes_conf = False
+    bench.greet()
+    bench.hear(wire.SNAPSHOT_EOF)
+    assert wire.REQUEST_PAUSE not in bench.sent
+    bench.has_nodes_conf = True
+    bench.run()
+    assert bench.sent[-1] == wire.REQUEST_PAUSE
+
+
 def test_a_target_with_only_save_points_serves_at_once_and_answers_when_it_has_saved() -> None:
     bench = target(wire.PAUSED)
     bench.is_saved = False

@@ -167,9 +167,9 @@ class WholeMove:
         info: dict[str, str] = {}
         if now_ms - self._granted_ms > _SAVE_MS:
             with contextlib.suppress(NodeError):  # The search for the masters reports a node that is down.
-                info = read_info(target.link, "persistence")
-        field = "aof_last_write_status" if info.get("aof_enabled") == "1" else "rdb_last_bgsave_status"
-        if info.get(field) == "err":
+                info = read_info(target.link, "persistence") | info_fields(call_text(target.link, "CLUSTER", "INFO"))
+        data_field = "aof_last_write_status" if info.get("aof_enabled") == "1" else "rdb_last_bgsave_status"
+        if field := next((name for name in (data_field, "cluster_config_save_status") if info.get(name) == "err"), ""):
             raise NodeError(
                 target.address,
                 f"{target.address} has the slots, but cannot save them: {field} is err. "

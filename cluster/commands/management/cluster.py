@@ -90,6 +90,7 @@ def cluster_info(client: Session, argv: list[bytes]) -> bytes:
     text += "" if server.sharing is None or server.sharing.users is None else server.sharing.users.info()
     text += "" if server.events is None else server.events.info()
     text += "" if server.bus is None else server.bus.token_info()
+    text += "cluster_config_save_status:err\r\n" if server.bus is not None and server.bus.cannot_save else ""
     return client.encoder.verbatim(text.encode())
 
 

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, assert_never
 from cluster import clock
 from cluster.durability.copies import StreamCopies
 from cluster.failover.slot_owners import SlotOwners
+from cluster.gossip.state import Todo
 from cluster.housekeeping import attempt
 from cluster.node.moves import ledger_records
 from cluster.node.moves.cached_keys import invalidate_slots
@@ -71,6 +72,15 @@ class ServerData:
         if not is_synced() and self._server.moves is not None:
             self._server.moves.wake()
         return is_synced
+
+    def has_saved_owners(self) -> bool:
+        server = self._server
+        assert server.cluster is not None and server.bus is not None
+        if Todo.SAVE_CONFIG not in server.cluster.todo:
+            return not server.bus.cannot_save
+        if server.moves is not None:
+            server.moves.wake()  # The save follows in this pass.
+        return False
 
     def ask_for_save(self) -> Callable[[], bool]:
         server, saver = self._server, self._server.saving.saver

@@ -414,7 +414,10 @@ def test_a_source_that_loses_msetex_is_named(version: bytes, key_by_key: bool, w
     assert scene.person.complaints.count("loses the writes of MSETEX") == warnings
 
 
-@pytest.mark.parametrize("status", [b"rdb_last_bgsave_status:err", b"aof_enabled:1\r\naof_last_write_status:err"])
+@pytest.mark.parametrize(
+    "status",
+    [b"rdb_last_bgsave_status:err", b"aof_enabled:1\r\naof_last_write_status:err", b"cluster_config_save_status:err"],
+)
 def test_a_target_that_cannot_save_ends_the_wait(status: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cluster.admin.slots.whole_move.PATIENCE_MS", 3000)
     scene = Scene.make()
