@@ -26,6 +26,7 @@ from cluster.admin.nodes.node_table import ALL_SLOTS, NodeRow, ownership, slot_r
 from cluster.admin.nodes.versions import version_text
 from cluster.admin.nodes.view import ZONE_FIELD, ClusterNode, ClusterView
 from cluster.kept_files import State, listed_in
+from cluster.native import kernel
 from cluster.placement import zone_with_majority
 
 _LAG_REPORTED_BYTES = 10 * 1024 * 1024
@@ -344,6 +345,8 @@ _EXAMINATIONS = (
 
 def examine_installation() -> list[Finding]:
     """Find problems of this installation of the package, which matter if nodes run with it."""
+    if kernel.IS_COMPILED:  # Its own C computes the checksums.
+        return []
     try:
         importlib.import_module("crcmod")
         compiled = bool(getattr(importlib.import_module("crcmod.crcmod"), "_usingExtension", False))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib
 from collections.abc import Callable, Sequence
 
 import attrs
@@ -311,6 +312,16 @@ def test_the_command_prints_advice_as_commands_and_fails_on_errors() -> None:
 
 def test_this_installation_is_looked_at() -> None:
     assert all(finding.severity is Severity.WARNING for finding in examine_installation())
+
+
+@pytest.mark.parametrize(("is_compiled", "warnings"), [(False, 1), (True, 0)])
+def test_only_the_python_build_needs_the_extension_of_crcmod(
+    monkeypatch: pytest.MonkeyPatch, is_compiled: bool, warnings: int
+) -> None:
+    """A machine without a compiler gets crcmod as Python, also beside a wheel of the compiled build."""
+    monkeypatch.setattr("cluster.native.kernel.IS_COMPILED", is_compiled)
+    monkeypatch.setattr(importlib.import_module("crcmod.crcmod"), "_usingExtension", False)
+    assert len(examine_installation()) == warnings
 
 
 @pytest.mark.parametrize(("wanted", "severity"), [(0, Severity.WARNING), (1, Severity.ERROR)])
