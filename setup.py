@@ -6,8 +6,8 @@ cluster/native. Without a compiler, outside Linux, or with ``HASHSLOT_COMPILE=0`
 same source, uncompiled. ``HASHSLOT_COMPILE=1`` compiles on every system, and makes a failure an error. Editable
 installations are not compiled, so that changes take effect. Both builds pass the same tests.
 
-The user waits for pip, so the C compiler does only its cheap optimisations there. ``make wheels`` lets it do all,
-and guides it with a profile.
+The user waits for pip, so the C compiler does only its cheap optimisations there. For the building machine's own
+system, ``make wheels`` lets it do all, and guides it with a profile.
 
 Reason: without pipelining and with short values, a request takes longer than in redis-server mainly because of the
 interpreter.
@@ -143,8 +143,10 @@ EDITABLE = {"editable_wheel", "develop", "get_requires_for_build_editable"}
 tells what for."""
 CHOICE = os.environ.get("HASHSLOT_COMPILE")
 MUST_COMPILE = CHOICE not in (None, "", "0")
+JOBS = int(os.environ.get("HASHSLOT_COMPILE_JOBS") or os.cpu_count() or 1)
+"""The number of compiler processes at once."""
 LEVEL = os.environ.get("HASHSLOT_OPTIMIZE") or "1"
-"""The level of optimisation for mypyc's C: 0 for `make test-all`, 2 for `make wheels`. The kernel always has 2."""
+"""The level of optimisation for mypyc's C: 0 for `make test-all`, 2 with a profile. The kernel always has 2."""
 FLAGS = [
     f"-O{LEVEL}",
     "-ffp-contract=off",  # A fused multiplication and addition would round geo results differently.
@@ -204,7 +206,7 @@ class BuildOrFallBack(build_ext):
     """A build that compiles the libraries at the same time, and falls back to the Python build."""
 
     def run(self) -> None:
-        self.parallel = os.cpu_count()
+        self.parallel = JOBS
         outputs = set(self.get_outputs())
         for library in map(str, Path(self.build_lib).rglob(f"*{sysconfig.get_config_var('EXT_SUFFIX')}")):
             if library not in outputs:
