@@ -22,6 +22,8 @@ SEEDS ?= 3000
 # The mutations to try, e.g.  make mutations ONLY="vote-before-disk second-vote"
 ONLY ?=
 mutations chaos: MINUTES = 10
+# Further Pythons that get a wheel for this machine's system, e.g.  make release MORE_PYTHONS="python3.12 python3.13"
+MORE_PYTHONS ?=
 
 # The compiled build; see setup.py. Tests and benchmarks find it through HASHSLOT_PACKAGE.
 COMPILED := build/compiled
@@ -51,7 +53,7 @@ start-example = \
 	$(BIN)/python examples/$(1) start $(FIRST_PORT)
 
 .DEFAULT_GOAL := help
-.PHONY: help docs reference setup simulate branches mutations conditions chaos six-node six-node-status six-node-stop sentinel sentinel-status sentinel-stop plain-port plain-port-status plain-port-stop test test-all test-build release release-tests release-computing fuzz-wheel quick test-compiled test-python-build test-plain test-upgrade test-kubernetes test-packaging test-clients test-pythons test-platforms test-sanitizer explore fuzz compat check format compiled wheels bench clean distclean redis
+.PHONY: help docs reference setup simulate branches mutations conditions chaos six-node six-node-status six-node-stop sentinel sentinel-status sentinel-stop plain-port plain-port-status plain-port-stop test test-all test-build release release-tests release-computing release-wheels test-wheels fuzz-wheel quick test-compiled test-python-build test-plain test-upgrade test-kubernetes test-packaging test-clients test-pythons test-platforms test-sanitizer explore fuzz compat check format compiled wheels bench clean distclean redis
 
 help:  ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -91,10 +93,10 @@ test-all: $(VENV)/.development redis $(TEST_BUILD)/.done  ## the rest, after `ma
 
 test-build: $(TEST_BUILD)/.done
 
-# Only the last step runs tests with the wheel that is published. fuzz-wheel has installed it.
+# Only the last two steps run tests with the wheels that are published. fuzz-wheel has installed that of .venv.
 release: $(VENV)/.development redis  ## what a release needs beyond .ci/run; a skipped test is an error
 	CI=true $(MAKE) --keep-going --jobs=2 release-tests release-computing; status=$$?; \
-	CI=true $(MAKE) test-compiled COMPILED=build/wheel && exit $$status
+	CI=true $(MAKE) --keep-going test-wheels test-compiled COMPILED=build/wheel && exit $$status
 
 release-tests:
 	$(FRESH_MAKE) --keep-going $(RELEASE_TESTS)
@@ -103,8 +105,11 @@ release-tests:
 release-computing:
 	nice -n 5 $(FRESH_MAKE) --keep-going --jobs=2 --output-sync=target MINUTES=$(MINUTES) $(RELEASE_COMPUTING)
 
+release-wheels: | $(BIN)/python
+	@.ci/make-wheels --release $(BIN)/python $(MORE_PYTHONS)
+
 # Only the compiled build has the parsers in C.
-fuzz-wheel: wheels
+fuzz-wheel: release-wheels
 	rm -rf build/wheel
 	$(call install-wheel,build/wheel)
 	$(MAKE) fuzz COMPILED=build/wheel
@@ -137,6 +142,9 @@ test-pythons: $(VENV)/.development redis  ## tests of keyspace, memory, persiste
 
 test-platforms: $(VENV)/.development  ## the C and a node on 64-bit ARM and on 32 bits, with qemu
 	@.ci/test-platforms
+
+test-wheels: | $(BIN)/python  ## install each wheel of dist/ on its own platform without a compiler, and check nodes and a cluster
+	@MORE_PYTHONS="$(MORE_PYTHONS)" .ci/test-wheels
 
 test-sanitizer: $(VENV)/.development  ## the tests of the C with gcc's address sanitizer
 	CC="gcc -g -fsanitize=address" LD_PRELOAD="$$(gcc -print-file-name=libasan.so) $$(gcc -print-file-name=libstdc++.so)" \
