@@ -89,6 +89,8 @@ class Card(NamedTuple):
     """Its table of nodes. Only an empty node gets it."""
     lacks_asker: bool = False
     """In an answer: True if its list lacks the entry of the node that has called."""
+    ip: str = ""
+    """Its own address, unless the header announces one. A member whose list lacks its entry cannot look that up."""
 
     def knows(self, node_id: str) -> bool:
         return node_id[:SHORT_ID_LENGTH] in self.known

@@ -155,6 +155,7 @@ class Forming:
             epoch=state.current_epoch,
             known=tuple(node_id[:SHORT_ID_LENGTH] for node_id in state.nodes),
             gone=tuple(record.gone[-GONE_MAX:]),
+            ip="" if settings.cluster_announce_ip else state.myself.ip,
         )
 
     # -- messages -----------------------------------------------------------------------------------

@@ -112,7 +112,16 @@ class Upkeep:
         # For an entry of this node's list, its own calls are the better evidence (_note_entries).
         if card.entry and (card.entry not in ctx.settings.cluster_members or node.node_id not in record.entries):
             record.entries[node.node_id] = card.entry
-        if not table.is_heard(ctx, node) and membership.update_address(ctx, node, link, header):
+        if not table.is_heard(ctx, node):
+            self._seek(node, link, header, card)
+
+    def _seek(self, node: Node, link: Link, header: Header, card: Card) -> None:
+        """Find the address of a silent peer. If a proxy hides it and the list lacks it, only its card has that."""
+        ctx = self._ctx
+        is_hidden = card.ip not in ("", membership.sender_address(link, header)) and not is_loopback(card.ip)
+        if is_hidden and card.entry not in ctx.settings.cluster_members:
+            trials.begin(ctx, node, card.ip, header.bus_port, link.created_ms)
+        elif membership.update_address(ctx, node, link, header):
             links.open_link(ctx, node)
             ctx.todo(SAVE)
 

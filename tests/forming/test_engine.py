@@ -69,6 +69,14 @@ def test_the_stage_of_a_node(recorded: Stage | None, has: str, stage: Stage) -> 
     assert card_of(node).has_keys == (has == "keys")
 
 
+@pytest.mark.parametrize(("announced", "told"), [("", "10.7.7.7"), ("any text", "")])
+def test_a_card_has_the_own_address_unless_one_is_announced(node: NodeHarness, announced: str, told: str) -> None:
+    node.start()
+    node.myself.ip, node.ctx.settings.cluster_announce_ip = "10.7.7.7", announced
+
+    assert card_of(node).ip == told
+
+
 def test_a_damaged_record_stops_the_start(node: NodeHarness) -> None:
     node.state.members_record = "damaged"
 

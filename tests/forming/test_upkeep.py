@@ -185,6 +185,19 @@ def test_only_a_newcomer_or_an_heir_adds_itself(node: NodeHarness, card: Card, i
     assert (C in node.state.nodes) == is_added
 
 
+@pytest.mark.parametrize(
+    ("claimed", "ip", "is_tried"),
+    [("z:1", "10.7.7.7", True), ("a:1", "10.7.7.7", False), ("z:1", "127.0.1.1", False), ("z:1", "", False)],
+)
+def test_a_node_tries_the_address_on_the_card_of_a_newcomer_that_its_list_lacks(
+    node: NodeHarness, claimed: str, ip: str, is_tried: bool
+) -> None:
+    show(node, node.upkeep(), member("c", knows=ME, stage=Stage.JOINING, entry=claimed, ip=ip))
+
+    newcomer = node.state.nodes[C]
+    assert (newcomer.trial is not None and newcomer.tried_address[0] == ip) == is_tried
+
+
 def test_a_node_that_was_forgotten_or_replaced_does_not_add_itself(node: NodeHarness) -> None:
     node.state.forgotten[A] = node.now_ms + 1000
     upkeep = node.upkeep(gone=[B])

@@ -68,6 +68,16 @@ def test_members_behind_proxies_name_each_other_by_their_own_addresses() -> None
     assert {row[0].decode() for row in master.command("ROLE")[2]} == addresses - {master.ip}
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("proxy", ["", "node0"])
+def test_newcomers_join_through_a_proxy_while_the_members_have_the_shorter_list(proxy: str) -> None:
+    world = formed(3, 2)
+
+    perform(world, f"hide-callers {proxy}; list-members 6 2; start nodes; {WHOLE}")
+
+    assert len(world.nodes[0].settings.cluster_members) == 3
+
+
 def test_a_master_knows_a_refused_replica_by_its_id_behind_a_proxy() -> None:
     world = machines(6, 1)
     perform(world, f"hide-callers; start nodes; {WHOLE}")

@@ -38,8 +38,8 @@ MUTATIONS = [
     Mutation(
         "address-stays-old",
         "cluster/forming/upkeep.py",
-        "if not table.is_heard(ctx, node) and membership.update_address(ctx, node, link, header):",
-        "if False:",
+        "self._seek(node, link, header, card)",
+        "pass",
         "a cluster stays down on new addresses",
         "members-in-time",
         1,
