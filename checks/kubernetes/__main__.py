@@ -4,7 +4,8 @@
     python -m checks.kubernetes update lost-zone      the first start, and then these steps
 
 The commands come from docs/how-to/run-in-containers.md. After each step, all pods must form one cluster that has every
-acknowledged write. The first fault or Ctrl-C ends all processes, and leaves only the folder with the logs.
+acknowledged write. The first fault, a step's deadline, SIGTERM or Ctrl-C prints the state of all pods, ends all
+processes, and leaves only the folder with the logs.
 The check needs what tests/support/containers.py needs, `bash`, `hostname` and `openssl`.
 """
 
@@ -12,6 +13,7 @@ from __future__ import annotations
 
 import argparse
 import shutil
+import signal
 import sys
 import tempfile
 import time
@@ -22,8 +24,9 @@ from checks.kubernetes.control_plane import control_plane, find_programs
 from checks.kubernetes.deployment import Deployment
 from checks.kubernetes.kubelet import Kubelet
 from checks.kubernetes.pod import EXAMPLES, unknown_fields
-from checks.kubernetes.steps import STEPS, first_start
+from checks.kubernetes.steps import STEP_SECONDS_MAX, STEPS, first_start
 from checks.kubernetes.terminal import Terminal
+from checks.kubernetes.watchdog import deadline, report
 from tests.support.containers import Containers
 from tests.support.machines import Network, machines_missing
 
@@ -58,10 +61,17 @@ def run(names: list[str], programs: dict[str, str], folder: Path) -> None:
             deployment = Deployment(kubelet, Terminal(api, programs["kubectl"], folder), view)
             try:
                 began = time.monotonic()
-                first_start(deployment)
+                with deadline("first start", STEP_SECONDS_MAX, kubelet.site.faults):
+                    first_start(deployment)
                 print(f"first start: {time.monotonic() - began:.0f} s", flush=True)
                 for name in names:
-                    play(deployment, name)
+                    with deadline(name, STEPS[name].seconds_max, kubelet.site.faults):
+                        play(deployment, name)
+            except (Exception, KeyboardInterrupt):
+                state = report(deployment)
+                (folder / "state.txt").write_text(state)
+                print(state, file=sys.stderr)
+                raise
             finally:
                 for fault in kubelet.site.faults:
                     print(fault, file=sys.stderr)
@@ -86,6 +96,8 @@ def main(arguments: list[str]) -> int:
         sys.exit(reason)
     programs = find_programs()
     folder = Path(tempfile.mkdtemp(prefix="hashslot-kubernetes-"))
+    print(f"The logs go to {folder}", flush=True)
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         run(names, programs, folder)
     except (Exception, KeyboardInterrupt):

@@ -41,6 +41,8 @@ LOOPBACK: Final = "127.0.0.1"
 API_PORT: Final = 6443
 _STORE: Final = f"http://{LOOPBACK}:2379"
 _STORE_PEER: Final = f"http://{LOOPBACK}:2380"
+_WATCH_SECONDS: Final = 30
+"""The API server may end a watch at any time. With this limit, each run resumes some."""
 _CONTROLLERS: Final = (
     "statefulset-controller",
     "endpointslice-controller",
@@ -98,17 +100,27 @@ class Api:
         objects: dict[str, Object] = {}
 
         def follow() -> None:
-            watch = self._request("GET", f"{path}?watch=1&resourceVersion=0&timeoutSeconds=86400", None, None)
-            with contextlib.suppress(OSError, http.client.HTTPException), watch as response:
-                for event in map(json.loads, response):
-                    name = event["object"]["metadata"]["name"]
-                    if event["type"] == "DELETED":
-                        del objects[name]
-                    else:
-                        objects[name] = event["object"]
+            version = 0
+            with contextlib.suppress(OSError, http.client.HTTPException):
+                while True:
+                    version = self._watch(path, version, objects)
 
         self.machine.start_thread(follow)
         return objects
+
+    def _watch(self, path: str, version: int, objects: dict[str, Object]) -> int:
+        """Apply the changes after a version, until the API server ends the watch. Return the last version."""
+        query = f"watch=1&resourceVersion={version}&timeoutSeconds={_WATCH_SECONDS}"
+        with self._request("GET", f"{path}?{query}", None, None) as response:
+            for event in map(json.loads, response):
+                assert event.get("type") in ("ADDED", "MODIFIED", "DELETED"), f"the watch of {path} has failed: {event}"
+                metadata = event["object"]["metadata"]
+                version = max(version, int(metadata["resourceVersion"]))
+                if event["type"] == "DELETED":
+                    del objects[metadata["name"]]
+                else:
+                    objects[metadata["name"]] = event["object"]
+        return version
 
     @contextlib.contextmanager
     def _request(

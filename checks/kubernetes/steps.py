@@ -21,6 +21,7 @@ from tests.support.wire import RawConnection
 PLANNED_PAUSE_MAX: Final = 10
 """This is less than `cluster-node-timeout`, so a step fails if the nodes have to find a silent master by themselves."""
 FAILOVER_PAUSE_MAX: Final = 40
+STEP_SECONDS_MAX: Final = 400
 _ABSENCE: Final = 20
 """The time for which a pod stays down after its partner's SIGTERM. It exceeds `shutdown-timeout`."""
 
@@ -171,11 +172,12 @@ def _wait_for_failover(deployment: Deployment, shards: int) -> None:
 
 
 class Step(NamedTuple):
-    """An event, the longest pause of writes that it may cause, and the step that must come before it."""
+    """An event, the longest pause of writes that it may cause, the step that must come before it, and its deadline."""
 
     play: Callable[[Deployment], None]
     pause_max: float = PLANNED_PAUSE_MAX
     needs: str | None = None
+    seconds_max: float = STEP_SECONDS_MAX
 
 
 STEPS: Final = {
@@ -186,6 +188,6 @@ STEPS: Final = {
     "grow": Step(grow),
     "shrink": Step(shrink, needs="grow"),
     "grow-again": Step(grow, needs="shrink"),
-    "lost-volume": Step(lost_volume, FAILOVER_PAUSE_MAX),
+    "lost-volume": Step(lost_volume, FAILOVER_PAUSE_MAX, seconds_max=SETTLING_MAX),
     "new-password": Step(new_password),
 }

@@ -66,21 +66,25 @@ class Terminal:
         self._log = folder / "terminal.log"
         self._log.touch()
 
-    def type(self, block: str) -> None:
-        """Run a block of commands. A command that fails raises AssertionError."""
-        with self.typing(block):
+    def type(self, block: str) -> str:
+        """Run a block of commands, and return its output. A command that fails raises AssertionError."""
+        with self.typing(block) as start:
             pass
+        return self._log.read_bytes()[start:].decode()
 
     @contextlib.contextmanager
-    def typing(self, block: str) -> Iterator[None]:
-        """Run a block of commands beside the caller, and then wait for it. An exception of the caller kills it."""
+    def typing(self, block: str) -> Iterator[int]:
+        """Run a block of commands beside the caller, and then wait for it. An exception of the caller kills it.
+
+        Yields the place in the log at which its output begins.
+        """
         with self._log.open("a") as log:
             log.write(f"$ {block}\n")
             start = log.tell()
         command = self._machine.command(["bash", "-e", "-o", "pipefail", "-c", _WITH_STATE.format(block)])
         process = processes.spawn(command, cwd=self._home, log=self._log, env=self._environment)
         try:
-            yield
+            yield start
             outcome = f"status {process.wait(BLOCK_SECONDS_MAX)}"
         except subprocess.TimeoutExpired:
             outcome = f"no end within {BLOCK_SECONDS_MAX} s"
