@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from cluster.simulation.calm import place_of
 from cluster.simulation.clients.connection import Reply
-from cluster.simulation.clients.items import Item
+from cluster.simulation.clients.items import Item, Value
 from cluster.simulation.judge.diary import State
 from cluster.simulation.judge.roles import HAS_COPY
 from cluster.simulation.judge.rule import Rule
@@ -62,12 +62,25 @@ class Copies(Rule):
 
     def confirmed(self, item: Item, node: Node, reply: Reply) -> None:
         if isinstance(reply, int) and node.claims(item.slot) and (value := item.value_on(node)) is not None:
-            files = self.world.judge.files
-            holders = [
-                other for other in self.world.servers if other is not node and files[other].values.get(item) == value
-            ]
+            servers = dict.fromkeys([*self.world.servers, *self._places])  # Also one that has just left the cluster.
+            holders = [other for other in servers if other is not node and self._has_got(other, item, value)]
             if len(holders) < reply:
                 self.world.fail(f"WAIT on {node} counts {reply} replicas, but only {holders} have the write of {item}")
+
+    def _has_got(self, replica: Node, item: Item, value: Value) -> bool:
+        """Return whether a replica has a value, or had it in the stream that CLUSTER RESET has ended.
+
+        The reset empties the replica, while its acknowledgement can be under way.
+        """
+        if self.world.judge.files[replica].values.get(item) == value:
+            return True
+        if not replica.has_started or not replica.in_cluster or len(replica.state.nodes) > 1:
+            return False
+        stream = replica.replication.state
+        return any(
+            replid == stream.replid2 and offset < stream.second_repl_offset and state.values.get(item) == value
+            for (replid, offset), (_, state) in self._first.items()
+        )
 
     def at_rest(self) -> None:
         self._places.clear()  # A server may have changed its data without a word in the stream.
