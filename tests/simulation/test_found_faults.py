@@ -225,3 +225,16 @@ def test_no_save_point_follows_a_shutdown_in_the_same_round_of_the_cron() -> Non
 
     assert server.exit_requested.is_set()
     assert not [line for line in node.log if "Background saving started" in line]
+
+
+def test_the_advice_helps_a_master_that_has_restarted_as_the_only_member_without_its_data() -> None:
+    """The master crashes when it has begun durable writes, before its replica is a member."""
+    steps = """
+        set appendonly no; cluster 2 1 1; clients log; hurry 200; wait 200
+        meanwhile until node0 switched-on 1000, kill node0, start node0
+        switch node0 on-request; wait 600; take-advice
+    """
+    lines: list[str] = []
+    tell(Story(0, steps_in(steps)), lines.append)
+
+    assert any("The durable shard of 10.0.0.1:6379 has no majority" in line for line in lines)

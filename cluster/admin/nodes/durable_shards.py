@@ -194,7 +194,8 @@ def findings(facts: Sequence[Facts]) -> Iterator[Finding]:
             continue
         shard = f"the durable shard of {fact.node.address}"
         if fact.text("durable_state") == "fail":
-            advice = _majority_advice(fact.node, fact.text("durable_members").split(","), with_bad_disk, serving)
+            members, is_elected = fact.text("durable_members").split(","), fact.text("durable_elected") != "no"
+            advice = _majority_advice(fact.node, members, with_bad_disk, serving, is_elected=is_elected)
             yield Finding(Severity.ERROR, f"{shard} has no majority, and refuses queries", advice)
             continue
         for node_id in filter(None, fact.text("durable_silent_members").split(",")):
@@ -208,7 +209,12 @@ def _disk_problem(node: ClusterNode, files: str) -> str:
 
 
 def _majority_advice(
-    master: ClusterNode, members: Sequence[str], with_bad_disk: Set[str], serving: Sequence[ClusterNode]
+    master: ClusterNode,
+    members: Sequence[str],
+    with_bad_disk: Set[str],
+    serving: Sequence[ClusterNode],
+    *,
+    is_elected: bool,
 ) -> str:
     """Return the remedy for a shard without a majority.
 
@@ -221,7 +227,8 @@ def _majority_advice(
         return "repair the disks of its members"
     if heirs:
         return _OUTBID_ADVICE.format(", ".join(str(node.address) for node in heirs))
-    return NO_MAJORITY_ADVICE if len(members) > 1 else "add a replica"
+    # A master that is not elected feeds no replica, so a new one would not help.
+    return "add a replica" if len(members) <= 1 and is_elected else NO_MAJORITY_ADVICE
 
 
 def turn_on(context: Context, masters: Sequence[ClusterNode]) -> None:
@@ -337,7 +344,9 @@ def report(context: Context, view: ClusterView) -> list[str]:
         elif master not in serving:
             errors.append(f"[ERR] The durable shard of {master.address} has no majority, and refuses queries.")
             console.error(errors[-1])
-            console.line(f"   To repair it, {_majority_advice(master, _members(master), with_bad_disk, serving)}.")
+            is_elected = _field(master, "elected") != "no"
+            advice = _majority_advice(master, _members(master), with_bad_disk, serving, is_elected=is_elected)
+            console.line(f"   To repair it, {advice}.")
         elif master.node_id not in with_bad_disk:
             _describe(context, view, master, mode, with_bad_disk)
     return errors

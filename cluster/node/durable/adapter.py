@@ -271,6 +271,8 @@ class DurableMode(ShardHooks):
             "silent_members": ",".join(self.engine.members.silent() if shard.is_active and not shard.exile else ()),
             "storage": ("memory", "written", "synced")[shard.storage],
         }
+        if shard.is_active and shard.ctx.state.myself.is_master and not shard.leads:
+            fields["elected"] = "no"
         if shard.ctx.state.failing_files:
             fields["failing_files"] = shard.ctx.state.failing_files
         if status := self.engine.lineage.status(clock.monotonic_ms()):
