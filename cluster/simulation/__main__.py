@@ -2,6 +2,7 @@
 
     python -m cluster.simulation FIRST [LAST]                    the seeds from FIRST to LAST - 1
     python -m cluster.simulation --seed 7 --scenario rack-loss --trace -
+    python -m cluster.simulation --seed 7 --trace run.html       the run as a page for a browser
     python -m cluster.simulation --for 5                         new seeds, for five minutes
     python -m cluster.simulation 0 5000 --jobs 2                 name all seeds that fail
     python -m cluster.simulation 0 10 --story crash.txt          the steps in a file
@@ -29,6 +30,8 @@ from typing import NamedTuple
 from cluster import clock
 from cluster.dialects.table import IN_ALL
 from cluster.simulation.draw import Wishes
+from cluster.simulation.recording.page import write_page
+from cluster.simulation.recording.recorder import Recording
 from cluster.simulation.scenarios import DEFAULT, SCENARIOS
 from cluster.simulation.shortening import as_test, failure_of, shorten
 from cluster.simulation.steps.table import StoryError, unknown
@@ -91,7 +94,7 @@ def parser() -> argparse.ArgumentParser:
     add("--sentinels", type=int, choices=range(3, 10), metavar="N", help="the number of Sentinels (3 to 9)")
     add("--compatible-with", choices=IN_ALL, help="the dialect; without it, each seed draws one")
     add("--minutes", type=_minutes, help="virtual minutes of a drawn story, roughly (default: a tenth)")
-    add("--trace", metavar="FILE", help="write all events of the run to this file, or to - (the screen)")
+    add("--trace", metavar="FILE", help="write all events to this file, or to - (the screen); FILE.html is a page")
     add("--runs-to-shorten", type=_count, default=60, metavar="N", help="simulations that a failure may cost")
     series = words.add_mutually_exclusive_group()
     series.add_argument("--for", dest="for_minutes", type=_minutes, metavar="MINUTES", help="run seeds for so long")
@@ -169,17 +172,29 @@ def _survey(stories: list[tuple[str, Story]], jobs: int) -> int:
 def _try(scenario: str, story: Story, options: argparse.Namespace) -> bool:
     """Run one story and print the outcome. Return False if it has failed."""
     lines: deque[str] = deque(maxlen=LAST_LINES)
-    with _tracer(options.trace, lines) as on_trace:
+    is_page, recordings = str(options.trace).lower().endswith(".html"), list[Recording]()
+    outcome, failure = None, ""
+    with _tracer(options.trace, lines) as on_trace:  # It also shows early that a page cannot be written.
         try:
-            outcome = tell(story, on_trace)
+            if is_page:
+                outcome = tell(story, lines.append, lambda world: recordings.append(Recording(world)))
+            else:
+                outcome = tell(story, on_trace)
         except StoryError:
             raise
         except Exception as error:
             failure = f"{type(error).__name__}: {error}"
-        else:
-            print(f"seed {story.seed}, {scenario}: {outcome}", flush=True)
-            return True
+    for recording in recordings:
+        try:
+            write_page(recording, Path(options.trace), title=f"Seed {story.seed}, {scenario}", failure=failure)
+        except OSError as error:
+            raise StoryError(f"--trace {options.trace}: {error.strerror}") from None
+    if not failure:
+        print(f"seed {story.seed}, {scenario}: {outcome}", flush=True)
+        return True
     print(f"seed {story.seed}, scenario {scenario}: {failure}")
+    if recordings:
+        print(f"The run as a page: {Path(options.trace).resolve().as_uri()}")
     if lines:
         print("\nThe end of its trace:\n", *lines, sep="\n")
     if options.runs_to_shorten:

@@ -90,9 +90,16 @@ class Outcome(NamedTuple):
 # -- running --------------------------------------------------------------------------------------------
 
 
-def tell(story: Story, on_trace: Callable[[str], None] | None = None) -> Outcome:
-    """Run a story in a new world, and heal that at the end. Raises AssertionError if the judge objects."""
+def tell(
+    story: Story, on_trace: Callable[[str], None] | None = None, on_world: Callable[[World], object] | None = None
+) -> Outcome:
+    """Run a story in a new world, and heal that at the end. Raises AssertionError if the judge objects.
+
+    ``on_world`` gets the world before the first step.
+    """
     world = World(story.seed, 0, **story.settings)
+    if on_world is not None:
+        on_world(world)
     skipped: dict[str, None] = {}
 
     def on_skip(step: str, words: list[str]) -> None:

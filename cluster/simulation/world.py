@@ -32,6 +32,7 @@ from cluster.simulation.system.network import Network
 from cluster.simulation.system.scheduler import EPOCH_MS, Scheduler
 
 if TYPE_CHECKING:
+    from cluster.simulation.recording.recorder import Recording
     from cluster.simulation.steps.moves import Order
 
 WAIT_MS_MAX: Final = 60_000
@@ -69,6 +70,7 @@ class World:
         """The directives of all nodes. The next start of a node reads changes."""
         self.on_trace: Callable[[str], None] | None = None
         """Called with each line of the trace."""
+        self.recording: Recording | None = None
         self.scheduler = Scheduler()
         self.network = Network(self.scheduler, Random(self.rng.getrandbits(64)))
         self.nodes: list[Node] = []
@@ -226,6 +228,8 @@ class World:
         """Cut ``side`` off from all other servers and Sentinels. With ``one_way`` it can still receive."""
         for one, other in self.pairs_across(list(side)):
             self.network.cut |= {(one, other)} if one_way else {(one, other), (other, one)}
+        if self.recording is not None:
+            self.recording.look()
 
     def pairs_across(self, side: Sequence[Node]) -> list[tuple[str, str]]:
         """Return the address of each machine of ``side`` with that of each other machine."""
@@ -241,6 +245,8 @@ class World:
         self.bus.mend()
         for machine in self.machines:
             machine.has_lost_proxy = False
+        if self.recording is not None:
+            self.recording.look()
 
     def end_faults(self) -> None:
         """Mend the network and the disks, and let every process run that is not away."""
@@ -283,6 +289,8 @@ class World:
 
     def trace(self, who: str, text: str) -> None:
         """Add a line to the trace."""
+        if self.recording is not None:
+            self.recording.note(who, text)
         if self.on_trace is not None:
             self.on_trace(f"{(self.now_ms - EPOCH_MS) / 1000:9.3f} {who:9} {self.with_names(text)}")
 
@@ -307,6 +315,8 @@ def close_worlds() -> None:
     while _OPEN:
         world, free_core = _OPEN.pop()
         free_core()
+        if world.recording is not None:
+            world.recording.close()
         for host in world.network.hosts.values():
             host.process.on_end = lambda: None
             host.kill()

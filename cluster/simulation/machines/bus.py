@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from cluster.simulation.world import World
 
 
-class _Records:
+class Records:
     """A reader of what one end of a link with a token sends. It has no key, and checks nothing."""
 
     def __init__(self) -> None:
@@ -54,7 +54,7 @@ class Bus:
         self.got_damaged_snapshot: set[str] = set()
         self._unfinished: dict[Endpoint, bytes] = {}
         """The first part of a packet for whose rest the connection has had no room."""
-        self._records: dict[Endpoint, _Records] = {}
+        self._records: dict[Endpoint, Records] = {}
         """The readers for the ends that have begun to prove a token. Their messages are not delayed or doubled."""
         world.network.on_send, world.network.tamper = self._show, self._tamper
 
@@ -83,8 +83,8 @@ class Bus:
                 end.host.sends(end, data)
             return
         if end in self._records or data.startswith(MAGIC):
-            data = self._records.setdefault(end, _Records()).contents(data)
-        for kind, packet in _packets(end, self._unfinished.pop(end, b"") + data):
+            data = self._records.setdefault(end, Records()).contents(data)
+        for kind, packet in packets_in(end, self._unfinished.pop(end, b"") + data):
             if kind < 0:
                 self._unfinished[end] = packet
             elif end.peer is not None and isinstance(end.host, Node) and isinstance(end.peer.host, Node):
@@ -95,12 +95,12 @@ class Bus:
             self.damages_snapshot_to.remove(end.peer.host.ip)
             self.got_damaged_snapshot.add(end.peer.host.ip)
             data = data.replace(b"-bits", b"-bitz", 1)  # The name of a field that no reader needs.
-        for kind, packet in _packets(end, data) if self.late_ms or self.duplicated_percent else ((-1, data),):
+        for kind, packet in packets_in(end, data) if self.late_ms or self.duplicated_percent else ((-1, data),):
             is_doubled = kind >= 0 and self._world.rng.randrange(100) < self.duplicated_percent
             yield packet * (1 + is_doubled), self.late_ms.get(kind, 0)  # type: ignore[call-overload]
 
 
-def _packets(end: Endpoint, data: bytes) -> Iterator[tuple[int, bytes]]:
+def packets_in(end: Endpoint, data: bytes) -> Iterator[tuple[int, bytes]]:
     """Cut data into the whole packets at its start, each with its type. The rest has the type -1."""
     while end.port == BUS_PORT and data.startswith(SIGNATURE) and len(data) >= HEADER_BYTES:
         size = FRAME_HEAD.unpack_from(data)[1]

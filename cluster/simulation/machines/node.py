@@ -126,6 +126,11 @@ class Node(Host):
             self.process.send_signal(signal.SIGTERM)
             self.process.run_now()
 
+    def show_state(self) -> None:
+        """Let the world's recording, if it has one, look at this machine."""
+        if self.world.recording is not None:
+            self.world.recording.look_at(self)
+
     def _take_server(self, server: Server) -> None:
         self.server, self.expected_errors, process = server, 0, self.process
 
@@ -145,6 +150,7 @@ class Node(Host):
         self.judge.on_log(self, text)
 
     def process_waits(self) -> None:
+        self.show_state()
         if self.server.statistics.internal_errors > self.expected_errors:
             self.world.fail(f"{self} reports an unexpected exception: {self.log[-1]}")
         if not self.is_starting:
@@ -154,6 +160,7 @@ class Node(Host):
     def process_ends(self) -> None:
         super().process_ends()
         self.is_starting = self._owes_shutdown = False
+        self.show_state()
         self.judge.ended(self)
 
     def cut_power(self) -> None:

@@ -81,6 +81,7 @@ class Sentinel(Node):
         self.world.judge.on_sentinel_log(self, text)
 
     def process_waits(self) -> None:
+        self.show_state()
         if self.server.statistics.internal_errors:
             self.world.fail(f"{self} reports an unexpected exception: {self.log[-1]}")
         self.world.look_at_waits()

@@ -12,7 +12,7 @@ import enum
 import errno
 from collections.abc import Callable, Iterable
 from random import Random
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 
 from cluster.simulation.system.descriptors import BROKEN, READ, WRITE, Descriptor, os_error
 from cluster.simulation.system.failing_calls import ERRORS
@@ -161,6 +161,16 @@ class Endpoint(Descriptor):
         self.notify()
 
 
+class Tap(Protocol):
+    """A listener to the data of all connections, also of those within one machine. It changes nothing."""
+
+    def sent(self, end: Endpoint, data: bytes) -> None:
+        """Hear that ``end`` sends data."""
+
+    def arrived(self, end: Endpoint, size: int) -> None:
+        """Hear that further bytes of ``end`` have reached its peer, which has not read them yet."""
+
+
 class Network:
     """The network between all machines. ``cut`` and ``rejected`` hold directed pairs of addresses."""
 
@@ -189,6 +199,7 @@ class Network:
         """Called with all data that leaves for another machine."""
         self.tamper: Callable[[Endpoint, bytes], Iterable[tuple[bytes, int]]] | None = None
         """A function that turns such data into packets, each with an additional delay."""
+        self.tap: Tap | None = None
 
     def passes(self, source: Host, target: Host) -> bool:
         """Return whether packets pass in this direction."""
@@ -242,10 +253,14 @@ class Network:
     def send(self, end: Endpoint, data: bytes) -> None:
         assert end.peer is not None
         if end.peer.host is end.host:
+            if self.tap is not None:
+                self.scheduler.guarded(self.tap.sent, end, data)
             self.push(end, data)
             return
         self.scheduler.guarded(self.on_send, end, data)
         for packet, late_ms in self.tamper(end, data) if self.tamper is not None else ((data, 0),):
+            if self.tap is not None:
+                self.scheduler.guarded(self.tap.sent, end, packet)
             chance = self.rng.random()
             size = int(len(packet) * chance / SPLIT_SHARE) if chance < SPLIT_SHARE else 0
             if size:
@@ -302,4 +317,6 @@ class Network:
                 peer.has_input_ended = True
             else:
                 peer.received += packet
+                if self.tap is not None:
+                    self.scheduler.guarded(self.tap.arrived, end, len(packet))
             peer.notify()

@@ -1,0 +1,178 @@
+"""The recording of a world: its messages, requests, roles and faults.
+
+Use         ``recording = Recording(world)`` before the first machine starts, and ``write_page`` after the run.
+Invariants  A recording changes nothing: it draws no random number, plans no event, and sends no request.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict, deque
+from collections.abc import Callable
+from typing import Final
+
+import attrs
+
+from cluster.simulation.machines.node import BUS_PORT, Node
+from cluster.simulation.machines.sentinel import Sentinel
+from cluster.simulation.recording.bus_links import BusLink, Told
+from cluster.simulation.recording.conversations import Conversation, OnArrival
+from cluster.simulation.recording.events import Event, Kind, Request
+from cluster.simulation.recording.faults import Faults
+from cluster.simulation.recording.lanes import Lanes
+from cluster.simulation.recording.server_links import ServerLink
+from cluster.simulation.recording.suspects import Suspect, find_suspects
+from cluster.simulation.recording.texts import TEXT_LENGTH_MAX, Passwords, printable, shortened
+from cluster.simulation.recording.versions import Versions
+from cluster.simulation.system.network import Endpoint
+from cluster.simulation.system.scheduler import EPOCH_MS
+from cluster.simulation.world import World
+
+_PREFIXES: Final = {"STEP": Kind.STEP, "FAILURE": Kind.FAILURE}
+_FRONTS_MAX: Final = 1000
+
+
+@attrs.define
+class Direction:
+    """The data that one end of a connection sends."""
+
+    read: Callable[[bytes], list[OnArrival]]
+    sent_bytes: int = 0
+    arrived_bytes: int = 0
+    under_way: deque[tuple[int, list[OnArrival]]] = attrs.field(factory=deque)
+    """For each send: the number of bytes up to its end, and the functions that hear of its arrival."""
+
+
+class Recording:
+    """All that a page shows of one run."""
+
+    def __init__(self, world: World) -> None:
+        self.world = world
+        self.events: list[Event] = []
+        self.requests: list[Request] = []
+        self.passwords = Passwords()
+        self.lanes, self.faults, self.versions = Lanes(self.events), Faults(world), Versions(self)
+        self.told: dict[tuple[str, str], Told] = {}
+        """The last gossip from each node to each other one."""
+        self.fronts: dict[str, deque[Request]] = defaultdict(lambda: deque(maxlen=_FRONTS_MAX))
+        """The requests that each replica has got on its plain port, and has not passed on."""
+        self._directions: dict[Endpoint, Direction] = {}
+        self._looked_ms = -1
+        self._step_ms: int | None = None
+        """The time of the last step, until the first look after that time."""
+        self._last_suspects: list[Suspect] | None = None
+        world.recording = world.network.tap = self
+        self.look()
+
+    @property
+    def now_ms(self) -> int:
+        """The time since the start of the run."""
+        return self.world.now_ms - EPOCH_MS
+
+    def suspects(self) -> list[Suspect]:
+        """Return the lost writes, the writes that ran twice and the stale reads, in the order of time."""
+        if self._last_suspects is not None:
+            return self._last_suspects
+        self._catch_up()
+        self.look()
+        self.versions.look_at_all(self.world.nodes)
+        return find_suspects(self.versions, self.requests)
+
+    def close(self) -> None:
+        """Take a last look, and stop listening. The world calls this before it ends its processes."""
+        self._last_suspects = self.suspects()
+        self.world.recording = self.world.network.tap = None
+        self._directions.clear()
+
+    # -- machines ---------------------------------------------------------------------------------------
+
+    def note(self, who: str, text: str) -> None:
+        """Hear a line of the trace."""
+        self._catch_up()
+        self.passwords.note_line(text)
+        first, _, rest = text.partition(" ")
+        kind = _PREFIXES.get(first, Kind.LOG) if who == "world" else Kind.LOG
+        if kind is Kind.STEP:
+            self.look()
+            self._step_ms = self.now_ms
+        text = printable(self.world.with_names(text if kind is Kind.LOG else rest))
+        self.events.append(Event(kind, self.now_ms, who, shortened(text, 4 * TEXT_LENGTH_MAX)))
+
+    def look(self) -> None:
+        """Note the faults and the processes that have changed just now."""
+        self._look(self.now_ms)
+
+    def look_at(self, node: Node) -> None:
+        """Note the state of a node whose process has run or has ended."""
+        self._catch_up()
+        self.lanes.look_at(node, self.now_ms)
+        self.versions.look_at(node)
+
+    def _catch_up(self) -> None:
+        """Look once in each millisecond in which something happens. A step acts after its line, without a hook."""
+        if self._looked_ms != (now_ms := self.now_ms):
+            self._looked_ms, step_ms, self._step_ms = now_ms, self._step_ms, None
+            self._look(now_ms if step_ms is None else step_ms)
+
+    def _look(self, at_ms: int) -> None:
+        self.faults.look(at_ms)
+        for host in self.world.network.hosts.values():
+            if self.lanes.has_changed(host):
+                known_ms = max(host.started_ms, host.resumed_ms) if host.is_running else host.ended_ms
+                is_known = host.is_powered and not host.is_stopped
+                self.lanes.look_at(host, max(known_ms - EPOCH_MS, 0) if is_known else at_ms)
+
+    # -- connections ------------------------------------------------------------------------------------
+
+    def sent(self, end: Endpoint, data: bytes) -> None:
+        """Hear that one end of a connection sends data."""
+        if not end.port:  # A pair of sockets within one process.
+            return
+        self._catch_up()
+        if end not in self._directions:
+            self._open(end, data)
+        direction = self._directions[end]
+        direction.sent_bytes += len(data)
+        direction.under_way.append((direction.sent_bytes, direction.read(data)))
+
+    def arrived(self, end: Endpoint, size: int) -> None:
+        """Hear that further bytes of that end have reached the other machine."""
+        if (direction := self._directions.get(end)) is not None:
+            direction.arrived_bytes += size
+            while direction.under_way and direction.under_way[0][0] <= direction.arrived_bytes:
+                for on_arrival in direction.under_way.popleft()[1]:
+                    on_arrival(self.now_ms)
+
+    def _open(self, end: Endpoint, first: bytes) -> None:
+        """Choose the readers for both directions of a connection."""
+        assert end.peer is not None
+        caller, called = (end, end.peer) if end.is_outbound else (end.peer, end)
+        is_between_servers = isinstance(caller.host, Node) and caller.host is not called.host
+        is_passed_on = is_between_servers and not isinstance(caller.host, Sentinel) and b"\r\npassed-on\r\n" in first
+        if end.port != BUS_PORT and isinstance(called.host, Node) and (is_passed_on or not is_between_servers):
+            conversation = Conversation(self, caller, is_passed_on=is_passed_on)
+            self._directions[caller] = Direction(conversation.client_sends)
+            self._directions[called] = Direction(conversation.server_sends)
+            return
+        for one in (caller, called):
+            self._directions[one] = Direction(
+                self._reader_of((BusLink if end.port == BUS_PORT else ServerLink)(self, one))
+            )
+
+    def _reader_of(self, link: BusLink | ServerLink) -> Callable[[bytes], list[OnArrival]]:
+        def read(data: bytes) -> list[OnArrival]:
+            self.events += (events := link.events(data))
+            return [event.arrive for event in events]
+
+        return read
+
+    def add_request(self, request: Request) -> None:
+        self.events.append(request)
+        self.requests.append(request)
+
+    def take_front(self, passed_on: Request) -> Request | None:
+        """Return the client's request that a replica passes on, or None for one of the replica's own."""
+        fronts = self.fronts[passed_on.lane]
+        front = next((each for each in reversed(fronts) if each.digest == passed_on.digest), None)
+        if front is not None:
+            fronts.remove(front)
+        return front

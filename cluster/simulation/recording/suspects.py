@@ -1,0 +1,137 @@
+"""The requests that can explain a failure: lost writes, writes that ran twice, and reads that missed a write."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from typing import Final, Literal, NamedTuple
+
+from cluster.simulation.recording.events import Key, Request
+from cluster.simulation.recording.texts import shortened, word_text
+from cluster.simulation.recording.versions import Version, Versions
+
+_QUOTED_LENGTH_MAX: Final = 90
+_WORD: Final = re.compile(r"[\w:{}-]+")
+
+
+class Suspect(NamedTuple):
+    """One such request."""
+
+    kind: Literal["lost", "doubled", "stale"]
+    at_ms: int
+    """The time at which the client has sent it, since the start of the run."""
+    client: str
+    sentence: str
+    key: str
+    request: Request
+    related: Request | None = None
+    """The repetition of a doubled write, or the write that a read has missed."""
+
+    def __str__(self) -> str:
+        return f"at {self.at_ms / 1000:.3f} s: {self.sentence}"
+
+
+def find_suspects(versions: Versions, requests: Iterable[Request]) -> list[Suspect]:
+    """Return all suspects in the order of time. A request with several keys counts once for each kind."""
+    found = [*_stale_reads(versions), *_doubled_writes(versions, requests)]
+    for key in versions.of:
+        found += _lost_writes(versions, key)
+    return sorted({(each.kind, each.request): each for each in found}.values(), key=lambda each: each.at_ms)
+
+
+def _suspect(kind: Literal["lost", "doubled", "stale"], request: Request, key: Key, sentence: str) -> Suspect:
+    return Suspect(kind, request.outer.at_ms, request.outer.lane, sentence, word_text(key[1]), request.outer)
+
+
+def _quoted(request: Request) -> str:
+    return f"“{shortened(request.text, _QUOTED_LENGTH_MAX)}”"
+
+
+def _effective_writes(versions: Versions, key: Key) -> list[Request]:
+    """Return the writes to a key. Of several in one pass, those with nil or 0 for a reply have done nothing."""
+    writes = versions.writes_to(key)
+    explained = {write.made[key] for write in writes if not write.is_void}
+    return [write for write in writes if not write.is_void or write.made[key] not in explained]
+
+
+def _lost_writes(versions: Versions, key: Key) -> Iterator[Suspect]:
+    """Yield the acknowledged writes whose version the key's last master does not continue."""
+    line = list(versions.last_of(key).line())
+    heirs: dict[Version | None, Version] = {version.parent: version for version in line}
+    lasting = set(line)
+    for write in _effective_writes(versions, key):
+        if write.is_acknowledged and (version := write.made[key]) not in lasting:
+            fork = next((each for each in version.line() if each in lasting), None)
+            if (heir := heirs.get(fork)) is None:
+                continue
+            if heir.node is version.node:
+                reason = f"{heir.node} has started again without it"
+            elif heir.at_ms < version.at_ms:
+                reason = f"{heir.node} had already replaced it as the master"
+            else:
+                reason = f"its successor {heir.node} does not have it"
+            reply = shortened(write.reply, _QUOTED_LENGTH_MAX)
+            text = f"{version.node} acknowledged {_quoted(write)} of {write.outer.lane} with {reply}, but {reason}."
+            yield _suspect("lost", write, key, f"A write was lost: {text}")
+
+
+def _doubled_writes(versions: Versions, requests: Iterable[Request]) -> Iterator[Suspect]:
+    """Yield the writes with a lasting effect and no reply that ran again when their client repeated them."""
+    alike: dict[tuple[str, int], list[Request]] = defaultdict(list)
+    for request in requests:
+        has_run = request.made or (request.replied_ms is not None and not request.is_refused)
+        if request.written and has_run and not request.is_front:
+            alike[request.outer.lane, request.digest].append(request)
+    lines: dict[Key, set[Version]] = {}
+
+    def has_lasted(key: Key, version: Version) -> bool:
+        if key not in lines:
+            lines[key] = set(versions.last_of(key).line())
+        return version in lines[key]
+
+    for series in alike.values():
+        for at, first in enumerate(series):
+            if first.outer.answered_ms is not None:
+                continue
+            key = next((key for key, version in first.made.items() if has_lasted(key, version)), None)
+            again = next((each for each in series[at + 1 :] if _repeats(each.outer, first.outer)), None)
+            if key is not None and again is not None and all(has_lasted(*made) for made in again.made.items()):
+                nodes = f"{first.node} had run it, and {again.node} ran it again"
+                text = (
+                    f"A write ran twice: {first.outer.lane} got no reply to {_quoted(first)} and repeated it. {nodes}."
+                )
+                yield _suspect("doubled", first, key, text)._replace(related=again.outer)
+
+
+def _repeats(later: Request, first: Request) -> bool:
+    return later.connection is not first.connection and later.at_ms > first.at_ms
+
+
+def _stale_reads(versions: Versions) -> Iterator[Suspect]:
+    for read, key, write in versions.stale_reads:
+        assert write.outer.answered_ms is not None
+        age = f"{write.node} had acknowledged {read.outer.at_ms - write.outer.answered_ms} ms earlier"
+        reply = shortened(read.reply, _QUOTED_LENGTH_MAX)
+        text = f"{read.node} answered {_quoted(read)} of {read.outer.lane} with {reply}."
+        text += f" It lacked {_quoted(write)}, which {age}."
+        yield _suspect("stale", read, key, f"A read was stale: {text}")._replace(related=write.outer)
+
+
+def names_key(failure: str, key: str) -> bool:
+    """Return whether the text of a failure has this key as a word of its own."""
+    return re.search(rf"(?<![\w:{{}}-]){re.escape(key)}(?![\w{{}}-]|:\w)", failure) is not None
+
+
+def most_relevant(suspects: Iterable[Suspect], failure: str) -> Suspect | None:
+    """Return the suspect that fits a failure best: by its key, then by its values, its kind and its effect."""
+    words = set(_WORD.findall(failure))
+
+    def weight(suspect: Suspect) -> tuple[object, ...]:
+        request, related = suspect.request, suspect.related
+        values = set(_WORD.findall(f"{request.text.partition(' ')[2]} {request.reply}")) - {suspect.key, "0", "1"}
+        has_effect = suspect.kind != "doubled" or (related is not None and related.reply != request.reply)
+        longest = max(map(len, values & words), default=0)
+        return names_key(failure, suspect.key), longest, suspect.kind != "stale", has_effect, -suspect.at_ms
+
+    return max(suspects, key=weight, default=None)

@@ -1,0 +1,265 @@
+"""The values that the masters give to the keys of the clients' requests, as a tree of versions for each key.
+
+Changes     A master's value of a key is read when a write arrives, and after the master has run. A new value is a child
+            of the version before it. So a write without an effect makes no version.
+Successors  A master with another history (a successor, a restart, the target of a move) continues the version whose
+            value it has. Its replication id and offset rule out the versions before the last one that it surely has.
+            Offsets alone do not suffice: a single server counts none, and an append-only file stores none.
+Doubt       A value that no version has continues the latest one. So a doubt never counts as a loss.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+import attrs
+
+from cluster.gossip.nodes import ClusterHealth
+from cluster.keyspace import strings
+from cluster.keyspace.packed import unpack
+from cluster.native.table import PackedValue
+from cluster.simulation.calm import place_of
+from cluster.simulation.machines.node import Node
+from cluster.simulation.recording.events import Key, Request
+from cluster.simulation.system.network import Endpoint
+from cluster.slots.hashing import key_slot
+
+if TYPE_CHECKING:
+    from cluster.simulation.recording.recorder import Recording
+
+
+class Content(NamedTuple):
+    """The digest of a key's value, and its expiry time."""
+
+    digest: int
+    unix_ms: int | None
+
+
+def _stream(stream: Any) -> object:
+    groups = [
+        (name, group.last_id, [(each.entry_id, each.owner) for each in group.pending.ascending()])
+        for name, group in sorted(stream.groups.items())
+    ]
+    return repr((list(stream.entries()), groups))
+
+
+_FORMS: Final[dict[bytes, Callable[[Any], object]]] = {
+    b"list": tuple,
+    b"set": frozenset,
+    b"zset": lambda ranked: frozenset(ranked.scores.items()),
+    b"hash": lambda value: frozenset(value.fields.items()),
+    b"stream": _stream,
+    b"vectorset": lambda vectors: frozenset(name for name, _ in vectors.records.items()),
+    b"ReJSON-RL": lambda document: document.text,
+}
+"""For each type but strings, a form that is equal on all nodes."""
+
+
+def content_of(node: Node, key: Key) -> Content | None:
+    """Return what a node has under a key, or None if that is missing or has expired."""
+    databases = node.server.keyspace.databases
+    stored: Any = databases[key[0]].peek(key[1]) if key[0] < len(databases) else None
+    if stored is None:
+        return None
+    if strings.is_string(stored):
+        form: object = bytes(strings.to_bytes(stored))
+    else:
+        stored = unpack(stored) if type(stored) is PackedValue else stored
+        form = _FORMS.get(stored.type_name, lambda _value: None)(stored)
+    return _as_seen(Content(hash(form), databases[key[0]].expire_at(key[1])), node)
+
+
+def _as_seen(content: Content | None, node: Node) -> Content | None:
+    has_expired = content is not None and content.unix_ms is not None and content.unix_ms < node.unix_ns() // 1_000_000
+    return None if has_expired else content
+
+
+@attrs.define(eq=False)
+class Version:
+    """One value of a key on one master."""
+
+    node: Node
+    content: Content | None
+    parent: Version | None = attrs.field(repr=False)
+    index: int
+    """Its place among all versions of the key, in the order of time."""
+    history: tuple[int, str]
+    """The number of the master's start, and its replication id."""
+    place: tuple[str, int] | None
+    rank: tuple[int, int]
+    """The master's config epoch, and the time of its promotion. The greater rank has replaced the smaller one."""
+    at_ms: int
+    is_inherited: bool = False
+    """True if the master has got this value from its predecessor or its files."""
+
+    def line(self) -> Iterator[Version]:
+        """Yield this version and all from which it comes."""
+        version: Version | None = self
+        while version is not None:
+            yield version
+            version = version.parent
+
+
+class Running(NamedTuple):
+    """A write that has arrived and has no reply yet."""
+
+    request: Request
+    end: Endpoint
+    before: dict[Key, Version]
+
+
+class Versions:
+    """The versions of all keys that clients have written."""
+
+    def __init__(self, recording: Recording) -> None:
+        self._recording = recording
+        self.of: dict[Key, list[Version]] = {}
+        self.stale_reads: list[tuple[Request, Key, Request]] = []
+        """The reads that have missed an acknowledged write, each with the key and that write."""
+        self._heads: dict[Key, dict[Node, Version]] = defaultdict(dict)
+        self._writes: dict[Key, list[Request]] = defaultdict(list)
+        self._running: dict[Node, dict[Request, Running]] = defaultdict(dict)
+        self._changes: dict[Node, object] = {}
+
+    # -- requests ---------------------------------------------------------------------------------------
+
+    def arrived(self, request: Request, end: Endpoint) -> None:
+        """Note the values that a write finds. The server has not read it yet."""
+        node, keys = request.node, list(self.of) if request.flushes else request.written
+        if keys := [key for key in keys if _takes_writes(node, key)]:
+            self.look_at(node)
+            self._running[node][request] = Running(request, end, {key: self._present(node, key) for key in keys})
+
+    def look_at(self, node: Node) -> None:
+        """Note what the running writes of a node have done so far."""
+        if not (running := self._running.get(node)) or not node.has_started:
+            return
+        changes = node.server.keyspace.dirty + node.server.saving.saver.saved_changes
+        if changes != self._changes.get(node):
+            self._changes[node] = changes
+            keys = dict.fromkeys(key for each in running.values() for key in each.before)
+            present = {
+                key: self._present(node, key) for key in keys if node.claims(key_slot(key[1])) or not node.is_running
+            }
+            for each in running.values():
+                if not each.end.received and not each.request.may_block:
+                    self._credit(each, present)
+        for request in [request for request, each in running.items() if each.end.is_gone or not node.is_running]:
+            del running[request]
+
+    def replied(self, request: Request) -> None:
+        """Note that a server sends the reply to a request."""
+        node = request.node
+        self.look_at(node)
+        if (running := self._running[node].pop(request, None)) is not None:
+            self._credit(running, {key: self._heads[key][node] for key in running.before})
+        if request.is_refused:
+            request.made.clear()
+        elif node.is_ready and node in node.world.servers and not request.is_front:
+            for key in request.read:
+                if (missed := self._missed_write(request, key)) is not None:
+                    self.stale_reads.append((request, key, missed))
+
+    def _credit(self, running: Running, present: dict[Key, Version]) -> None:
+        """Give a write the first new version of each of its keys."""
+        request = running.request
+        for key, before in running.before.items():
+            version = present.get(key, before)
+            if key not in request.made and version is not before and not version.is_inherited:
+                request.made[key] = version
+                self._writes[key].append(request)
+
+    def _missed_write(self, read: Request, key: Key) -> Request | None:
+        """Return the last write that was acknowledged before a read, if a replica or a replaced master lacks it."""
+        node = read.node
+        for write in reversed(self._writes.get(key, ())):
+            answered_ms, version = write.outer.answered_ms, write.made.get(key)
+            if version is not None and answered_ms is not None and answered_ms <= read.outer.at_ms:
+                is_behind = not node.is_master or (version.node is not node and self._rank(node) < version.rank)
+                if not is_behind or _surely_has(node, version):
+                    return None
+                content = content_of(node, key)
+                has_it = any(_as_seen(later.content, node) == content for later in self.of[key][version.index :])
+                return None if has_it else write
+        return None
+
+    # -- the tree ---------------------------------------------------------------------------------------
+
+    def _present(self, node: Node, key: Key) -> Version:
+        """Return the version that a master has now. Add it if it is new."""
+        content, head = content_of(node, key), self._heads[key].get(node)
+        history = node.incarnation, node.replication.state.replid
+        versions = self.of.setdefault(key, [])
+        goes_on = head is not None and head.history == history and not self._has_returned(key, head)
+        if head is not None and goes_on and _as_seen(head.content, node) == content:
+            return head
+        parent = head if goes_on else _origin(versions, node, content)
+        now_ms, rank = self._recording.now_ms, self._rank(node)
+        version = Version(node, content, parent, len(versions), history, place_of(node), rank, now_ms, not goes_on)
+        versions.append(version)
+        self._heads[key][node] = version
+        return version
+
+    def _has_returned(self, key: Key, head: Version) -> bool:
+        """Return whether another master has had the key's slot since ``head``, and has given it back."""
+        return any(head.rank < other.rank < self._rank(head.node) for other in self._heads[key].values())
+
+    def _rank(self, node: Node) -> tuple[int, int]:
+        if node.in_cluster:
+            return node.state.myself.config_epoch, 0
+        return 0, self._recording.lanes.promoted_ms.get(node.name, 0)
+
+    def look_at_all(self, masters: list[Node]) -> None:
+        """Note what these masters have of each key, also if no client has asked them."""
+        for key in self.of:
+            for node in masters:
+                if _takes_writes(node, key):
+                    self._present(node, key)
+
+    def last_of(self, key: Key) -> Version:
+        """Return the version of the key's rightful master."""
+
+        def weight(head: Version) -> tuple[object, ...]:
+            has_stepped_down = head.node.is_ready and not head.node.is_master and not head.node.in_cluster
+            return not has_stepped_down, head.rank, head.index
+
+        return max(self._heads[key].values(), key=weight)
+
+    def writes_to(self, key: Key) -> list[Request]:
+        """Return the requests that have changed a key, in their order."""
+        return [request for request in self._writes.get(key, ()) if key in request.made]
+
+
+def _takes_writes(node: Node, key: Key) -> bool:
+    """Return whether a node accepts writes to a key, or will do so when its frozen process goes on."""
+    if node not in node.world.nodes or not node.claims(key_slot(key[1])):
+        return False
+    if node.is_loading or node.replication.state.is_yielding:
+        return False
+    return not node.in_cluster or (node.state.health is ClusterHealth.OK and (not node.is_durable or node.leads))
+
+
+def _histories_of(node: Node) -> dict[str, int]:
+    """Return the replication ids from which a node's data comes, each with the offset that it surely has."""
+    state = node.replication.state
+    return {span.replid: span.offset for span in state.ancestors} | {state.replid: state.master_repl_offset}
+
+
+def _surely_has(node: Node, version: Version) -> bool:
+    return version.place is not None and _histories_of(node).get(version.place[0], -1) >= version.place[1]
+
+
+def _origin(versions: list[Version], node: Node, content: Content | None) -> Version | None:
+    """Return the version that a master with another history continues, or None if it has none of them."""
+    histories = _histories_of(node)
+    sure = next((version for version in reversed(versions) if _surely_has(node, version)), None)
+    possible: dict[Version, None] = {} if sure is None else {sure: None}
+    for version in versions[0 if sure is None else sure.index + 1 :]:
+        if sure is None or version.parent in possible:
+            possible[version] = None
+    equal = [version for version in possible if _as_seen(version.content, node) == content]
+    if not equal and content is None and sure is None:
+        return None
+    return max(equal or possible, key=lambda each: (each.history[1] in histories, each.rank, each.index), default=None)
