@@ -129,7 +129,10 @@ def ask(server: hashslot.Server, request: tuple[Any, ...]) -> object:
 
 def exchange(server: hashslot.Server, exchanges: Sequence[Exchange]) -> None:
     for request, expected in exchanges:
-        reply = ask(server, request)
+        try:
+            reply = ask(server, request)
+        except (OSError, hashslot.ReplyError) as failure:
+            raise AssertionError(f"{request!r:.200} fails: {failure}\n{server.log}") from None
         assert reply == expected, f"{request!r:.200} gives {reply!r:.200}, not {expected!r:.200}"
 
 
