@@ -49,7 +49,7 @@ class Host:
         self.is_powered = True
         """False after a power cut: the machine does not even refuse connections."""
         self.power_cuts = 0
-        self.process = SimulatedProcess(self)
+        self.process = self.new_process()
         """The latest process, which may have ended."""
         self.process.end()
         self.incarnation = 0
@@ -105,12 +105,16 @@ class Host:
     def is_awake(self) -> bool:
         return self.process.is_alive and not self.process.is_stopped
 
+    def new_process(self) -> SimulatedProcess:
+        """Return a process that has no thread yet."""
+        return SimulatedProcess(self)
+
     def run(self, program: Callable[[], int]) -> None:
         """Switch the machine on, and start a process. ``program`` returns its exit code."""
         assert not self.is_running
         self.is_powered, self.started_ms = True, self.scheduler.now_ms
         self.incarnation += 1
-        self.process = SimulatedProcess(self)
+        self.process = self.new_process()
         self.process.on_wait, self.process.on_end = self.process_waits, self.process_ends
         self.process.start(program)
 

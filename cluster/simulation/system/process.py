@@ -21,7 +21,7 @@ from cluster.simulation.system.descriptors import BROKEN, READ, WRITE, Console, 
 from cluster.simulation.system.files import SimulatedFiles
 from cluster.simulation.system.loop import SimulatedLoop
 from cluster.simulation.system.sockets import SimulatedNetwork
-from cluster.simulation.system.threads import NEVER_MS, Killed, Thread, swap_machine
+from cluster.simulation.system.threads import NEVER_MS, BaseThread, Killed, Thread, swap_machine
 
 if TYPE_CHECKING:
     from cluster.simulation.system.host import Host
@@ -48,8 +48,8 @@ class SimulatedProcess(Process):
         fields = {"process": self, "files": self.files, "loop": self.loop, "network": SimulatedNetwork(self)}
         self.parts = fields, host.monotonic_ns, host.unix_ns, host.monotonic_s, self.sleep
         """The fields of ``MACHINE`` and the clocks while this process runs."""
-        self.threads: list[Thread] = []
-        self.running: Thread | None = None
+        self.threads: list[BaseThread] = []
+        self.running: BaseThread | None = None
         self.is_alive = True
         self.is_stopped = False
         self.exit_code = 0

@@ -23,6 +23,10 @@ class Scheduler:
         self.events_max = sys.maxsize
         """The number of actions after which the simulation fails. A loop of messages would not let it end."""
         self._failure: BaseException | None = None
+        self.is_running = False
+        """True within :meth:`run_until`."""
+        self.on_return: Action = lambda: None
+        """Called at the end of :meth:`run_until`."""
 
     def after(self, delay_ms: int, action: Action) -> None:
         """Run ``action`` after ``delay_ms``."""
@@ -31,6 +35,14 @@ class Scheduler:
 
     def run_until(self, end_ms: int, is_done: Callable[[], object] = bool) -> None:
         """Run all actions until ``end_ms``, or until ``is_done`` between two. No simulated process may call this."""
+        was_running, self.is_running = self.is_running, True
+        try:
+            self._run_actions(end_ms, is_done)
+        finally:
+            self.is_running = was_running
+            self.on_return()
+
+    def _run_actions(self, end_ms: int, is_done: Callable[[], object]) -> None:
         self.raise_failure()
         while self._queue and self._queue[0][0] <= end_ms:
             if is_done():

@@ -6,6 +6,8 @@ Invariants  A thread runs from :meth:`Thread.resume` until it waits, and no virt
 
 from __future__ import annotations
 
+import _thread
+import abc
 import threading
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
@@ -18,6 +20,9 @@ if TYPE_CHECKING:
     from cluster.simulation.system.process import SimulatedProcess
 
 NEVER_MS: Final = 1 << 60
+acquire: Final = _thread.LockType.acquire
+release: Final = _thread.LockType.release
+"""The real methods of a lock. While an application runs, the type has others."""
 
 
 class Killed(BaseException):
@@ -32,61 +37,27 @@ def swap_machine(parts: tuple[Any, ...]) -> tuple[Any, ...]:
     return before
 
 
-class Thread:
-    """One thread of a process. It begins as soon as the scheduler comes to it."""
+class RealThread(threading.Thread):
+    """A thread of the simulator. It starts for real, even if an application's thread starts it."""
 
-    def __init__(self, process: SimulatedProcess, work: Callable[[], object]) -> None:
-        self._process = process
+
+class BaseThread(abc.ABC):
+    """The scheduler's view of a thread: something that pauses, with an alarm."""
+
+    def __init__(self, process: SimulatedProcess) -> None:
         self._scheduler = process.host.scheduler
-        self._turn, self._end_of_turn = threading.Lock(), threading.Lock()
-        self._turn.acquire()
-        self._end_of_turn.acquire()
         self.is_active = False
         self._alarm_ms = NEVER_MS
         self._planned_ms: set[int] = set()
         process.threads.append(self)
-        threading.Thread(target=self._live, args=(work,), daemon=True).start()
-        self.wake()
 
-    def _live(self, work: Callable[[], object]) -> None:
-        self._turn.acquire()
-        try:
-            self._process.check_alive()
-            work()
-        except BaseException as failure:
-            if self._process.is_alive:
-                self._scheduler.fail(failure)
-        finally:
-            self._process.threads.remove(self)
-            self._end_of_turn.release()
-
+    @abc.abstractmethod
     def resume(self) -> None:
-        """Run the thread now, until it waits or ends. Does nothing while its process is stopped."""
-        process = self._process
-        if self.is_active or process.is_stopped or self not in process.threads:
-            return
-        self.is_active, self._alarm_ms = True, NEVER_MS
-        interrupted, process.running = process.running, self
-        before = swap_machine(process.parts)
-        try:
-            if RECLAIMER:
-                RECLAIMER.drain(NEVER_MS)  # All nodes share it, and none may count the garbage of another.
-            freed_by_others, RECLAIMER.freed_objects = RECLAIMER.freed_objects, process.freed_objects
-            self._turn.release()
-            self._end_of_turn.acquire()
-            process.freed_objects = RECLAIMER.freed_objects + RECLAIMER.pending_objects  # The next turn frees the rest.
-            RECLAIMER.freed_objects = freed_by_others
-            self.is_active, process.running = False, interrupted
-            if process.is_alive:
-                self._scheduler.guarded(process.on_wait)
-        finally:
-            swap_machine(before)
+        """End the thread's pause now."""
 
+    @abc.abstractmethod
     def pause(self, until_ms: int = NEVER_MS) -> None:
         """Wait, in this thread, until that time of the world or until :meth:`wake`."""
-        self._set_alarm(until_ms)
-        self._end_of_turn.release()
-        self._turn.acquire()
 
     def wake(self) -> None:
         """End the thread's pause at the present time."""
@@ -103,3 +74,55 @@ class Thread:
         self._planned_ms.discard(self._scheduler.now_ms)
         if self._alarm_ms <= self._scheduler.now_ms:
             self.resume()
+
+
+class Thread(BaseThread):
+    """One thread of a process. It begins as soon as the scheduler comes to it."""
+
+    def __init__(self, process: SimulatedProcess, work: Callable[[], object]) -> None:
+        super().__init__(process)
+        self._process = process
+        self._turn, self._end_of_turn = threading.Lock(), threading.Lock()
+        acquire(self._turn)
+        acquire(self._end_of_turn)
+        RealThread(target=self._live, args=(work,), daemon=True).start()
+        self.wake()
+
+    def _live(self, work: Callable[[], object]) -> None:
+        acquire(self._turn)
+        try:
+            self._process.check_alive()
+            work()
+        except BaseException as failure:
+            if self._process.is_alive:
+                self._scheduler.fail(failure)
+        finally:
+            self._process.threads.remove(self)
+            release(self._end_of_turn)
+
+    def resume(self) -> None:
+        """Run the thread now, until it waits or ends. Does nothing while its process is stopped."""
+        process = self._process
+        if self.is_active or process.is_stopped or self not in process.threads:
+            return
+        self.is_active, self._alarm_ms = True, NEVER_MS
+        interrupted, process.running = process.running, self
+        before = swap_machine(process.parts)
+        try:
+            if RECLAIMER:
+                RECLAIMER.drain(NEVER_MS)  # All nodes share it, and none may count the garbage of another.
+            freed_by_others, RECLAIMER.freed_objects = RECLAIMER.freed_objects, process.freed_objects
+            release(self._turn)
+            acquire(self._end_of_turn)
+            process.freed_objects = RECLAIMER.freed_objects + RECLAIMER.pending_objects  # The next turn frees the rest.
+            RECLAIMER.freed_objects = freed_by_others
+            self.is_active, process.running = False, interrupted
+            if process.is_alive:
+                self._scheduler.guarded(process.on_wait)
+        finally:
+            swap_machine(before)
+
+    def pause(self, until_ms: int = NEVER_MS) -> None:
+        self._set_alarm(until_ms)
+        release(self._end_of_turn)
+        acquire(self._turn)
