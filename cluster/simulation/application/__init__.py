@@ -1,0 +1,1 @@
+"""The system as an unchanged application sees it. Start reading at ``hosting.py``."""

@@ -1,0 +1,147 @@
+"""The things that an application must not do, because they would reach the real system.
+
+Three nets  The rows refuse known functions by name. Python's audit events show all other calls that open a socket or
+            start a process or thread. Code in C causes no such event: :class:`RealSockets` finds its sockets later.
+"""
+
+from __future__ import annotations
+
+import _socket
+import contextlib
+import functools
+import os
+import socket
+import stat
+import sys
+import weakref
+from collections.abc import Callable
+from typing import Any, Final
+
+from cluster.simulation.application.names import Names, Row, instead
+from cluster.simulation.application.refusals import CannotSimulate
+from cluster.simulation.application.run import Run
+from cluster.simulation.application.turns import ApplicationThread, caller, really
+
+LOOK_MS: Final = 1000
+"""The virtual time between two looks for real sockets."""
+_EVENTS: Final[dict[str, Callable[..., str]]] = {
+    "subprocess.Popen": lambda _program, words, *_: f"starts the subprocess {words!r}",
+    "os.system": lambda command: f"starts the subprocess {os.fsdecode(command)!r}",
+    **dict.fromkeys(("os.exec", "os.posix_spawn"), lambda program, *_: f"starts the program {program!r}"),
+    **dict.fromkeys(("os.fork", "os.forkpty"), lambda: "forks"),
+    **dict.fromkeys(("os.kill", "os.killpg"), lambda pid, _number: f"sends a signal to the process {pid}"),
+    "socket.__new__": lambda sock, *_: f"opens a real socket with {type(sock).__module__}.{type(sock).__name__}",
+    **dict.fromkeys(
+        ("socket.connect", "socket.bind", "socket.sendto", "socket.sendmsg"),
+        lambda _sock, address: f"uses a real socket for {address!r}",
+    ),
+    **dict.fromkeys(
+        ("socket.getaddrinfo", "socket.gethostbyname", "socket.gethostbyaddr", "socket.getnameinfo"),
+        lambda host, *_: f"asks the real resolver for {host!r}",
+    ),
+    **dict.fromkeys(
+        ("_thread.start_new_thread", "_thread.start_joinable_thread"),
+        lambda *_: "starts a thread without threading.Thread",
+    ),
+}
+_OWN_SOCKETS: Final = {
+    "valkey-glide": [
+        f"{module}:Glide{kind}Client.create" for module in ("glide", "glide_sync") for kind in ("", "Cluster")
+    ],
+    "psycopg": ["psycopg2:connect", "psycopg:connect", "psycopg:Connection.connect", "psycopg:AsyncConnection.connect"],
+    "mysqlclient": ["MySQLdb.connections:Connection.__init__"],
+    "grpc": [f"{module}:{kind}_channel" for module in ("grpc", "grpc.aio") for kind in ("secure", "insecure")],
+    "pyzmq": ["zmq:Context.socket"],
+    "gevent": ["gevent.hub:Hub.__init__"],
+    "trio": ["trio:run"],
+}
+"""The libraries that reach the system past Python's sockets or asyncio, with the functions that begin that."""
+_OF_REAL_THREADS: Final[weakref.WeakKeyDictionary[socket.socket, None]] = weakref.WeakKeyDictionary()
+
+
+@functools.cache
+def listen_to_audit_events() -> None:
+    """Add the audit hook, once. Python cannot remove it."""
+    sys.addaudithook(_audit)
+
+
+def _audit(event: str, arguments: tuple[Any, ...]) -> None:
+    if event in _EVENTS:
+        if (thread := caller()) is not None:
+            thread.refuse(_EVENTS[event](*arguments))
+        if event == "socket.__new__" and isinstance(arguments[0], socket.socket):
+            _OF_REAL_THREADS[arguments[0]] = None
+
+
+class RealSockets:
+    """A watch for internet sockets that code in C opens during a run. It misses one that lives between two looks."""
+
+    def __init__(self, run: Run) -> None:
+        self._run = run
+        self._known = _open_sockets()
+        run.scheduler.after(LOOK_MS, self._look_again)
+
+    def _look_again(self) -> None:
+        if not self._run.is_ending:
+            self.look()
+            self._run.scheduler.after(LOOK_MS, self._look_again)
+
+    def look(self) -> None:
+        """Fail the run if the real process has a new internet socket that Python has not opened."""
+        before, self._known = self._known, _open_sockets()
+        for fd, _ in sorted(self._known - before):
+            if (peer := really(_internet_peer, fd)) and not _is_of_real_thread(fd):
+                text = f"a library in C or Rust has opened a real socket to {peer}, which cannot be simulated"
+                self._run.fail(CannotSimulate(text))
+
+
+def _is_of_real_thread(fd: int) -> bool:
+    return any((sock := reference()) is not None and sock.fileno() == fd for reference in _OF_REAL_THREADS.keyrefs())
+
+
+def _open_sockets() -> set[tuple[int, int]]:
+    """Return the number and the inode of each socket of the real process."""
+    found = set()
+    for fd in map(int, os.listdir("/dev/fd") if os.path.isdir("/dev/fd") else ()):
+        with contextlib.suppress(OSError):
+            if stat.S_ISSOCK((status := os.fstat(fd)).st_mode):
+                found.add((fd, status.st_ino))
+    return found
+
+
+def _internet_peer(fd: int) -> str:
+    """Return the other end of an internet socket, or nothing for other sockets."""
+    try:
+        sock = _socket.socket(fileno=fd)
+    except OSError:
+        return ""
+    try:
+        return "{}:{}".format(*sock.getpeername()) if sock.family in (socket.AF_INET, socket.AF_INET6) else ""
+    except OSError:
+        return "an unknown address"
+    finally:
+        sock.detach()
+
+
+def _refused(deed: str) -> Row:
+    return instead(lambda thread, /, *_words, **_options: thread.refuse(deed))
+
+
+def _use_real_socket(thread: ApplicationThread, sock: socket.socket, *_words: object, **_options: object) -> None:
+    thread.refuse(f"uses a real socket from outside the run, {really(repr, sock)}")
+
+
+NAMES: Final[Names] = {
+    **dict.fromkeys(("ssl:SSLContext.wrap_socket", "ssl:SSLContext.wrap_bio"), _refused("uses TLS")),
+    "multiprocessing.process:BaseProcess.start": _refused("starts a process with multiprocessing"),
+    **dict.fromkeys(
+        [f"socket:socket.{name}" for name in ("send", "sendall", "sendfile", "recv", "recv_into", "accept")]
+        + [f"ssl:SSLSocket.{name}" for name in ("send", "write", "read")],
+        instead(_use_real_socket),
+    ),
+    **{
+        path: _refused(f"uses {library}, a library with sockets or a loop of its own")
+        for library, paths in _OWN_SOCKETS.items()
+        for path in paths
+    },
+}

@@ -1,0 +1,121 @@
+"""An unchanged application in a world.
+
+Use         ::
+
+                with hosting(world, local_ports={6379: lambda: (world.nodes[0].ip, 6379)}) as hosts:
+                    copy = hosts.add(main)
+                    copy.start()
+                    world.run_until(lambda: copy.has_finished)
+
+Threads     The system is simulated for the calling thread, for the copies, and for the threads that these start. Nodes
+            and all other threads keep the real one. See turns.py and names.py.
+Limits      All copies share one interpreter, and so the globals of all modules. Only locks (locks.py), clients and
+            executors (clients.py) and randomness are separate. Files are real.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterator
+from types import MappingProxyType
+from typing import TYPE_CHECKING, Final
+
+from cluster.simulation.application import (
+    clients,
+    clocks,
+    guards,
+    locks,
+    lookup,
+    loops,
+    order,
+    polling,
+    randomness,
+    signals,
+    sockets,
+    threads,
+)
+from cluster.simulation.application.copy import Copy
+from cluster.simulation.application.garbage import Collector, silence
+from cluster.simulation.application.names import Replacer
+from cluster.simulation.application.process import ApplicationHost
+from cluster.simulation.application.run import LocalPorts, Run
+from cluster.simulation.application.turns import CallingThread
+
+if TYPE_CHECKING:
+    from cluster.simulation.world import World
+
+_PARTS: Final = (clients, clocks, guards, locks, lookup, loops, order, polling, randomness, signals, sockets, threads)
+_REPLACER: Final = Replacer({path: row for part in _PARTS for path, row in part.NAMES.items()})
+
+
+class Hosting:
+    """The machines of an application."""
+
+    def __init__(self, world: World, run: Run) -> None:
+        self._network, self._run = world.network, run
+        self._first = sum(isinstance(host, ApplicationHost) for host in world.network.hosts.values())
+        self.test = ApplicationHost(run, world.network, "test", self._first)
+        """The machine of the calling thread."""
+        self.copies: list[Copy] = []
+
+    def add(self, main: Callable[[], object], name: str = "") -> Copy:
+        """Add a machine for a function, a coroutine function, or a generator function of either kind. Start nothing."""
+        count = len(self.copies)
+        self.copies.append(Copy(self._run, self._network, name or f"app{count}", self._first + 1 + count, main))
+        return self.copies[-1]
+
+
+@contextlib.contextmanager
+def hosting(world: World, *, local_ports: LocalPorts = MappingProxyType({})) -> Iterator[Hosting]:
+    """Let the calling thread be the process of the machine "test". The world runs while that thread waits.
+
+    The end of the block kills all copies. It raises a refusal, or a failure of the world during a wait of the calling
+    thread, even if the block has caught that exception.
+    """
+    run = Run(world.scheduler, local_ports)
+    hosts = Hosting(world, run)
+    process = hosts.test.process = hosts.test.new_process()
+    thread = process.main = CallingThread(process)
+    run.processes.append(process)
+    guards.listen_to_audit_events()
+    real_sockets = guards.RealSockets(run)
+    with Collector(run) as collector, _REPLACER, randomness.fresh_uuids(), loops.without_present_loop(), thread:
+        world.scheduler.on_return = lambda: run.give_random_to(process)
+        run.give_random_to(process)
+        try:
+            yield hosts
+        except Exception:
+            real_sockets.look()
+            if run.failure is None:
+                raise
+        else:
+            real_sockets.look()
+            if run.failure is None:
+                world.scheduler.raise_failure()
+        finally:
+            _end(run, collector)
+    if run.failure is not None:
+        raise run.failure
+
+
+def _end(run: Run, collector: Collector) -> None:
+    """Kill all processes, and let their threads, tasks and finalizers end while they can reach nothing."""
+    run.is_ending, run.scheduler.on_return = True, lambda: None
+    try:
+        with silence():
+            for process in run.processes:
+                process.end()
+            for thread in list(run.threads.values()):
+                thread.unwind()
+            for process in run.processes:
+                loops.close_loops(process)
+                process.handlers.clear()
+                process.exit_functions.clear()
+            clients.restore(run)
+            run.holds.clear()
+            run.empty_queues.clear()
+            collector.collect_the_rest()
+    finally:
+        run.give_random_to(None)
+        with contextlib.suppress(BaseException):
+            run.scheduler.raise_failure()  # The block has raised this failure, or an earlier one.

@@ -1,0 +1,149 @@
+"""The event loops of an application: asyncio's own loop, on simulated sockets, clocks, threads and signals."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ctypes
+import functools
+import socket
+import threading
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, Final
+
+from cluster.simulation.application.names import Names, around, instead
+from cluster.simulation.application.process import ApplicationProcess
+from cluster.simulation.application.turns import ApplicationThread, SpawnedThread, caller, really
+
+_CLOSES_MAX: Final = 20
+
+
+class _Numbered:
+    """A future whose place in a set follows from the seed, and not from its address."""
+
+    number: int
+
+    def __hash__(self) -> int:
+        return self.number
+
+
+class _Future(_Numbered, asyncio.Future[Any]):
+    def __init__(self, loop: Loop) -> None:
+        self.number = next(loop.process.numbers)
+        super().__init__(loop=loop)
+
+
+class _Task(_Numbered, asyncio.Task[Any]):
+    def __init__(self, loop: Any, coroutine: Any, **options: Any) -> None:
+        self.number = next(loop.process.numbers)
+        super().__init__(coroutine, loop=loop, **options | {"name": options.get("name") or f"Task-{self.number}"})
+
+
+class Loop(asyncio.SelectorEventLoop):
+    """The loop of one process."""
+
+    process: ApplicationProcess
+
+    def create_future(self) -> asyncio.Future[Any]:
+        return _Future(self)
+
+    def create_task(self, coro: Any, **options: Any) -> asyncio.Task[Any]:
+        if self.get_task_factory() is None and not self.is_closed():
+            return _Task(self, coro, **options)
+        return super().create_task(coro, **options)
+
+    async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
+        return socket.getaddrinfo(host, port, **options)
+
+    def call_exception_handler(self, context: dict[str, Any]) -> None:
+        if self.process.is_alive:
+            super().call_exception_handler(context)
+
+    def close(self) -> None:
+        """Close the loop. That of a killed process stays open for :func:`close_loops`."""
+        if self.process.is_alive and not self.is_closed():
+            super().close()
+            if not asyncio.all_tasks(self):
+                self.process.loops.remove(self)
+
+
+def close_loops(process: ApplicationProcess) -> None:
+    """End the tasks and loops of a process whose threads have unwound. Otherwise the collector would, at any time."""
+    while process.loops:
+        work = functools.partial(_close, process.loops.pop())
+        really(SpawnedThread, process, really(threading.Thread), work).unwind()
+
+
+def _close(loop: Any) -> None:
+    thread = caller()
+    assert isinstance(thread, SpawnedThread)
+    asyncio._set_running_loop(loop)
+    for coroutine in [each for task in asyncio.all_tasks(loop) for each in _chain_of(task.get_coro())]:
+        thread.kills = 0
+        if not any(_closes(coroutine) for _ in range(_CLOSES_MAX)):
+            # It catches every exception. If Python ever freed it, it would loop outside the run, and never return.
+            ctypes.pythonapi.Py_IncRef(ctypes.py_object(coroutine))
+    asyncio._set_running_loop(None)
+    asyncio.SelectorEventLoop.close(loop)
+
+
+def _chain_of(coroutine: Any) -> Iterator[Any]:
+    """Yield a coroutine and those that it awaits. An inner one can outlast the closing of an outer one."""
+    while hasattr(coroutine, "cr_await"):
+        yield coroutine
+        coroutine = coroutine.cr_await
+
+
+def _closes(coroutine: Any) -> bool:
+    with contextlib.suppress(BaseException):
+        coroutine.close()
+        return True
+    return False
+
+
+@contextlib.contextmanager
+def without_present_loop() -> Iterator[None]:
+    """Hide the loop that ``get_event_loop`` has for the calling thread, and forget the one that the run sets."""
+    get_policy = getattr(asyncio.events, "_get_event_loop_policy", None) or asyncio.get_event_loop_policy
+    present = getattr(getattr(get_policy(), "_local", None), "__dict__", {})
+    before = dict(present)
+    present.clear()
+    try:
+        yield
+    finally:
+        present.clear()
+        present.update(before)
+
+
+def _start(thread: ApplicationThread, real: Callable[..., None], loop: Any, *words: object, **options: object) -> None:
+    thread.attend()
+    if type(loop) is asyncio.SelectorEventLoop:
+        loop.__class__, loop.process = Loop, thread.process  # type: ignore[attr-defined]
+    real(loop, *words, **options)
+    thread.process.loops.append(loop)
+
+
+def _run(thread: ApplicationThread, real: Callable[[object], None], loop: asyncio.AbstractEventLoop) -> None:
+    if loop not in thread.process.loops and not loop.is_closed():
+        thread.refuse("runs an event loop that was made outside its process, such as at an import")
+    real(loop)
+
+
+def _all_tasks(_thread: ApplicationThread, real: Callable[..., set[object]], loop: object = None) -> set[object]:
+    return set(sorted(real(loop), key=hash))  # noqa: C414 - The order of insertion decides between close hashes.
+
+
+def _as_completed(
+    _thread: ApplicationThread, real: Callable[..., object], fs: Iterable[Any], **options: object
+) -> object:
+    return real([asyncio.ensure_future(each) for each in dict.fromkeys(fs)], **options)
+
+
+NAMES: Final[Names] = {
+    "asyncio:SelectorEventLoop.__init__": around(_start),
+    "asyncio:BaseEventLoop.run_forever": around(_run),
+    "asyncio:all_tasks": around(_all_tasks),
+    "asyncio:as_completed": around(_as_completed),
+    "uvloop:Loop.__new__": instead(lambda _thread, _kind: asyncio.SelectorEventLoop()),
+    "uvloop:run": instead(lambda _thread, main, **options: asyncio.run(main, debug=options.get("debug"))),
+}

@@ -1,0 +1,149 @@
+"""The replacing of functions and methods during a run.
+
+Rows        Each module of this folder has a table ``NAMES``. A key such as ``threading:Thread.start`` names a place.
+            Its value makes the replacement from the real thing. A row waits until its module is imported.
+Switches    A replacement calls the real thing unless a thread of an application calls it. So a reference to it that
+            outlasts the run does no harm.
+Types in C  The methods of locks and of ``datetime`` are replaced inside their types. So objects from before the run are
+            simulated too, and ``isinstance`` and pickles see no new class.
+Decision    time-machine and freezegun have one time for all threads, and do not wait in virtual time. Each machine here
+            has its own clocks, and pytest keeps the real ones.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import functools
+import gc
+import pkgutil
+import sys
+from collections.abc import Callable
+from types import ClassMethodDescriptorType
+from typing import Any, Final, TypeAlias
+
+from cluster.simulation.application.aliases import ALIASES
+from cluster.simulation.application.turns import ApplicationThread, caller
+
+Row: TypeAlias = Callable[[Any], Any]
+Names: TypeAlias = dict[str, Row]
+
+_IMMUTABLE_TYPE: Final = 1 << 8
+_ABSENT: Final = object()
+_NEW_ATTRIBUTES: Final = ("threading:Condition.acquire", "threading:Condition.release")
+"""The places of rows that only the instances of the real class have."""
+_MADE: Final[dict[str, Any]] = {}
+"""The replacements that other modules may have aliases of. Each is made once."""
+
+
+def instead(simulated: Callable[..., object]) -> Row:
+    """Return a row whose function gets the calling thread, and then the arguments of the call."""
+
+    def make(real: Callable[..., object]) -> Callable[..., object]:
+        @functools.wraps(real, updated=())
+        def switch(*arguments: object, **options: object) -> object:
+            thread = caller()
+            return real(*arguments, **options) if thread is None else simulated(thread, *arguments, **options)
+
+        return switch
+
+    return make
+
+
+def around(simulated: Callable[..., object]) -> Row:
+    """Return a row whose function gets the calling thread, the real function, and then the arguments of the call."""
+    return lambda real: instead(lambda thread, /, *words, **options: simulated(thread, real, *words, **options))(real)
+
+
+class _Function(staticmethod):  # type: ignore[type-arg]
+    """A function of a module. Like one in C, it does not become a method in a class."""
+
+    path: str
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return pkgutil.resolve_name, (self.path,)
+
+
+class Replacer:
+    """A context that applies rows, also to the aliases of their functions, and undoes all at its end."""
+
+    def __init__(self, names: Names) -> None:
+        self._names = names | dict.fromkeys(("builtins:__import__", "importlib:import_module"), around(self._import))
+        self._waiting: Names = {}
+        self._undo: list[tuple[Any, str, object]] = []
+
+    def __enter__(self) -> None:
+        assert not self._undo, "a run of an application cannot begin inside another"
+        self._waiting = dict(self._names)
+        try:
+            self._apply()
+            ALIASES.replace()
+        except BaseException:
+            self.__exit__()
+            raise
+
+    def __exit__(self, *_failure: object) -> None:
+        self._waiting = {}
+        ALIASES.restore()
+        while self._undo:
+            _put(*self._undo.pop())
+
+    def _apply(self) -> None:
+        for path in list(self._waiting):
+            if (found := _find(path)) is not None:
+                owner, name, real = found
+                replacement = _replacement(path, owner, real, self._waiting.pop(path))
+                self._undo.append((owner, name, vars(owner).get(name, _ABSENT)))
+                _put(owner, name, replacement)
+
+    def _import(self, _thread: ApplicationThread, real: Callable[..., object], /, *words: Any, **options: Any) -> Any:
+        count = len(sys.modules)
+        module = real(*words, **options)
+        if len(sys.modules) != count:
+            self._apply()
+        return module
+
+
+def _find(path: str) -> tuple[Any, str, Any] | None:
+    """Return the module or class, the name and the present value of a place. None: the place does not exist."""
+    module, _, dotted = path.partition(":")
+    class_name, _, name = dotted.rpartition(".")
+    owner: Any = sys.modules.get(module)
+    if owner is not None and class_name:
+        owner = vars(owner).get(class_name)
+    if owner is None:
+        return None
+    for space in map(vars, owner.__mro__ if isinstance(owner, type) else (owner,)):
+        if name in space:
+            return owner, name, space[name]
+    return (owner, name, None) if path in _NEW_ATTRIBUTES else None
+
+
+def _replacement(path: str, owner: Any, real: Any, row: Row) -> Any:
+    if path in _MADE:
+        return _MADE[path]
+    if not isinstance(owner, type):
+        function = _MADE[path] = _Function(row(real))
+        function.path = path
+        ALIASES.add(real, function)
+        return function
+    if isinstance(real, ClassMethodDescriptorType):
+        method: Any = classmethod(row(real))
+        ALIASES.add(real.__get__(None, owner), method.__get__(None, owner))
+        return _MADE.setdefault(path, method)
+    if isinstance(real, classmethod | staticmethod):
+        return type(real)(row(real.__func__))
+    return staticmethod(row(real)) if path.endswith(".__new__") else row(real)
+
+
+def _put(owner: Any, name: str, value: object) -> None:
+    if isinstance(owner, type) and owner.__flags__ & _IMMUTABLE_TYPE:
+        attributes = gc.get_referents(vars(owner))[0]
+        if value is _ABSENT:
+            del attributes[name]
+        else:
+            attributes[name] = value
+        ctypes.pythonapi.PyType_Modified(ctypes.py_object(owner))
+    elif value is _ABSENT:
+        delattr(owner, name)
+    else:
+        setattr(owner, name, value)

@@ -1,0 +1,34 @@
+"""The order of threads, futures and connections in sets. It would follow their addresses, which differ in each run."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from cluster.simulation.application.clients import LIBRARIES
+from cluster.simulation.application.names import Names, around
+from cluster.simulation.application.turns import ApplicationThread
+
+_NUMBER: Final = "_number_in_simulation"
+_CLASSES: Final = (
+    "threading:Thread",
+    "concurrent.futures:Future",
+    *(f"{library}{part}.connection:AbstractConnection" for library in LIBRARIES for part in ("", ".asyncio")),
+)
+
+
+def _number(
+    thread: ApplicationThread, real: Callable[..., None], new: object, /, *words: object, **options: object
+) -> None:
+    vars(new).setdefault(_NUMBER, next(thread.process.numbers))
+    real(new, *words, **options)
+
+
+def _hash_by_number(real: Callable[[object], int]) -> Callable[[object], int]:
+    return lambda thing: vars(thing).get(_NUMBER) or real(thing)
+
+
+NAMES: Final[Names] = {
+    **{f"{kind}.__init__": around(_number) for kind in _CLASSES},
+    **{f"{kind}.__hash__": _hash_by_number for kind in _CLASSES},
+}
