@@ -7,6 +7,7 @@ import pytest
 from cluster.errors import CommandError
 from cluster.kept_files import State
 from cluster.simulation.clients.connection import Reply, Word
+from cluster.simulation.machines.tool import contact
 from cluster.simulation.story import perform
 from cluster.simulation.world import World
 from tests.node.kept.scenes import kept_by, keys_in
@@ -165,3 +166,17 @@ def test_a_move_does_not_end_before_the_target_has_its_claim_in_nodes_conf() -> 
 
     assert target.claims(slot)
     assert b"cluster_config_save_status:err" in info
+
+
+def test_reshard_follows_two_masters_that_return_with_swapped_addresses() -> None:
+    world = World(0, appendfsync="always")
+    perform(world, "form 3 0; clients log; wait 150")
+    source, target, witness = world.nodes
+    slot = next(filter(source.claims, world.slots))
+    perform(
+        world, "meanwhile until-move export:snapshotting, swap-addresses node0 node1 0, wait 300, start node0 node1"
+    )
+
+    status = world.tool.call("reshard", contact(witness), "--to", target.node_id, "--ranges", slot)
+
+    assert status == 0 and target.claims(slot)

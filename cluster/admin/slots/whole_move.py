@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 import attrs
 
+from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
 from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import call, call_text, info_fields, read_info
@@ -92,9 +93,16 @@ class WholeMove:
     _granted_ms: float | None = None
 
     def find_masters(self) -> None:
-        """Wait until both shards have a master. They may have failed over since the plan was made."""
-        shards = self.target, self.source
-        self.context.wait_until(lambda: all(map(self._find_master, shards)), PATIENCE_MS, _POLL_MS)
+        """Wait until both shards have a master. They may have failed over since the plan was made. Raises Refused."""
+        lacking = [self.target, self.source]
+
+        def are_found() -> bool:
+            lacking[:] = [shard for shard in (self.target, self.source) if not self._find_master(shard)]
+            return not lacking
+
+        if not self.context.wait_until(are_found, PATIENCE_MS, _POLL_MS):
+            text = f"The shard of {lacking[0].master.address} has no master."
+            raise Refused(f"[ERR] Gave up after {PATIENCE_MS // 1000} seconds. {text}")
 
     def carry_out(self, stop: StopAtNextStep, on_progress: Callable[[Job], None]) -> None:
         """Start the job unless it is open, and wait for its end. Ctrl-C cancels the job."""
@@ -247,12 +255,42 @@ class WholeMove:
     def _find_master(self, shard: Shard) -> bool:
         """Ask the members of a shard for their roles. Return whether the shard has a master."""
         answering = [node for node in shard.members if self._refresh(node)]
+        if not any(node.is_master for node in answering):
+            for witness in self._witnesses(shard, answering):
+                answering += [node for node in shard.members if node not in answering and self._follow(node, witness)]
         masters = [node for node in answering if node.is_master]
         if not masters and shard is self.source:  # After giving away its last slot, a shard follows the target.
             masters = [node for node in answering if self.target.has(node.master_id)]
         if masters:
             shard.master = max(masters, key=lambda node: (bool(node.slots), node.config_epoch))
         return bool(masters)
+
+    def _witnesses(self, shard: Shard, answering: list[ClusterNode]) -> list[ClusterNode]:
+        """Return a few nodes to ask for the addresses of a shard's silent members. Each silent one costs a timeout."""
+        other = self.source if shard is self.target else self.target
+        outsiders = [node for node in self.view.nodes if node not in (*shard.members, *other.members)]
+        return answering[:1] or [other.master, *outsiders[:1]]
+
+    def _follow(self, node: ClusterNode, witness: ClusterNode) -> bool:
+        """Connect to a silent node at the new address that ``witness`` knows. Return whether it answers there."""
+        with contextlib.suppress(NodeError):
+            for row in read_nodes(witness.link, only={node.node_id}):
+                if (
+                    row.node_id == node.node_id
+                    and row.host
+                    and (address := Address(row.host, row.port)) != node.address
+                ):
+                    return self._reconnect(node, address) and self._refresh(node)
+        return False
+
+    def _reconnect(self, node: ClusterNode, address: Address) -> bool:
+        """Give a node a new connection, unless another node answers at that address. Raises NodeError."""
+        link = self.context.connect(address)
+        if read_myself(link).node_id != node.node_id:
+            link.close()
+            return False
+        node.link = link
+        return True
 
     def _refresh(self, node: ClusterNode) -> bool:
         """Read the role of a node again, on a new connection if necessary. Return whether the node answers."""
@@ -262,7 +300,8 @@ class WholeMove:
             except ConnectionLost as error:
                 if error.reason.startswith("no answer"):
                     raise
-                node.link = self.context.connect(node.address)
+                if not self._reconnect(node, node.address):
+                    return False
                 found = read_myself(node.link)
         except NodeError:
             return False

@@ -18,6 +18,7 @@ from cluster.admin.slots import transfers
 from cluster.admin.slots.rebalance import RebalanceOptions, rebalance
 from cluster.admin.slots.reshard import ReshardRequest, reshard
 from cluster.admin.slots.slot_move import MoveOptions
+from cluster.admin.slots.whole_move import Shard, WholeMove
 from cluster.slots.hashing import key_slot
 from tests.admin.cluster_model import ModelCluster, ModelLink, ModelNode
 from tests.admin.people import Person, person_at
@@ -455,3 +456,15 @@ def test_a_durable_shard_without_a_majority_ends_the_wait(side: int, monkeypatch
     scene.during_job(source, grant)
     with pytest.raises(AdminError, match=f"after 3 seconds. The durable shard of {stuck.address} has no majority"):
         scene.reshard()
+
+
+def test_a_shard_without_a_master_before_the_move_is_awaited_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.admin.slots.whole_move.PATIENCE_MS", 3000)
+    scene = Scene.make()
+    context = scene.person.context
+    view = load_view(context, scene.nodes[2].address)
+    source, target = (Shard.around(view, view.find(address)) for address in (A, B))
+    scene.nodes[1].is_down = True
+
+    with pytest.raises(Refused, match=f"Gave up after 3 seconds. The shard of {B} has no master"):
+        WholeMove(context, view, source, target, {0}).find_masters()
