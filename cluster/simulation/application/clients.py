@@ -20,7 +20,7 @@ from collections import OrderedDict, defaultdict, deque
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from types import MemberDescriptorType, MethodType
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias, cast
 
 from cluster.simulation.application.names import Names
 from cluster.simulation.application.process import ApplicationProcess
@@ -150,7 +150,8 @@ def _copy(value: Any, copies: dict[int, Any]) -> Any:
         return None
     if kind is MethodType:
         return MethodType(
-            value.__func__, _copy(value.__self__, copies) if _is_part(type(value.__self__)) else value.__self__
+            value.__func__,
+            _copy(value.__self__, copies) if _is_part(cast(type, type(value.__self__))) else value.__self__,
         )
     if kind is tuple:
         return tuple(_copy(item, copies) for item in value)

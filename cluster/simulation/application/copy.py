@@ -45,7 +45,8 @@ class Copy(ApplicationHost):
         return "\n".join(f"{self}, {name}:\n{lines}" for name, lines in found)
 
     def _program(self) -> int:
-        process, failure = self.process, None
+        process = self.process
+        failure: BaseException | None = None
         try:
             process.check_alive()
             self._run_main()

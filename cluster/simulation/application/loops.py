@@ -36,7 +36,8 @@ class _Future(_Numbered, asyncio.Future[Any]):
 class _Task(_Numbered, asyncio.Task[Any]):
     def __init__(self, loop: Any, coroutine: Any, **options: Any) -> None:
         self.number = next(loop.process.numbers)
-        super().__init__(coroutine, loop=loop, **options | {"name": options.get("name") or f"Task-{self.number}"})
+        options["name"] = options.get("name") or f"Task-{self.number}"
+        super().__init__(coroutine, loop=loop, **options)
 
 
 class Loop(asyncio.SelectorEventLoop):
@@ -77,8 +78,9 @@ def close_loops(process: ApplicationProcess) -> None:
 def _close(loop: Any) -> None:
     thread = caller()
     assert isinstance(thread, SpawnedThread)
-    asyncio._set_running_loop(loop)
-    for coroutine in [each for task in asyncio.all_tasks(loop) for each in _chain_of(task.get_coro())]:
+    coroutines = [each for task in asyncio.all_tasks(loop) for each in _chain_of(task.get_coro())]
+    asyncio._set_running_loop(loop)  # From here on, Python 3.14 lists only the tasks that this thread has made.
+    for coroutine in coroutines:
         thread.kills = 0
         if not any(_closes(coroutine) for _ in range(_CLOSES_MAX)):
             # It catches every exception. If Python ever freed it, it would loop outside the run, and never return.

@@ -113,7 +113,7 @@ def _select(
 
 def _start_selector(_thread: ApplicationThread, real: Callable[[object], None], selector: Any) -> None:
     if type(selector) is selectors.DefaultSelector:
-        selector.__class__ = Selector
+        selector.__class__ = Selector  # type: ignore[assignment]
         Selector.__init__(selector)
     else:
         real(selector)

@@ -150,8 +150,8 @@ class CallingThread(ApplicationThread):
         self.is_active, self._alarm_ms = True, NEVER_MS
 
     def pause(self, until_ms: int = NEVER_MS) -> None:
-        if self.run.failure is not None:
-            raise self.run.failure
+        if (earlier := self.run.failure) is not None:
+            raise earlier
         self.is_active = False
         self._set_alarm(until_ms)
         try:

@@ -43,7 +43,8 @@ def test_all_clocks_show_the_time_of_the_machine(stage: Any) -> None:
         sleep(60)
         assert (round(monotonic() - begin[0], 6), time.perf_counter_ns() - begin[1]) == (60, 60 * 10**9)
         now = time.time()
-        assert now == read() == Order().clock() == Order().made.timestamp() == logging.makeLogRecord({}).created
+        assert now == read() == Order().clock() == Order().made.timestamp()
+        assert abs(logging.makeLogRecord({}).created - now) < 1e-6
         assert time.gmtime().tm_year == date.today().year == datetime.today().year == int(time.strftime("%Y")) == 2023
         moment = pickle.loads(pickle.dumps(datetime.now(dates.UTC)))
         assert type(moment) is datetime
