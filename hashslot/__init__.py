@@ -22,6 +22,8 @@ It needs only the standard library, so the server may be in another environment 
 
 ``Clock`` sets, stops and shifts the time of the test and of all its servers.
 
+``simulate`` runs a test with simulated servers and the faults of many seeds. Only such a test imports ``cluster``.
+
 Pytest loads this package in every run. So it imports nothing until one of its classes is used.
 """
 
@@ -32,13 +34,15 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from hashslot.clock import Clock
     from hashslot.clusters import Cluster
-    from hashslot.errors import ReplyError, StartError, Unsupported, UnusedFault
+    from hashslot.errors import ReplyError, StartError, UnrepeatableRun, Unsupported, UnusedFault
     from hashslot.record import Record
     from hashslot.replicated import Replication, Sentinel
     from hashslot.server import Server
     from hashslot.server_set import ServerSet
     from hashslot.shard import Shard
+    from hashslot.simulation import simulate
     from hashslot.single import Node
+    from hashslot.world import World
 
 __version__ = "0.3.0"
 """The version of the kit, which is that of the server. The kit may be installed without ``cluster``."""
@@ -55,8 +59,11 @@ _MODULES = {
     "ServerSet": "server_set",
     "Shard": "shard",
     "StartError": "errors",
+    "UnrepeatableRun": "errors",
     "Unsupported": "errors",
     "UnusedFault": "errors",
+    "World": "world",
+    "simulate": "simulation",
 }
 
 __all__ = [
@@ -71,8 +78,11 @@ __all__ = [
     "ServerSet",
     "Shard",
     "StartError",
+    "UnrepeatableRun",
     "Unsupported",
     "UnusedFault",
+    "World",
+    "simulate",
 ]
 
 

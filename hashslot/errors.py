@@ -29,6 +29,10 @@ class UnusedFault(UserWarning):
     """The warning for a fault that has waited for a command in vain."""
 
 
+class UnrepeatableRun(UserWarning):
+    """The warning for a simulated test that passes, and whose second run of a seed differs from the first."""
+
+
 def for_earlier_programs(failure: ReplyError | OSError, host: str, port: int) -> Exception:
     """Return a failure of ``Server.call`` as an exception that programs for the first release catch too.
 

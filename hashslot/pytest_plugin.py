@@ -123,6 +123,12 @@ _FIXTURES: Final = frozenset(
     ["hashslot_factory", *(f"hashslot_{scope}{kind}" for scope in ("", "session_") for kind in pytest_settings.KINDS)]
 )
 _IN_USE: Final[WeakKeyDictionary[pytest.Item, list[ServerSet]]] = WeakKeyDictionary()
+_RUNNING: Final[list[pytest.Item]] = []
+
+
+def running_item() -> pytest.Item | None:
+    """Return the test that runs now, for ``simulate``."""
+    return _RUNNING[0] if _RUNNING else None
 
 
 def _sets(config: pytest.Config) -> _Sets:
@@ -197,6 +203,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     """Keep the log lines of earlier tests out of this test's report."""
+    _RUNNING[:] = [item]
     for servers in _sets(item.config).shared:
         servers.mark_logs()
 
@@ -204,6 +211,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 @pytest_hooks.wrapper()
 def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, None, None]:
     """Report the unused faults of a test that has used a fixture of the session."""
+    _RUNNING.clear()
     yield
     for servers in _sets(item.config).shared:
         servers.report_unused_faults()
@@ -220,6 +228,14 @@ def pytest_runtest_makereport(
             if logs := servers.logs(None):
                 report.sections.append((f"hashslot {type(servers).__name__} log", logs))
     return report
+
+
+def pytest_terminal_summary(terminalreporter: Any) -> None:
+    """Name the pages of the simulated tests that have passed."""
+    for report in terminalreporter.stats.get("passed", ()):
+        for name, page in getattr(report, "user_properties", ()):
+            if name == "hashslot_page":
+                terminalreporter.write_line(f"Page of {report.nodeid}: {page}")
 
 
 # Fixtures

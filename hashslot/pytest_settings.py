@@ -62,6 +62,10 @@ def declare(parser: pytest.Parser) -> None:
     group.addoption("--hashslot-server", metavar="PROGRAM", help=_OPTIONS["server"].help)
     group.addoption("--hashslot-strict", action="store_true", help=_OPTIONS["strict"].help)
     group.addoption("--hashslot-version", metavar="VERSION", action="append", help=versions)
+    group.addoption("--hashslot-seeds", metavar="COUNT", help="number of seeds for each simulated test")
+    group.addoption("--hashslot-seed", metavar="SEED", help="run simulated tests only with this seed")
+    group.addoption("--hashslot-faults", metavar="FAULTS", help="the faults of that seed, as a report names them")
+    group.addoption("--hashslot-trace", action="store_const", const="yes", help="write a page also for a passing seed")
 
 
 class Settings:

@@ -14,8 +14,11 @@ if TYPE_CHECKING:
 
 def unrest(world: World) -> str:
     """Return why the world is not calm, or nothing."""
-    if world.scripts:
-        return "steps in the background go on"
+    return "steps in the background go on" if world.scripts else unrest_of_machines(world)
+
+
+def unrest_of_machines(world: World) -> str:
+    """Return the same, whatever steps go on in the background."""
     machines = [machine for machine in world.machines if machine not in world.away]
     for machine in machines:
         if not machine.is_ready or machine.is_stopped or machine.is_loading or machine.is_stopping:

@@ -139,12 +139,12 @@ def _mistake_behind(failure: Exception, world: World) -> str:
 def perform(world: World, text: str, on_skip: _OnSkip | None = None) -> None:
     """Run steps in a world, one after the other."""
     for step in steps_in(text):
-        for wait in _begin(world, step, on_skip):
+        for wait in begin_step(world, step, on_skip):
             world.scheduler.run_until(world.now_ms + wait.limit_ms, wait.until or bool)
 
 
 def _in_background(world: World, steps: Iterable[str], on_skip: _OnSkip | None) -> None:
-    waits = (wait for step in steps for wait in _begin(world, step, on_skip))
+    waits = (wait for step in steps for wait in begin_step(world, step, on_skip))
 
     def advance() -> None:
         if (wait := next(waits, None)) is None:
@@ -158,7 +158,7 @@ def _in_background(world: World, steps: Iterable[str], on_skip: _OnSkip | None) 
     advance()
 
 
-def _begin(world: World, step: str, on_skip: _OnSkip | None) -> Iterator[Wait]:
+def begin_step(world: World, step: str, on_skip: _OnSkip | None = None) -> Iterator[Wait]:
     """Run one step, and yield the times for which it waits."""
     if steps := _background_steps(step):
         _in_background(world, steps, on_skip)

@@ -60,6 +60,7 @@ class World:
     """
 
     node_class: type[Node] = Node
+    judge_class: type[Judge] = Judge
 
     def __init__(self, seed: int, nodes: int = 0, **settings: int | bool | str) -> None:
         close_worlds()
@@ -98,7 +99,7 @@ class World:
         """The work of an operator who was called. It precedes the next wait for a calm world."""
         self.bus = Bus(self)
         self.clients = Applications(self)
-        self.judge = Judge(self)
+        self.judge = self.judge_class(self)
         self.tool = Tool(self)
         self._waits: dict[Callable[[], None], Callable[[], object]] = {}
         self._names_of_ids: dict[str, str] = {}

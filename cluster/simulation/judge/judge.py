@@ -69,10 +69,14 @@ class Judge(Rule):
         self.sharing = Sharing(world)
         self.libraries = Libraries(world)
         self.indexes = Indexes(world)
+        self._call_rules()
+        world.scheduler.after(POLL_MS, self._poll_again)
+
+    def _call_rules(self) -> None:
+        """Pass each event on to the rules among the attributes."""
         self._rules = [rule for rule in vars(self).values() if isinstance(rule, Rule)]
         for event in _EVENTS:
             setattr(self, event, _to_all([getattr(rule, event) for rule in self._rules if event in vars(type(rule))]))
-        world.scheduler.after(POLL_MS, self._poll_again)
 
     def unrest(self) -> str:
         return next(filter(None, (rule.unrest() for rule in self._rules)), "")

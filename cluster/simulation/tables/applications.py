@@ -1,0 +1,109 @@
+"""The faults that meet a user's application (../testing/), and the names by which a test chooses them.
+
+A fault begins when a copy of the application sends a request. ``{x}a`` is the server that gets the request, ``{x}`` the
+victim, and ``{slot}`` the slot of the request's first key. Beside the usual steps, a row has those of
+../testing/steps.py. ``needs`` has the words ``cluster``, ``shards``, ``durable``, ``replication``, ``sentinels`` and
+``replicas``. No story draws these rows.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from cluster.simulation.tables.chores import CHORES
+from cluster.simulation.tables.faults import FAULTS
+
+_MASTER: Final = "master-of-{x}a"
+_MOSTLY_MASTER: Final = "|".join([*[_MASTER] * 7, "{x}a", "replica-of-{x}a", "any-machine"])
+_LAG: Final = "hold-back {x} stream 1500; await-reply; wait 4|4|4..200"
+"""The master acknowledges writes that no replica gets."""
+
+
+class Disturbance(NamedTuple):
+    """A fault from its beginning to its end."""
+
+    steps: str
+    needs: str = ""
+    victim: str = _MASTER
+    is_blow: bool = True
+    """True if it hits the servers. Blows come one after the other, so the servers recover without an operator."""
+
+
+def _fault(name: str, needs: str = "") -> Disturbance:
+    row = FAULTS[name]
+    return Disturbance(f"any-moment; {row.begin}; outage; {row.end}", needs, _MOSTLY_MASTER)
+
+
+def _chore(name: str) -> Disturbance:
+    return Disturbance(CHORES[name].steps, CHORES[name].needs)
+
+
+def _of_copy(steps: str) -> Disturbance:
+    return Disturbance(steps, is_blow=False)
+
+
+KINDS: Final[dict[str, dict[str, Disturbance]]] = {
+    "kill": {"kill": _fault("kill")},
+    "cut_power": {"power-cut": _fault("power-cut")},
+    "restart": {"sigterm": _fault("sigterm")},
+    "pause": {"freeze": _fault("freeze")},
+    "partition": {
+        "partition": _fault("partition", "replicas|shards"),
+        "split": Disturbance("split {x}; outage; mend", "replicas|shards"),
+        "cut-copy": Disturbance("any-moment; cut-copy; outage; mend"),
+    },
+    "disconnect": {"broken-links": _fault("broken-links"), "lost-request": _of_copy("lose-request")},
+    "lose_reply": {"lost-reply": _of_copy("await-reply; lose-reply")},
+    "delay": {
+        "slow-network": _fault("slow-network"),
+        "late-request": _of_copy("delay-request"),
+        "late-reply": _of_copy("delay-reply"),
+    },
+    "lagging": {
+        "lag": Disturbance("hold-back {x} stream 100|1500", "replicas"),
+        "lag-and-power-cut": Disturbance(f"{_LAG}; cut-power {{x}}; outage; start {{x}}", "replicas"),
+        "lag-and-forced-failover": Disturbance(f"{_LAG}; force-failover {{x}}; wait 400", "replicas"),
+    },
+    "fail_over": {
+        "failover": Disturbance("any-moment; send replica-of-{x} CLUSTER FAILOVER; wait 400", "cluster replicas"),
+        "hand-over": Disturbance("any-moment; send {x} FAILOVER TIMEOUT 1000; wait 400", "replication replicas"),
+        "sentinel-failover": _chore("sentinel-failover")._replace(needs="sentinels replicas"),
+    },
+    "move_slot": {
+        "whole-move": Disturbance("migrate {slot}; until-move end 3000", "shards"),
+        "move-keys": Disturbance("move-keys {slot}; wait 100", "shards !durable"),
+    },
+    "shift_clock": {"clocks": _fault("clocks"), "clock-of-copy": _of_copy("any-moment; shift-copy-clock")},
+    "pause_copy": {"paused-copy": _of_copy("any-moment; pause-copy")},
+    "kill_copy": {"killed-copy": _of_copy("any-moment; kill-copy")},
+}
+"""The rows of each kind. hashslot/simulation.py lists the same kinds."""
+ROWS: Final = {name: row for rows in KINDS.values() for name, row in rows.items()}
+
+SENTENCES: Final = {
+    "kill": "{who} crashes",
+    "cut-power": "{who} loses its power",
+    "lose-unsynced": "{who} loses its power, and all that it has not synced",
+    "terminate": "{who} begins an orderly stop",
+    "start": "{who} starts again",
+    "freeze": "{who} stands still",
+    "thaw": "{who} goes on",
+    "partition": "{who} is cut off from the other servers; clients still reach it",
+    "split": "{who} are cut off from all others",
+    "cut-copy": "{who} is cut off from the servers",
+    "mend": "the network works again",
+    "reset-links": "connections of {who} break",
+    "lose-request": "the connection of {who} breaks before the request arrives",
+    "lose-reply": "the request has run, and the connection of {who} breaks before the reply arrives",
+    "delay-request": "the request of {who} is late by {0} ms",
+    "delay-reply": "the reply to {who} is late by {0} ms",
+    "slow-down": "all packets are late by up to {0} ms",
+    "hold-back": "the replicas of {who} get nothing for {1} ms",
+    "send": "{who} gets the command {words}",
+    "promote": "{who} is made the master by force",
+    "migrate": "slot {0} begins to move to another shard",
+    "move-keys": "slot {0} begins to move to another shard, key by key",
+    "shift-clock": "the clock of {who} jumps by {0} ms",
+    "speed-clock": "the clock of {who} gains {0} ms in a second",
+}
+"""The words of a report for the steps that a reader needs to know."""

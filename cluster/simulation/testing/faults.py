@@ -1,0 +1,118 @@
+"""The faults of one run: each begins at its request, and runs its steps in the background.
+
+Invariants  Each fault draws from a random stream of its own, so removing one keeps the choices of the others.
+            A blow waits for a later request while another blow lasts, or while a durable shard recovers.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Sequence
+from random import Random
+from typing import Final
+
+from cluster.simulation import calm
+from cluster.simulation.application.copy import Copy
+from cluster.simulation.steps.flow import Wait
+from cluster.simulation.story import begin_step, steps_in
+from cluster.simulation.system.scheduler import EPOCH_MS
+from cluster.simulation.tables.applications import ROWS, SENTENCES
+from cluster.simulation.testing.plans import Census, Planned
+from cluster.simulation.testing.servers import Servers
+from cluster.simulation.testing.steps import REPLY, STEPS, Hit
+from cluster.simulation.testing.traffic import Request, Traffic
+from cluster.slots.hashing import key_slot
+
+_POLL_MS: Final = 5
+_MACHINE: Final = re.compile(r"(node|sentinel|app)\d+")
+
+
+class Faults:
+    """The faults of a plan, and the account of what they have done."""
+
+    def __init__(self, world: Servers, traffic: Traffic, plan: Sequence[Planned], wanted: list[Copy]) -> None:
+        self._world, self._traffic, self._waiting, self._wanted = world, traffic, list(plan), wanted
+        self.is_armed = False
+        """True while requests count, and faults begin."""
+        self.census = Census()
+        self.accounts: dict[Planned, list[str]] = {}
+        """The lines of a report for each fault that has begun."""
+        self._has_blow = False
+        traffic.on_request = self._count
+
+    def _count(self, request: Request) -> None:
+        if not self.is_armed:
+            return
+        counts = self.census.counts
+        counts[request.name] += 1
+        if request.is_write:
+            self.census.writes.add(request.name)
+        for fault in [each for each in self._waiting if each.command == request.name]:
+            if fault.number <= counts[request.name] and (not ROWS[fault.row].is_blow or self._admits_blow()):
+                self._begin(fault, request)
+
+    def _admits_blow(self) -> bool:
+        world = self._world
+        return not self._has_blow and not (world.setup.is_durable and calm.unrest_of_machines(world))
+
+    def _begin(self, fault: Planned, request: Request) -> None:
+        world, is_blow = self._world, ROWS[fault.row].is_blow
+        self._waiting.remove(fault)
+        self._has_blow |= is_blow
+        self.accounts[fault] = []
+        self._note(fault, str(request))
+        rng = Random(f"fault {world.seed} {fault}")
+        hit = Hit(world, request, rng, list(self._wanted), lambda: request.copy in self._wanted)
+        waits = _waits_of(fault, hit, f"x{len(self.accounts)}")
+
+        def advance() -> None:
+            usual, world.rng, world.on_step = world.rng, rng, lambda words: self._note(fault, _sentence(words))
+            try:
+                wait = next(waits, None)
+            finally:
+                world.rng, world.on_step = usual, lambda _words: None
+            if wait is None:
+                world.scripts -= 1
+                self._has_blow &= not is_blow
+            else:
+                self._after(wait, hit, advance)
+
+        world.scripts += 1
+        world.scheduler.after(0, advance)  # The copy's thread must not run the steps.
+
+    def _after(self, wait: Wait, hit: Hit, action: Callable[[], None]) -> None:
+        scheduler, actions = self._world.scheduler, [action]
+
+        def once() -> None:
+            if actions:
+                actions.pop()()
+
+        def poll(condition: Callable[[], object]) -> None:
+            if actions:
+                once() if condition() else scheduler.after(_POLL_MS, lambda: poll(condition))
+
+        scheduler.after(wait.limit_ms, once)
+        if wait is REPLY:
+            self._traffic.at_next_send(hit.server_end, once)
+        elif wait.until is not None:
+            poll(wait.until)
+
+    def _note(self, fault: Planned, text: str) -> None:
+        if text:
+            self.accounts[fault].append(f"{(self._world.now_ms - EPOCH_MS) / 1000:7.3f} s  {text}")
+
+
+def _waits_of(fault: Planned, hit: Hit, name: str) -> Iterator[Wait]:
+    """Run the steps of a fault, and yield their waits. ``name`` stands for the victim."""
+    world, row = hit.world, ROWS[fault.row]
+    world.names |= {f"{name}a": [hit.request.node], "any-machine": [hit.rng.choice(world.machines)]}
+    text = f"name {row.victim} ={{x}}; {row.steps}" if row.is_blow else row.steps
+    for step in steps_in(text.format(x=name, slot=key_slot(hit.request.key))):
+        first, *words = step.split()
+        yield from (STEPS[first](hit, *words) or ()) if first in STEPS else begin_step(world, step)
+
+
+def _sentence(words: list[str]) -> str:
+    machines = [word for word in words[1:] if _MACHINE.fullmatch(word)]
+    values = words[1 + len(machines) :]
+    return SENTENCES.get(words[0], "").format(*values, who=" and ".join(machines), words=" ".join(values))

@@ -1,0 +1,78 @@
+"""The faults of a seed. Each begins at a request of the application, so it hits whether that works briefly or long.
+
+Requests    A run without faults counts the commands. A seed draws a command's name first, and then one of its
+            requests. So a rare write is hit as often as the command with which a worker polls.
+Kinds       Consecutive seeds take the kinds in turn for their first fault.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Collection, Sequence
+from random import Random
+from typing import Final, NamedTuple
+
+import attrs
+
+from cluster.simulation.tables.applications import KINDS, ROWS
+from cluster.simulation.tables.row import is_met
+
+NO_FAULTS: Final = "none"
+_FAULTS_IN_A_RUN: Final = (1, 2, 2, 3)
+_WEIGHT_OF_WRITES: Final = 3
+
+
+class Planned(NamedTuple):
+    """A row of tables/applications.py. It begins at the request with this number among those of a command."""
+
+    row: str
+    command: str
+    number: int
+
+    def __str__(self) -> str:
+        return f"{self.row}@{self.command}:{self.number}"
+
+
+@attrs.define
+class Census:
+    """The requests of a run."""
+
+    counts: Counter[str] = attrs.field(factory=Counter)
+    writes: set[str] = attrs.field(factory=set)
+
+
+def fitting_rows(kind: str, words: set[str]) -> list[str]:
+    """Return the rows of a kind that can hit servers with these words."""
+    return [name for name, row in KINDS[kind].items() if is_met(row.needs, words)]
+
+
+def draw_plan(seed: int, kinds: Sequence[str], words: set[str], census: Census) -> tuple[Planned, ...]:
+    """Return the faults of a seed. Each of the kinds has a row that fits."""
+    if not kinds or not census.counts:
+        return ()
+    rng, commands = Random(f"plan {seed}"), sorted(census.counts)
+    weights = [_WEIGHT_OF_WRITES if command in census.writes else 1 for command in commands]
+    plan = []
+    for kind in [kinds[seed % len(kinds)], *rng.choices(kinds, k=rng.choice(_FAULTS_IN_A_RUN) - 1)]:
+        (command,) = rng.choices(commands, weights)
+        plan.append(Planned(rng.choice(fitting_rows(kind, words)), command, rng.randint(1, census.counts[command])))
+    return tuple(dict.fromkeys(plan))
+
+
+def text_of(plan: Collection[Planned]) -> str:
+    """Return a plan as one word for a command line."""
+    return ",".join(map(str, plan)) or NO_FAULTS
+
+
+def read_plan(text: str, words: set[str]) -> tuple[Planned, ...]:
+    """Return the plan in such a word. Raises ValueError."""
+    plan = []
+    for part in [] if text == NO_FAULTS else text.split(","):
+        found = re.fullmatch(r"([\w-]+)@(\S+):([1-9]\d*)", part)
+        if found is None or found[1] not in ROWS:
+            raise ValueError(f"{part!r} is no fault. Copy the faults from a report, as in lost-reply@INCRBY:3")
+        if not is_met(ROWS[found[1]].needs, words):
+            raise ValueError(f"the fault {part} does not fit the servers of this test")
+        plan.append(Planned(found[1], found[2], int(found[3])))
+    return tuple(plan)

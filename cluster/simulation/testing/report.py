@@ -1,0 +1,62 @@
+"""The text and the page that explain a failed run."""
+
+from __future__ import annotations
+
+import traceback
+from pathlib import Path
+from typing import Final
+
+from cluster.simulation.recording.page import write_page
+from cluster.simulation.recording.suspects import most_relevant
+from cluster.simulation.testing.search import Finding, Run
+
+_HINTS: Final = {
+    "MovedError": 'The servers are a cluster. For a client without cluster support, choose servers="replication".',
+    "Cluster mode is not enabled": 'The servers are no cluster. For a cluster client, choose servers="cluster".',
+}
+"""The advice for a failure without faults, by a part of its text."""
+_CAUSES: Final = (
+    "The usual causes: state that outlasts a run (module globals, fixtures, real files), id() and the order of sets of "
+    "objects, and clocks or randomness in C."
+)
+
+
+def failure_text(run: Run) -> str:
+    """Return the class and the message of a run's failure, or nothing."""
+    return "" if run.failure is None else "".join(traceback.format_exception_only(run.failure)).strip()
+
+
+def save_page(run: Run, path: Path, title: str) -> str:
+    """Write the page of a recorded run into a folder that git ignores. Return its path, or the obstacle."""
+    if run.recording is None:
+        return "none, because the failure has not repeated"
+    try:
+        if not path.parent.is_dir():
+            path.parent.mkdir(exist_ok=True)
+            (path.parent / ".gitignore").write_text("*\n")
+        write_page(run.recording, path, title=f"{title}, seed {run.seed}", failure=failure_text(run))
+    except OSError as error:
+        return f"none, because {path} cannot be written: {error.strerror}"
+    return str(path)
+
+
+def no_repetition(finding: Finding) -> str:
+    """Return the text about two runs that differ."""
+    return f"Seed {finding.run.seed} does not repeat. The first difference:\n{finding.difference}\n{_CAUSES}"
+
+
+def explain(finding: Finding) -> list[str]:
+    """Return the lines about the seed, the faults and the suspect request."""
+    run, text = finding.run, failure_text(finding.run)
+    if count := len(run.accounts):
+        share = f" of its {finding.drawn}" if finding.drawn > count else ""
+        lines = [f"Seed {run.seed} fails with {count}{share} fault{'s' * (max(count, finding.drawn) > 1)}:"]
+    else:
+        lines = [f"Seed {run.seed} fails without any fault.", *(hint for part, hint in _HINTS.items() if part in text)]
+    for fault, account in run.accounts.items():
+        lines += [f"  {fault}", *(f"  {line}" for line in account)]
+    suspects = [] if run.recording is None else run.recording.suspects()
+    if (suspect := most_relevant(suspects, text)) is not None:
+        others = f" The page has {len(suspects) - 1} more." * (len(suspects) > 1)
+        lines.append(f"Suspect {suspect}{others}")
+    return lines + [no_repetition(finding)] * bool(finding.difference)

@@ -1,0 +1,160 @@
+"""The search for a seed with which a test fails, and for the fewest of its faults that cause the failure.
+
+Order       A run without faults counts the requests. The seeds follow, and nothing records them. The last run repeats
+            a failure with a recording, or a passing seed to see whether runs repeat.
+"""
+
+from __future__ import annotations
+
+import bdb
+import contextlib
+import gc
+import itertools
+import traceback
+import unittest
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final, NamedTuple
+
+from cluster.simulation.recording.recorder import Recording
+from cluster.simulation.testing.plans import Census, Planned, draw_plan, fitting_rows, read_plan
+from cluster.simulation.testing.servers import RefusedSetup, Servers, Setup
+from cluster.simulation.testing.stage import Stage
+from cluster.simulation.testing.traffic import Send, first_difference
+from cluster.simulation.world import close_worlds
+
+__tracebackhide__ = True
+
+FIRST_SEED: Final = 1
+"""The run without faults has the seed 0."""
+_INTERRUPTIONS: Final = (KeyboardInterrupt, bdb.BdbQuit, unittest.SkipTest, RefusedSetup)
+_OUTCOMES_OF_PYTEST: Final = ("Skipped", "XFailed", "Exit")
+
+
+class Run(NamedTuple):
+    """The outcome of one run."""
+
+    seed: int
+    plan: tuple[Planned, ...]
+    failure: BaseException | None
+    accounts: dict[Planned, list[str]]
+    census: Census
+    sends: list[Send]
+    recording: Recording | None
+
+
+class Finding(NamedTuple):
+    """The outcome of a search."""
+
+    run: Run
+    """The run to show: one that has failed, if there is any."""
+    drawn: int = 0
+    """The number of faults that have hit the seed's first run."""
+    difference: str = ""
+    """The first difference between two runs that should be equal."""
+
+
+class Search:
+    """The runs of one test. ``before_run`` is called before each."""
+
+    def __init__(
+        self, test: Callable[[Stage], object], setup: Setup, kinds: Sequence[str], before_run: Callable[[], None]
+    ) -> None:
+        self._test, self._setup, self._before_run = test, setup, before_run
+        self.kinds = [kind for kind in kinds if fitting_rows(kind, setup.words)]
+        """The kinds of faults that can hit these servers."""
+
+    def explore(self, seeds: int, *, records: bool = False) -> Finding:
+        """Run seeds until one fails. With ``records``, the finding has a recording also if all pass."""
+        with _own_collections():
+            calm = sample = self._run(0, ())
+            gc.freeze()  # The first run has imported modules.
+            if calm.failure is not None:
+                return self._repeat(calm, 0)
+            for seed in range(FIRST_SEED, FIRST_SEED + seeds):
+                run = self._run(seed, self._plan_of(seed, calm))
+                if run.failure is not None:
+                    return self._repeat(self._shorten(run), len(run.accounts))
+                if seed == FIRST_SEED:
+                    sample = run
+            return self._repeat(sample, len(sample.accounts), records=records)
+
+    def replay(self, seed: int, faults: str | None) -> Finding:
+        """Run one seed with a recording. Without ``faults``, a run without faults comes first, as in the search."""
+        with _own_collections():
+            if faults is not None:
+                plan = read_plan(faults, self._setup.words)
+            else:
+                plan = self._plan_of(seed, self._run(0, ())) if seed else ()
+            run = self._run(seed, plan, records=True)
+            return Finding(run, len(run.accounts))
+
+    def _plan_of(self, seed: int, calm: Run) -> tuple[Planned, ...]:
+        return draw_plan(seed, self.kinds, self._setup.words, calm.census)
+
+    def _shorten(self, run: Run) -> Run:
+        """Return a run with the fewest faults that fails in the same place. A plan is short, so all parts get a try."""
+        begun = tuple(fault for fault in run.plan if fault in run.accounts)
+        for size in range(len(begun)):
+            for plan in itertools.combinations(begun, size):
+                shorter = self._run(run.seed, plan)
+                if _kind_of(shorter.failure) == _kind_of(run.failure):
+                    return shorter
+        return run._replace(plan=begun)
+
+    def _repeat(self, run: Run, drawn: int, *, records: bool = True) -> Finding:
+        again = self._run(run.seed, run.plan, records=records)
+        difference = first_difference(run.sends, again.sends)
+        if not difference and _kind_of(run.failure) != _kind_of(again.failure):
+            difference = f"  first run:  {_end_of(run)}\n  second run: {_end_of(again)}, after the same traffic"
+        return Finding(run if again.failure is None and run.failure is not None else again, drawn, difference)
+
+    def _run(self, seed: int, plan: tuple[Planned, ...], *, records: bool = False) -> Run:
+        gc.collect()
+        self._before_run()
+        world, failure = Servers(seed, self._setup), None
+        try:
+            recording = Recording(world) if records else None
+            stage = Stage(world, plan)
+            try:
+                stage.play(self._test)
+            except BaseException as error:
+                if _interrupts(error):
+                    raise
+                failure = error
+        finally:
+            close_worlds()
+        return Run(seed, plan, failure, stage.faults.accounts, stage.faults.census, stage.traffic.sends, recording)
+
+
+def _interrupts(error: BaseException) -> bool:
+    """Return whether an exception ends the search, and says nothing about the seed."""
+    modules = [frame.f_globals.get("__name__") for frame, _ in traceback.walk_tb(error.__traceback__)]
+    kind = type(error)
+    is_outcome = kind.__name__ in _OUTCOMES_OF_PYTEST and kind.__module__ in ("builtins", "_pytest.outcomes")
+    return isinstance(error, _INTERRUPTIONS) or is_outcome or "pytest_timeout" in modules
+
+
+def _kind_of(failure: BaseException | None) -> tuple[object, ...]:
+    """Return the class of a failure, and the line that has raised it."""
+    if failure is None:
+        return ()
+    frame, line = list(traceback.walk_tb(failure.__traceback__))[-1]
+    return type(failure), frame.f_code.co_filename, line
+
+
+def _end_of(run: Run) -> str:
+    return "passes" if run.failure is None else f"fails with {type(run.failure).__name__}"
+
+
+@contextlib.contextmanager
+def _own_collections() -> Iterator[None]:
+    """Let the garbage collector work only between runs, and only on the objects that the runs have made."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    gc.freeze()
+    try:
+        yield
+    finally:
+        gc.unfreeze()
+        if was_enabled:
+            gc.enable()

@@ -1,0 +1,193 @@
+"""One run of a test: its servers, the copies of its application, and its faults. ``hashslot.World`` shows it."""
+
+from __future__ import annotations
+
+import contextlib
+import inspect
+import os
+import re
+from collections.abc import Callable, Generator, Iterator, Sequence
+from types import TracebackType
+from typing import Any, Final, TypeAlias
+
+from cluster.simulation.application.copy import Copy
+from cluster.simulation.application.hosting import Hosting, hosting
+from cluster.simulation.machines.node import PORT
+from cluster.simulation.machines.sentinel import MASTER, SENTINEL_PORT
+from cluster.simulation.system.scheduler import EPOCH_MS
+from cluster.simulation.testing.faults import Faults
+from cluster.simulation.testing.plans import Planned
+from cluster.simulation.testing.servers import Servers
+from cluster.simulation.testing.traffic import Traffic
+
+__tracebackhide__ = True
+
+Allowed: TypeAlias = type[BaseException] | tuple[type[BaseException], ...]
+RESTART_MS: Final = 1000
+"""A worker that has raised an allowed exception starts again within this time."""
+_LOCAL_PORT: Final = re.compile(r"(?:localhost|127\.0\.0\.1):(\d+)")
+
+
+class Stage:
+    """The parts of one run."""
+
+    def __init__(self, world: Servers, plan: Sequence[Planned]) -> None:
+        self.world = world
+        self.traffic = Traffic(world)
+        self._wanted: list[Copy] = []
+        """The copies of the present ``run``, and the workers."""
+        self._allowed: dict[Copy, Allowed] = {}
+        self.faults = Faults(world, self.traffic, plan, self._wanted)
+        self._hosting: Hosting | None = None
+
+    def play(self, test: Callable[[Stage], object]) -> None:
+        """Start the servers, and run the test in the calling thread."""
+        self.world.start()
+        ports = self._local_ports()
+        with _variables(self.environment), hosting(self.world, local_ports=ports) as self._hosting:
+            try:
+                test(self)
+            except Exception:
+                self._raise_failure_of_copy()  # The end of a worker explains more than the test's assertion.
+                raise
+            else:
+                self._raise_failure_of_copy()
+            finally:
+                self._hosting = None
+
+    # -- addresses --------------------------------------------------------------------------------------
+
+    @property
+    def environment(self) -> dict[str, str]:
+        """The variables of the kit."""
+        kind, addresses, plain_url = self.world.setup.kind, self.world.addresses, f"redis://localhost:{PORT}"
+        sentinel_url = ";".join(f"sentinel://{address}" for address in addresses)
+        variables = {
+            "REDIS_URL": sentinel_url if kind == "sentinel" else plain_url,
+            "REDIS_PLAIN_URL": plain_url,
+            "REDIS_HOST": "localhost",
+            "REDIS_PORT": str(PORT),
+            "REDIS_NODES": ",".join(addresses),
+            "REDIS_SENTINEL_SERVICE": MASTER if kind in ("sentinel", "shard") else "",
+            "REDIS_SENTINEL_URL": sentinel_url if kind == "shard" else "",
+        }
+        return {name: value for name, value in variables.items() if value}
+
+    def _local_ports(self) -> dict[int, Callable[[], tuple[str, int]]]:
+        """Return the usual ports, and those of the real variables, which an import may have read."""
+        world = self.world
+        ports = {PORT: world.entrance}
+        for name in ("REDIS_NODES", "REDIS_URL", "REDIS_PLAIN_URL"):
+            text = os.environ.get(name, "")
+            is_sentinel = name == "REDIS_NODES" or text.startswith("sentinel:")
+            target = world.sentinel_entrance if is_sentinel else world.entrance
+            ports |= dict.fromkeys(map(int, _LOCAL_PORT.findall(text)), target)
+        return ports | ({SENTINEL_PORT: world.sentinel_entrance} if world.setup.kind in ("sentinel", "shard") else {})
+
+    # -- copies -----------------------------------------------------------------------------------------
+
+    def start(self, main: Callable[[], object], count: int, allowed: Allowed) -> list[Any]:
+        """Start workers. Return the list to which they add their results."""
+        copies, results = self._add(main, count, allowed)
+
+        def restart() -> None:
+            self.world.scheduler.after(RESTART_MS, restart)
+            for copy in copies:
+                if not copy.is_running and isinstance(copy.failure, allowed):
+                    copy.start()
+
+        restart()
+        return results
+
+    def run(self, main: Callable[[], object], count: int, allowed: Allowed, limit_s: float) -> list[Any]:
+        """Run copies to their end while the faults hit, and let the servers recover. Return the results."""
+        world = self.world
+        copies, results = self._add(main, count, allowed)
+
+        def have_ended() -> bool:
+            return all(copy.has_finished and not copy.is_running for copy in copies)
+
+        self.faults.is_armed = True
+        world.scheduler.run_until(world.now_ms + int(limit_s * 1000), lambda: have_ended() or self._failed_copy())
+        self.faults.is_armed = False
+        failure = self._take_failure_of_copy()
+        if failure is None and not have_ended():
+            places = "\n".join(filter(None, (copy.where() for copy in self._wanted)))
+            failure = TimeoutError(
+                f"the copies have not ended within {limit_s:g} virtual seconds. They wait at\n{places}"
+            )
+        for copy in copies:
+            self._wanted.remove(copy)
+            copy.kill()
+        world.settle()
+        if failure is not None:
+            raise failure
+        self._raise_failure_of_copy()
+        return results
+
+    def _add(self, main: Callable[[], object], count: int, allowed: Allowed) -> tuple[list[Copy], list[Any]]:
+        if self._hosting is None or self.world.scheduler.is_running:
+            raise RuntimeError("only the test itself can start copies, and only with the world of its present run")
+        results: list[Any] = []
+        copies = [_copy_of(self._hosting, main, results) for _ in range(count)]
+        self._wanted += copies
+        self._allowed |= dict.fromkeys(copies, allowed)
+        for copy in copies:
+            copy.start()
+        return copies, results
+
+    def _failed_copy(self) -> Copy | None:
+        for copy in self._wanted:
+            if copy.failure is not None and not isinstance(copy.failure, self._allowed[copy]):
+                return copy
+        return None
+
+    def _take_failure_of_copy(self) -> BaseException | None:
+        if (copy := self._failed_copy()) is None or (failure := copy.failure) is None:
+            return None
+        copy.failure = None
+        at_ms = self.world.now_ms if copy.is_running else copy.ended_ms
+        failure.add_note(f"Raised in the copy {copy}, at {(at_ms - EPOCH_MS) / 1000:.3f} s.")
+        return failure.with_traceback(_without_simulator(failure.__traceback__))
+
+    def _raise_failure_of_copy(self) -> None:
+        if (failure := self._take_failure_of_copy()) is not None:
+            raise failure
+
+
+def _copy_of(hosts: Hosting, main: Callable[[], object], results: list[Any]) -> Copy:
+    """Add a copy. A yielded value is one result, and a returned list has several."""
+
+    def add_returned(value: object) -> None:
+        results.extend(value if isinstance(value, list) else [] if value is None else [value])
+
+    def yield_all(generator: Generator[object, None, object]) -> Iterator[object]:
+        add_returned((yield from generator))
+
+    def program() -> object:
+        result = main()
+        copy.on_result = results.append if inspect.isgenerator(result) or inspect.isasyncgen(result) else add_returned
+        return yield_all(result) if inspect.isgenerator(result) else result
+
+    copy = hosts.add(program)
+    return copy
+
+
+def _without_simulator(traceback: TracebackType | None) -> TracebackType | None:
+    """Return a copy's traceback from the first line of the application on."""
+    rest = traceback
+    while rest is not None and str(rest.tb_frame.f_globals.get("__name__")).startswith(("cluster.sim", "asyncio.")):
+        rest = rest.tb_next
+    return rest or traceback
+
+
+@contextlib.contextmanager
+def _variables(variables: dict[str, str]) -> Iterator[None]:
+    before = {name: os.environ[name] for name in variables if name in os.environ}
+    os.environ.update(variables)
+    try:
+        yield
+    finally:
+        for name in variables:
+            os.environ.pop(name, None)
+        os.environ.update(before)

@@ -1,0 +1,150 @@
+"""The steps that concern the request at which a fault begins, its connection, or the copy that has sent it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from random import Random
+from typing import Final, NamedTuple
+
+from cluster.simulation.machines.sentinel import MASTER
+from cluster.simulation.steps.flow import Wait
+from cluster.simulation.story import begin_step
+from cluster.simulation.system.host import Host
+from cluster.simulation.system.network import Endpoint
+from cluster.simulation.testing.servers import Servers
+from cluster.simulation.testing.traffic import Request
+
+REPLY: Final = Wait(1000, bool)
+"""The wait until the server has sent its reply. The reply is still under way then."""
+_ARRIVAL_MS: Final = 4
+"""A reply has arrived after this time, unless the network is slow."""
+_OUTAGES: Final = (0.02, 0.3, 1.2, 2.5, 2.5, 3.5)
+"""The lengths of an outage, as multiples of the time after which a master counts as failed."""
+_LATE_MS: Final = (300, 1500, 6000)
+"""The last delay outlasts the usual timeout of redis-py."""
+_PAUSES_MS: Final = (200, 1500, 6000, 12_000)
+
+
+class Hit(NamedTuple):
+    """The circumstances of one fault."""
+
+    world: Servers
+    request: Request
+    rng: Random
+    copies: list[Host]
+    may_restart: Callable[[], bool]
+    """A function that returns whether the test still wants the request's copy."""
+
+    @property
+    def server_end(self) -> Endpoint:
+        assert self.request.end.peer is not None
+        return self.request.end.peer
+
+    def tell(self, step: str, *values: object) -> None:
+        """Add a step that hits the request's copy to the trace."""
+        self.world.trace("world", " ".join(map(str, ("STEP", step, self.request.copy, *values))))
+
+
+def any_moment(hit: Hit) -> Iterator[Wait]:
+    """Wait for a delicate moment: before the request arrives, before its reply arrives, or soon after that."""
+    waits = [REPLY, Wait(_ARRIVAL_MS), Wait(hit.rng.randint(0, 50))]
+    yield from waits[: hit.rng.choice((0, 1, 1, 2, 2, 3))]
+
+
+def outage(hit: Hit) -> Iterator[Wait]:
+    """Wait for a time that is too short for a failover, or long enough."""
+    yield Wait(int(hit.rng.choice(_OUTAGES) * hit.world.failure_timeout_ms))
+
+
+def _cut(world: Servers, side: list[Host], others: list[Host]) -> None:
+    pairs = [(one.ip, other.ip) for one in side for other in others if other not in side]
+    world.network.cut.update(pairs, (pair[::-1] for pair in pairs))
+
+
+def split(hit: Hit, victim: str) -> None:
+    """Cut a server and the request's copy off from all other servers and copies."""
+    side: list[Host] = [*hit.world.names[victim], hit.request.copy]
+    hit.world.trace("world", " ".join(map(str, ("STEP split", *side))))
+    _cut(hit.world, side, [*hit.world.machines, *hit.copies])
+
+
+def cut_copy(hit: Hit) -> None:
+    """Cut the copy off from the servers."""
+    hit.tell("cut-copy")
+    _cut(hit.world, [hit.request.copy], list(hit.world.machines))
+
+
+def lose_request(hit: Hit) -> None:
+    """Break the connection at the copy's end."""
+    hit.tell("lose-request")
+    hit.world.network.reset(hit.request.end)
+
+
+def lose_reply(hit: Hit) -> None:
+    """Break the connection at the server's end, if a reply is under way."""
+    if hit.server_end.queue:
+        hit.tell("lose-reply")
+        hit.world.network.reset(hit.server_end)
+
+
+def _delay(hit: Hit, step: str, end: Endpoint) -> Iterator[Wait]:
+    hit.tell(step, late_ms := hit.rng.choice(_LATE_MS))
+    end.stalled_until_ms = hit.world.now_ms + late_ms
+    end.queue[:] = [(ready_ms + late_ms, packet) for ready_ms, packet in end.queue]
+    yield Wait(late_ms + _ARRIVAL_MS)
+
+
+def force_failover(hit: Hit, victim: str) -> Iterator[Wait]:
+    """Replace a master without waiting for its last writes."""
+    world = hit.world
+    if world.sentinels:
+        yield from begin_step(world, f"send any-sentinel SENTINEL FAILOVER {MASTER}")
+    elif world.provider is None:
+        yield from begin_step(world, f"send replica-of-{victim} CLUSTER FAILOVER FORCE")
+    elif heirs := [node for node in world.nodes if node.is_awake and node.is_ready and not node.is_master]:
+        world.trace("world", f"STEP promote {heirs[0]}")
+        world.provider.promote(heirs[0])
+
+
+def shift_copy_clock(hit: Hit) -> None:
+    """Move the wall clock of the copy."""
+    hit.tell("shift-clock", shift_ms := hit.rng.randint(-3000, 3000))
+    hit.request.copy.unix_offset_ms += shift_ms
+
+
+def pause_copy(hit: Hit) -> Iterator[Wait]:
+    """Stop the copy for a while, as a long garbage collection or a frozen virtual machine does."""
+    if (copy := hit.request.copy).is_awake:
+        hit.tell("freeze")
+        copy.stop()
+        yield Wait(hit.rng.choice(_PAUSES_MS))
+        hit.tell("thaw")
+        copy.resume()
+
+
+def kill_copy(hit: Hit) -> Iterator[Wait]:
+    """Kill the copy, and start it again."""
+    if (copy := hit.request.copy).is_running and not copy.has_finished:
+        hit.tell("kill")
+        copy.kill()
+        yield Wait(hit.rng.choice((20, 300, 2000)))
+        if hit.may_restart():
+            hit.tell("start")
+            copy.start()
+
+
+STEPS: Final[dict[str, Callable[..., Iterator[Wait] | None]]] = {
+    "await-reply": lambda _hit: iter([REPLY]),
+    "any-moment": any_moment,
+    "outage": outage,
+    "split": split,
+    "cut-copy": cut_copy,
+    "lose-request": lose_request,
+    "lose-reply": lose_reply,
+    "delay-request": lambda hit: _delay(hit, "delay-request", hit.request.end),
+    "delay-reply": lambda hit: _delay(hit, "delay-reply", hit.server_end),
+    "force-failover": force_failover,
+    "shift-copy-clock": shift_copy_clock,
+    "pause-copy": pause_copy,
+    "kill-copy": kill_copy,
+}

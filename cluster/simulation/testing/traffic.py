@@ -1,0 +1,99 @@
+"""The traffic of one run: the requests of the application, and a digest of all bytes and times on the network."""
+
+from __future__ import annotations
+
+import itertools
+import zlib
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple
+
+from cluster.sessions.key_positions import keys_of
+from cluster.simulation.application.copy import Copy
+from cluster.simulation.machines.node import BUS_PORT, Node
+from cluster.simulation.recording.resp import Reader, is_command
+from cluster.simulation.recording.texts import Passwords, shortened
+from cluster.simulation.system.network import Endpoint
+from cluster.simulation.system.scheduler import EPOCH_MS
+from cluster.simulation.world import World
+
+_KEPT_BYTES: Final = 200
+_SHOWN_LENGTH: Final = 80
+_CHATTER: Final = frozenset(
+    b"HELLO AUTH CLIENT SELECT PING QUIT INFO ROLE COMMAND CLUSTER READONLY READWRITE ASKING SENTINEL MULTI".split()
+)
+"""The commands that libraries send by themselves."""
+
+
+class Request(NamedTuple):
+    """A command that a copy sends to a server."""
+
+    copy: Copy
+    node: Node
+    end: Endpoint
+    """The copy's end of the connection."""
+    name: str
+    words: list[bytes]
+    is_write: bool
+    key: bytes
+
+    def __str__(self) -> str:
+        return f"{self.copy} sends “{shortened(Passwords().command_text(self.words), _SHOWN_LENGTH)}” to {self.node}"
+
+
+class Send(NamedTuple):
+    """Bytes that leave a machine."""
+
+    at_ms: int
+    source: str
+    target: str
+    checksum: int
+    beginning: bytes
+
+    def __str__(self) -> str:
+        what = repr(self.beginning) if self.beginning else "a message of the cluster bus"
+        return f"at {self.at_ms / 1000:.3f} s, {self.source} sends to {self.target} {what}"
+
+
+class Traffic:
+    """A listener to the network."""
+
+    def __init__(self, world: World) -> None:
+        self._scheduler = world.scheduler
+        self.sends: list[Send] = []
+        self.on_request: Callable[[Request], None] = lambda _request: None
+        """Called in the copy's thread, before the request is under way."""
+        self._readers: dict[Endpoint, Reader] = {}
+        self._awaited: dict[Endpoint, list[Callable[[], None]]] = {}
+        world.network.on_send = self._hear
+
+    def at_next_send(self, end: Endpoint, action: Callable[[], None]) -> None:
+        """Run ``action`` when this end has sent something that has not arrived yet."""
+        self._awaited.setdefault(end, []).append(action)
+
+    def _hear(self, end: Endpoint, data: bytes) -> None:
+        assert end.peer is not None
+        source, target = end.host, end.peer.host
+        beginning = b"" if end.port == BUS_PORT else data[:_KEPT_BYTES]
+        self.sends.append(
+            Send(self._scheduler.now_ms - EPOCH_MS, source.name, target.name, zlib.crc32(data), beginning)
+        )
+        for action in self._awaited.pop(end, ()):
+            self._scheduler.after(0, action)
+        if isinstance(source, Copy) and isinstance(target, Node):
+            if end not in self._readers:
+                self._readers[end] = Reader(takes_inline=True)
+            for words in filter(is_command, self._readers[end].values(data)):
+                name = words[0].upper()
+                row = None if name in _CHATTER else target.server.commands.resolve(words)
+                if row is not None and row.accepts(len(words)):
+                    key = next(iter(keys_of(row, words)), b"") if row.has_keys else b""
+                    is_write = bool(row.is_write or row.runs_script)
+                    self.on_request(Request(source, target, end, name.decode(), words, is_write, key))
+
+
+def first_difference(first: Sequence[Send], second: Sequence[Send]) -> str:
+    """Return the lines that show where two runs part, or nothing if they are equal."""
+    for one, other in itertools.zip_longest(first, second):
+        if one != other:
+            return f"  first run:  {one or 'sends nothing more'}\n  second run: {other or 'sends nothing more'}"
+    return ""

@@ -1,0 +1,157 @@
+"""The call of a simulated test: the import of the simulator, the options, and the report of a failure."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import sys
+import warnings
+import zlib
+from collections.abc import Callable
+from importlib.util import find_spec
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from hashslot.errors import StartError, UnrepeatableRun, UnusedFault
+from hashslot.simulation import Wishes
+from hashslot.world import World
+
+if TYPE_CHECKING:
+    import pytest
+
+__tracebackhide__ = True
+
+PAGES: Final = "hashslot-pages"
+_ONLY_THE_KIT: Final = (
+    "a simulated test runs the servers inside the test's process, and this environment has only hashslot-kit. "
+    "Install the distribution hashslot here too"
+)
+_OTHER_MODULE: Final = (
+    "a simulated test needs Hashslot's package `cluster`, but that name stands for {}. "
+    "Rename that module, or move it into a package"
+)
+_HASH_ORDER: Final = "If that command passes, the order of a set matters. Search again with PYTHONHASHSEED=0."
+
+
+class Caller:
+    """A script, or unittest. Its options are variables."""
+
+    def __init__(self, name: str) -> None:
+        self.name, self.folder = name, Path.cwd()
+
+    def option(self, name: str) -> str | None:
+        """Return the value of ``seed``, ``seeds``, ``faults`` or ``trace``."""
+        return os.environ.get(f"HASHSLOT_{name.upper()}") or None
+
+    def command(self, seed: int, faults: str) -> str:
+        """Return the command that repeats a run."""
+        return f"HASHSLOT_SEED={seed} HASHSLOT_FAULTS={shlex.quote(faults)} {shlex.join(sys.orig_argv)}"
+
+    def forget_output(self) -> None:
+        """Drop what the runs so far have printed and logged, if that is possible."""
+
+    def show_page(self, page: str) -> None:
+        """Name the page of a run that has passed."""
+        print(f"Page of {self.name}: {page}", file=sys.stderr)
+
+
+class PytestCaller(Caller):
+    """A test under pytest, with the plugin."""
+
+    def __init__(self, item: pytest.Item) -> None:
+        self._item, self._config = item, item.config
+        self.name, self.folder = item.nodeid, item.config.rootpath
+
+    def option(self, name: str) -> str | None:
+        value = self._config.getoption(f"hashslot_{name}")
+        return super().option(name) if value is None else str(value)
+
+    def command(self, seed: int, faults: str) -> str:
+        path = os.path.relpath(self._path, self._config.invocation_params.dir)
+        test = "::".join([path, *self.name.split("::", 1)[1:]])
+        return shlex.join(["pytest", test, f"--hashslot-seed={seed}", f"--hashslot-faults={faults}"])
+
+    @property
+    def _path(self) -> str:
+        return str(getattr(self._item, "path", None) or vars(self._item)["fspath"])  # Pytest 6 has no path.
+
+    def forget_output(self) -> None:
+        plugins = self._config.pluginmanager
+        if (capture := plugins.get_plugin("capturemanager")) is not None and capture.is_globally_capturing():
+            capture.read_global_capture()
+        if (logs := plugins.get_plugin("logging-plugin")) is not None:
+            for handler in (logs.report_handler, logs.caplog_handler):
+                handler.reset()
+
+    def show_page(self, page: str) -> None:
+        self._item.user_properties.append(("hashslot_page", page))
+
+
+def run_test(test: Callable[[World], None], name: str, wishes: Wishes) -> None:
+    """Run the seeds of a test. Raise its failure, with the report as a note."""
+    _require_simulator()
+    from cluster.simulation.testing import plans, report, search, servers
+
+    item = getattr(sys.modules.get("hashslot.pytest_plugin"), "running_item", lambda: None)()
+    caller = Caller(name) if item is None else PytestCaller(item)
+    setup = servers.Setup(
+        wishes.servers, wishes.masters, wishes.replicas, wishes.sentinels, wishes.is_durable, wishes.directives
+    )
+    runs = search.Search(lambda stage: test(World(stage)), setup, wishes.faults, caller.forget_output)
+    if unfit := [kind for kind in wishes.named_faults if kind not in runs.kinds]:
+        raise ValueError(f"the fault {unfit[0]} cannot hit these servers: it needs replicas, or several masters")
+    seed, faults, wants_page = _number(caller, "seed", 0), caller.option("faults"), bool(caller.option("trace"))
+    if seed is not None:
+        finding = runs.replay(seed, faults)
+    elif faults is not None:
+        raise ValueError("--hashslot-faults and HASHSLOT_FAULTS need a seed")
+    else:
+        finding = runs.explore(_number(caller, "seeds", 1) or wishes.seeds, records=wants_page)
+
+    run = finding.run
+    if run.failure is None:
+        if wants_page:
+            caller.show_page(report.save_page(run, _page_path(caller, run.seed), caller.name))
+        if finding.difference:
+            warnings.warn(report.no_repetition(finding), UnrepeatableRun, stacklevel=3)
+        if runs.kinds and not run.census.counts:
+            warnings.warn("no fault has hit: no copy has sent a request during world.run", UnusedFault, stacklevel=3)
+        return
+    lines = [*report.explain(finding), f"Page: {report.save_page(run, _page_path(caller, run.seed), caller.name)}"]
+    command, hashes = caller.command(run.seed, plans.text_of(run.plan)), os.environ.get("PYTHONHASHSEED", "")
+    lines += [f"Repeat: PYTHONHASHSEED={hashes} {command}"] if hashes.isdigit() else [f"Repeat: {command}", _HASH_ORDER]
+    _add_report(run.failure, "\n".join(["", *lines]))
+    raise run.failure
+
+
+def _require_simulator() -> None:
+    """Raise StartError unless ``cluster`` is Hashslot's package. Import no other module of that name."""
+    loaded = sys.modules.get("cluster")
+    spec = find_spec("cluster") if loaded is None else loaded.__spec__
+    if spec is None and loaded is None:
+        raise StartError(_ONLY_THE_KIT)
+    folders = list((spec and spec.submodule_search_locations) or ())
+    if not any(Path(folder, "simulation", "testing", "search.py").is_file() for folder in folders):
+        raise StartError(_OTHER_MODULE.format((spec and spec.origin) or next(iter(folders), loaded)))
+
+
+def _number(caller: Caller, name: str, least: int) -> int | None:
+    if (text := caller.option(name)) is None:
+        return None
+    if not text.isdecimal() or int(text) < least:
+        raise ValueError(f"--hashslot-{name} and HASHSLOT_{name.upper()} take a number from {least} on, not {text!r}")
+    return int(text)
+
+
+def _page_path(caller: Caller, seed: int) -> Path:
+    """Return a path that no other test uses."""
+    short = re.sub(r"[^A-Za-z0-9_]+", "-", caller.name.rpartition(".py::")[2])[:80].strip("-")
+    return caller.folder / PAGES / f"{short}-{zlib.crc32(ascii(caller.name).encode()):08x}-seed-{seed}.html"
+
+
+def _add_report(failure: BaseException, text: str) -> None:
+    if getattr(failure, "pytrace", True):
+        failure.add_note(text)
+    else:
+        vars(failure)["msg"] = f"{failure}\n{text}"  # After pytest.fail(pytrace=False), pytest shows no notes.

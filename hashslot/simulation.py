@@ -1,0 +1,166 @@
+"""The decorator ``simulate`` and its arguments. Only the call of a decorated test imports the simulator."""
+
+from __future__ import annotations
+
+import difflib
+import functools
+import inspect
+from collections.abc import Callable, Collection, Iterable
+from typing import Any, Final, NamedTuple, overload
+
+from hashslot.directives import Directives, values_of
+
+USUAL_FAULTS: Final = (
+    *("lose_reply", "partition", "lagging", "kill", "cut_power", "restart", "pause"),
+    *("disconnect", "delay", "fail_over", "move_slot", "pause_copy"),
+)
+FAULTS: Final = (*USUAL_FAULTS, "kill_copy", "shift_clock")
+_GROUPS: Final = {"default": USUAL_FAULTS, "all": FAULTS}
+_SIZES: Final[dict[str, dict[str, int]]] = {
+    "cluster": {"masters": 3, "replicas": 1},
+    "node": {},
+    "replication": {"replicas": 2},
+    "sentinel": {"replicas": 2, "sentinels": 3},
+    "shard": {"replicas": 2},
+}
+"""The sizes that each kind of servers takes, with their defaults."""
+_DURABLE_CLUSTER: Final = {"masters": 1, "replicas": 2}
+_VERSIONS: Final = ("redis-7.0", "redis-8.0", "valkey-9.1")
+_REFUSED_DIRECTIVES: Final = (
+    *("dir", "daemonize", "bind", "port", "unixsocket", "tls-port", "replicaof", "slaveof"),
+    *("requirepass", "user", "aclfile", "cluster-enabled", "cluster-port", "cluster-plain-port", "cluster-members"),
+)
+
+_Test = Callable[..., object]
+
+
+class Wishes(NamedTuple):
+    """The arguments of ``simulate``, checked and with their defaults."""
+
+    seeds: int
+    servers: str
+    masters: int
+    replicas: int
+    sentinels: int
+    is_durable: bool
+    directives: dict[str, list[str]]
+    faults: tuple[str, ...]
+    named_faults: tuple[str, ...]
+    """The kinds that the test has named one by one. These must fit the servers."""
+
+
+@overload
+def simulate(test: _Test, /) -> Callable[..., None]: ...
+@overload
+def simulate(
+    *,
+    seeds: int = ...,
+    servers: str = ...,
+    masters: int | None = ...,
+    replicas: int | None = ...,
+    sentinels: int | None = ...,
+    durable: bool = ...,
+    version: str | None = ...,
+    directives: Directives | None = ...,
+    faults: str | Iterable[str] = ...,
+) -> Callable[[_Test], Callable[..., None]]: ...
+def simulate(
+    test: _Test | None = None,
+    /,
+    *,
+    seeds: int = 100,
+    servers: str = "cluster",
+    masters: int | None = None,
+    replicas: int | None = None,
+    sentinels: int | None = None,
+    durable: bool = False,
+    version: str | None = None,
+    directives: Directives | None = None,
+    faults: str | Iterable[str] = "default",
+) -> Callable[..., Any]:
+    """Run a test once for each seed, with simulated servers and faults. Its parameter ``world`` gets a ``World``.
+
+    A failure names the seed, the fewest faults that cause it, and the command that repeats it.
+    [Simulated tests](simulated-tests.md) describes the arguments.
+    """
+    _require_one_of("servers", servers, _SIZES)
+    require_count("seeds", seeds, 1)
+    lines = _lines_of(directives or {}, version)
+    is_durable = bool(durable) or servers == "shard" or lines.get("durable-writes", ["no"]) != ["no"]
+    if is_durable and servers not in ("cluster", "shard"):
+        raise ValueError(f'durable writes need servers="cluster" or "shard", not {servers!r}')
+    sizes = _sizes_of(servers, is_durable, {"masters": masters, "replicas": replicas, "sentinels": sentinels})
+    names = (faults,) if isinstance(faults, str) else tuple(faults)
+    for name in names:
+        _require_one_of("faults", name, (*FAULTS, *_GROUPS))
+    chosen = {kind for name in names for kind in _GROUPS.get(name, (name,))}
+    kinds, named = (tuple(kind for kind in FAULTS if kind in some) for some in (chosen, names))
+    wishes = Wishes(seeds, servers, *sizes, is_durable, lines, kinds, named)
+    return functools.partial(_decorate, wishes) if test is None else _decorate(wishes, test)
+
+
+def require_count(name: str, value: object, least: int) -> None:
+    """Raise ValueError unless an argument is a whole number from ``least`` on."""
+    if type(value) is not int or value < least:
+        raise ValueError(f"{name} must be a whole number from {least} on, not {value!r}")
+
+
+def _require_one_of(name: str, value: object, known: Collection[str]) -> None:
+    if not isinstance(value, str) or value not in known:
+        advice = "".join(f" Did you mean {close!r}?" for close in difflib.get_close_matches(str(value), known, n=1))
+        raise ValueError(f"{name} takes {', '.join(known)}; not {value!r}.{advice}")
+
+
+def _sizes_of(servers: str, is_durable: bool, given: dict[str, int | None]) -> tuple[int, int, int]:
+    usual = _DURABLE_CLUSTER if is_durable and servers == "cluster" else _SIZES[servers]
+    sizes = {"masters": 1, "replicas": 0, "sentinels": 0} | usual
+    for name, value in given.items():
+        if value is not None:
+            if name not in usual:
+                raise ValueError(f"servers={servers!r} takes no {name}")
+            require_count(name, value, int(name != "replicas" or is_durable))
+            sizes[name] = value
+    return sizes["masters"], sizes["replicas"], sizes["sentinels"]
+
+
+def _lines_of(directives: Directives, version: str | None) -> dict[str, list[str]]:
+    if not hasattr(directives, "keys"):
+        raise TypeError('directives must be a dict, such as {"maxmemory": "10mb"}')
+    lines = {name.lower().replace("_", "-"): values_of(directives, name) for name in directives}
+    if refused := [name for name in lines if name in _REFUSED_DIRECTIVES]:
+        raise ValueError(f"a simulated test cannot use the directive {refused[0]}")
+    if version is not None:
+        _require_one_of("version", version, _VERSIONS)
+        lines["compatible-with"] = [version]
+    return {name: values for name, values in lines.items() if values}
+
+
+def _decorate(wishes: Wishes, test: _Test) -> Callable[..., None]:
+    if not inspect.isfunction(test):
+        raise TypeError(f"simulate decorates a function or a method, and takes its arguments by name; not {test!r}")
+    if inspect.iscoroutinefunction(test) or inspect.isasyncgenfunction(test) or inspect.isgeneratorfunction(test):
+        raise TypeError(
+            f"{test.__name__} must be a plain function. Pass coroutine functions and generators to world.run"
+        )
+    signature = inspect.signature(test)
+    if "world" not in signature.parameters:
+        raise TypeError(f"{test.__name__} needs a parameter with the name world")
+    place = list(signature.parameters).index("world")
+
+    @functools.wraps(test)
+    def simulated(*arguments: object, **options: object) -> None:
+        __tracebackhide__ = True
+        from hashslot.simulated_runs import run_test
+
+        def call(world: object) -> None:
+            __tracebackhide__ = True
+            if len(arguments) > place:
+                test(*arguments[:place], world, *arguments[place:], **options)
+            else:
+                test(*arguments, world=world, **options)
+
+        run_test(call, f"{test.__module__}.{test.__qualname__}", wishes)
+
+    others = [parameter for parameter in signature.parameters.values() if parameter.name != "world"]
+    vars(simulated)["__signature__"] = signature.replace(parameters=others)  # Pytest takes the others for fixtures.
+    return simulated

@@ -1,0 +1,89 @@
+"""The argument ``world`` of a simulated test."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from hashslot.simulation import require_count
+
+if TYPE_CHECKING:
+    from cluster.simulation.testing.stage import Stage
+
+__tracebackhide__ = True
+
+Exceptions = type[BaseException] | tuple[type[BaseException], ...]
+
+
+class World:
+    """The simulated servers of one seed, and the machines for the application. ``simulate`` gives it to a test."""
+
+    def __init__(self, stage: Stage) -> None:
+        self._stage = stage
+
+    def __repr__(self) -> str:
+        return f"<world of seed {self.seed}>"
+
+    def run(
+        self, main: Callable[..., object], *args: object, copies: int = 1, allow: Exceptions = (), timeout: float = 120
+    ) -> list[Any]:
+        """Run ``main(*args)`` in several processes while the faults hit. Return the results when the servers are calm.
+
+        The list has each yielded value, each item of a returned list, and any other returned value but None.
+        An exception of a copy is raised here; one of the classes in ``allow`` only ends that copy.
+        Raises TimeoutError if a copy has not ended after ``timeout`` virtual seconds.
+        """
+        if isinstance(timeout, bool) or not 0 < timeout < float("inf"):
+            raise ValueError(f"timeout must be a positive number of seconds, not {timeout!r}")
+        return self._stage.run(_program(main, args, copies, allow), copies, allow, timeout)
+
+    def start(self, main: Callable[..., object], *args: object, copies: int = 1, allow: Exceptions = ()) -> list[Any]:
+        """Start workers, which run beside ``run`` and until the test ends. Return a list that grows by their results.
+
+        A worker that raises one of the classes in ``allow`` starts again. Any other exception fails the test.
+        """
+        return self._stage.start(_program(main, args, copies, allow), copies, allow)
+
+    def client(self, **options: Any) -> Any:
+        """Return a client of redis-py, of the same class as the kit's; ``options`` are its arguments."""
+        import redis
+
+        variables = self.environment
+        if service := variables.get("REDIS_SENTINEL_SERVICE"):
+            hosts = [(host, int(port)) for host, _, port in (address.partition(":") for address in self.addresses)]
+            sentinel: Any = redis.Sentinel
+            return sentinel(hosts, **options).master_for(service)
+        kind = redis.RedisCluster if self._stage.world.setup.kind == "cluster" else redis.Redis
+        return kind(host=variables["REDIS_HOST"], port=int(variables["REDIS_PORT"]), **options)
+
+    @property
+    def seed(self) -> int:
+        """The seed of this run. The first run has the seed 0, and no faults."""
+        return self._stage.world.seed
+
+    @property
+    def url(self) -> str:
+        """The URL with which an application finds the servers."""
+        return self.environment["REDIS_URL"]
+
+    @property
+    def addresses(self) -> list[str]:
+        """``host:port`` of each server to which clients connect first."""
+        return self._stage.world.addresses
+
+    @property
+    def environment(self) -> dict[str, str]:
+        """``REDIS_URL`` and the other variables. They are set during the run."""
+        return self._stage.environment
+
+
+def _program(main: Callable[..., object], args: tuple[object, ...], copies: int, allow: object) -> Callable[[], object]:
+    """Check the arguments for copies, and return their function."""
+    if not callable(main):
+        raise TypeError(f"pass the function and its arguments, as in world.run(main, 5); not {main!r}")
+    require_count("copies", copies, 1)
+    classes = allow if isinstance(allow, tuple) else (allow,)
+    if not all(isinstance(each, type) and issubclass(each, BaseException) for each in classes):
+        raise TypeError(f"allow takes a class of exceptions or a tuple of them, not {allow!r}")
+    return functools.partial(main, *args)
