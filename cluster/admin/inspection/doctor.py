@@ -7,9 +7,9 @@ A finding states a problem, usually with advice. An ERROR makes the command fail
 
 from __future__ import annotations
 
-import importlib
 import os
 import re
+import sys
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
@@ -26,7 +26,6 @@ from cluster.admin.nodes.node_table import ALL_SLOTS, NodeRow, ownership, slot_r
 from cluster.admin.nodes.versions import version_text
 from cluster.admin.nodes.view import ZONE_FIELD, ClusterNode, ClusterView
 from cluster.kept_files import State, listed_in
-from cluster.native import kernel
 from cluster.placement import zone_with_majority
 
 _LAG_REPORTED_BYTES = 10 * 1024 * 1024
@@ -345,14 +344,8 @@ _EXAMINATIONS = (
 
 def examine_installation() -> list[Finding]:
     """Find problems of this installation of the package, which matter if nodes run with it."""
-    if kernel.IS_COMPILED:  # Its own C computes the checksums.
-        return []
-    try:
-        importlib.import_module("crcmod")
-        compiled = bool(getattr(importlib.import_module("crcmod.crcmod"), "_usingExtension", False))
-    except ImportError:
-        return [Finding(Severity.WARNING, "crcmod is not installed here", "pip install crcmod")]
-    if compiled:
+    # The CLI has loaded the kernel, for the slots of keys. Only a kernel without C of its own imports crcmod.
+    if getattr(sys.modules.get("crcmod.crcmod"), "_usingExtension", True):
         return []
     return [
         Finding(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import sys
 from collections.abc import Callable, Sequence
 
 import attrs
@@ -314,13 +315,14 @@ def test_this_installation_is_looked_at() -> None:
     assert all(finding.severity is Severity.WARNING for finding in examine_installation())
 
 
-@pytest.mark.parametrize(("is_compiled", "warnings"), [(False, 1), (True, 0)])
+@pytest.mark.parametrize(("is_imported", "warnings"), [(True, 1), (False, 0)])
 def test_only_the_python_build_needs_the_extension_of_crcmod(
-    monkeypatch: pytest.MonkeyPatch, is_compiled: bool, warnings: int
+    monkeypatch: pytest.MonkeyPatch, is_imported: bool, warnings: int
 ) -> None:
     """A machine without a compiler gets crcmod as Python, also beside a wheel of the compiled build."""
-    monkeypatch.setattr("cluster.native.kernel.IS_COMPILED", is_compiled)
     monkeypatch.setattr(importlib.import_module("crcmod.crcmod"), "_usingExtension", False)
+    if not is_imported:
+        monkeypatch.delitem(sys.modules, "crcmod.crcmod")
     assert len(examine_installation()) == warnings
 
 
