@@ -3,5 +3,5 @@
 Messages    bus_links.py, server_links.py and conversations.py turn the bytes of connections into events.
 States      lanes.py follows the roles of the machines, and faults.py the faults that last.
 Suspects    versions.py follows the values of the keys, and suspects.py finds the lost and the doubled writes in them.
-Page        page.html, page.css and page.js become one file.
+Page        The sources in browser/ and the data become one file.
 """

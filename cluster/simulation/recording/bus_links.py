@@ -125,5 +125,6 @@ def _describe_module(body: Module) -> tuple[Kind, str, str]:
         note = records.decode_note(body.payload)
     except ValueError:
         return Kind.MESSAGE, "MODULE: durable shard", ""
-    position = f"The sender's data is at {note.position[0]}:{note.position[1]} (term:mark)."
-    return Kind.MESSAGE, f"{note.kind.name}, term {note.term}", f"{_NOTES.get(note.kind, '')} {position}".strip()
+    position = f"{note.position[0]}:{note.position[1]}"
+    text = f"POLL, data at {position}" if note.kind is records.Kind.POLL else f"{note.kind.name}, term {note.term}"
+    return Kind.MESSAGE, text, f"{_NOTES.get(note.kind, '')} The sender's data is at {position} (term:mark).".strip()

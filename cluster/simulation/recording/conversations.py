@@ -110,7 +110,8 @@ class Conversation:
         row = self._node.server.commands.resolve(words) if hasattr(self._node, "server") else None
         if row is None or not row.accepts(len(words)) or row.is_shard_pubsub:
             return
-        keys = [(self._database, key) for key in keys_of(row, words)] if row.has_keys else []
+        has_keys = row.has_keys and row.name != b"migrate"  # Its keys change their place, and not their value.
+        keys = [(self._database, key) for key in keys_of(row, words)] if has_keys else []
         if row.is_write or (row.runs_script and not row.name.endswith(b"_ro")):
             request.written += keys
         elif row.flags & Flag.READONLY:
@@ -119,7 +120,7 @@ class Conversation:
         request.flushes |= row.name in (b"flushall", b"flushdb", b"swapdb")
         if keys and self._keyless is not None:
             item = next((item for item in self._recording.world.clients.items if keys[0][1] in item.keys), None)
-            if item is not None and row.name != b"migrate":
+            if item is not None:
                 self._lane = f"client {word_text(item.keys[0])}"
                 for earlier in self._keyless:
                     earlier.lane = self._lane

@@ -16,7 +16,7 @@ Key: TypeAlias = tuple[int, bytes]
 
 
 class Kind(enum.StrEnum):
-    """The kinds of events. page.js has a row for each."""
+    """The kinds of events. browser/data.js has a row for each."""
 
     STEP = "step"
     FAILURE = "failure"

@@ -34,7 +34,7 @@ class Faults:
     def look(self, now_ms: int) -> None:
         """Begin and end the spans of the faults that have changed."""
         network = self._world.network
-        if self._barriers != (network.cut, network.rejected.keys()):
+        if self._barriers != (network.cut, set(network.rejected)):
             self._barriers = set(network.cut), set(network.rejected)
             self._of_barriers = dict([*self._sides("cut", network.cut), *self._sides("firewall", network.rejected)])
         present = self._of_barriers | dict.fromkeys(self._others(), ())

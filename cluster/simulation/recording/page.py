@@ -1,6 +1,6 @@
 """The page of a recording: one file with its data, its style and its script. It loads nothing.
 
-Text        The data is JSON in which no ``<`` stands, and page.js puts it only into text nodes and onto a canvas.
+Text        The data is JSON in which no ``<`` stands, and the script puts it only into text nodes and onto a canvas.
 Limit       A page has at most EVENTS_MAX events. It drops heartbeats first, and those far from its opening first.
 """
 
@@ -14,6 +14,7 @@ import re
 from collections import Counter
 from collections.abc import Iterator
 from importlib import resources
+from itertools import pairwise
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -30,6 +31,7 @@ NEAR_MS: Final = 2000
 """The events within this time of the opening, and of the end of a failed run, are the last that a page drops."""
 _FAILURE_LENGTH_MAX: Final = 4000
 _ORDER_OF_DROPPING: Final = {Kind.HEARTBEAT: 3, Kind.STREAM: 2, Kind.STEP: 0, Kind.CHANGE: 0, Kind.FAILURE: 0}
+_SCRIPTS: Final = ("data.js", "place.js", "panel.js", "drawing.js", "controls.js")
 _LINES: Final = (Kind.STEP, Kind.FAILURE, Kind.LOG)
 
 
@@ -52,8 +54,7 @@ def write_page(
     hide = recording.passwords.hide
     data = _data(recording, suspects, opening, has_failed=bool(failure))
     data["failure"] = "\n".join(map(printable, shortened(hide(failure), _FAILURE_LENGTH_MAX).split("\n")))
-    files = resources.files(__package__)
-    style, script = ((files / name).read_text(encoding="utf-8") for name in ("page.css", "page.js"))
+    style, script = _source("page.css"), "\n".join(map(_source, _SCRIPTS))
     parts = {
         "title": html.escape(printable(hide(title))),
         "policy": f"default-src 'none'; style-src {_hash(style)}; script-src {_hash(script)}; img-src data:; "
@@ -62,8 +63,12 @@ def write_page(
         "script": script,
         "data": json.dumps(data, separators=(",", ":")).replace("<", "\\u003c"),
     }
-    page = re.sub(r"\{\{(\w+)\}\}", lambda found: parts[found[1]], (files / "page.html").read_text(encoding="utf-8"))
+    page = re.sub(r"\{\{(\w+)\}\}", lambda found: parts[found[1]], _source("page.html"))
     path.write_text(page, encoding="utf-8", newline="\n")
+
+
+def _source(name: str) -> str:
+    return (resources.files(__package__) / "browser" / name).read_text(encoding="utf-8")
 
 
 def _hash(text: str) -> str:
@@ -77,21 +82,29 @@ def _opening_of_failure(recording: Recording, suspects: list[Suspect], failure: 
     verdict = next((event for event in recording.events if event.kind is Kind.FAILURE), None)
     if verdict is None:
         if (suspect := most_relevant(suspects, failure)) is not None:
-            return _opening_at(suspect)
+            return _opening_at(recording, suspect)
         last = recording.requests[-1:] or recording.events[-1:] or [None]
         return Opening(last[0], 2400, 600, "No write was lost or ran twice, and no read was stale. This is the end.")
     # The judge names its item. A suspect with another key has nothing to do with its finding.
     named = [suspect for suspect in suspects if suspect.kind != "stale" and names_key(verdict.text, suspect.key)]
     if named:
-        return _opening_at(named[-1])
+        return _opening_at(recording, named[-1])
     for key in recording.versions.of:
         if names_key(verdict.text, word_text(key[1])) and (writes := recording.versions.writes_to(key)):
             return Opening(writes[-1].outer, sentence=f"This is the last write to {word_text(key[1])}.")
     return Opening(verdict, 2400, 600)
 
 
-def _opening_at(suspect: Suspect) -> Opening:
-    distance_ms = 0 if suspect.related is None else suspect.related.at_ms - suspect.at_ms
+def _opening_at(recording: Recording, suspect: Suspect) -> Opening:
+    """Return an opening that also shows the related request, or else the next master that begins."""
+    beginnings_ms = (
+        at_ms
+        for bands in recording.lanes.bands.values()
+        for (_, before), (at_ms, state) in pairwise(bands)
+        if before.role in ("replica", "loading") and state.role == "master" and at_ms > suspect.at_ms
+    )
+    other_ms = min(beginnings_ms, default=suspect.at_ms) if suspect.related is None else suspect.related.at_ms
+    distance_ms = other_ms - suspect.at_ms
     return Opening(suspect.request, max(600, 200 - distance_ms), max(2400, distance_ms + 600), suspect.sentence)
 
 
@@ -142,7 +155,7 @@ def _data(recording: Recording, suspects: list[Suspect], opening: Opening, *, ha
             (each.kind, numbers[each.request], numbers.get(each.related), each.sentence)
             for each in sorted(listed, key=lambda each: each.at_ms)
         ],
-        "suspectCount": len(suspects),
+        "suspectCounts": Counter(each.kind for each in suspects),
         "opening": (numbers.get(opening.event), *opening[1:]),
         "leftOut": note,
     }

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import re
 from collections.abc import Iterable, Sequence
 from typing import Final
@@ -27,8 +28,12 @@ def printable(text: str) -> str:
 
 
 def word_text(word: bytes, *, is_quoted: bool = False) -> str:
-    """Return the beginning of a word. Bytes that are no UTF-8 look like ``\\xff``."""
-    text = printable(word[:WORD_BYTES_MAX].decode(errors="backslashreplace"))
+    """Return the beginning of a word. If that is no UTF-8, its bytes beyond ASCII look like ``\\xff``."""
+    try:
+        text = codecs.getincrementaldecoder("utf-8")().decode(word[:WORD_BYTES_MAX], len(word) <= WORD_BYTES_MAX)
+    except UnicodeDecodeError:
+        text = word[:WORD_BYTES_MAX].decode("ascii", errors="backslashreplace")
+    text = printable(text)
     text = f'"{text}"' if is_quoted or not text or " " in text else text
     return text if len(word) <= WORD_BYTES_MAX else f"{text}… ({len(word)} bytes)"
 
