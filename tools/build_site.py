@@ -3,6 +3,8 @@
 Zensical reads one folder, but the pages also link to files outside docs/. So this program first copies README.md and
 all that it links to, directly or not, into build/site-source, under the same paths. A linked module or folder
 becomes a page there. A link without a target, or to a missing heading, fails the build.
+
+A line such as ``<!-- run: failover -->`` becomes the page of a real run: that of a story in docs/how-it-works/runs/.
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ import subprocess
 import sys
 import tarfile
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 REPOSITORY: Final = Path(__file__).resolve().parents[1]
 BUILD: Final = REPOSITORY / "build"
@@ -28,6 +30,29 @@ _SCRIPTS: Final = {
 _PICTURES: Final = (".svg", ".png")
 _CODE_OR_LINK: Final = re.compile(r"^ *```.*?^ *```$|`[^`\n]*`|\]\((?![a-z]+:)([^)\s#]+)(#[^)\s]*)?\)", re.M | re.S)
 _UNSEARCHED: Final = "---\nsearch:\n  exclude: true\n---\n"
+_RUN_MARK: Final = re.compile(r"^<!-- run: ([\w-]+) -->$", re.M)
+_RUN_FRAME: Final = (
+    '<iframe src="runs/{0}.html" title="{1}" loading="lazy" style="width: 100%; height: 820px; border: 1px solid #ccc">'
+    '</iframe>\n<p><a href="runs/{0}.html">Open this run on a page of its own.</a></p>'
+)
+RUNS_FOLDER: Final = Path("docs/how-it-works/runs")
+
+
+class Run(NamedTuple):
+    """A run of the simulator on the site. Its page opens at the first event whose text has ``moment``."""
+
+    title: str
+    moment: str
+    before_ms: int
+    after_ms: int
+
+
+RUNS: Final = {
+    "failover": Run("A failover", "FAIL node0", 25, 65),
+    "split-network": Run("A split network", "partition node0", 200, 2700),
+    "whole-move": Run("A whole move", "ESTABLISH", 20, 300),
+    "durable-election": Run("A durable election", "SUPPORT", 30, 110),
+}
 
 
 def place_of(path: Path) -> Path:
@@ -54,7 +79,8 @@ def copy_page(page: Path, copy: Path) -> list[Path]:
         targets.append(target)
         return f"]({os.path.relpath(place_of(target), page.parent)}{match[2] or ''})"
 
-    copy.write_text(_CODE_OR_LINK.sub(relinked, page.read_text()))
+    text = _RUN_MARK.sub(lambda mark: _RUN_FRAME.format(mark[1], RUNS[mark[1]].title), page.read_text())
+    copy.write_text(_CODE_OR_LINK.sub(relinked, text))
     return targets
 
 
@@ -76,6 +102,22 @@ def gather(repository: Path, source: Path) -> None:
             copy.write_text(page_of_source(path, name))
 
 
+def write_run(name: str, path: Path) -> None:
+    """Simulate one of the RUNS, and write its page."""
+    from cluster.simulation.recording.page import Opening, write_page
+    from cluster.simulation.recording.recorder import Recording
+    from cluster.simulation.story import Story, read_steps, tell
+
+    run, recordings = RUNS[name], list[Recording]()
+    story = Story(0, read_steps(REPOSITORY / RUNS_FOLDER / f"{name}.txt"), is_strict=True)
+    tell(story, on_world=lambda world: recordings.append(Recording(world)))
+    moment = next((event for event in recordings[0].events if run.moment in event.text), None)
+    if moment is None:
+        sys.exit(f"The run {name} has no event with {run.moment!r}.")
+    path.parent.mkdir(parents=True, exist_ok=True)
+    write_page(recordings[0], path, title=run.title, opening=Opening(moment, run.before_ms, run.after_ms))
+
+
 def script_from_npm(package: str, version: str, path: str) -> bytes:
     """Return one file of a package. The archive stays in build/, so only the first build needs the registry."""
     archive = BUILD / f"{package}-{version}.tgz"
@@ -94,6 +136,8 @@ def main() -> int:
     source = BUILD / "site-source"
     shutil.rmtree(source, ignore_errors=True)
     gather(REPOSITORY, source)
+    for name in RUNS:
+        write_run(name, source / RUNS_FOLDER / f"{name}.html")
     for name, origin in _SCRIPTS.items():
         (source / name).write_bytes(script_from_npm(*origin))
     command = [sys.executable, "-m", "zensical", "build", "--strict", "--clean"]
