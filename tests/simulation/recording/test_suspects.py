@@ -1,0 +1,108 @@
+"""The lost writes, the writes that ran twice and the stale reads of a recording."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.simulation.machines.node import PLAIN_PORT
+from tests.simulation.recording.runs import Link, Run, lose_two_writes
+
+
+def send_without_reply(run: Run, link: Link, *commands: str) -> None:
+    """Let the server run commands, and break the connection before their replies arrive."""
+    assert link.end.peer is not None
+    link.end.peer.late_ms = 1000
+    link.send(*commands)
+    run.world.network.reset(link.end.peer)
+
+
+def test_successor_lacks_the_writes_with_an_effect_that_it_has_not_got() -> None:
+    run = lose_two_writes()
+
+    assert run.suspects() == [("lost", "INCR invoice"), ("lost", "RPUSH orders pear")]
+    first = run.recording.suspects()[0]
+    assert (first.client, first.key, first.request.reply) == ("app0", "invoice", "2")
+    assert "node0 acknowledged “INCR invoice” of app0 with 2, but its successor node1 does not" in first.sentence
+
+
+def test_failover_after_replication_loses_nothing_of_any_type() -> None:
+    run = Run("servers 2")
+    link = run.connect().send("SET s 1 PX 50", "RPUSH l a", "SADD t a b", "ZADD z inf a", "HSET h a 1", "XADD x * a 1")
+    link.send("XGROUP CREATE x g 0", "XREADGROUP GROUP g c STREAMS x >", "JSON.SET j $ [1]", "SET gone 1")
+    link.send("SELECT 2", "SET gone 2").send("FLUSHDB")
+    run.steps("wait 100; kill node0; send node1 REPLICAOF NO ONE")
+
+    assert run.suspects() == []
+    assert len(run.recording.versions.of) == 9
+
+
+@pytest.mark.parametrize(("setting", "lost"), [("appendfsync always", []), ("appendonly no", [("lost", "INCRBY n 2")])])
+def test_restart_of_a_single_server_loses_what_its_files_lack(setting: str, lost: list[tuple[str, str]]) -> None:
+    run = Run(f"set {setting}; servers 1")
+    run.connect().send("INCR n").send("SAVE").send("INCRBY n 2")
+    run.steps("kill node0; start node0; until node0 ready")
+
+    assert run.suspects() == lost
+    assert all("node0 has started again without it" in each.sentence for each in run.recording.suspects())
+
+
+def test_replaced_master_loses_writes_and_answers_stale_reads() -> None:
+    run = Run("servers 2")
+    old = run.connect().send("SET k 1")
+    run.steps("partition node0; send node1 REPLICAOF NO ONE")
+    run.connect(1).send("SET k 2")
+    old.send("GET k").send("SET k 3")
+
+    assert run.suspects() == [("stale", "GET k"), ("lost", "SET k 3")]
+    assert "node1 had already replaced it" in run.recording.suspects()[1].sentence
+
+
+def test_only_the_read_of_a_lagging_replica_is_stale() -> None:
+    run = Run("servers 2")
+    master, replica = run.connect().send("SET k 1", "SET other 1"), run.connect(1).send("GET k")
+    run.steps("partition node1")
+    master.send("SET k 2").send("STRLEN k")
+    replica.send("MGET k", "GET other")
+
+    assert run.suspects() == [("stale", "MGET k")]
+
+
+def test_slot_that_moves_away_and_back_loses_nothing() -> None:
+    run = Run("cluster 1 1")
+    for owner in (0, 1):
+        run.connect(owner).send("INCR {3560}n")
+        run.steps(f"migrate node{1 - owner} 0; expect-moved")
+    run.connect().send("INCR {3560}n")
+
+    assert run.suspects() == []
+    assert [request.reply for request in run.recording.versions.writes_to((0, b"{3560}n"))] == ["1", "2", "3"]
+
+
+@pytest.mark.parametrize("commands", [["INCR n"], ["MULTI", "INCR n", "INCR m", "EXEC"]])
+def test_write_that_is_repeated_after_a_lost_reply_runs_twice(commands: list[str]) -> None:
+    run = Run("servers 1")
+    link = run.connect().send(*commands).send(*commands)
+    send_without_reply(run, link, *commands)
+    run.connect().send(*commands)
+
+    assert run.suspects() == [("doubled", "; ".join(commands))]
+    assert run.recording.suspects()[0].request.answered_ms is None
+
+
+def test_repeated_write_runs_once_if_a_failover_has_lost_the_first() -> None:
+    run = Run("servers 2; partition node0")
+    send_without_reply(run, run.connect(), "INCR n")
+    run.steps("cut-power node0; send node1 REPLICAOF NO ONE")
+    run.connect(1).send("INCR n")
+
+    assert run.suspects() == []
+
+
+def test_write_through_the_plain_port_of_a_replica_belongs_to_its_client() -> None:
+    run = Run(f"set cluster-plain-port {PLAIN_PORT}; cluster 2")
+    link = run.connect(1, PLAIN_PORT).send("PING").send("INCR n").send("GET n")
+    send_without_reply(run, link, "INCR n")
+    run.connect(0, PLAIN_PORT).send("INCR n")
+
+    assert run.suspects() == [("doubled", "INCR n")]
+    assert [(each.client, each.request.target) for each in run.recording.suspects()] == [("app0", "node1")]
