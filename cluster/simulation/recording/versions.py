@@ -21,6 +21,7 @@ from cluster.keyspace import strings
 from cluster.keyspace.packed import unpack
 from cluster.native.table import PackedValue
 from cluster.simulation.calm import place_of
+from cluster.simulation.clients.items import Item
 from cluster.simulation.machines.node import Node
 from cluster.simulation.recording.events import Key, Request
 from cluster.simulation.system.network import Endpoint
@@ -51,10 +52,8 @@ _FORMS: Final[dict[bytes, Callable[[Any], object]]] = {
     b"zset": lambda ranked: frozenset(ranked.scores.items()),
     b"hash": lambda value: frozenset(value.fields.items()),
     b"stream": _stream,
-    b"vectorset": lambda vectors: frozenset(name for name, _ in vectors.records.items()),
-    b"ReJSON-RL": lambda document: document.text,
 }
-"""For each type but strings, a form that is equal on all nodes."""
+"""Forms that are equal on all nodes. Those of clients/items.py know only the values of the world's own clients."""
 
 
 def content_of(node: Node, key: Key) -> Content | None:
@@ -67,7 +66,8 @@ def content_of(node: Node, key: Key) -> Content | None:
         form: object = bytes(strings.to_bytes(stored))
     else:
         stored = unpack(stored) if type(stored) is PackedValue else stored
-        form = _FORMS.get(stored.type_name, lambda _value: None)(stored)
+        form_of = _FORMS.get(stored.type_name)
+        form = form_of(stored) if form_of else Item(0, (key[1],), key[0]).value_on(node)
     return _as_seen(Content(hash(form), databases[key[0]].expire_at(key[1])), node)
 
 
