@@ -23,7 +23,7 @@ from cluster.simulation.testing.steps import REPLY, STEPS, Hit
 from cluster.simulation.testing.traffic import Request, Traffic
 from cluster.slots.hashing import key_slot
 
-_POLL_MS: Final = 5
+_POLL_MS: Final = 2
 _MACHINE: Final = re.compile(r"(node|sentinel|app)\d+")
 
 

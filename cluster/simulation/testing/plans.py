@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 import attrs
 
-from cluster.simulation.tables.applications import KINDS, ROWS
+from cluster.simulation.tables.applications import KINDS, ROWS, WEIGHTS
 from cluster.simulation.tables.row import is_met
 
 NO_FAULTS: Final = "none"
@@ -53,10 +53,13 @@ def draw_plan(seed: int, kinds: Sequence[str], words: set[str], census: Census) 
         return ()
     rng, commands = Random(f"plan {seed}"), sorted(census.counts)
     weights = [_WEIGHT_OF_WRITES if command in census.writes else 1 for command in commands]
+    turns = [kind for turn in range(max(WEIGHTS.values())) for kind in kinds if turn < WEIGHTS.get(kind, 1)]
     plan = []
-    for kind in [kinds[seed % len(kinds)], *rng.choices(kinds, k=rng.choice(_FAULTS_IN_A_RUN) - 1)]:
+    for kind in [turns[(seed - 1) % len(turns)], *rng.choices(turns, k=rng.choice(_FAULTS_IN_A_RUN) - 1)]:
         (command,) = rng.choices(commands, weights)
-        plan.append(Planned(rng.choice(fitting_rows(kind, words)), command, rng.randint(1, census.counts[command])))
+        rows = fitting_rows(kind, words)
+        (row,) = rng.choices(rows, [ROWS[name].weight for name in rows])
+        plan.append(Planned(row, command, rng.randint(1, census.counts[command])))
     return tuple(dict.fromkeys(plan))
 
 

@@ -18,11 +18,12 @@ REPLY: Final = Wait(1000, bool)
 """The wait until the server has sent its reply. The reply is still under way then."""
 _ARRIVAL_MS: Final = 4
 """A reply has arrived after this time, unless the network is slow."""
+_WRITE_MS_MAX: Final = 1000
 _OUTAGES: Final = (0.02, 0.3, 1.2, 2.5, 2.5, 3.5)
 """The lengths of an outage, as multiples of the time after which a master counts as failed."""
 _LATE_MS: Final = (300, 1500, 6000)
 """The last delay outlasts the usual timeout of redis-py."""
-_PAUSES_MS: Final = (200, 1500, 6000, 12_000)
+_PAUSES_MS: Final = (200, 200, 1500, 1500, 6000, 12_000)
 
 
 class Hit(NamedTuple):
@@ -49,6 +50,14 @@ def any_moment(hit: Hit) -> Iterator[Wait]:
     """Wait for a delicate moment: before the request arrives, before its reply arrives, or soon after that."""
     waits = [REPLY, Wait(_ARRIVAL_MS), Wait(hit.rng.randint(0, 50))]
     yield from waits[: hit.rng.choice((0, 1, 1, 2, 2, 3))]
+
+
+def await_write(hit: Hit, victim: str, counts: str) -> Iterator[Wait]:
+    """Wait for some writes that change a master's data. A SET NX that finds its key is none."""
+    state = hit.world.names[victim][0].replication.state
+    for _ in range(int(hit.rng.choice(counts.split("|")))):
+        offset = state.master_repl_offset
+        yield Wait(_WRITE_MS_MAX, lambda: state.master_repl_offset != offset)  # noqa: B023
 
 
 def outage(hit: Hit) -> Iterator[Wait]:
@@ -135,6 +144,7 @@ def kill_copy(hit: Hit) -> Iterator[Wait]:
 
 STEPS: Final[dict[str, Callable[..., Iterator[Wait] | None]]] = {
     "await-reply": lambda _hit: iter([REPLY]),
+    "await-write": await_write,
     "any-moment": any_moment,
     "outage": outage,
     "split": split,
