@@ -31,7 +31,9 @@ _OTHER_MODULE: Final = (
     "a simulated test needs Hashslot's package `cluster`, but that name stands for {}. "
     "Rename that module, or move it into a package"
 )
-_HASH_ORDER: Final = "If that command passes, the order of a set matters. Search again with PYTHONHASHSEED=0."
+_HASH_ORDER: Final = (
+    "If that command passes, the order of a set or of SCAN matters. Search again with PYTHONHASHSEED=0."
+)
 
 
 class Caller:

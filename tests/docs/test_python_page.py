@@ -20,7 +20,7 @@ _FIRST = ("ServerSet", "Node", "Replication", "Sentinel", "Cluster", "Shard", "S
 CLASSES = [
     *(getattr(hashslot, name) for name in _FIRST),
     Command,
-    *(getattr(hashslot, name) for name in hashslot.__all__ if name not in _FIRST),
+    *(getattr(hashslot, name) for name in hashslot.__all__ if name not in (*_FIRST, "simulate")),
 ]
 _PARTS = {hashslot.ServerSet: (Lifecycle, Resettable)}
 """Base classes that the package does not export. Their methods stand under the exported class."""
@@ -76,8 +76,14 @@ def class_entry(cls: type) -> str:
     return "\n\n".join([*paragraphs, *(method_entry(cls, method) for method in methods(cls).values())])
 
 
+def decorator_entry() -> str:
+    node = ast.parse(inspect.getsource(hashslot.simulate)).body[0]
+    options = parameters(node).partition("*, ")[2].replace(", ", ",\n    ")
+    return f"## simulate\n\n```python\n@hashslot.simulate(\n    {options},\n)\n```\n\n{text_of(node)}"
+
+
 def updated(document: str) -> str:
-    return with_generated(document, "\n\n".join(map(class_entry, CLASSES)))
+    return with_generated(document, "\n\n".join([*map(class_entry, CLASSES), decorator_entry()]))
 
 
 def test_the_document_has_the_docstrings_as_they_are() -> None:

@@ -16,7 +16,12 @@ from tests.support.wheels import build_wheel, run
 
 PAGES = [
     REPOSITORY / "docs" / name
-    for name in ("reference/testing.md", "how-to/test-with-faults.md", "how-to/from-other-test-tools.md")
+    for name in (
+        "reference/testing.md",
+        "reference/simulated-tests.md",
+        "how-to/test-with-faults.md",
+        "how-to/from-other-test-tools.md",
+    )
 ]
 EXAMPLES = [
     (name, textwrap.dedent(text))
@@ -40,7 +45,8 @@ def test_an_example_passes(name: str, tmp_path: Path) -> None:
     for file, text in EXAMPLES:
         if file in (name, str(Path(name).with_name("pytest.ini"))):
             (tmp_path / Path(file).name).write_text(text)
-    (tmp_path / "cluster.py").write_text("raise ImportError('a module of the application')")
+    if "hashslot.simulate" not in dict(EXAMPLES)[name]:
+        (tmp_path / "cluster.py").write_text("raise ImportError('a module of the application')")
     done = run(sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", cwd=tmp_path)
     assert done.returncode == 0, done.stdout[-20_000:] + done.stderr
 

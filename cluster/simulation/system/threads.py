@@ -20,6 +20,8 @@ if TYPE_CHECKING:
     from cluster.simulation.system.process import SimulatedProcess
 
 NEVER_MS: Final = 1 << 60
+_LAST_TURN_S: Final = 5
+"""The real time for which an interrupt waits for the end of a turn."""
 acquire: Final = _thread.LockType.acquire
 release: Final = _thread.LockType.release
 """The real methods of a lock. While an application runs, the type has others."""
@@ -112,8 +114,13 @@ class Thread(BaseThread):
             if RECLAIMER:
                 RECLAIMER.drain(NEVER_MS)  # All nodes share it, and none may count the garbage of another.
             freed_by_others, RECLAIMER.freed_objects = RECLAIMER.freed_objects, process.freed_objects
-            release(self._turn)
-            acquire(self._end_of_turn)
+            try:
+                release(self._turn)
+                acquire(self._end_of_turn)
+            except BaseException:  # Ctrl-C, or a test's timeout. The node must not run on with the real machine.
+                if acquire(self._end_of_turn, True, _LAST_TURN_S):
+                    self.is_active, process.running = False, interrupted
+                raise
             process.freed_objects = RECLAIMER.freed_objects + RECLAIMER.pending_objects  # The next turn frees the rest.
             RECLAIMER.freed_objects = freed_by_others
             self.is_active, process.running = False, interrupted

@@ -96,8 +96,8 @@ class Servers(World):
         except ServerFault as failure:
             if not setup.directives:
                 raise
-            text = str(failure).removesuffix(_BLAME)
-            raise RefusedSetup(f"the servers do not start with these directives: {text}") from None
+            text = str(failure).removesuffix(_BLAME).rstrip(": \n")
+            raise RefusedSetup(f"the servers do not start with these directives ({text}); see their stderr") from None
         if setup.kind == "replication":
             self.provider = Provider(self)
 

@@ -1,0 +1,239 @@
+"""The decorator ``simulate``, as a user sees it."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import itertools
+import os
+import re
+import shlex
+import sys
+import time
+from pathlib import Path
+
+import pytest
+import redis
+
+import hashslot
+from tests.support.servers import REPOSITORY
+from tests.support.wheels import run
+
+on_a_node = hashslot.simulate(seeds=1, servers="node", faults=[])
+
+
+@pytest.fixture(autouse=True)
+def _pages_in_a_temporary_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hashslot.simulated_runs.PAGES", str(tmp_path / "pages"))
+
+
+def charge(count: int = 3):
+    client = redis.Redis()
+    for _ in range(count):
+        client.incrby("charged", 10)
+        yield 10
+
+
+def charge_once(world: hashslot.World) -> None:
+    charges = world.run(charge, allow=redis.RedisError)
+    assert int(world.client().get("charged") or 0) <= 30, charges
+
+
+def report_of(test, kind: type[BaseException] = AssertionError) -> str:
+    with pytest.raises(kind) as caught:
+        test()
+    return "\n".join([str(caught.value), *getattr(caught.value, "__notes__", ())])
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ({"seeds": 0}, "seeds must be a whole number"),
+        ({"servers": "sentinels"}, "Did you mean 'sentinel'"),
+        ({"faults": ["kil"]}, "Did you mean 'kill'"),
+        ({"servers": "node", "replicas": 1}, "takes no replicas"),
+        ({"servers": "sentinel", "durable": True}, "durable writes need"),
+        ({"servers": "shard", "replicas": 0}, "replicas must be a whole number from 1"),
+        ({"version": "8"}, "version takes"),
+        ({"directives": {"requirepass": "x"}}, "cannot use the directive requirepass"),
+    ],
+)
+def test_a_wrong_argument_is_refused_at_once(arguments: dict, message: str) -> None:
+    with pytest.raises(ValueError, match=message):
+        hashslot.simulate(**arguments)
+
+
+@pytest.mark.parametrize(("test", "message"), [(100, "by name"), (lambda: 0, "name world"), (charge, "plain function")])
+def test_a_wrong_function_is_refused_at_once(test: object, message: str) -> None:
+    with pytest.raises(TypeError, match=message):
+        hashslot.simulate(test)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [({"faults": ["move_slot"]}, "move_slot cannot hit"), ({"directives": {"maxmemry": 1}}, "do not start")],
+)
+def test_servers_that_do_not_fit_are_refused(arguments: dict, message: str) -> None:
+    with pytest.raises(ValueError, match=message):
+        hashslot.simulate(servers="node", **arguments)(charge_once)()
+
+
+class TestMethods:
+    @pytest.mark.parametrize("size", ["1mb"])
+    @hashslot.simulate(seeds=1, servers="node", faults=[], version="valkey-9.1", directives={"maxmemory": "1mb"})
+    def test_fixtures_and_parameters_stand_beside_the_world(self, size: str, world, tmp_path: Path) -> None:
+        settings = redis.from_url(os.environ["REDIS_URL"]).config_get("maxmemory", "compatible-with")
+
+        assert settings == {"maxmemory": "1048576", "compatible-with": "valkey-9.1"}
+        assert (size, tmp_path.is_dir()) == ("1mb", True)
+
+
+@on_a_node
+def test_results_are_one_flat_list(world: hashslot.World) -> None:
+    def yields():
+        yield [1]
+        return [2, 3]
+
+    async def returns():
+        await asyncio.sleep(1)
+        return [4, 5]
+
+    def raises():
+        yield 6
+        raise KeyError
+
+    assert world.run(yields) == [[1], 2, 3]
+    assert world.run(returns, copies=2) == [4, 5, 4, 5]
+    assert world.run(lambda pair: pair, (7, 8)) == [(7, 8)]
+    assert world.run(lambda: None) == []
+    assert world.run(raises, allow=LookupError) == [6]
+
+
+@on_a_node
+def test_a_worker_runs_beside_the_test_and_starts_again_after_an_allowed_exception(world: hashslot.World) -> None:
+    def worker():
+        yield redis.Redis().blpop("jobs", 0)[1]
+        raise KeyError
+
+    done = world.start(worker, allow=KeyError)
+    world.run(lambda: redis.Redis().rpush("jobs", "a", "b"))
+    time.sleep(2)
+
+    assert done == [b"a", b"b"]
+
+
+@pytest.mark.parametrize("method", ["run", "start"])
+def test_an_exception_of_a_copy_fails_the_test(method: str) -> None:
+    def test(world):
+        getattr(world, method)(lambda: 1 / 0)
+        time.sleep(1)
+
+    report = report_of(on_a_node(test), ZeroDivisionError)
+
+    assert "Raised in the copy app0" in report
+    assert "Seed 0 fails without any fault" in report
+
+
+def test_a_copy_that_does_not_end_is_shown_with_its_line() -> None:
+    report = report_of(on_a_node(lambda world: world.run(lambda: time.sleep(99), timeout=2)), TimeoutError)
+
+    assert re.search(r"within 2 virtual seconds.*app0.*time\.sleep\(99\)", report, re.S)
+
+
+def test_the_default_faults_find_a_repeated_write_and_the_report_has_the_fewest(monkeypatch) -> None:
+    before = dict(os.environ), gc.isenabled(), time.sleep
+    test = hashslot.simulate(servers="node")(charge_once)
+
+    report = report_of(test)
+
+    assert (dict(os.environ), gc.isenabled(), time.sleep) == before
+    assert "A write ran twice" in report
+    assert "does not repeat" not in report
+    assert Path(re.search("Page: (.*)", report)[1]).stat().st_size > 0
+    seed, fault = re.search(r"--hashslot-seed=(\d+) --hashslot-faults=([^,\s]+)$", report, re.M).groups()
+    monkeypatch.setenv("HASHSLOT_SEED", seed)
+    assert f"Seed {seed} fails" in report_of(test)
+    monkeypatch.setenv("HASHSLOT_FAULTS", fault)
+    assert f"Seed {seed} fails with 1 fault:" in report_of(test)
+    monkeypatch.setenv("HASHSLOT_FAULTS", "none")
+    test()
+
+
+def test_a_run_that_does_not_repeat_is_reported() -> None:
+    numbers = itertools.count()
+
+    def passes(world):
+        world.client().set("n", next(numbers))
+
+    def fails_once(world):
+        world.client().set("n", number := next(numbers))
+        assert number != 3
+
+    with pytest.warns(hashslot.UnrepeatableRun, match=r"(?s)first run: .*SET.*second run: .*SET"):
+        on_a_node(passes)()
+    assert "Seed 0 does not repeat" in report_of(on_a_node(fails_once))
+
+
+def test_faults_that_find_no_request_cause_a_warning() -> None:
+    with pytest.warns(hashslot.UnusedFault):
+        hashslot.simulate(seeds=1, servers="node")(lambda world: world.client().set("a", 1))()
+
+
+@pytest.mark.parametrize("error", [pytest.skip.Exception, KeyboardInterrupt])
+def test_a_skip_or_an_interrupt_ends_the_search_at_once(error: type[BaseException]) -> None:
+    seeds = []
+
+    def test(world):
+        seeds.append(world.seed)
+        raise error("enough")
+
+    assert report_of(on_a_node(test), error) == "enough"
+    assert seeds == [0]
+
+
+def test_a_failure_without_a_traceback_has_the_report_too() -> None:
+    test = on_a_node(lambda world: pytest.fail("wrong", pytrace=False))
+
+    assert "Seed 0 fails" in report_of(test, pytest.fail.Exception)
+
+
+SCRIPT = """\
+import sys, hashslot
+test = hashslot.simulate(lambda world: None)
+assert "cluster" not in sys.modules
+test()
+"""
+
+
+@pytest.mark.parametrize(("other", "advice"), [("", "Install the distribution"), ("cluster.py", "Rename that module")])
+def test_without_the_package_cluster_the_failure_says_what_to_do(other: str, advice: str, tmp_path: Path) -> None:
+    (tmp_path / "hashslot").symlink_to(REPOSITORY / "hashslot")
+    (tmp_path / (other or "empty.py")).write_text("raise SystemExit('imported')")
+
+    assert advice in run(sys.executable, "-S", "-c", SCRIPT, cwd=tmp_path).stderr
+
+
+PROJECT = """\
+import logging, pytest, redis, hashslot
+
+@pytest.mark.parametrize("key", ["it's a key"])
+@hashslot.simulate(servers="replication", replicas=1, faults=["lagging"])
+def test_count(world, key):
+    print("printed in", world.seed)
+    logging.warning("logged in %s", world.seed)
+    numbers = world.run(lambda: [redis.Redis().incr(key) for _ in range(5)], copies=2, allow=redis.RedisError)
+    assert int(world.client().get(key) or 0) >= len(numbers)
+"""
+
+
+@pytest.mark.slow
+def test_the_printed_command_repeats_a_failure_in_another_process(tmp_path: Path) -> None:
+    (tmp_path / "test_project.py").write_text(PROJECT)
+    found = run(sys.executable, "-m", "pytest", "-n1", cwd=tmp_path, PYTHONHASHSEED="1").stdout
+    command = shlex.split(re.search(r"Repeat: PYTHONHASHSEED=1 (.*)", found)[1])
+
+    repeated = run(sys.executable, "-m", *command, cwd=tmp_path, PYTHONHASHSEED="2").stdout
+
+    story = re.compile(r"^E +(?:assert |\d+\.\d+ s |Suspect ).*", re.M)
+    assert story.findall(repeated) == story.findall(found) != []
+    assert len(re.findall(r"printed in \d", found)) == len(re.findall(r"logged in \d", found)) == 1
