@@ -15,7 +15,7 @@ from cluster.simulation.tables.faults import FAULTS
 
 _MASTER: Final = "master-of-{x}a"
 _MOSTLY_MASTER: Final = "|".join([*[_MASTER] * 7, "{x}a", "replica-of-{x}a", "any-machine"])
-_LAG: Final = "await-write {x} 0|1; hold-back {x} stream 1500; await-write {x} 1; wait 4|4|4..200"
+_LAG: Final = "await-write {x} 0|1; hold-back {x} stream 4000; await-write {x} 1; wait 4|4|4..200"
 """The master acknowledges the next write or the one after it, and no replica gets that write."""
 
 
@@ -62,8 +62,9 @@ KINDS: Final[dict[str, dict[str, Disturbance]]] = {
     },
     "lagging": {
         "lag": Disturbance("hold-back {x} stream 100|1500", "replicas"),
+        "lag-and-kill": Disturbance(f"{_LAG}; reset-links {{x}} data; kill {{x}}; outage; start {{x}}", "replicas"),
         "lag-and-power-cut": Disturbance(f"{_LAG}; cut-power {{x}}; outage; start {{x}}", "replicas"),
-        "lag-and-forced-failover": Disturbance(f"{_LAG}; force-failover {{x}}; wait 400", "replicas", weight=2),
+        "lag-and-forced-failover": Disturbance(f"{_LAG}; force-failover {{x}}; wait 400", "replicas", weight=3),
     },
     "fail_over": {
         "failover": Disturbance("any-moment; send replica-of-{x} CLUSTER FAILOVER; wait 400", "cluster replicas"),
@@ -79,7 +80,7 @@ KINDS: Final[dict[str, dict[str, Disturbance]]] = {
     "kill_copy": {"killed-copy": _of_copy("any-moment; kill-copy")},
 }
 """The rows of each kind. hashslot/simulation.py lists the same kinds."""
-WEIGHTS: Final = {"lagging": 3, "lose_reply": 2, "partition": 2}
+WEIGHTS: Final = {"lagging": 4, "lose_reply": 2, "partition": 2}
 """The kinds that lose or double writes come more often. The others have the weight 1."""
 ROWS: Final = {name: row for rows in KINDS.values() for name, row in rows.items()}
 
