@@ -161,7 +161,7 @@ def _copy_of(hosts: Hosting, main: Callable[[], object], results: list[Any]) -> 
     def add_returned(value: object) -> None:
         results.extend(value if isinstance(value, list) else [] if value is None else [value])
 
-    def yield_all(generator: Generator[object, None, object]) -> Iterator[object]:
+    def yield_all(generator: Generator[object, Any, object]) -> Iterator[object]:
         add_returned((yield from generator))
 
     def program() -> object:
