@@ -45,7 +45,6 @@ def freeze(world: World, nodes: list[Node], duration_ms: int = 0) -> None:
 
 def leave(world: World, nodes: list[Node]) -> None:
     """Let nodes that are down stay away, and wait until the others serve without them."""
-    nodes = [node for node in nodes if not node.is_running or node.is_stopping]  # The tool can refuse a shutdown.
     world.away += nodes
     for node in nodes:
         peers = [other.state.nodes.get(node.node_id) for other in world.present if node.in_cluster]

@@ -34,10 +34,11 @@ MEMBER_CHORES: Final = {
         moments=_IN_AN_UPDATE,
     ),
     # The step `leave` demands a successor. After another fault, no replica may have been in step at the stop.
+    # The rows that switch the append-only file on also change the configuration, which the tool cannot see.
     "stop-of-all-without-master": Chore(
-        "name master-of-any-replica =late; tool shutdown at:late; until nodes exit; start-others late;"
-        "until nodes ready; leave late; come-back late",
-        needs="votes files !durable !blow !absence",
+        "name master-of-any-replica =late; tool shutdown at:late --allow-unsaved; expect-status 0; until nodes exit;"
+        "start-others late; until nodes ready; leave late; come-back late",
+        needs="votes files !durable !blow !tool-blow !absence",
         weight=0.7,
     ),
     # A durable shard needs a takeover after that, and so does a cluster that loses the disks of two masters.
