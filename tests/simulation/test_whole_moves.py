@@ -180,3 +180,15 @@ def test_reshard_follows_two_masters_that_return_with_swapped_addresses() -> Non
     status = world.tool.call("reshard", contact(witness), "--to", target.node_id, "--ranges", slot)
 
     assert status == 0 and target.claims(slot)
+
+
+def test_a_source_that_takes_slots_back_serves_them_when_nodes_conf_has_that() -> None:
+    """After a restart with the older file, the source would name a target that has no keys."""
+    world = start("1 1 1", appendonly=False, save="")
+    source, slot = world.nodes[0], world.slots[0]
+    perform(world, f"migrate node1 {slot}; until-move export:granted; kill node1; break-disk node0; start node1")
+
+    perform(world, "until-move export:taking-back 8000; wait 1500")
+    assert source.claims(slot) and source.server.pauses.closed_slots
+
+    perform(world, "repair-disk node0; expect-moved 8000")

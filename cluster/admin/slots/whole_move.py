@@ -34,7 +34,8 @@ _POLL_SHARE = 0.03
 _SEARCH_EVERY_MS = 1000
 _STARTS_MAX = 3
 _SAVE_MS = 2000
-"""The time after the grant from which the tool asks whether the target can save."""
+"""The time after the grant from which the tool asks whether the masters can save."""
+_OWNERS_STATUS = "cluster_config_save_status"
 
 
 class Obstacle(Refused):
@@ -49,6 +50,15 @@ def stray_keys(target: ClusterNode) -> Obstacle:
 
 def _module_obstacle(node: ClusterNode) -> Obstacle:
     return Obstacle(f"a module of {node.address} does not support them", "Upgrade or unload that module.")
+
+
+def _failed_saves(node: ClusterNode) -> list[str]:
+    """Return the names of the fields in which a node reports that it cannot save its data or its nodes.conf."""
+    info: dict[str, str] = {}
+    with contextlib.suppress(NodeError):  # The search for the masters reports a node that is down.
+        info = read_info(node.link, "persistence") | info_fields(call_text(node.link, "CLUSTER", "INFO"))
+    data_status = "aof_last_write_status" if info.get("aof_enabled") == "1" else "rdb_last_bgsave_status"
+    return [name for name in (data_status, _OWNERS_STATUS) if info.get(name) == "err"]
 
 
 class Cancelled(AdminError):
@@ -142,7 +152,7 @@ class WholeMove:
         if job is not None:
             self._name = job.name
             on_progress(job)
-            self._require_saving_target(job)
+            self._require_disks(job)
             # The command cancels all jobs of the node.
             if stop.is_requested and not self._is_cancelled and running == [job] and job.state != "failover-granted":
                 self._is_cancelled = True
@@ -166,22 +176,25 @@ class WholeMove:
         self._start(jobs or [])
         return False
 
-    def _require_saving_target(self, job: Job) -> None:
-        """Raise NodeError while the target's disk fails after the grant. The nodes wait for it without a limit."""
-        now_ms, target = self.context.now_ms(), self.target.master
+    def _require_disks(self, job: Job) -> None:
+        """Raise NodeError while a disk fails after the grant. The nodes wait for it without a limit."""
+        now_ms, source, target = self.context.now_ms(), self.source.master, self.target.master
         if job.state != "failover-granted" or self._granted_ms is None:
             self._granted_ms = now_ms if job.state == "failover-granted" else None
             return
-        info: dict[str, str] = {}
-        if now_ms - self._granted_ms > _SAVE_MS:
-            with contextlib.suppress(NodeError):  # The search for the masters reports a node that is down.
-                info = read_info(target.link, "persistence") | info_fields(call_text(target.link, "CLUSTER", "INFO"))
-        data_field = "aof_last_write_status" if info.get("aof_enabled") == "1" else "rdb_last_bgsave_status"
-        if field := next((name for name in (data_field, "cluster_config_save_status") if info.get(name) == "err"), ""):
+        if now_ms - self._granted_ms <= _SAVE_MS:
+            return
+        if not self.slots.isdisjoint(source.slots) and _OWNERS_STATUS in _failed_saves(source):
+            raise NodeError(
+                source.address,
+                f"{source.address} has taken the slots back, but cannot save that: {_OWNERS_STATUS} is err. "
+                "Requests for the slots wait until that disk is repaired.",
+            )
+        if fields := _failed_saves(target):
             raise NodeError(
                 target.address,
-                f"{target.address} has the slots, but cannot save them: {field} is err. "
-                f"{self.source.master.address} keeps its copy of the keys until that disk is repaired.",
+                f"{target.address} has the slots, but cannot save them: {fields[0]} is err. "
+                f"{source.address} keeps its copy of the keys until that disk is repaired.",
             )
 
     def _judge(self, job: Job) -> None:
@@ -286,11 +299,13 @@ class WholeMove:
     def _reconnect(self, node: ClusterNode, address: Address) -> bool:
         """Give a node a new connection, unless another node answers at that address. Raises NodeError."""
         link = self.context.connect(address)
-        if read_myself(link).node_id != node.node_id:
-            link.close()
-            return False
-        node.link = link
-        return True
+        try:
+            if read_myself(link).node_id == node.node_id:
+                node.link = link
+        finally:
+            if node.link is not link:
+                link.close()
+        return node.link is link
 
     def _refresh(self, node: ClusterNode) -> bool:
         """Read the role of a node again, on a new connection if necessary. Return whether the node answers."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import signal
 from collections.abc import Callable, Sequence
+from types import SimpleNamespace
 from typing import Any
 
 import attrs
@@ -11,7 +12,7 @@ import pytest
 
 from cluster.admin.address import Address
 from cluster.admin.connection import ErrorReply, Reply
-from cluster.admin.errors import Aborted, AdminError, Refused
+from cluster.admin.errors import Aborted, AdminError, ConnectionLost, Refused
 from cluster.admin.membership.removal import delete_node
 from cluster.admin.nodes.view import load_view
 from cluster.admin.slots import transfers
@@ -36,6 +37,7 @@ class MovingNode(ModelNode):
     is_durable: bool = False
     has_moves: bool = True
     version: bytes = b""
+    cluster_fields: bytes = b""
     libraries: dict[bytes, bytes] = attrs.field(factory=dict)
     """The code by name. The code of a library is its name, a blank, and any text."""
 
@@ -53,7 +55,7 @@ class MovingNode(ModelNode):
         return b"OK"
 
     def do_cluster_info(self, command: Sequence[bytes]) -> Reply:
-        return super().do_cluster_info(command) + b"durable_writes:yes\r\n" * self.is_durable
+        return super().do_cluster_info(command) + b"durable_writes:yes\r\n" * self.is_durable + self.cluster_fields
 
     def do_cluster_migrateslots(self, command: Sequence[bytes]) -> Reply:
         bounds = [int(word) for word in command[3:-2]]
@@ -423,7 +425,7 @@ def test_a_target_that_cannot_save_ends_the_wait(status: bytes, monkeypatch: pyt
     monkeypatch.setattr("cluster.admin.slots.whole_move.PATIENCE_MS", 3000)
     scene = Scene.make()
     source, target = scene.nodes[:2]
-    target.version = status + b"\r\n"
+    setattr(target, "cluster_fields" if status.startswith(b"cluster") else "version", status + b"\r\n")
 
     def grant() -> None:
         source.jobs[-1]["state"] = b"failover-granted"
@@ -433,6 +435,32 @@ def test_a_target_that_cannot_save_ends_the_wait(status: bytes, monkeypatch: pyt
     with pytest.raises(AdminError, match=f"Gave up after 3 seconds. {B} has the slots, but cannot save them") as end:
         scene.reshard()
     assert "The nodes may go on with 3 more" in end.value.hint
+
+
+@pytest.mark.parametrize("takes_back", [False, True])
+def test_a_source_that_cannot_save_ends_the_wait_only_if_it_takes_the_slots_back(
+    takes_back: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("cluster.admin.slots.whole_move.PATIENCE_MS", 3000)
+    scene = Scene.make()
+    source, target = scene.nodes[:2]
+    source.cluster_fields = b"cluster_config_save_status:err\r\n"
+
+    def end_late(_node: ModelNode, _command: Sequence[bytes]) -> None:
+        if source.jobs[-1]["looks"] == 300:
+            source.jobs[-1]["state"] = b"snapshotting"
+
+    def grant() -> None:
+        source.jobs[-1]["state"] = b"failover-granted"
+        source.owners.update({} if takes_back else dict.fromkeys(range(3), target.node_id))
+        scene.cluster.after = end_late
+
+    scene.during_job(source, grant)
+    if takes_back:
+        with pytest.raises(AdminError, match=f"after 3 seconds. {A} has taken the slots back, but cannot save"):
+            scene.reshard()
+    else:
+        assert scene.reshard()
 
 
 def _require_end(source: MovingNode) -> None:
@@ -468,3 +496,26 @@ def test_a_shard_without_a_master_before_the_move_is_awaited_once(monkeypatch: p
 
     with pytest.raises(Refused, match=f"Gave up after 3 seconds. The shard of {B} has no master"):
         WholeMove(context, view, source, target, {0}).find_masters()
+
+
+def test_the_search_for_a_master_keeps_no_connection_to_a_node_that_refuses(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The search repeats ten times a second, so it would use up the descriptors of the tool."""
+    monkeypatch.setattr("cluster.admin.slots.whole_move.PATIENCE_MS", 3000)
+    scene, usual, closed = Scene.make(), MovingNode.do_cluster_nodes, []
+    context = scene.person.context
+    view = load_view(context, scene.nodes[2].address)
+    source, target = (Shard.around(view, view.find(address)) for address in (A, B))
+
+    def lose_link(_timeout_s: float = 0) -> Reply:
+        raise ConnectionLost(target.master.address, "Server closed the connection")
+
+    def cluster_nodes(node: MovingNode, command: Sequence[bytes]) -> Reply:
+        return ErrorReply("BUSY Redis is busy running a script.") if node is scene.nodes[1] else usual(node, command)
+
+    target.master.link = SimpleNamespace(address=target.master.address, send=lambda *_words: None, receive=lose_link)
+    monkeypatch.setattr(MovingNode, "do_cluster_nodes", cluster_nodes)
+    monkeypatch.setattr(ModelLink, "close", lambda link: closed.append(link.address))
+
+    with pytest.raises(Refused, match="has no master"):
+        WholeMove(context, view, source, target, {0}).find_masters()
+    assert len(closed) > 10
