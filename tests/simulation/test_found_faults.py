@@ -10,7 +10,9 @@ from cluster import clock
 from cluster.settings import SavePoint
 from cluster.simulation.judge.syncs import log_paths
 from cluster.simulation.machines.node import NODES_CONF
-from cluster.simulation.story import Story, steps_in, tell
+from cluster.simulation.machines.tool import contact
+from cluster.simulation.story import Story, perform, steps_in, tell
+from cluster.simulation.world import World
 from tests.support.simulated_clusters import given_cluster
 
 pytestmark = pytest.mark.slow
@@ -228,13 +230,24 @@ def test_no_save_point_follows_a_shutdown_in_the_same_round_of_the_cron() -> Non
 
 
 def test_the_advice_helps_a_master_that_has_restarted_as_the_only_member_without_its_data() -> None:
-    """The master crashes when it has begun durable writes, before its replica is a member."""
+    """The master crashes when it has begun durable writes, before its replica with the keys is a member."""
+    world = World(0)
     steps = """
         set appendonly no; cluster 2 1 1; clients log; hurry 200; wait 200
         meanwhile until node0 switched-on 1000, kill node0, start node0
-        switch node0 on-request; wait 600; take-advice
+        switch node0 on-request; wait 600; writes off; wait 2500
     """
-    lines: list[str] = []
-    tell(Story(0, steps_in(steps)), lines.append)
+    perform(world, "; ".join(steps_in(steps)))
+    master, replica = world.nodes[0], world.nodes[3]
+    keys = replica.command("DBSIZE")
+    assert keys and not master.command("DBSIZE")
 
-    assert any("The durable shard of 10.0.0.1:6379 has no majority" in line for line in lines)
+    world.tool.call("check", contact(replica))
+    assert world.tool.has_printed("TAKEOVER to its replica with the most keys")
+    world.nodes[1].command("CLUSTER", "DELSLOTS", 6000)
+    world.tool.call("fix", contact(world.nodes[1]))
+    assert world.tool.has_printed("has no majority. Nothing") and not world.tool.has_printed("Add a replica first")
+    world.nodes[1].command("CLUSTER", "ADDSLOTS", 6000)
+    perform(world, "take-advice")
+
+    assert replica.is_master and master.command("DBSIZE") == keys

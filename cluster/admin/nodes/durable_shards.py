@@ -26,6 +26,10 @@ NO_MAJORITY_ADVICE = (
     "start its members; if most are gone for good, send CLUSTER FAILOVER TAKEOVER to the member with the greatest "
     "durable_position"
 )
+_SOLE_MEMBER_ADVICE = (
+    "send CLUSTER FAILOVER TAKEOVER to its replica with the most keys, because its only member may have lost data; "
+    "if no replica takes over, send it to that member"
+)
 _REPLACED_ADVICE = (
     "stop it, and keep its files; do not start its other members, because their majority would take the slots and the "
     "keys from {}"
@@ -155,12 +159,16 @@ def require_majorities(view: ClusterView) -> None:
             add = f"Add a replica first: {PROGRAM} add-node <new node> {node.address} --master-id {node.address}"
             raise Refused(
                 f"[ERR] The durable shard of {node.address} has no majority. Nothing was changed.",
-                hint=add if is_only_member(node) else _check_hint(node),
+                hint=add if is_only_member(node) and _is_elected(node) else _check_hint(node),
             )
 
 
 def _check_hint(node: ClusterNode) -> str:
     return f"The remedy depends on the other nodes: {PROGRAM} check {node.address}"
+
+
+def _is_elected(master: ClusterNode) -> bool:
+    return _field(master, "elected") != "no"
 
 
 def _has_majority(master: ClusterNode) -> bool:
@@ -227,8 +235,10 @@ def _majority_advice(
         return "repair the disks of its members"
     if heirs:
         return _OUTBID_ADVICE.format(", ".join(str(node.address) for node in heirs))
+    if len(members) > 1:
+        return NO_MAJORITY_ADVICE
     # A master that is not elected feeds no replica, so a new one would not help.
-    return "add a replica" if len(members) <= 1 and is_elected else NO_MAJORITY_ADVICE
+    return "add a replica" if is_elected else _SOLE_MEMBER_ADVICE
 
 
 def turn_on(context: Context, masters: Sequence[ClusterNode]) -> None:
@@ -344,7 +354,7 @@ def report(context: Context, view: ClusterView) -> list[str]:
         elif master not in serving:
             errors.append(f"[ERR] The durable shard of {master.address} has no majority, and refuses queries.")
             console.error(errors[-1])
-            is_elected = _field(master, "elected") != "no"
+            is_elected = _is_elected(master)
             advice = _majority_advice(master, _members(master), with_bad_disk, serving, is_elected=is_elected)
             console.line(f"   To repair it, {advice}.")
         elif master.node_id not in with_bad_disk:

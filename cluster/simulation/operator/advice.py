@@ -48,6 +48,16 @@ def _take_over_in_shard(world: World, address: str) -> None:
     _furthest(unstopped or members).order("CLUSTER", "FAILOVER", "TAKEOVER")
 
 
+def _take_over_from_sole_member(world: World, address: str) -> None:
+    member = _node(world, address)
+    replicas = [node for node in world.shard_of(member) if node is not member and node.is_ready and not node.is_loading]
+    if replicas:
+        max(replicas, key=lambda node: node.command("DBSIZE")).order("CLUSTER", "FAILOVER", "TAKEOVER")
+        world.run(SOON_MS)
+    if not any(node.is_master for node in replicas):
+        _take_over(world, address)
+
+
 def _take_over(world: World, address: str) -> None:
     _node(world, address).order("CLUSTER", "FAILOVER", "TAKEOVER")
 
@@ -68,6 +78,7 @@ _ADVICE: Final[dict[str, Callable[[World, str], None]]] = {
     # The shards come first, because `fix` refuses while one lacks its majority.
     r"(\S+) has more data than .*\n.* TAKEOVER to this node": _take_over,
     r"shard of (\S+) has no majority.*\n.* TAKEOVER to the member with the greatest": _take_over_in_shard,
+    r"shard of (\S+) has no majority.*\n.* TAKEOVER to its replica with the most keys": _take_over_from_sole_member,
     r"(\S+) has stopped after a takeover.*\n.* send it CLUSTER REPLICATE": _replicate,
     r"(\S+) was removed from .*\n.* send it CLUSTER RESET and add it": _add_again,
     r"-> redis-cluster-cli (fix .*)": _run,
