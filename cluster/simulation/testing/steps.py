@@ -19,7 +19,6 @@ REPLY: Final = Wait(1000, bool)
 _ARRIVAL_MS: Final = 4
 """A reply has arrived after this time, unless the network is slow."""
 _WRITE_MS_MAX: Final = 3000
-_PING_BYTES: Final = len(b"*1\r\n$4\r\nping\r\n")
 _OUTAGES: Final = (0.02, 0.3, 1.2, 2.5, 2.5, 3.5)
 """The lengths of an outage, as multiples of the time after which a master counts as failed."""
 _LATE_MS: Final = (300, 1500, 6000)
@@ -55,13 +54,17 @@ def any_moment(hit: Hit) -> Iterator[Wait]:
 
 def await_write(hit: Hit, victim: str, counts: str) -> Iterator[Wait]:
     """Wait for some writes that change a master's data. A SET NX that finds its key is none."""
-    state = hit.world.names[victim][0].replication.state
-    offset = state.master_repl_offset
+    server = hit.world.names[victim][0].server
+
+    def changes() -> int:
+        return server.keyspace.dirty + server.saving.saver.saved_changes
+
+    seen = changes()
 
     def has_written() -> bool:
-        nonlocal offset
-        before, offset = offset, state.master_repl_offset
-        return offset - before not in (0, _PING_BYTES) or not any(copy.is_running for copy in hit.copies)
+        nonlocal seen
+        before, seen = seen, changes()
+        return seen != before or not any(copy.is_running for copy in hit.copies)
 
     for _ in range(int(hit.rng.choice(counts.split("|")))):
         yield Wait(_WRITE_MS_MAX, has_written)
