@@ -138,7 +138,7 @@ test-packaging: $(VENV)/.development  ## the tier `release`: the wheel, what pip
 test-clients: $(VENV)/.development  ## valkey-py, valkey-glide, ioredis and node-redis with our nodes
 	@.ci/test-clients $(PYTEST_ARGS)
 
-test-pythons: $(VENV)/.development redis  ## tests of keyspace, memory, persistence, JSON and search with the machine's other Pythons
+test-pythons: $(VENV)/.development redis  ## tests of keyspace, memory, persistence, JSON, search and simulated applications with the machine's other Pythons
 	@JOBS=$(JOBS) .ci/test-pythons
 
 test-platforms: $(VENV)/.development  ## the C and a node on 64-bit ARM and on 32 bits, with qemu
