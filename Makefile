@@ -131,7 +131,7 @@ test-upgrade: $(VENV)/.development  ## upgrade running clusters from the last re
 test-kubernetes: $(VENV)/.development  ## the example for Kubernetes under its real controllers, through updates and faults; ONLY="update lost-zone"
 	$(BIN)/python -m checks.kubernetes $(ONLY)
 
-test-packaging: $(VENV)/.development  ## the tier `release`: the wheel, what pip installs with and without a compiler, more seeds, all random examples, and a run's page in Chromium
+test-packaging: $(VENV)/.development redis  ## the tier `release`: the wheel, what pip installs with and without a compiler, more seeds, all random examples, and a run's page in Chromium
 	@.ci/install-browser
 	$(PYTEST) --tier release $(PYTEST_ARGS)
 

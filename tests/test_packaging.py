@@ -31,13 +31,13 @@ def test_the_version_is_the_same_everywhere(wheel: Path) -> None:
     assert f"\n## {cluster.__version__}\n" in (REPOSITORY / "CHANGELOG.md").read_text()
 
 
-def test_every_module_is_in_the_wheel(wheel: Path) -> None:
+def test_every_file_but_the_c_is_in_the_wheel(wheel: Path) -> None:
     packed = {name for name in zipfile.ZipFile(wheel).namelist() if not name.startswith("hashslot-")}
     expected = {
         path.relative_to(REPOSITORY).as_posix()
-        for pattern in ("*.py", "*.json", "*.lua", "py.typed", "redis-server")
         for package in ("cluster", "hashslot")
-        for path in (REPOSITORY / package).rglob(pattern)
+        for path in (REPOSITORY / package).rglob("[!.]*")
+        if path.is_file() and path.suffix not in (".c", ".h") and "__pycache__" not in path.parts
     }
     assert packed == expected | {"hashslot_plugin.py", "redis_cluster_cli.py", "redis_cluster_node.py"}
 
