@@ -31,6 +31,7 @@ _SUBSCRIPTIONS: Final = frozenset(
     prefix + name for prefix in (b"", b"P", b"S") for name in (b"SUBSCRIBE", b"UNSUBSCRIBE")
 )
 _PUBLICATIONS: Final = (b"message", b"pmessage", b"smessage")
+_WAITS: Final = (b"WAIT", b"WAITAOF")
 
 
 @attrs.define
@@ -42,6 +43,8 @@ class Awaited:
     is_last: bool
     """False within a transaction."""
     replies: int = 1
+    is_secret: bool = False
+    """True for the end of a transaction whose reply can show passwords."""
 
 
 class Conversation:
@@ -51,7 +54,12 @@ class Conversation:
         assert client_end.peer is not None
         assert isinstance(client_end.peer.host, Node)
         self._recording, self._server_end, self._node = recording, client_end.peer, client_end.peer.host
-        self._is_passed_on = is_passed_on
+        self._client_end, self._is_passed_on = client_end, is_passed_on
+        self.incarnation = client_end.host.incarnation
+        self.is_of_application = client_end.host is not self._node
+        """False for the operator and the world's own clients, which repeat no write."""
+        self.last_open_ms = recording.now_ms
+        """The last time at which the client could still wait for a reply."""
         self._lane = OPERATOR if client_end.host is self._node else client_end.host.name
         self._keyless: list[Request] | None = [] if self._lane == OPERATOR else None
         """The requests so far, while the connection may still turn out to be of one of the world's clients."""
@@ -59,8 +67,18 @@ class Conversation:
         self._awaited: deque[Awaited] = deque()
         self._transaction: Request | None = None
         self._database = 0
-        self._has_subscribed = False
+        self._has_secret_reply = False
+        self._channels: dict[bool, int] = {}
+        """The numbers of shard channels (True) and of other subscriptions, while messages look like replies (RESP2)."""
         self._reply_mode = b"ON"
+
+    def note_if_open(self) -> bool:
+        """Note the time if the client's end of the connection is still open. Return whether it is."""
+        end = self._client_end
+        if end.is_gone or end.is_broken or end.has_input_ended:
+            return False
+        self.last_open_ms = self._recording.now_ms
+        return True
 
     # -- requests ---------------------------------------------------------------------------------------
 
@@ -77,6 +95,8 @@ class Conversation:
             request = Request(
                 Kind.REQUEST, recording.now_ms, self._lane, text, self._node.name, node=self._node, connection=self
             )
+            request.may_block = bool(self._awaited) and self._awaited[-1].request.may_block
+            self._has_secret_reply = False
             recording.add_request(request)
             if self._keyless is not None:
                 self._keyless.append(request)
@@ -88,10 +108,16 @@ class Conversation:
         self._transaction = request if is_open else None
         if name == b"SELECT" and words[-1].isdigit() and len(words[-1]) < 10:
             self._database = int(words[-1])
-        self._has_subscribed |= name in _SUBSCRIPTIONS
-        if self._gets_reply(words):
+        elif name == b"RESET":
+            self._database, self._reply_mode = 0, b"ON"
+        self._has_secret_reply |= name in (b"ACL", b"CONFIG")
+        gets_reply = self._gets_reply(words)
+        if gets_reply:
             replies = max(len(words) - 1, 1) if name in _SUBSCRIPTIONS else 1
-            self._awaited.append(Awaited(request, words[:3], not is_open, replies))
+            is_secret = name == b"EXEC" and self._has_secret_reply
+            self._awaited.append(Awaited(request, words[:3], not is_open, replies, is_secret))
+        if not gets_reply or name in (b"DISCARD", b"RESET"):  # Such a write is neither acknowledged nor repeated.
+            request.written, request.read, request.flushes = [], [], False
         if is_open:
             return None
         if self._is_passed_on:
@@ -116,7 +142,7 @@ class Conversation:
             request.written += keys
         elif row.flags & Flag.READONLY:
             request.read += keys
-        request.may_block |= bool(row.flags & Flag.BLOCKING)
+        request.may_block |= bool(row.flags & Flag.BLOCKING) or row.name.upper() in _WAITS
         request.flushes |= row.name in (b"flushall", b"flushdb", b"swapdb")
         if keys and self._keyless is not None:
             item = next((item for item in self._recording.world.clients.items if keys[0][1] in item.keys), None)
@@ -150,12 +176,17 @@ class Conversation:
         return found
 
     def _is_push(self, value: Value) -> bool:
-        if not self._awaited:
-            return True
+        """Return whether a value answers no command. Note the number of subscriptions in a confirmation."""
         first = value[0] if isinstance(value, list) and value and isinstance(value[0], bytes) else b""
-        if self._has_subscribed and first.upper() in _SUBSCRIPTIONS:
-            return first.upper() != self._awaited[0].words[0].upper()
-        return isinstance(value, Push) or (self._has_subscribed and first in _PUBLICATIONS)
+        name = self._awaited[0].words[0].upper() if self._awaited else None
+        is_listening = any(self._channels.values())
+        if first.upper() in _SUBSCRIPTIONS and (first.upper() == name or is_listening):
+            if type(value) is list:
+                self._channels[first in (b"ssubscribe", b"sunsubscribe")] = value[-1]
+            return first.upper() != name
+        if name == b"RESET" and value == name:
+            self._channels.clear()
+        return name is None or isinstance(value, Push) or (is_listening and first in _PUBLICATIONS)
 
     def _take_reply(self, value: Value) -> Request | None:
         """Give a reply to the oldest command. Return its request if that has all replies."""
@@ -166,9 +197,9 @@ class Conversation:
             return None
         self._awaited.popleft()
         if not request.is_refused:  # The first error of a transaction tells more than EXECABORT.
-            is_hidden = awaited.words[0].upper() == b"EXEC" and not is_error and _may_show_secrets(request)
+            is_hidden = awaited.is_secret and not is_error
             request.reply = "(redacted)" if is_hidden else self._recording.passwords.reply_text(awaited.words, value)
-            request.is_refused, request.is_void = is_error, value in (None, 0)
+            request.is_refused, request.is_void = is_error, _is_void(value)
         if not awaited.is_last:
             return None
         request.replied_ms = self._recording.now_ms
@@ -179,5 +210,5 @@ class Conversation:
         request.answered_ms = now_ms
 
 
-def _may_show_secrets(transaction: Request) -> bool:
-    return any(command in transaction.text.upper() for command in ("; ACL ", "; CONFIG GET "))
+def _is_void(reply: Value) -> bool:
+    return all(map(_is_void, reply)) if isinstance(reply, list) else reply in (None, 0)

@@ -9,6 +9,7 @@ import attrs
 
 if TYPE_CHECKING:
     from cluster.simulation.machines.node import Node
+    from cluster.simulation.recording.conversations import Conversation
     from cluster.simulation.recording.versions import Version
 
 Key: TypeAlias = tuple[int, bytes]
@@ -51,19 +52,20 @@ class Request(Event):
     """A command or a transaction of a client, with its reply."""
 
     node: Node
-    connection: object
+    connection: Conversation
     digest: int = 0
     """Equal for two requests with the same words."""
     written: list[Key] = attrs.field(factory=list)
     """The keys of its commands that may write."""
     read: list[Key] = attrs.field(factory=list)
     may_block: bool = False
+    """True if it can wait in the server, itself or behind an earlier command."""
     flushes: bool = False
     reply: str = ""
     is_refused: bool = False
     """True if the reply is an error."""
     is_void: bool = False
-    """True if the reply is nil or 0, as that of most commands without an effect."""
+    """True if the reply has only nil or 0, as that of most commands without an effect."""
     replied_ms: int | None = None
     answered_ms: int | None = None
     """The time at which the reply has reached the client's machine."""

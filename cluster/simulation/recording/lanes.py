@@ -48,11 +48,11 @@ class Lanes:
         """Return whether a process has begun, ended, frozen or thawed since the last look."""
         return host.incarnation > 0 and self._signs.get(host) != _signs_of(host)
 
-    def look_at(self, host: Host, now_ms: int) -> None:
-        """Note the present state of a machine."""
+    def look_at(self, host: Host, now_ms: int) -> bool:
+        """Note the present state of a machine. Return whether it is new."""
         self._signs[host] = _signs_of(host)
         name, state, bands = host.name, _state_of(host), self.bands[host.name]
-        if not bands or bands[-1][1] != state:
+        if is_new := not bands or bands[-1][1] != state:
             now_ms = max(now_ms, bands[-1][0]) if bands else now_ms
             bands.append((now_ms, state))
             if isinstance(host, Node) or (len(bands) > 1 and not isinstance(host, Tool)):
@@ -60,13 +60,11 @@ class Lanes:
         if isinstance(host, Node) and state.role in ("master", "replica"):
             if (self._roles.get(name), state.role) == ("replica", "master"):
                 self.promoted_ms[name] = now_ms
-            self._roles[name], offset, offsets = (
-                state.role,
-                host.replication.state.master_repl_offset,
-                self.offsets[name],
-            )
+            self._roles[name] = state.role
+            offset, offsets = host.replication.state.master_repl_offset, self.offsets[name]
             if not offsets or offsets[-1][1] != offset:
                 offsets.append((now_ms, offset))
+        return is_new
 
 
 def _signs_of(host: Host) -> tuple[object, ...]:

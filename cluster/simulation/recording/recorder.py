@@ -56,6 +56,7 @@ class Recording:
         self.fronts: dict[str, deque[Request]] = defaultdict(lambda: deque(maxlen=_FRONTS_MAX))
         """The requests that each replica has got on its plain port, and has not passed on."""
         self._directions: dict[Endpoint, Direction] = {}
+        self._open_conversations: list[Conversation] = []
         self._looked_ms = -1
         self._step_ms: int | None = None
         """The time of the last step, until the first look after that time."""
@@ -98,20 +99,25 @@ class Recording:
         self.events.append(Event(kind, self.now_ms, who, shortened(text, 4 * TEXT_LENGTH_MAX)))
 
     def look(self) -> None:
-        """Note the faults and the processes that have changed just now."""
+        """Note the faults, the processes and the passwords that have changed just now."""
         self._look(self.now_ms)
+        for directives in (self.world.settings, *(node.directives for node in self.world.machines)):
+            self.passwords.note_directives(directives)
 
     def look_at(self, node: Node) -> None:
         """Note the state of a node whose process has run or has ended."""
         self._catch_up()
-        self.lanes.look_at(node, self.now_ms)
+        has_new_state = self.lanes.look_at(node, self.now_ms)
         self.versions.look_at(node)
+        if has_new_state or not node.is_running:
+            self.versions.look_again(node)
 
     def _catch_up(self) -> None:
         """Look once in each millisecond in which something happens. A step acts after its line, without a hook."""
         if self._looked_ms != (now_ms := self.now_ms):
             self._looked_ms, step_ms, self._step_ms = now_ms, self._step_ms, None
             self._look(now_ms if step_ms is None else step_ms)
+            self._open_conversations = [each for each in self._open_conversations if each.note_if_open()]
 
     def _look(self, at_ms: int) -> None:
         self.faults.look(at_ms)
@@ -150,6 +156,7 @@ class Recording:
         is_passed_on = is_between_servers and not isinstance(caller.host, Sentinel) and b"\r\npassed-on\r\n" in first
         if end.port != BUS_PORT and isinstance(called.host, Node) and (is_passed_on or not is_between_servers):
             conversation = Conversation(self, caller, is_passed_on=is_passed_on)
+            self._open_conversations.append(conversation)
             self._directions[caller] = Direction(conversation.client_sends)
             self._directions[called] = Direction(conversation.server_sends)
             return

@@ -48,32 +48,30 @@ def _quoted(request: Request) -> str:
     return f"“{shortened(request.text, _QUOTED_LENGTH_MAX)}”"
 
 
-def _effective_writes(versions: Versions, key: Key) -> list[Request]:
-    """Return the writes to a key. Of several in one pass, those with nil or 0 for a reply have done nothing."""
-    writes = versions.writes_to(key)
-    explained = {write.made[key] for write in writes if not write.is_void}
-    return [write for write in writes if not write.is_void or write.made[key] not in explained]
-
-
 def _lost_writes(versions: Versions, key: Key) -> Iterator[Suspect]:
     """Yield the acknowledged writes whose version the key's last master does not continue."""
-    line = list(versions.last_of(key).line())
-    heirs: dict[Version | None, Version] = {version.parent: version for version in line}
-    lasting = set(line)
-    for write in _effective_writes(versions, key):
-        if write.is_acknowledged and (version := write.made[key]) not in lasting:
-            fork = next((each for each in version.line() if each in lasting), None)
-            if (heir := heirs.get(fork)) is None:
+    line = list(versions.last_of(key).line())[::-1]
+    places = {version: place for place, version in enumerate(line)}
+    for write in versions.writes_to(key):
+        if write.is_acknowledged and (version := write.made[key]) not in places:
+            fork = next((places[each] for each in version.line() if each in places), -1)
+            heirs = (each for each in line[fork + 1 :] if each.index > version.index or each.rank > version.rank)
+            if (heir := next(heirs, None)) is None:
                 continue
-            if heir.node is version.node:
-                reason = f"{heir.node} has started again without it"
-            elif heir.at_ms < version.at_ms:
-                reason = f"{heir.node} had already replaced it as the master"
-            else:
-                reason = f"its successor {heir.node} does not have it"
+            reason = _reason_of_loss(version, heir)
             reply = shortened(write.reply, _QUOTED_LENGTH_MAX)
             text = f"{version.node} acknowledged {_quoted(write)} of {write.outer.lane} with {reply}, but {reason}."
             yield _suspect("lost", write, key, f"A write was lost: {text}")
+
+
+def _reason_of_loss(lost: Version, heir: Version) -> str:
+    if heir.node is not lost.node:
+        if heir.at_ms < lost.at_ms:
+            return f"{heir.node} had already replaced it as the master"
+        return f"its successor {heir.node} does not have it"
+    if heir.history[0] != lost.history[0]:
+        return f"{heir.node} has started again without it"
+    return f"{heir.node} has since copied the key from another master"
 
 
 def _doubled_writes(versions: Versions, requests: Iterable[Request]) -> Iterator[Suspect]:
@@ -81,7 +79,7 @@ def _doubled_writes(versions: Versions, requests: Iterable[Request]) -> Iterator
     alike: dict[tuple[str, int], list[Request]] = defaultdict(list)
     for request in requests:
         has_run = request.made or (request.replied_ms is not None and not request.is_refused)
-        if request.written and has_run and not request.is_front:
+        if request.written and has_run and not request.is_front and request.outer.connection.is_of_application:
             alike[request.outer.lane, request.digest].append(request)
     lines: dict[Key, set[Version]] = {}
 
@@ -91,21 +89,33 @@ def _doubled_writes(versions: Versions, requests: Iterable[Request]) -> Iterator
         return version in lines[key]
 
     for series in alike.values():
+        repetitions: set[Request] = set()
         for at, first in enumerate(series):
             if first.outer.answered_ms is not None:
                 continue
+            later = (each for each in series[at + 1 :] if each not in repetitions)
+            if (again := next((each for each in later if _repeats(each.outer, first.outer)), None)) is None:
+                continue
+            repetitions.add(again)
             key = next((key for key, version in first.made.items() if has_lasted(key, version)), None)
-            again = next((each for each in series[at + 1 :] if _repeats(each.outer, first.outer)), None)
-            if key is not None and again is not None and all(has_lasted(*made) for made in again.made.items()):
-                nodes = f"{first.node} had run it, and {again.node} ran it again"
-                text = (
-                    f"A write ran twice: {first.outer.lane} got no reply to {_quoted(first)} and repeated it. {nodes}."
-                )
-                yield _suspect("doubled", first, key, text)._replace(related=again.outer)
+            if key is not None and all(has_lasted(*made) for made in again.made.items()):
+                yield _suspect("doubled", first, key, _sentence_of_doubled(first, again))._replace(related=again.outer)
 
 
 def _repeats(later: Request, first: Request) -> bool:
-    return later.connection is not first.connection and later.at_ms > first.at_ms
+    """Return whether the client has sent a request after the end of the first one's connection."""
+    has_ended = later.at_ms > first.at_ms and later.at_ms >= first.connection.last_open_ms
+    return has_ended and later.connection is not first.connection
+
+
+def _sentence_of_doubled(first: Request, again: Request) -> str:
+    has_restarted = again.outer.connection.incarnation != first.outer.connection.incarnation
+    when = "after its restart" if has_restarted else f"{again.outer.at_ms - first.outer.at_ms} ms later"
+    nodes = f"{first.node} ran both" if again.node is first.node else f"{first.node} and {again.node} ran one each"
+    return (
+        f"A write ran twice: {first.outer.lane} got no reply to {_quoted(first)}, and sent the same words {when}. "
+        f"{nodes}.{'' if again.made else ' The second changed nothing.'}"
+    )
 
 
 def _stale_reads(versions: Versions) -> Iterator[Suspect]:
@@ -130,7 +140,7 @@ def most_relevant(suspects: Iterable[Suspect], failure: str) -> Suspect | None:
     def weight(suspect: Suspect) -> tuple[object, ...]:
         request, related = suspect.request, suspect.related
         values = set(_WORD.findall(f"{request.text.partition(' ')[2]} {request.reply}")) - {suspect.key, "0", "1"}
-        has_effect = suspect.kind != "doubled" or (related is not None and related.reply != request.reply)
+        has_effect = suspect.kind != "doubled" or related is None or related.reply != request.reply
         longest = max(map(len, values & words), default=0)
         return names_key(failure, suspect.key), longest, suspect.kind != "stale", has_effect, -suspect.at_ms
 

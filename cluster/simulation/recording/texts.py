@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import codecs
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from cluster.node.config.hidden_passwords import HIDDEN, is_secret
@@ -20,6 +20,8 @@ _WORDS_BEHIND: Final = {
 """For each command, the options with a password, and its distance from them. ``$`` begins a command of the tool."""
 _SECRET_REPLIES: Final = ([b"ACL", b"GENPASS"], [b"ACL", b"GETUSER"], [b"ACL", b"LIST"])
 _PASSWORD_RULES: Final = (b">", b"<", b"#", b"!")
+_VALUE_OF_OPTION: Final = re.compile(r"( --[\w-]+)=")
+_PASSWORD_IN_URL: Final = re.compile(r"(://[^\s/:@]*:)[^\s/@]+(?=@)")
 
 
 def printable(text: str) -> str:
@@ -110,7 +112,7 @@ class Passwords:
 
     def note_line(self, text: str) -> None:
         """Note the passwords in a step, or in a command line of the tool."""
-        words = text.encode(errors="backslashreplace").split()
+        words = _VALUE_OF_OPTION.sub(r"\1 ", text).encode(errors="backslashreplace").split()
         if words[:2] == [b"STEP", b"set"]:
             for at in range(2, len(words)):  # Machines can precede the directive.
                 self._without([b"CONFIG", b"SET", *words[at : at + 2]])
@@ -119,8 +121,15 @@ class Passwords:
             for at in range(len(words)):
                 self._without([b"$" if words[at] == b"tool" else words[at], *words[at + 1 :]])
 
+    def note_directives(self, directives: Mapping[str, object]) -> None:
+        """Note the passwords in a configuration. The line of a step does not show where one with spaces ends."""
+        self._seen.update(
+            value for name, value in directives.items() if isinstance(value, str) and is_secret(name.encode())
+        )
+
     def hide(self, text: str) -> str:
-        """Return a text without the words that have been passwords."""
+        """Return a text without the words that have been passwords, and without the passwords in URLs."""
+        text = _PASSWORD_IN_URL.sub(rf"\1{HIDDEN.decode()}", text)
         for password in sorted(filter(None, self._seen), key=lambda seen: (-len(seen), seen)):
             if password in text:
                 text = re.sub(rf"(?<!\w){re.escape(password)}(?!\w)", HIDDEN.decode(), text)

@@ -5,7 +5,10 @@ Changes     A master's value of a key is read when a write arrives, and after th
 Successors  A master with another history (a successor, a restart, the target of a move) continues the version whose
             value it has. Its replication id and offset rule out the versions before the last one that it surely has.
             Offsets alone do not suffice: a single server counts none, and an append-only file stores none.
-Doubt       A value that no version has continues the latest one. So a doubt never counts as a loss.
+Doubt       A value that no version has continues the latest one. So a doubt never counts as a loss. The same holds
+            after a write to a node that does not own the key, as behind ASKING.
+Evictions   Keys also change without a request that names them. So a master's values are read again when its state
+            changes, and when its process ends.
 """
 
 from __future__ import annotations
@@ -17,11 +20,11 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import attrs
 
 from cluster.gossip.nodes import ClusterHealth
-from cluster.keyspace import strings
+from cluster.keyspace import strings, values
+from cluster.keyspace.digest import EMPTY_DIGEST
 from cluster.keyspace.packed import unpack
 from cluster.native.table import PackedValue
 from cluster.simulation.calm import place_of
-from cluster.simulation.clients.items import Item
 from cluster.simulation.machines.node import Node
 from cluster.simulation.recording.events import Key, Request
 from cluster.simulation.system.network import Endpoint
@@ -50,10 +53,11 @@ _FORMS: Final[dict[bytes, Callable[[Any], object]]] = {
     b"list": tuple,
     b"set": frozenset,
     b"zset": lambda ranked: frozenset(ranked.scores.items()),
-    b"hash": lambda value: frozenset(value.fields.items()),
+    b"hash": lambda value: (frozenset(value.fields.items()), frozenset(getattr(value, "times", {}).items())),
     b"stream": _stream,
 }
-"""Forms that are equal on all nodes. Those of clients/items.py know only the values of the world's own clients."""
+"""Forms that are equal on all nodes. Other types have the digest of DEBUG DIGEST-VALUE. That is slower for long values,
+and lacks consumer groups and the expiry times of fields."""
 
 
 def content_of(node: Node, key: Key) -> Content | None:
@@ -67,7 +71,7 @@ def content_of(node: Node, key: Key) -> Content | None:
     else:
         stored = unpack(stored) if type(stored) is PackedValue else stored
         form_of = _FORMS.get(stored.type_name)
-        form = form_of(stored) if form_of else Item(0, (key[1],), key[0]).value_on(node)
+        form = form_of(stored) if form_of else values.mix_value(EMPTY_DIGEST, stored, expires=False)
     return _as_seen(Content(hash(form), databases[key[0]].expire_at(key[1])), node)
 
 
@@ -93,6 +97,12 @@ class Version:
     at_ms: int
     is_inherited: bool = False
     """True if the master has got this value from its predecessor or its files."""
+    writes: list[Request] = attrs.field(factory=list, repr=False)
+    """The writes to the key that were running when it got this value."""
+
+    def comes_from(self, write: Request) -> bool:
+        """Return whether one of these writes has had an effect. Among several, a reply of nil or 0 means none."""
+        return not write.is_void or all(each.is_void or each.is_refused for each in self.writes)
 
     def line(self) -> Iterator[Version]:
         """Yield this version and all from which it comes."""
@@ -122,6 +132,8 @@ class Versions:
         self._writes: dict[Key, list[Request]] = defaultdict(list)
         self._running: dict[Node, dict[Request, Running]] = defaultdict(dict)
         self._changes: dict[Node, object] = {}
+        self._unfollowed: dict[Key, Node] = {}
+        """The keys with a write that has no version, each with the master that has run it."""
 
     # -- requests ---------------------------------------------------------------------------------------
 
@@ -155,6 +167,8 @@ class Versions:
         self.look_at(node)
         if (running := self._running[node].pop(request, None)) is not None:
             self._credit(running, {key: self._heads[key][node] for key in running.before})
+        elif node.is_master and not request.is_refused and not request.is_front:
+            self._unfollowed |= dict.fromkeys(request.written, node)
         if request.is_refused:
             request.made.clear()
         elif node.is_ready and node in node.world.servers and not request.is_front:
@@ -169,6 +183,7 @@ class Versions:
             version = present.get(key, before)
             if key not in request.made and version is not before and not version.is_inherited:
                 request.made[key] = version
+                version.writes.append(request)
                 self._writes[key].append(request)
 
     def _missed_write(self, read: Request, key: Key) -> Request | None:
@@ -176,8 +191,9 @@ class Versions:
         node = read.node
         for write in reversed(self._writes.get(key, ())):
             answered_ms, version = write.outer.answered_ms, write.made.get(key)
-            if version is not None and answered_ms is not None and answered_ms <= read.outer.at_ms:
-                is_behind = not node.is_master or (version.node is not node and self._rank(node) < version.rank)
+            if version and version.comes_from(write) and answered_ms is not None and answered_ms <= read.outer.at_ms:
+                is_replaced = version.node is not node and self._rank(node) < version.rank
+                is_behind = not node.is_master or (is_replaced and node.claims(key_slot(key[1])))
                 if not is_behind or _surely_has(node, version):
                     return None
                 content = content_of(node, key)
@@ -193,9 +209,15 @@ class Versions:
         history = node.incarnation, node.replication.state.replid
         versions = self.of.setdefault(key, [])
         goes_on = head is not None and head.history == history and not self._has_returned(key, head)
+        is_in_doubt = key in self._unfollowed
+        if is_in_doubt and (self._unfollowed[key] is node or not goes_on):
+            del self._unfollowed[key]
         if head is not None and goes_on and _as_seen(head.content, node) == content:
             return head
-        parent = head if goes_on else _origin(versions, node, content)
+        if goes_on:
+            parent = head
+        else:
+            parent = self.last_of(key) if is_in_doubt and versions else _origin(versions, node, content)
         now_ms, rank = self._recording.now_ms, self._rank(node)
         version = Version(node, content, parent, len(versions), history, place_of(node), rank, now_ms, not goes_on)
         versions.append(version)
@@ -210,6 +232,16 @@ class Versions:
         if node.in_cluster:
             return node.state.myself.config_epoch, 0
         return 0, self._recording.lanes.promoted_ms.get(node.name, 0)
+
+    def look_again(self, node: Node) -> None:
+        """Note the changes that no request has named: evictions, expired fields, and further keys of scripts."""
+        if node not in node.world.nodes or not node.has_started or node.replication.state.is_replica:
+            return
+        history = node.incarnation, node.replication.state.replid
+        for key, heads in self._heads.items():
+            goes_on = node in heads and heads[node].history == history
+            if goes_on and (not node.in_cluster or node.state.owners[key_slot(key[1])] is node.state.myself):
+                self._present(node, key)
 
     def look_at_all(self, masters: list[Node]) -> None:
         """Note what these masters have of each key, also if no client has asked them."""
@@ -229,7 +261,7 @@ class Versions:
 
     def writes_to(self, key: Key) -> list[Request]:
         """Return the requests that have changed a key, in their order."""
-        return [request for request in self._writes.get(key, ()) if key in request.made]
+        return [write for write in self._writes.get(key, ()) if key in write.made and write.made[key].comes_from(write)]
 
 
 def _takes_writes(node: Node, key: Key) -> bool:

@@ -52,12 +52,14 @@ def test_keys_and_values_stay_text(tmp_path: Path) -> None:
 
 
 def test_page_has_no_password(tmp_path: Path) -> None:
-    run = Run("set masterauth hush1; servers 1; send node0 CONFIG SET masterauth hush2")
+    run = Run("""set masterauth '"first hush1"'; servers 1; send node0 CONFIG SET masterauth hush2""")
     link = run.connect().send("AUTH hush3", "auth user hush4", "HELLO 3 AUTH user hush5", "CONFIG GET master*")
     link.send("ACL SETUSER u on >hush6", "ACL SETUSER u #hush7", "MULTI", "CONFIG GET masterauth", "EXEC")
     link.send("MIGRATE h 1 k 0 1 AUTH2 user hush8", "CONFIG SET maxmemory 0 requirepass hush9", "SET token shown")
+    link.send("MULTI", *["EXISTS " + "x" * 99] * 7, "CONFIG GET masterauth", "EXEC")
+    run.world.trace("tool0", "$ hashslot check --password=hush10")
 
-    text = run.page(tmp_path, "cannot log in with hush9").read_text(encoding="utf-8")
+    text = run.page(tmp_path, "cannot log in with hush9 or redis://me:hush11@host").read_text(encoding="utf-8")
 
     assert "hush" not in text
     assert "CONFIG SET maxmemory 0 requirepass (redacted)" in text

@@ -97,6 +97,16 @@ def test_each_request_gets_its_own_reply(protocol: int) -> None:
     assert texts(run, Kind.PUSH) == ['["message", "a", "hi"]']
 
 
+@pytest.mark.parametrize(
+    "commands", [["SUBSCRIBE a b", "UNSUBSCRIBE"], ["SUBSCRIBE a", "RESET"], ["HELLO 3", "SUBSCRIBE a"]]
+)
+def test_list_that_looks_like_a_publication_is_a_reply(commands: list[str]) -> None:
+    run = Run("servers 1")
+    run.connect().send(*commands, "RPUSH l message", "LRANGE l 0 -1", "LLEN l")
+
+    assert [request.reply for request in run.recording.requests[-3:]] == ["1", '["message"]', "1"]
+
+
 def test_reader_takes_bytes_one_by_one() -> None:
     data = b"%1\r\n+a\r\n_\r\n>1\r\n=5\r\ntxt:b\r\n-ERR\r\n+FULLRESYNC x 0\r\n\n$EOF:end\r\n*1end:7\r\n?\r\n:8\r\n"
     reader = Reader()

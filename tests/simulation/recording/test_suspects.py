@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.simulation.machines.node import PLAIN_PORT
+from cluster.simulation.machines.node import PLAIN_PORT, PORT
 from tests.simulation.recording.runs import Link, Run, lose_two_writes
 
 
 def send_without_reply(run: Run, link: Link, *commands: str) -> None:
-    """Let the server run commands, and break the connection before their replies arrive."""
+    """Let the server run commands, and close the connection before their replies arrive."""
     assert link.end.peer is not None
     link.end.peer.late_ms = 1000
     link.send(*commands)
-    run.world.network.reset(link.end.peer)
+    link.end.close()
 
 
 def test_successor_lacks_the_writes_with_an_effect_that_it_has_not_got() -> None:
@@ -44,6 +44,17 @@ def test_restart_of_a_single_server_loses_what_its_files_lack(setting: str, lost
 
     assert run.suspects() == lost
     assert all("node0 has started again without it" in each.sentence for each in run.recording.suspects())
+
+
+def test_master_that_returns_with_older_data_loses_its_new_writes_to_its_successor() -> None:
+    run = Run("set appendonly no; servers 2")
+    run.connect().send("SET k 1").send("SAVE").send("SET k 2")
+    run.steps("partition node0; kill node0; start node0; until node0 ready")
+    run.connect().send("SET k 3")
+    run.steps("send node1 REPLICAOF NO ONE")
+
+    assert run.suspects() == [("lost", "SET k 3")]
+    assert "its successor node1 does not have it" in run.recording.suspects()[0].sentence
 
 
 def test_replaced_master_loses_writes_and_answers_stale_reads() -> None:
@@ -87,6 +98,88 @@ def test_write_that_is_repeated_after_a_lost_reply_runs_twice(commands: list[str
 
     assert run.suspects() == [("doubled", "; ".join(commands))]
     assert run.recording.suspects()[0].request.answered_ms is None
+
+
+def test_sentence_says_whether_a_repetition_has_changed_the_key() -> None:
+    run = Run("servers 1")
+    send_without_reply(run, run.connect(), "INCR n", "SET lock mine NX")
+    run.connect().send("INCR n", "SET lock mine NX")
+
+    assert [each.sentence.partition("got no reply to ")[2] for each in run.recording.suspects()] == [
+        "“INCR n”, and sent the same words 30 ms later. node0 ran both.",
+        "“SET lock mine NX”, and sent the same words 30 ms later. node0 ran both. The second changed nothing.",
+    ]
+
+
+def test_equal_write_beside_one_that_still_waits_is_no_repetition() -> None:
+    run = Run("servers 1")
+    waiting = run.connect()
+    assert waiting.end.peer is not None
+    waiting.end.peer.late_ms = 1000
+    waiting.send("INCR n")
+    run.connect().send("INCR n")
+    waiting.end.close()
+
+    assert run.suspects() == []
+
+
+def test_one_repetition_doubles_one_write() -> None:
+    run = Run("servers 1")
+    send_without_reply(run, run.connect(), "INCR n", "INCR n")
+    run.connect().send("INCR n")
+
+    assert run.suspects() == [("doubled", "INCR n")]
+
+
+@pytest.mark.parametrize("before", ["BLPOP none 0", "WAIT 1 0", "CLIENT REPLY OFF"])
+def test_write_that_has_not_run_or_asks_for_no_reply_is_not_doubled(before: str) -> None:
+    run = Run("servers 1")
+    link = run.connect().send(before, "INCR n")
+    run.connect().send("INCRBY n 5")
+    link.end.close()
+    run.connect().send("INCR n")
+
+    assert run.suspects() == []
+
+
+def test_requests_without_an_effect_are_not_lost_with_their_neighbour() -> None:
+    run = Run("servers 2; partition node0")
+    run.connect().send("SET k 1", "MULTI", "INCR k", "DISCARD", "MULTI", "SET k 2 NX", "EXEC")
+    run.steps("cut-power node0; send node1 REPLICAOF NO ONE")
+
+    assert run.suspects() == [("lost", "SET k 1")]
+
+
+def test_evicted_key_is_no_lost_write_after_a_restart() -> None:
+    run = Run("set appendfsync always; servers 1")
+    link = run.connect().send("SET k 1")
+    link.send("CONFIG SET maxmemory-policy allkeys-random maxmemory 1", "PING").send("EXISTS k")
+    run.steps("kill node0; start node0; until node0 ready")
+
+    assert run.recording.requests[-1].reply == "0"
+    assert run.suspects() == []
+
+
+def test_write_behind_asking_is_no_loss() -> None:
+    run = Run("cluster 1 1")
+    source, target = run.connect().send("SET {3560}k a").send("SET {3560}k b"), run.connect(1)
+    run.steps("open-slot node1 0")
+    source.send(f"MIGRATE {run.world.nodes[1].ip} {PORT} {{3560}}k 0 1000")
+    target.send("ASKING", "SET {3560}k a")
+    assert run.recording.requests[-1].reply == "OK"
+    run.steps("move-keys node1 0")
+
+    assert run.suspects() == []
+
+
+def test_lost_writes_to_added_types_and_to_the_times_of_fields_count() -> None:
+    run = Run("set compatible-with redis-8.0; servers 2")
+    link = run.connect().send("VADD v VALUES 1 1 a", "JSON.SET j $ [1]", "HSET h a 1")
+    run.steps("partition node0")
+    link.send(*(lost := ["VSETATTR v a {}", "JSON.SET j $ [2]", "HEXPIRE h 9 FIELDS 1 a"]))
+    run.steps("cut-power node0; send node1 REPLICAOF NO ONE")
+
+    assert run.suspects() == [("lost", text) for text in lost]
 
 
 def test_repeated_write_runs_once_if_a_failover_has_lost_the_first() -> None:
