@@ -214,15 +214,23 @@ class Versions:
             del self._unfollowed[key]
         if head is not None and goes_on and _as_seen(head.content, node) == content:
             return head
-        if goes_on:
-            parent = head
-        else:
-            parent = self.last_of(key) if is_in_doubt and versions else _origin(versions, node, content)
+        parent = head if goes_on or not versions else self._origin(node, key, content, is_in_doubt=is_in_doubt)
         now_ms, rank = self._recording.now_ms, self._rank(node)
         version = Version(node, content, parent, len(versions), history, place_of(node), rank, now_ms, not goes_on)
         versions.append(version)
         self._heads[key][node] = version
         return version
+
+    def _origin(self, node: Node, key: Key, content: Content | None, *, is_in_doubt: bool) -> Version | None:
+        """Return the version that a master with another history continues, or None if it has none of them."""
+        versions, histories, last = self.of[key], _histories_of(node), self.last_of(key)
+        possible = _possible_origins(versions, node)
+        equal = [] if is_in_doubt else [each for each in possible if _as_seen(each.content, node) == content]
+        if content is None and not equal and not is_in_doubt and not _surely_has(node, possible[0]):
+            return None
+        if node.in_cluster and (not equal or _as_seen(last.content, node) == content):
+            return last  # A slot can return to a master. Its replication id then tells nothing about the time between.
+        return max(equal or possible, key=lambda each: (each.history[1] in histories, each.rank, each.index))
 
     def _has_returned(self, key: Key, head: Version) -> bool:
         """Return whether another master has had the key's slot since ``head``, and has given it back."""
@@ -283,15 +291,13 @@ def _surely_has(node: Node, version: Version) -> bool:
     return version.place is not None and _histories_of(node).get(version.place[0], -1) >= version.place[1]
 
 
-def _origin(versions: list[Version], node: Node, content: Content | None) -> Version | None:
-    """Return the version that a master with another history continues, or None if it has none of them."""
-    histories = _histories_of(node)
+def _possible_origins(versions: list[Version], node: Node) -> list[Version]:
+    """Return the last version that a node surely has, and all that come from it. Without one, return all."""
     sure = next((version for version in reversed(versions) if _surely_has(node, version)), None)
-    possible: dict[Version, None] = {} if sure is None else {sure: None}
-    for version in versions[0 if sure is None else sure.index + 1 :]:
-        if sure is None or version.parent in possible:
+    if sure is None:
+        return versions
+    possible = {sure: None}
+    for version in versions[sure.index + 1 :]:
+        if version.parent in possible:
             possible[version] = None
-    equal = [version for version in possible if _as_seen(version.content, node) == content]
-    if not equal and content is None and sure is None:
-        return None
-    return max(equal or possible, key=lambda each: (each.history[1] in histories, each.rank, each.index), default=None)
+    return list(possible)

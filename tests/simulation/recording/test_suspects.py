@@ -78,15 +78,16 @@ def test_only_the_read_of_a_lagging_replica_is_stale() -> None:
     assert run.suspects() == [("stale", "MGET k")]
 
 
-def test_slot_that_moves_away_and_back_loses_nothing() -> None:
-    run = Run("cluster 1 1")
-    for owner in (0, 1):
-        run.connect(owner).send("INCR {3560}n")
-        run.steps(f"migrate node{1 - owner} 0; expect-moved")
-    run.connect().send("INCR {3560}n")
+@pytest.mark.parametrize("move", ["migrate node{} 0; expect-moved", "move-keys node{} 0; wait 50"])
+def test_slot_that_moves_away_and_back_loses_nothing(move: str) -> None:
+    run = Run("cluster 2 1")
+    for owner in (0, 1, 0):
+        link = run.connect(owner).send("INCR {3560}n", "EXPIRE {3560}n 100")
+        link.send("SET {3560}lock mine").send("DEL {3560}lock")
+        run.steps(move.format(1 - owner))
 
     assert run.suspects() == []
-    assert [request.reply for request in run.recording.versions.writes_to((0, b"{3560}n"))] == ["1", "2", "3"]
+    assert [request.reply for request in run.recording.requests if request.text == "INCR {3560}n"] == ["1", "2", "3"]
 
 
 @pytest.mark.parametrize("commands", [["INCR n"], ["MULTI", "INCR n", "INCR m", "EXEC"]])
