@@ -90,7 +90,8 @@ def _state_of_sentinel(sentinel: Sentinel) -> State:
     if not hasattr(sentinel, "server") or not sentinel.sentinel_engine.state.masters:
         return State("sentinel")
     epoch = f"epoch {sentinel.sentinel_engine.state.current_epoch}"
-    return State("sentinel", sentinel.master.name, epoch, note="takes it for down" * sentinel.watched.is_down)
+    watched = sentinel.world.node_at(sentinel.watched.address.ip)  # In a failover, clients get the successor earlier.
+    return State("sentinel", sentinel.master.name, epoch, note=f"takes {watched} for down" * sentinel.watched.is_down)
 
 
 def _state_of_server(node: Node) -> State:

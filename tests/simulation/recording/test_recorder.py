@@ -47,6 +47,10 @@ def test_sentinels_show_their_votes_and_orders() -> None:
     assert "the master is down, my vote in epoch 1 is for sentinel" in messages
     assert "SLAVEOF NO ONE" in messages
     assert "hello" not in messages
+    notes = {
+        state.note for bands in run.recording.lanes.bands.values() for _, state in bands if state.role == "sentinel"
+    }
+    assert notes == {"", "takes node0 for down"}
 
 
 def test_faults_have_the_times_of_their_steps() -> None:

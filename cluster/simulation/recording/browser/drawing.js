@@ -129,7 +129,7 @@ function drawBands(pen, lane) {
     if (from >= place.from) box(pen, "ink", x, top, 1, height);
     if (note && role !== "down") box(pen, "fault", x, top + height - 2, width, 2);
     pen.font = role === "master" ? `600 ${FONT}` : FONT;
-    const choices = [[whole], [role, epoch, note], [role, note], [note || role]]
+    const choices = [[whole], [role, epoch, note], [role, note], [note || role], [note.split(": ").at(-1) || role]]
       .map((parts) => parts.filter(Boolean).join(", "));
     const text = choices.find((each) => pen.measureText(each).width <= width - 8) ?? choices.at(-1);
     write(pen, "ink", role === "down" ? `✕ ${text}` : text, x + 5, top + height / 2 + 1, width - 8);
