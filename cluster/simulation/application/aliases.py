@@ -35,8 +35,12 @@ class Aliases:
 
     def add(self, real: object, replacement: object) -> None:
         """Note a function whose aliases follow it."""
-        self._replacements[real], self._reals[replacement] = replacement, real
+        self._replacements[_key(real)], self._reals[_key(replacement)] = replacement, real
         self._kinds.add(type(replacement))
+
+    def forget_places(self) -> None:
+        """Search all modules again at the next exchange."""
+        self._modules.clear()
 
     def replace(self) -> None:
         """Let all aliases name the replacements."""
@@ -57,12 +61,12 @@ class Aliases:
                 places = [] if is_spared else list(self._in_module(space))
                 known = self._modules[name] = weakref.ref(module), len(space), places
             for read, write in known[2]:
-                if self._is_alias(value := read()) and value in others:
-                    write(others[value])
+                if self._is_alias(value := read()) and _key(value) in others:
+                    write(others[_key(value)])
 
     def _is_alias(self, value: object) -> bool:
         try:
-            return type(value) in self._kinds and (value in self._replacements or value in self._reals)
+            return type(value) in self._kinds and ((key := _key(value)) in self._replacements or key in self._reals)
         except TypeError:  # A class whose metaclass has no hash, or a method of such a callable.
             return False
 
@@ -99,6 +103,11 @@ class Aliases:
         for cell in function.__closure__ or ():
             if self._is_alias(_content(cell)):
                 yield functools.partial(_content, cell), functools.partial(setattr, cell, "cell_contents")
+
+
+def _key(function: object) -> object:
+    """Return a key for a function. The hash of one in C changes while time-machine has exchanged its code."""
+    return (id(function.__self__), function.__name__) if type(function) is BuiltinFunctionType else function
 
 
 def _default(function: FunctionType, index: int) -> object:

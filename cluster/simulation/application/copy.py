@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 
 from cluster.simulation.application import places
 from cluster.simulation.application.clients import executors_of
+from cluster.simulation.application.loops import report_failed_tasks
 from cluster.simulation.application.process import ApplicationHost
 from cluster.simulation.application.run import Run
 from cluster.simulation.application.threads import join_others
@@ -57,6 +58,8 @@ class Copy(ApplicationHost):
         except BaseException as error:
             failure = error
         process.check_alive()
+        if failure is not None:
+            process.look_for_fence(failure)
         self.has_finished, self.failure = True, failure
         run_reporting(process.main.outer, self._clean_up, process)
         return int(failure is not None)
@@ -99,3 +102,4 @@ class Copy(ApplicationHost):
         while process.exit_functions:
             call, words, options = process.exit_functions.pop()
             call(*words, **options)
+        report_failed_tasks(process)

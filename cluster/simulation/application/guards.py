@@ -1,7 +1,8 @@
 """The things that an application must not do, because they would reach the real system.
 
 Three nets  The rows refuse known functions by name. Python's audit events show all other calls that open a socket or
-            start a process or thread. Code in C causes no such event: :class:`RealSockets` finds its sockets later.
+            start a process or thread. Code in C causes no such event. Where fence.py does not stop such code,
+            :class:`RealSockets` finds its sockets later.
 """
 
 from __future__ import annotations
@@ -46,16 +47,23 @@ _EVENTS: Final[dict[str, Callable[..., str]]] = {
 }
 _OWN_SOCKETS: Final = {
     "valkey-glide": [
-        f"{module}:Glide{kind}Client.create" for module in ("glide", "glide_sync") for kind in ("", "Cluster")
+        f"{module}:Glide{kind}Client.{name}"
+        for module in ("glide", "glide_sync")
+        for kind in ("", "Cluster")
+        for name in ("create", "_execute_command", "_execute_batch", "_execute_script")
     ],
-    "psycopg": ["psycopg2:connect", "psycopg:connect", "psycopg:Connection.connect", "psycopg:AsyncConnection.connect"],
+    "psycopg": [
+        *("psycopg2:connect", "psycopg:connect"),
+        *(f"psycopg:{kind}Connection.{name}" for kind in ("", "Async") for name in ("connect", "wait")),
+    ],
     "mysqlclient": ["MySQLdb.connections:Connection.__init__"],
     "grpc": [f"{module}:{kind}_channel" for module in ("grpc", "grpc.aio") for kind in ("secure", "insecure")],
     "pyzmq": ["zmq:Context.socket"],
     "gevent": ["gevent.hub:Hub.__init__"],
     "trio": ["trio:run"],
 }
-"""The libraries that reach the system past Python's sockets or asyncio, with the functions that begin that."""
+"""The libraries that reach the system past Python's sockets or asyncio, with the functions that begin that.
+The functions that send matter for a client from before the run."""
 _OF_REAL_THREADS: Final[weakref.WeakKeyDictionary[socket.socket, None]] = weakref.WeakKeyDictionary()
 
 
@@ -89,8 +97,9 @@ class RealSockets:
     def look(self) -> None:
         """Fail the run if the real process has a new internet socket that Python has not opened."""
         before, self._known = self._known, _open_sockets()
-        for fd, _ in sorted(self._known - before):
-            if (peer := really(_internet_peer, fd)) and not _is_of_real_thread(fd):
+        for fd, inode in sorted(self._known - before):
+            peer = really(_internet_peer, fd)
+            if peer and not _is_of_real_thread(fd) and (fd, inode) in _open_sockets():  # Its thread may have closed it.
                 text = f"a library in C or Rust has opened a real socket to {peer}, which cannot be simulated"
                 self._run.fail(CannotSimulate(text))
 

@@ -83,6 +83,7 @@ def hosting(world: World, *, local_ports: LocalPorts = MappingProxyType({})) -> 
         world.scheduler.on_return = lambda: run.give_random_to(process)
         run.give_random_to(process)
         try:
+            locks.require_effect(thread)
             yield hosts
         except Exception:
             real_sockets.look()

@@ -21,6 +21,7 @@ import attrs
 
 from cluster.simulation.application import turns
 from cluster.simulation.application.names import Names, Row, around, instead
+from cluster.simulation.application.refusals import CannotSimulate
 from cluster.simulation.application.turns import ApplicationThread
 from cluster.simulation.system.descriptors import Descriptor
 
@@ -40,6 +41,14 @@ class Hold:
     thread: ApplicationThread
     count: int = 1
     waiting: list[ApplicationThread] = attrs.field(factory=list)
+
+
+def require_effect(thread: ApplicationThread) -> None:
+    """Raise CannotSimulate if this Python ignores the replaced methods. A real wait for a lock would never end."""
+    for lock in (threading.Lock(), threading.RLock()):
+        with lock:
+            if _hold_of(thread, lock) is None:
+                raise CannotSimulate(f"the locks of this Python cannot be simulated: {sys.version}")
 
 
 def _hold_of(thread: ApplicationThread, lock: object) -> Hold | None:

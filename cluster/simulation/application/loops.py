@@ -38,6 +38,7 @@ class _Task(_Numbered, asyncio.Task[Any]):
         self.number = next(loop.process.numbers)
         options["name"] = options.get("name") or f"Task-{self.number}"
         super().__init__(coroutine, loop=loop, **options)
+        loop.process.tasks[self.number] = self
 
 
 class Loop(asyncio.SelectorEventLoop):
@@ -60,12 +61,27 @@ class Loop(asyncio.SelectorEventLoop):
         if self.process.is_alive:
             super().call_exception_handler(context)
 
+    def default_exception_handler(self, context: dict[str, Any]) -> None:
+        """Report the exception of a callback, or of a task that no code has awaited. Log all else."""
+        failure, task = context.get("exception"), context.get("future")
+        part = f"task {task.get_name()}" if isinstance(task, asyncio.Task) else "callback" * ("handle" in context)
+        if failure is None or not part or not self.process.report_uncaught(failure, part):
+            super().default_exception_handler(context)
+
     def close(self) -> None:
         """Close the loop. That of a killed process stays open for :func:`close_loops`."""
         if self.process.is_alive and not self.is_closed():
             super().close()
             if not asyncio.all_tasks(self):
                 self.process.loops.remove(self)
+
+
+def report_failed_tasks(process: ApplicationProcess) -> None:
+    """Report the exceptions that no code has taken from their tasks. Python does that only when it frees a task."""
+    for task in list(process.tasks.values()):
+        if getattr(task, "_log_traceback", False):
+            context = {"message": "Task exception was never retrieved", "exception": task.exception(), "future": task}
+            task.get_loop().call_exception_handler(context)
 
 
 def close_loops(process: ApplicationProcess) -> None:

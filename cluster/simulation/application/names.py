@@ -17,8 +17,9 @@ import functools
 import gc
 import pkgutil
 import sys
+import time
 from collections.abc import Callable
-from types import ClassMethodDescriptorType
+from types import BuiltinFunctionType, ClassMethodDescriptorType
 from typing import Any, Final, TypeAlias
 
 from cluster.simulation.application.aliases import ALIASES
@@ -31,8 +32,11 @@ _IMMUTABLE_TYPE: Final = 1 << 8
 _ABSENT: Final = object()
 _NEW_ATTRIBUTES: Final = ("threading:Condition.acquire", "threading:Condition.release")
 """The places of rows that only the instances of the real class have."""
-_MADE: Final[dict[str, Any]] = {}
-"""The replacements that other modules may have aliases of. Each is made once."""
+_MADE: Final[dict[str, dict[int, Any]]] = {}
+"""The replacements that other modules may have aliases of, by the place and the id of the function that stood there.
+A mock gets a replacement of its own. Otherwise later runs would call the mock, and miss the aliases of the real one."""
+_CLOCKS: Final = {f"time:{each.__name__}": each for each in gc.get_referrers(time) if type(each) is BuiltinFunctionType}
+"""The real functions of ``time``, also while freezegun or a mock stands in their place."""
 
 
 def instead(simulated: Callable[..., object]) -> Row:
@@ -91,7 +95,10 @@ class Replacer:
         for path in list(self._waiting):
             if (found := _find(path)) is not None:
                 owner, name, real = found
-                replacement = _replacement(path, owner, real, self._waiting.pop(path))
+                row = self._waiting.pop(path)
+                if path in _CLOCKS:
+                    _replacement(path, owner, _CLOCKS[path], row)
+                replacement = _replacement(path, owner, real, row)
                 self._undo.append((owner, name, vars(owner).get(name, _ABSENT)))
                 _put(owner, name, replacement)
 
@@ -119,17 +126,22 @@ def _find(path: str) -> tuple[Any, str, Any] | None:
 
 
 def _replacement(path: str, owner: Any, real: Any, row: Row) -> Any:
-    if path in _MADE:
-        return _MADE[path]
+    made = _MADE.setdefault(path, {})
+    if type(real) is _Function:
+        return real  # The end of a mock from inside a run has put it back.
+    if id(real) in made:
+        return made[id(real)]
     if not isinstance(owner, type):
-        function = _MADE[path] = _Function(row(real))
+        if made:
+            ALIASES.forget_places()
+        function = made[id(real)] = _Function(row(real))
         function.path = path
         ALIASES.add(real, function)
         return function
     if isinstance(real, ClassMethodDescriptorType):
         method: Any = classmethod(row(real))
         ALIASES.add(real.__get__(None, owner), method.__get__(None, owner))
-        return _MADE.setdefault(path, method)
+        return made.setdefault(id(real), method)
     if isinstance(real, classmethod | staticmethod):
         return type(real)(row(real.__func__))
     return staticmethod(row(real)) if path.endswith(".__new__") else row(real)

@@ -5,12 +5,15 @@ from __future__ import annotations
 import itertools
 import signal
 import threading
+import weakref
 from collections import deque
 from collections.abc import Callable
 from random import Random
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from cluster.machine.process import Handler
+from cluster.simulation.application import fence
+from cluster.simulation.application.refusals import CannotSimulate
 from cluster.simulation.application.turns import ApplicationThread, SpawnedThread, caller, really
 from cluster.simulation.system.host import Host
 from cluster.simulation.system.process import SimulatedProcess
@@ -35,6 +38,9 @@ class ApplicationHost(Host):
 
     def __init__(self, run: Run, network: Network, name: str, number: int) -> None:
         self._run = run
+        self.on_uncaught: Callable[[BaseException, str], None] | None = None
+        """Called with each exception that ends a further thread, task or callback, and with the name of that part.
+        Without this function, Python prints the exception."""
         super().__init__(network, name, f"10.7.{number // 250}.{number % 250 + 1}")
 
     def new_process(self) -> ApplicationProcess:
@@ -44,9 +50,9 @@ class ApplicationHost(Host):
 class ApplicationProcess(SimulatedProcess):
     """One process. Its end stops its threads where they are; they unwind at the end of the run."""
 
-    def __init__(self, host: Host, run: Run) -> None:
+    def __init__(self, host: ApplicationHost, run: Run) -> None:
         super().__init__(host)
-        self.run = run
+        self.run, self._machine = run, host
         self._pid = FIRST_PID + len(run.processes)
         self.main: ApplicationThread
         self.rng = Random(host.rng.getrandbits(64))
@@ -58,6 +64,8 @@ class ApplicationProcess(SimulatedProcess):
         """The hashes of tasks, threads and the like."""
         self.loops: list[asyncio.AbstractEventLoop] = []
         """The event loops that are open, or have tasks."""
+        self.tasks: weakref.WeakValueDictionary[int, asyncio.Task[Any]] = weakref.WeakValueDictionary()
+        """The tasks that exist, also those that have ended, by their numbers."""
         self.handlers: dict[int, Handler] = {signal.SIGINT: signal.default_int_handler}
         self.signals: deque[int] = deque()
         """The signals whose handlers the main thread has yet to call."""
@@ -78,6 +86,21 @@ class ApplicationProcess(SimulatedProcess):
             if (thread := caller()) is not None and thread.process is self:
                 thread.die()
             raise Killed
+
+    def report_uncaught(self, failure: BaseException, part: str) -> bool:
+        """Report the exception that has ended a further thread, task or callback. Return whether a listener has it."""
+        self.look_for_fence(failure)
+        if (listener := self._machine.on_uncaught) is not None:
+            listener(failure, part)
+        return listener is not None
+
+    def look_for_fence(self, failure: BaseException) -> None:
+        """End the run if an exception shows that code in C has tried to reach the real network."""
+        if fence.has_caused(failure):
+            deed = "uses a real socket through a library in C or Rust"
+            refusal = CannotSimulate(f"{self.host} {deed}, which cannot be simulated. The kernel has refused the call")
+            refusal.__cause__ = failure
+            self.run.fail(refusal)
 
     def send_signal(self, number: int) -> None:
         if not self.is_alive:

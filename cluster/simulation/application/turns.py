@@ -19,7 +19,7 @@ from collections.abc import Callable, Collection
 from concurrent.futures import thread as executors
 from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar
 
-from cluster.simulation.application import places
+from cluster.simulation.application import fence, places
 from cluster.simulation.application.refusals import CannotSimulate
 from cluster.simulation.system.descriptors import Descriptor
 from cluster.simulation.system.threads import NEVER_MS, BaseThread, Killed, acquire, release
@@ -191,6 +191,8 @@ class SpawnedThread(ApplicationThread):
         del vars(self.outer)["run"]
         _THREADS[self.ident] = self
         try:
+            if not self.run.has_threaded_debugger:
+                fence.enclose_thread()
             self._work.pop()()
         except BaseException as failure:
             if self.process.is_alive and not isinstance(failure, CannotSimulate):
@@ -235,7 +237,11 @@ class SpawnedThread(ApplicationThread):
         try:
             self._await_end_of_turn()
         except BaseException:
-            self._abandon()
+            if acquire(self._end_of_turn, True, LOOK_S):  # After Ctrl-C, the turn ends as usual.
+                self.is_active = False
+                self._bury_if_ended()
+            else:
+                self._abandon()
             raise
         self.is_active = False
         self._bury_if_ended()
@@ -270,12 +276,12 @@ class SpawnedThread(ApplicationThread):
 
 
 def run_reporting(outer: threading.Thread, work: Callable[[], object], process: ApplicationProcess) -> None:
-    """Do the work of a thread, and report its exception as Python does."""
+    """Do the work of a thread, and report its exception to the machine."""
     try:
         process.check_alive()
         work()
     except (CannotSimulate, SystemExit):
         pass
-    except BaseException:
-        if process.is_alive:
+    except BaseException as failure:
+        if process.is_alive and not process.report_uncaught(failure, f"thread {outer.name}"):
             threading.excepthook(threading.ExceptHookArgs((*sys.exc_info(), outer)))

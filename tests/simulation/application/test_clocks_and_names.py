@@ -25,6 +25,11 @@ from time import monotonic, sleep
 from typing import Any
 
 import pytest
+import time_machine
+
+from cluster.simulation.application import hosting, locks
+from cluster.simulation.application.refusals import CannotSimulate
+from cluster.simulation.application.turns import really
 
 
 @dataclasses.dataclass
@@ -108,6 +113,39 @@ def test_other_threads_keep_the_real_system(stage: Any) -> None:
         assert (seen, question.recv(1)) == ([pid, True, True], b"x")
     os.close(reading)
     os.close(writing)
+
+
+def test_a_mock_of_a_clock_has_no_effect_in_a_run_and_none_after_its_end(stage: Any) -> None:
+    def seconds() -> list[float]:
+        with stage():
+            begin = monotonic()
+            time.sleep(60)
+            return [round(clock() - begin) for clock in (monotonic, time.monotonic)]
+
+    calls: list[float] = []
+    with pytest.MonkeyPatch.context() as patches:
+        patches.setattr(time, "sleep", calls.append)
+        assert seconds() == [60, 60]
+        with stage():
+            really(time.sleep, 0)  # As a thread outside the run calls it.
+    assert seconds() == [60, 60]
+    with stage():
+        really(time.sleep, 0)
+    assert calls == [0]
+
+
+def test_time_machine_has_no_effect_in_a_run(stage: Any) -> None:
+    with stage():
+        usual = read()
+    with time_machine.travel(0), stage():
+        assert read() == usual
+
+
+def test_a_python_that_ignores_the_replaced_locks_is_refused(stage: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    others = {path: row for path, row in hosting._REPLACER._names.items() if path not in locks.NAMES}
+    monkeypatch.setattr(hosting._REPLACER, "_names", others)
+    with pytest.raises(CannotSimulate, match="the locks of this Python"), stage():
+        pass
 
 
 def test_all_names_are_as_before_after_a_run(stage: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

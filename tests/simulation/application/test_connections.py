@@ -11,10 +11,13 @@ import os
 import select
 import selectors
 import socket
+import struct
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
@@ -23,6 +26,7 @@ import redis.asyncio
 import valkey
 import valkey.asyncio
 
+from cluster.simulation.application import fence
 from cluster.simulation.application.refusals import CannotSimulate
 
 BLOCKING = [redis.Redis(), valkey.Valkey(), redis.Redis(connection_pool=redis.BlockingConnectionPool())]
@@ -135,3 +139,29 @@ def test_a_socket_of_a_library_in_c_is_reported(stage: Any) -> None:
     with pytest.raises(CannotSimulate, match="a library in C"), stage() as s:
         s.run(lambda: ctypes.CDLL(None).socket(socket.AF_INET, socket.SOCK_STREAM, 0))
     os.close(s.results[0])
+
+
+def call_in_c(name: str, *arguments: object) -> None:
+    if getattr(ctypes.CDLL(None, use_errno=True), name)(*arguments) < 0:
+        raise RuntimeError(os.strerror(ctypes.get_errno()))
+
+
+@pytest.mark.parametrize("is_in_thread", [False, True])
+def test_code_in_c_can_neither_connect_nor_send(stage: Any, listener: socket.socket, is_in_thread: bool) -> None:
+    with ThreadPoolExecutor(1) as pool:
+        if not pool.submit(fence.enclose_thread).result():
+            pytest.skip("this system has no seccomp filters")
+    host, port = listener.getsockname()
+    address = struct.pack("H2s4s8x", socket.AF_INET, port.to_bytes(2), socket.inet_aton(host))
+    near, far = socket.socketpair()
+
+    with near, far, socket.socket() as fresh:
+        for call in (("connect", fresh.fileno(), address, len(address)), ("send", near.fileno(), b"x", 1, 0)):
+            with pytest.raises(CannotSimulate, match="app0 uses a real socket through a library in C"), stage() as s:
+                thread = threading.Thread(target=call_in_c, args=call)
+                s.start(thread.start if is_in_thread else thread.run).on_uncaught = lambda _failure, _part: None
+                time.sleep(1)
+        with pytest.raises(BlockingIOError):
+            listener.accept()
+        call_in_c("send", near.fileno(), b"y", 1, 0)
+        assert far.recv(9) == b"y"

@@ -1,0 +1,70 @@
+"""A filter of Linux (seccomp) with which code in C cannot connect or send. Python's audit events do not show such code.
+
+Threads     The filter needs no privileges, and cannot be removed. So only threads that end with the run get it, and not
+            the test's thread. A thread that a library starts from such a thread inherits the filter for good.
+Elsewhere   On other systems and processors, and if the kernel refuses the filter, nothing changes.
+Decision    A refused call fails with a rare error, by whose text the run knows the cause. The kernel could also report
+            the call, but its signal can end the process, and its notice blocks a caller that may hold the GIL.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import functools
+import os
+import struct
+import sys
+import traceback
+from typing import Any, Final
+
+_ENONET: Final = 64
+_CALLS: Final = {"x86_64": (0xC000003E, (42, 44, 46, 307)), "aarch64": (0xC00000B7, (203, 206, 211, 269))}
+"""For each processor, its AUDIT_ARCH and the numbers of connect, sendto, sendmsg and sendmmsg."""
+_LOAD, _JUMP_IF_EQUAL, _RETURN = 0x20, 0x15, 0x06
+_NUMBER_OFFSET, _PROCESSOR_OFFSET = 0, 4
+_ALLOW, _FAIL = 0x7FFF0000, 0x00050000
+_PR_SET_SECCOMP, _PR_SET_NO_NEW_PRIVS, _MODE_FILTER = 22, 38, 2
+_IS_POSSIBLE: Final = sys.platform == "linux" and sys.maxsize > 1 << 32 and os.uname().machine in _CALLS
+
+
+class _Program(ctypes.Structure):
+    _fields_ = (("length", ctypes.c_ushort), ("instructions", ctypes.c_char_p))
+
+
+def enclose_thread() -> bool:
+    """Give the filter to the calling thread, unless it has inherited the filter. Return whether the thread has it."""
+    if not _IS_POSSIBLE:
+        return False
+    if _libc().connect(-1, None, 0) < 0 and ctypes.get_errno() == _ENONET:
+        return True
+    program = _program()
+    return _control(_PR_SET_NO_NEW_PRIVS, 1, 0) and _control(_PR_SET_SECCOMP, _MODE_FILTER, ctypes.addressof(program))
+
+
+def has_caused(failure: BaseException) -> bool:
+    """Return whether an exception, or one of its causes, has the text of the filter's error."""
+    return _IS_POSSIBLE and os.strerror(_ENONET) in "".join(traceback.format_exception(failure, limit=0))
+
+
+@functools.cache
+def _libc() -> Any:
+    return ctypes.CDLL(None, use_errno=True)
+
+
+def _control(option: int, first: int, second: int) -> bool:
+    return not _libc().prctl(option, *map(ctypes.c_ulong, (first, second, 0, 0)))
+
+
+@functools.cache
+def _program() -> _Program:
+    """Return the filter. An instruction has a code, the numbers of instructions to skip if true or false, a value."""
+    processor, calls = _CALLS[os.uname().machine]
+    instructions = [
+        (_LOAD, 0, 0, _PROCESSOR_OFFSET),
+        (_JUMP_IF_EQUAL, 0, len(calls) + 1, processor),
+        (_LOAD, 0, 0, _NUMBER_OFFSET),
+        *((_JUMP_IF_EQUAL, len(calls) - index, 0, call) for index, call in enumerate(calls)),
+        (_RETURN, 0, 0, _ALLOW),
+        (_RETURN, 0, 0, _FAIL | _ENONET),
+    ]
+    return _Program(len(instructions), b"".join(struct.pack("HBBI", *each) for each in instructions))
