@@ -26,7 +26,7 @@ class Unsupported(unittest.SkipTest):
 
 
 class UnusedFault(UserWarning):
-    """The warning for a fault that has waited for a command in vain."""
+    """The warning for a fault that has waited for a command in vain. It fails a simulated test without requests."""
 
 
 class UnrepeatableRun(UserWarning):

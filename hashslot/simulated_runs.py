@@ -31,6 +31,10 @@ _OTHER_MODULE: Final = (
     "a simulated test needs Hashslot's package `cluster`, but that name stands for {}. "
     "Rename that module, or move it into a package"
 )
+_NO_REQUESTS: Final = (
+    "no fault can hit, because no copy sends a request to the servers during world.run. "
+    "Pass the application to world.run, or choose faults=[]"
+)
 _HASH_ORDER: Final = (
     "If that command passes, the order of a set or of SCAN matters. Search again with PYTHONHASHSEED=0."
 )
@@ -72,7 +76,10 @@ class PytestCaller(Caller):
     def command(self, seed: int, faults: str) -> str:
         path = os.path.relpath(self._path, self._config.invocation_params.dir)
         test = "::".join([path, *self.name.split("::", 1)[1:]])
-        return shlex.join(["pytest", test, f"--hashslot-seed={seed}", f"--hashslot-faults={faults}"])
+        words = getattr(self._config, "workerinput", {}).get("mainargv", sys.argv)  # The former is of pytest-xdist.
+        is_module = Path(words[0]).name == "__main__.py"  # Then imports search the working directory too.
+        program = ["python", "-m", "pytest"] if is_module else ["pytest"]
+        return shlex.join([*program, test, f"--hashslot-seed={seed}", f"--hashslot-faults={faults}"])
 
     @property
     def _path(self) -> str:
@@ -111,14 +118,16 @@ def run_test(test: Callable[[World], None], name: str, wishes: Wishes) -> None:
     else:
         finding = runs.explore(_number(caller, "seeds", 1) or wishes.seeds, records=wants_page)
 
+    if finding.has_no_requests:
+        raise UnusedFault(_NO_REQUESTS)
     run = finding.run
     if run.failure is None:
         if wants_page:
             caller.show_page(report.save_page(run, _page_path(caller, run.seed), caller.name))
         if finding.difference:
             warnings.warn(report.no_repetition(finding), UnrepeatableRun, stacklevel=3)
-        if runs.kinds and not run.census.counts:
-            warnings.warn("no fault has hit: no copy has sent a request during world.run", UnusedFault, stacklevel=3)
+        if faults is not None and (unused := [fault for fault in run.plan if fault not in run.accounts]):
+            warnings.warn(f"the fault {unused[0]} has not hit: its request has not come", UnusedFault, stacklevel=3)
         return
     lines = [*report.explain(finding), f"Page: {report.save_page(run, _page_path(caller, run.seed), caller.name)}"]
     command, hashes = caller.command(run.seed, plans.text_of(run.plan)), os.environ.get("PYTHONHASHSEED", "")

@@ -9,6 +9,7 @@ import os
 import re
 import shlex
 import sys
+import threading
 import time
 from pathlib import Path
 
@@ -174,9 +175,75 @@ def test_a_run_that_does_not_repeat_is_reported() -> None:
     assert "Seed 0 does not repeat" in report_of(on_a_node(fails_once))
 
 
-def test_faults_that_find_no_request_cause_a_warning() -> None:
-    with pytest.warns(hashslot.UnusedFault):
-        hashslot.simulate(seeds=1, servers="node")(lambda world: world.client().set("a", 1))()
+@pytest.mark.parametrize("test", [lambda world: world.client().set("a", 1), lambda world: world.run(time.sleep, 1)])
+def test_a_test_that_no_fault_can_hit_fails(test) -> None:
+    assert "no fault can hit" in report_of(hashslot.simulate(servers="node")(test), hashslot.UnusedFault)
+
+
+def test_a_given_fault_that_finds_no_request_causes_a_warning(monkeypatch) -> None:
+    monkeypatch.setenv("HASHSLOT_SEED", "1")
+    monkeypatch.setenv("HASHSLOT_FAULTS", "lost-reply@SET:1")
+
+    with pytest.warns(hashslot.UnusedFault, match="lost-reply@SET:1 has not hit"):
+        hashslot.simulate(servers="node")(charge_once)()
+
+
+def test_allow_does_not_hide_an_application_that_never_works() -> None:
+    test = hashslot.simulate(servers="node")(
+        lambda world: world.run(lambda: redis.Redis().select(99), copies=2, allow=redis.RedisError)
+    )
+
+    assert "All copies have raised although no fault has hit" in report_of(test, redis.ResponseError)
+
+
+def test_allow_covers_a_failed_assertion_only_by_its_name() -> None:
+    def main():
+        assert time.time() < 0
+
+    assert "in the copy app0" in report_of(on_a_node(lambda world: world.run(main, allow=Exception)))
+    on_a_node(lambda world: world.run(main, allow=AssertionError))()
+
+
+async def divide(_kept: object = None) -> float:
+    return 1 / 0
+
+
+def in_a_thread() -> None:
+    threading.Thread(target=lambda: 1 / 0).start()
+
+
+async def in_a_callback() -> None:
+    asyncio.get_running_loop().call_soon(lambda: 1 / 0)
+    await asyncio.sleep(1)
+
+
+async def in_a_task() -> None:
+    asyncio.create_task(divide())  # noqa: RUF006
+    await asyncio.sleep(1)
+
+
+async def in_a_task_that_is_not_freed() -> None:
+    cycle: list[object] = []
+    cycle.append(asyncio.create_task(divide(cycle)))
+    await asyncio.sleep(1)
+
+
+@pytest.mark.parametrize("main", [in_a_thread, in_a_callback, in_a_task, in_a_task_that_is_not_freed])
+def test_an_exception_beside_main_fails_the_test_unless_it_is_allowed(main) -> None:
+    report = report_of(on_a_node(lambda world: world.run(main)), ZeroDivisionError)
+
+    assert f"Raised in the copy app0, in its {main.__name__.split('_')[2]}" in report
+    on_a_node(lambda world: world.run(main, allow=ZeroDivisionError))()
+
+
+@on_a_node
+def test_an_exception_that_a_copy_takes_from_its_task_is_no_failure(world: hashslot.World) -> None:
+    async def main():
+        task = asyncio.create_task(divide())
+        await asyncio.sleep(1)
+        return [type(each) for each in await asyncio.gather(task, return_exceptions=True)]
+
+    assert world.run(main) == [ZeroDivisionError]
 
 
 @pytest.mark.parametrize("error", [pytest.skip.Exception, KeyboardInterrupt])
@@ -230,9 +297,9 @@ def test_count(world, key):
 def test_the_printed_command_repeats_a_failure_in_another_process(tmp_path: Path) -> None:
     (tmp_path / "test_project.py").write_text(PROJECT)
     found = run(sys.executable, "-m", "pytest", "-n1", cwd=tmp_path, PYTHONHASHSEED="1").stdout
-    command = shlex.split(re.search(r"Repeat: PYTHONHASHSEED=1 (.*)", found)[1])
+    command = shlex.split(re.search(r"Repeat: PYTHONHASHSEED=1 python (-m pytest .*)", found)[1])
 
-    repeated = run(sys.executable, "-m", *command, cwd=tmp_path, PYTHONHASHSEED="2").stdout
+    repeated = run(sys.executable, *command, cwd=tmp_path, PYTHONHASHSEED="2").stdout
 
     story = re.compile(r"^E +(?:assert |\d+\.\d+ s |Suspect ).*", re.M)
     assert story.findall(repeated) == story.findall(found) != []

@@ -51,6 +51,8 @@ class Finding(NamedTuple):
     """The number of faults that have hit the seed's first run."""
     difference: str = ""
     """The first difference between two runs that should be equal."""
+    has_no_requests: bool = False
+    """True if the search has not begun, because the run without faults has no request at which a fault could."""
 
 
 class Search:
@@ -70,6 +72,8 @@ class Search:
             gc.freeze()  # The first run has imported modules.
             if calm.failure is not None:
                 return self._repeat(calm, 0)
+            if self.kinds and not calm.census.counts:
+                return Finding(calm, has_no_requests=True)
             for seed in range(FIRST_SEED, FIRST_SEED + seeds):
                 run = self._run(seed, self._plan_of(seed, calm))
                 if run.failure is not None:
@@ -114,7 +118,7 @@ class Search:
         world, failure = Servers(seed, self._setup), None
         try:
             recording = Recording(world) if records else None
-            stage = Stage(world, plan)
+            stage = Stage(world, plan, is_trial=bool(self.kinds) and not seed and not plan)
             try:
                 stage.play(self._test)
             except BaseException as error:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import inspect
 import os
 import re
@@ -25,18 +26,22 @@ __tracebackhide__ = True
 Allowed: TypeAlias = type[BaseException] | tuple[type[BaseException], ...]
 RESTART_MS: Final = 1000
 """A worker that has raised an allowed exception starts again within this time."""
+_STARTERS: Final = ("cluster.sim", "asyncio.", "threading")
+_ALL_HAVE_RAISED: Final = "All copies have raised although no fault has hit, so `allow` does not cover this exception."
 _LOCAL_PORT: Final = re.compile(r"(?:localhost|127\.0\.0\.1):(\d+)")
 
 
 class Stage:
-    """The parts of one run."""
+    """The parts of one run. ``is_trial`` marks the run without faults that precedes runs with faults."""
 
-    def __init__(self, world: Servers, plan: Sequence[Planned]) -> None:
-        self.world = world
+    def __init__(self, world: Servers, plan: Sequence[Planned], *, is_trial: bool = False) -> None:
+        self.world, self._is_trial = world, is_trial
         self.traffic = Traffic(world)
         self._wanted: list[Copy] = []
         """The copies of the present ``run``, and the workers."""
         self._allowed: dict[Copy, Allowed] = {}
+        self._uncaught: list[BaseException] = []
+        """The exceptions of further threads and tasks that the test does not allow."""
         self.faults = Faults(world, self.traffic, plan, self._wanted)
         self._hosting: Hosting | None = None
 
@@ -93,7 +98,7 @@ class Stage:
         def restart() -> None:
             self.world.scheduler.after(RESTART_MS, restart)
             for copy in copies:
-                if not copy.is_running and isinstance(copy.failure, allowed):
+                if not copy.is_running and _is_allowed(copy.failure, allowed):
                     copy.start()
 
         restart()
@@ -108,7 +113,8 @@ class Stage:
             return all(copy.has_finished and not copy.is_running for copy in copies)
 
         self.faults.is_armed = True
-        world.scheduler.run_until(world.now_ms + int(limit_s * 1000), lambda: have_ended() or self._failed_copy())
+        end_ms = world.now_ms + int(limit_s * 1000)
+        world.scheduler.run_until(end_ms, lambda: have_ended() or self._uncaught or self._failed_copy())
         self.faults.is_armed = False
         failure = self._take_failure_of_copy()
         if failure is None and not have_ended():
@@ -116,6 +122,9 @@ class Stage:
             failure = TimeoutError(
                 f"the copies have not ended within {limit_s:g} virtual seconds. They wait at\n{places}"
             )
+        if failure is None and self._is_trial and all(copy.failure is not None for copy in copies):
+            failure = self._take_failure_of(copies[0])
+            failure.add_note(_ALL_HAVE_RAISED)
         for copy in copies:
             self._wanted.remove(copy)
             copy.kill()
@@ -133,26 +142,47 @@ class Stage:
         self._wanted += copies
         self._allowed |= dict.fromkeys(copies, allowed)
         for copy in copies:
+            copy.on_uncaught = functools.partial(self._note_uncaught, copy)
             copy.start()
         return copies, results
 
+    def _note_uncaught(self, copy: Copy, failure: BaseException, part: str) -> None:
+        if not _is_allowed(failure, self._allowed[copy]):
+            self._uncaught.append(_with_origin(failure, f"{copy}, in its {part}", self.world.now_ms))
+
     def _failed_copy(self) -> Copy | None:
         for copy in self._wanted:
-            if copy.failure is not None and not isinstance(copy.failure, self._allowed[copy]):
+            if copy.failure is not None and not _is_allowed(copy.failure, self._allowed[copy]):
                 return copy
         return None
 
     def _take_failure_of_copy(self) -> BaseException | None:
-        if (copy := self._failed_copy()) is None or (failure := copy.failure) is None:
-            return None
-        copy.failure = None
-        at_ms = self.world.now_ms if copy.is_running else copy.ended_ms
-        failure.add_note(f"Raised in the copy {copy}, at {(at_ms - EPOCH_MS) / 1000:.3f} s.")
-        return failure.with_traceback(_without_simulator(failure.__traceback__))
+        copy = self._failed_copy()
+        failures = [*([] if copy is None else [self._take_failure_of(copy)]), *self._uncaught]
+        self._uncaught.clear()
+        return next(iter(failures), None)
+
+    def _take_failure_of(self, copy: Copy) -> BaseException:
+        failure, copy.failure = copy.failure, None
+        assert failure is not None
+        return _with_origin(failure, str(copy), self.world.now_ms if copy.is_running else copy.ended_ms)
 
     def _raise_failure_of_copy(self) -> None:
         if (failure := self._take_failure_of_copy()) is not None:
             raise failure
+
+
+def _is_allowed(failure: BaseException | None, allowed: Allowed) -> bool:
+    """Return whether a test allows an exception. ``Exception`` does not cover a failed assertion."""
+    classes = allowed if isinstance(allowed, tuple) else (allowed,)
+    if isinstance(failure, AssertionError):
+        classes = tuple(each for each in classes if issubclass(each, AssertionError))
+    return isinstance(failure, classes)
+
+
+def _with_origin(failure: BaseException, place: str, at_ms: int) -> BaseException:
+    failure.add_note(f"Raised in the copy {place}, at {(at_ms - EPOCH_MS) / 1000:.3f} s.")
+    return failure.with_traceback(_without_simulator(failure.__traceback__))
 
 
 def _copy_of(hosts: Hosting, main: Callable[[], object], results: list[Any]) -> Copy:
@@ -176,7 +206,7 @@ def _copy_of(hosts: Hosting, main: Callable[[], object], results: list[Any]) -> 
 def _without_simulator(traceback: TracebackType | None) -> TracebackType | None:
     """Return a copy's traceback from the first line of the application on."""
     rest = traceback
-    while rest is not None and str(rest.tb_frame.f_globals.get("__name__")).startswith(("cluster.sim", "asyncio.")):
+    while rest is not None and str(rest.tb_frame.f_globals.get("__name__")).startswith(_STARTERS):
         rest = rest.tb_next
     return rest or traceback
 
