@@ -3,7 +3,8 @@
 A fault begins when a copy of the application sends a request. ``{x}a`` is the server that gets the request, ``{x}`` the
 victim, and ``{slot}`` the slot of the request's first key. Beside the usual steps, a row has those of
 ../testing/steps.py. ``needs`` has the words ``cluster``, ``shards``, ``durable``, ``replication``, ``sentinels`` and
-``replicas``. No story draws these rows.
+``replicas``. A plan adds the kinds that the test has chosen, and ``new-keys`` if the application writes a key that a
+server lacks. No story draws these rows.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from typing import Final, NamedTuple
 from cluster.simulation.tables.chores import CHORES
 from cluster.simulation.tables.faults import FAULTS
 
+NEW_KEYS: Final = "new-keys"
 _MASTER: Final = "master-of-{x}a"
 _MOSTLY_MASTER: Final = "|".join([*[_MASTER] * 7, "{x}a", "replica-of-{x}a", "any-machine"])
 _LAG: Final = "await-write {x} 0|1; hold-back {x} stream 4000; await-write {x} 1; wait 4|4|4..200"
@@ -28,6 +30,11 @@ class Disturbance(NamedTuple):
     is_blow: bool = True
     """True if it hits the servers. Blows come one after the other, so the servers recover without an operator."""
     weight: int = 1
+
+    @property
+    def awaits_new_key(self) -> bool:
+        """True if it begins only at the write of a new key, such as a lock or an idempotency key."""
+        return NEW_KEYS in self.needs.split()
 
 
 def _fault(name: str, needs: str = "") -> Disturbance:
@@ -65,6 +72,11 @@ KINDS: Final[dict[str, dict[str, Disturbance]]] = {
         "lag-and-kill": Disturbance(f"{_LAG}; reset-links {{x}} data; kill {{x}}; outage; start {{x}}", "replicas"),
         "lag-and-power-cut": Disturbance(f"{_LAG}; cut-power {{x}}; outage; start {{x}}", "replicas"),
         "lag-and-forced-failover": Disturbance(f"{_LAG}; force-failover {{x}}; wait 400", "replicas", weight=3),
+        "lag-and-paused-writer": Disturbance(
+            "hold-back {x} stream 4000; await-reply; wait 4; overtake-copy {x}",
+            f"replicas pause_copy {NEW_KEYS}",
+            weight=4,
+        ),
     },
     "fail_over": {
         "failover": Disturbance("any-moment; send replica-of-{x} CLUSTER FAILOVER; wait 400", "cluster replicas"),

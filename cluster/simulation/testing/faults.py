@@ -47,7 +47,11 @@ class Faults:
         counts[request.name] += 1
         if request.is_write:
             self.census.writes.add(request.name)
+        if has_new_key := _writes_new_key(request):
+            self.census.new_keys.append((request.name, counts[request.name]))
         for fault in [each for each in self._waiting if each.command == request.name]:
+            if ROWS[fault.row].awaits_new_key and not has_new_key:
+                continue
             if fault.number <= counts[request.name] and (not ROWS[fault.row].is_blow or self._admits_blow()):
                 self._begin(fault, request)
 
@@ -100,6 +104,12 @@ class Faults:
     def _note(self, fault: Planned, text: str) -> None:
         if text:
             self.accounts[fault].append(f"{(self._world.now_ms - EPOCH_MS) / 1000:7.3f} s  {text}")
+
+
+def _writes_new_key(request: Request) -> bool:
+    if not (request.is_write and request.key and request.node.is_master):
+        return False
+    return all(database.peek(request.key) is None for database in request.node.server.keyspace.databases)
 
 
 def _waits_of(fault: Planned, hit: Hit, name: str) -> Iterator[Wait]:

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 import attrs
 
-from cluster.simulation.tables.applications import KINDS, ROWS, WEIGHTS
+from cluster.simulation.tables.applications import KINDS, NEW_KEYS, ROWS, WEIGHTS
 from cluster.simulation.tables.row import is_met
 
 NO_FAULTS: Final = "none"
@@ -40,6 +40,8 @@ class Census:
 
     counts: Counter[str] = attrs.field(factory=Counter)
     writes: set[str] = attrs.field(factory=set)
+    new_keys: list[tuple[str, int]] = attrs.field(factory=list)
+    """The command and the number of each write whose key the server lacks."""
 
 
 def fitting_rows(kind: str, words: set[str]) -> list[str]:
@@ -54,12 +56,16 @@ def draw_plan(seed: int, kinds: Sequence[str], words: set[str], census: Census) 
     rng, commands = Random(f"plan {seed}"), sorted(census.counts)
     weights = [_WEIGHT_OF_WRITES if command in census.writes else 1 for command in commands]
     turns = [kind for turn in range(max(WEIGHTS.values())) for kind in kinds if turn < WEIGHTS.get(kind, 1)]
+    words = {*words, *kinds, *([NEW_KEYS] if census.new_keys else [])}
     plan = []
     for kind in [turns[(seed - 1) % len(turns)], *rng.choices(turns, k=rng.choice(_FAULTS_IN_A_RUN) - 1)]:
         (command,) = rng.choices(commands, weights)
         rows = fitting_rows(kind, words)
         (row,) = rng.choices(rows, [ROWS[name].weight for name in rows])
-        plan.append(Planned(row, command, rng.randint(1, census.counts[command])))
+        if ROWS[row].awaits_new_key:
+            plan.append(Planned(row, *rng.choice(census.new_keys)))
+        else:
+            plan.append(Planned(row, command, rng.randint(1, census.counts[command])))
     return tuple(dict.fromkeys(plan))
 
 
@@ -75,7 +81,7 @@ def read_plan(text: str, words: set[str]) -> tuple[Planned, ...]:
         found = re.fullmatch(r"([\w-]+)@(\S+):([1-9]\d*)", part)
         if found is None or found[1] not in ROWS:
             raise ValueError(f"{part!r} is no fault. Copy the faults from a report, as in lost-reply@INCRBY:3")
-        if not is_met(ROWS[found[1]].needs, words):
+        if not is_met(ROWS[found[1]].needs, {*words, *KINDS, NEW_KEYS}):
             raise ValueError(f"the fault {part} does not fit the servers of this test")
         plan.append(Planned(found[1], found[2], int(found[3])))
     return tuple(plan)

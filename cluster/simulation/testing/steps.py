@@ -19,6 +19,7 @@ REPLY: Final = Wait(1000, bool)
 _ARRIVAL_MS: Final = 4
 """A reply has arrived after this time, unless the network is slow."""
 _WRITE_MS_MAX: Final = 3000
+_FAILOVER_MS_MAX: Final = 4000
 _OUTAGES: Final = (0.02, 0.3, 1.2, 2.5, 2.5, 3.5)
 """The lengths of an outage, as multiples of the time after which a master counts as failed."""
 _LATE_MS: Final = (300, 1500, 6000)
@@ -125,6 +126,20 @@ def force_failover(hit: Hit, victim: str) -> Iterator[Wait]:
         world.provider.promote(heirs[0])
 
 
+def overtake_copy(hit: Hit, victim: str) -> Iterator[Wait]:
+    """Replace a master while the copy stands still. So the other copies reach the new master first."""
+    copy, master = hit.request.copy, hit.world.names[victim][0]
+    if pauses := copy.is_awake:
+        hit.tell("freeze")
+        copy.stop()
+    yield from force_failover(hit, victim)
+    yield Wait(_FAILOVER_MS_MAX, lambda: not master.is_master)
+    yield Wait(hit.rng.choice((400, 400, 1200)))
+    if pauses:
+        hit.tell("thaw")
+        copy.resume()
+
+
 def shift_copy_clock(hit: Hit) -> None:
     """Move the wall clock of the copy."""
     hit.tell("shift-clock", shift_ms := hit.rng.randint(-3000, 3000))
@@ -164,6 +179,7 @@ STEPS: Final[dict[str, Callable[..., Iterator[Wait] | None]]] = {
     "delay-request": lambda hit: _delay(hit, "delay-request", hit.request.end),
     "delay-reply": lambda hit: _delay(hit, "delay-reply", hit.server_end),
     "force-failover": force_failover,
+    "overtake-copy": overtake_copy,
     "shift-copy-clock": shift_copy_clock,
     "pause-copy": pause_copy,
     "kill-copy": kill_copy,

@@ -56,13 +56,34 @@ def test_rows_and_sentences_have_only_steps_that_exist() -> None:
 
 
 def test_seeds_reach_each_fitting_row_and_hit_a_rare_write_beside_a_frequent_read() -> None:
-    census = Census(Counter(GET=100_000, SET=2), {"SET"})
-    plans = [draw_plan(seed, ["kill", "lagging", "delay"], REPLICATION.words, census) for seed in range(1, 101)]
+    census = Census(Counter(GET=100_000, SET=2), {"SET"}, [("SET", 1)])
+    kinds = ["kill", "lagging", "delay", "pause_copy"]
+    plans = [draw_plan(seed, kinds, REPLICATION.words, census) for seed in range(1, 101)]
     faults = [fault for plan in plans for fault in plan]
 
-    assert {fault.row for fault in faults} == {*KINDS["kill"], *KINDS["lagging"], *KINDS["delay"]}
+    assert {fault.row for fault in faults} == {row for kind in kinds for row in KINDS[kind]}
     assert sum(fault.command == "SET" for fault in faults) > len(faults) / 2
     assert all(read_plan(text_of(plan), REPLICATION.words) == plan for plan in plans)
+
+
+@pytest.mark.parametrize(
+    ("kinds", "new_keys", "expected"),
+    [
+        (["lagging", "pause_copy"], [("SET", 7)], {"lag-and-paused-writer@SET:7"}),
+        (["lagging", "pause_copy"], [], set()),
+        (["lagging"], [("SET", 7)], set()),
+    ],
+)
+def test_a_writer_is_paused_only_at_a_new_key_and_if_copies_may_pause(kinds, new_keys, expected) -> None:
+    census = Census(Counter(SET=50), {"SET"}, new_keys)
+    faults = {str(fault) for seed in range(1, 30) for fault in draw_plan(seed, kinds, REPLICATION.words, census)}
+
+    assert {fault for fault in faults if "writer" in fault} == expected
+
+
+def test_a_paused_writer_loses_its_new_key_and_a_known_key_does_not_begin_that_fault() -> None:
+    assert replay(REPLICATION, "lag-and-paused-writer@INCRBY:1")[1][:2] == [1, 1]
+    assert replay(REPLICATION, "lag-and-paused-writer@INCRBY:2")[0].accounts == {}
 
 
 @pytest.mark.parametrize("text", ["kill", "nothing@SET:1", "kill@SET:0", "whole-move@SET:1"])
