@@ -53,7 +53,7 @@ start-example = \
 	$(BIN)/python examples/$(1) start $(FIRST_PORT)
 
 .DEFAULT_GOAL := help
-.PHONY: help docs reference setup simulate branches mutations conditions chaos six-node six-node-status six-node-stop sentinel sentinel-status sentinel-stop plain-port plain-port-status plain-port-stop test test-all test-build release release-tests release-computing release-wheels test-wheels fuzz-wheel quick test-compiled test-python-build test-plain test-upgrade test-kubernetes test-packaging test-clients test-pythons test-platforms test-sanitizer explore fuzz compat check format compiled wheels bench clean distclean redis
+.PHONY: help docs reference setup simulate simulated-examples branches mutations conditions chaos six-node six-node-status six-node-stop sentinel sentinel-status sentinel-stop plain-port plain-port-status plain-port-stop test test-all test-build release release-tests release-computing release-wheels test-wheels fuzz-wheel quick test-compiled test-python-build test-plain test-upgrade test-kubernetes test-packaging test-clients test-pythons test-platforms test-sanitizer explore fuzz compat check format compiled wheels bench clean distclean redis
 
 help:  ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -157,6 +157,10 @@ explore: $(VENV)/.development redis  ## all tests with random examples that no r
 
 simulate: $(VENV)/.development  ## simulated clusters with faults, for MINUTES=5; docs/reference/simulator.md explains the output
 	$(BIN)/python -m cluster.simulation --for $(MINUTES) --seed $(SEED)
+
+simulated-examples: SEEDS = 1000
+simulated-examples: $(VENV)/.testing  ## find the five bugs of examples/simulated, and run SEEDS=1000 seeds of each repair
+	PYTHONHASHSEED=0 $(BIN)/python -m pytest -n $(JOBS) --durations=5 --hashslot-seeds=$(SEEDS) examples/simulated $(PYTEST_ARGS)
 
 branches: $(VENV)/.development  ## run SEEDS=3000 seeds of the simulator, and list the branches about data that none takes
 	$(BIN)/python -m checks.branches $(SEED) $$(($(SEED) + $(SEEDS))) $(addprefix --jobs ,$(filter-out auto,$(JOBS)))
