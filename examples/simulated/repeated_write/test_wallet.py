@@ -13,7 +13,7 @@ def check(world, top_up):
             top_up(client, payment, 100)
 
     world.run(customer)
-    credit = int(world.client().get("credit"))
+    credit = int(world.client().get("credit") or 0)
     assert credit == 500, f"500 cents have bought a credit of {credit}"
 
 
