@@ -135,7 +135,7 @@ test-packaging: $(VENV)/.development redis  ## the tier `release`: the wheel, wh
 	@.ci/install-browser
 	$(PYTEST) --tier release $(PYTEST_ARGS)
 
-test-clients: $(VENV)/.development  ## valkey-py, valkey-glide, ioredis and node-redis with our nodes
+test-clients: $(VENV)/.development  ## valkey-py, valkey-glide, ioredis and node-redis with our nodes; arq and Dramatiq in the simulator
 	@.ci/test-clients $(PYTEST_ARGS)
 
 test-pythons: $(VENV)/.development redis  ## tests of keyspace, memory, persistence, JSON, search and simulated applications with the machine's other Pythons
