@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import gc
 import itertools
+import json
+import logging
 import os
 import re
 import shlex
@@ -15,6 +17,8 @@ from pathlib import Path
 
 import pytest
 import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 import hashslot
 from tests.support.servers import REPOSITORY
@@ -304,3 +308,63 @@ def test_the_printed_command_repeats_a_failure_in_another_process(tmp_path: Path
     story = re.compile(r"^E +(?:assert |\d+\.\d+ s |Suspect ).*", re.M)
     assert story.findall(repeated) == story.findall(found) != []
     assert len(re.findall(r"printed in \d", found)) == len(re.findall(r"logged in \d", found)) == 1
+
+
+def failure_with(fault: str, main, monkeypatch) -> tuple[str, dict]:
+    """Return the report and the page's data of a test that fails after this fault."""
+    monkeypatch.setenv("HASHSLOT_SEED", "1")
+    monkeypatch.setenv("HASHSLOT_FAULTS", fault)
+
+    @hashslot.simulate(servers="node")
+    def test(world):
+        world.run(main, allow=redis.RedisError)
+        raise AssertionError
+
+    report = report_of(test)
+    page = Path(re.search(r"Page: (.*)", report)[1]).read_text()
+    return report, json.JSONDecoder().raw_decode(page, page.index('{"end":'))[0]
+
+
+def pay_in_a_transaction() -> None:
+    client = redis.Redis(retry=Retry(NoBackoff(), 0))
+    client.pipeline().incrby("charged", 10).set("paid", 1).execute()
+    client.get("paid")
+
+
+def test_a_write_without_a_reply_stands_in_for_a_suspect(monkeypatch) -> None:
+    report, page = failure_with("lost-reply@SET:1", pay_in_a_transaction, monkeypatch)
+
+    sentence = "node0 ran “MULTI; INCRBY charged 10; SET paid 1; EXEC”, but app0 got no reply."
+    assert "app0 sends “SET paid 1” to node0, in a transaction\n" in report
+    assert sentence in report
+    assert page["opening"][-1].endswith(sentence)
+
+
+def test_a_page_without_any_suspect_opens_at_the_first_fault(monkeypatch) -> None:
+    report, page = failure_with("lost-reply@GET:1", pay_in_a_transaction, monkeypatch)
+
+    assert "app0 sends “GET paid” to node0\n" in report
+    assert "Suspect" not in report
+    assert page["texts"][page["events"][page["opening"][0]][3]] == "lose-reply app0"
+
+
+def test_a_page_has_the_log_of_the_application_in_the_lane_of_its_copy(monkeypatch) -> None:
+    def main():
+        redis.Redis().get("stock")
+        logging.getLogger("shop").warning("%d left", 3)
+
+    factory = logging.getLogRecordFactory()
+
+    _, page = failure_with("none", main, monkeypatch)
+
+    lines = [(page["lanes"][event[2]]["name"], page["texts"][event[3]]) for event in page["events"]]
+    assert ("app0", "WARNING shop: 3 left") in lines
+    assert logging.getLogRecordFactory() is factory
+
+
+def test_a_page_counts_the_introduction_of_a_library_as_heartbeats(monkeypatch) -> None:
+    _, page = failure_with("none", pay_in_a_transaction, monkeypatch)
+
+    kinds = {page["texts"][event[3]]: page["texts"][event[1]] for event in page["events"]}
+    assert {kind for text, kind in kinds.items() if text.startswith("CLIENT SETINFO")} == {"heartbeat"}
+    assert kinds["GET paid"] == "request"

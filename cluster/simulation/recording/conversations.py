@@ -32,6 +32,8 @@ _SUBSCRIPTIONS: Final = frozenset(
 )
 _PUBLICATIONS: Final = (b"message", b"pmessage", b"smessage")
 _WAITS: Final = (b"WAIT", b"WAITAOF")
+_INTRODUCTIONS: Final = ([b"CLIENT", b"SETINFO"], [b"CLIENT", b"MAINT_NOTIFICATIONS"])
+"""Libraries send these on each new connection, and ignore an error. A page hides them with the heartbeats."""
 
 
 @attrs.define
@@ -92,8 +94,9 @@ class Conversation:
         recording, name, request = self._recording, words[0].upper(), self._transaction
         text = recording.passwords.command_text(words)
         if request is None:
+            kind = Kind.HEARTBEAT if [word.upper() for word in words[:2]] in _INTRODUCTIONS else Kind.REQUEST
             request = Request(
-                Kind.REQUEST, recording.now_ms, self._lane, text, self._node.name, node=self._node, connection=self
+                kind, recording.now_ms, self._lane, text, self._node.name, node=self._node, connection=self
             )
             request.may_block = bool(self._awaited) and self._awaited[-1].request.may_block
             self._has_secret_reply = False

@@ -5,12 +5,13 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from typing import Final, Literal, NamedTuple
+from typing import Final, Literal, NamedTuple, TypeAlias
 
 from cluster.simulation.recording.events import Key, Request
 from cluster.simulation.recording.texts import shortened, word_text
 from cluster.simulation.recording.versions import Version, Versions
 
+_Kind: TypeAlias = Literal["lost", "doubled", "stale", "unanswered"]
 _QUOTED_LENGTH_MAX: Final = 90
 _WORD: Final = re.compile(r"[\w:{}-]+")
 
@@ -18,7 +19,7 @@ _WORD: Final = re.compile(r"[\w:{}-]+")
 class Suspect(NamedTuple):
     """One such request."""
 
-    kind: Literal["lost", "doubled", "stale"]
+    kind: _Kind
     at_ms: int
     """The time at which the client has sent it, since the start of the run."""
     client: str
@@ -40,7 +41,7 @@ def find_suspects(versions: Versions, requests: Iterable[Request]) -> list[Suspe
     return sorted({(each.kind, each.request): each for each in found}.values(), key=lambda each: each.at_ms)
 
 
-def _suspect(kind: Literal["lost", "doubled", "stale"], request: Request, key: Key, sentence: str) -> Suspect:
+def _suspect(kind: _Kind, request: Request, key: Key, sentence: str) -> Suspect:
     return Suspect(kind, request.outer.at_ms, request.outer.lane, sentence, word_text(key[1]), request.outer)
 
 
@@ -116,6 +117,16 @@ def _sentence_of_doubled(first: Request, again: Request) -> str:
         f"A write ran twice: {first.outer.lane} got no reply to {_quoted(first)}, and sent the same words {when}. "
         f"{nodes}.{'' if again.made else ' The second changed nothing.'}"
     )
+
+
+def unanswered_writes(versions: Versions, requests: Iterable[Request]) -> Iterator[Suspect]:
+    """Yield the writes with a lasting effect and no reply. Most do no harm, so ``find_suspects`` leaves them out."""
+    for write in requests:
+        if write.outer.answered_ms is None and write.outer.connection.is_of_application:
+            key = next((key for key, version in write.made.items() if version in versions.last_of(key).line()), None)
+            if key is not None:
+                text = f"{write.node} ran {_quoted(write)}, but {write.outer.lane} got no reply."
+                yield _suspect("unanswered", write, key, f"A write ran unnoticed: {text}")
 
 
 def _stale_reads(versions: Versions) -> Iterator[Suspect]:

@@ -6,10 +6,13 @@ import traceback
 from pathlib import Path
 from typing import Final
 
-from cluster.simulation.recording.page import write_page
-from cluster.simulation.recording.suspects import most_relevant
+from cluster.simulation.recording.events import Event, Kind
+from cluster.simulation.recording.page import Opening, write_page
+from cluster.simulation.recording.suspects import Suspect, most_relevant, unanswered_writes
 from cluster.simulation.testing.search import Finding, Run
+from cluster.simulation.testing.servers import ServerFault
 
+_UNANSWERED_MAX: Final = 3
 _HINTS: Final = {
     "MovedError": 'The servers are a cluster. For a client without cluster support, choose servers="replication".',
     "Cluster mode is not enabled": 'The servers are no cluster. For a cluster client, choose servers="cluster".',
@@ -34,10 +37,39 @@ def save_page(run: Run, path: Path, title: str) -> str:
         if not path.parent.is_dir():
             path.parent.mkdir(exist_ok=True)
             (path.parent / ".gitignore").write_text("*\n")
-        write_page(run.recording, path, title=f"{title}, seed {run.seed}", failure=failure_text(run))
+        title = f"{title}, seed {run.seed}"
+        write_page(run.recording, path, title=title, failure=failure_text(run), opening=_opening(run))
     except OSError as error:
         return f"none, because {path} cannot be written: {error.strerror}"
     return str(path)
+
+
+def _unexplained_steps(run: Run) -> list[Event]:
+    """Return the steps of the faults, if the application has failed and the recording has no suspect."""
+    recording = run.recording
+    if recording is None or run.failure is None or isinstance(run.failure, ServerFault):
+        return []
+    if not run.accounts or recording.suspects():
+        return []
+    first_ms = min((each.at_ms for each in recording.requests if each.connection.is_of_application), default=0)
+    return [event for event in recording.events if event.kind is Kind.STEP and event.at_ms >= first_ms]
+
+
+def _unanswered(run: Run) -> list[Suspect]:
+    """Return the writes without a reply that stand in for suspects. After the faults, a reply is only under way."""
+    if run.recording is None or not (steps := _unexplained_steps(run)):
+        return []
+    requests = (each for each in run.recording.requests if each.outer.at_ms <= steps[-1].at_ms)
+    return list(unanswered_writes(run.recording.versions, requests))
+
+
+def _opening(run: Run) -> Opening | None:
+    """Return the place at which a page without suspects opens: a write without a reply, or else the first fault."""
+    if (write := most_relevant(_unanswered(run), failure_text(run))) is not None:
+        return Opening(write.request, sentence=write.sentence)
+    if steps := _unexplained_steps(run):
+        return Opening(steps[0], sentence="The faults begin here. The recording has found no suspect.")
+    return None
 
 
 def no_repetition(finding: Finding) -> str:
@@ -59,4 +91,8 @@ def explain(finding: Finding) -> list[str]:
     if (suspect := most_relevant(suspects, text)) is not None:
         others = f" The page has {len(suspects) - 1} more." * (len(suspects) > 1)
         lines.append(f"Suspect {suspect}{others}")
+    unanswered = _unanswered(run)
+    lines += [f"Suspect {write}" for write in unanswered[:_UNANSWERED_MAX]]
+    if len(unanswered) > _UNANSWERED_MAX:
+        lines[-1] += f" The run has {len(unanswered) - _UNANSWERED_MAX} more."
     return lines + [no_repetition(finding)] * bool(finding.difference)

@@ -17,6 +17,7 @@ from cluster.simulation.machines.node import PORT
 from cluster.simulation.machines.sentinel import MASTER, SENTINEL_PORT
 from cluster.simulation.system.scheduler import EPOCH_MS
 from cluster.simulation.testing.faults import Faults
+from cluster.simulation.testing.logs import recorded_logs
 from cluster.simulation.testing.plans import Planned
 from cluster.simulation.testing.servers import Servers
 from cluster.simulation.testing.traffic import Traffic
@@ -49,7 +50,11 @@ class Stage:
         """Start the servers, and run the test in the calling thread."""
         self.world.start()
         ports = self._local_ports()
-        with _variables(self.environment), hosting(self.world, local_ports=ports) as self._hosting:
+        with (
+            _variables(self.environment),
+            recorded_logs(self.world),
+            hosting(self.world, local_ports=ports) as self._hosting,
+        ):
             try:
                 test(self)
             except Exception:

@@ -35,9 +35,12 @@ class Request(NamedTuple):
     words: list[bytes]
     is_write: bool
     key: bytes
+    is_queued: bool
+    """True between MULTI and EXEC."""
 
     def __str__(self) -> str:
-        return f"{self.copy} sends “{shortened(Passwords().command_text(self.words), _SHOWN_LENGTH)}” to {self.node}"
+        text = shortened(Passwords().command_text(self.words), _SHOWN_LENGTH)
+        return f"{self.copy} sends “{text}” to {self.node}{', in a transaction' * self.is_queued}"
 
 
 class Send(NamedTuple):
@@ -63,6 +66,7 @@ class Traffic:
         self.on_request: Callable[[Request], None] = lambda _request: None
         """Called in the copy's thread, before the request is under way."""
         self._readers: dict[Endpoint, Reader] = {}
+        self._in_transaction: set[Endpoint] = set()
         self._awaited: dict[Endpoint, list[Callable[[], None]]] = {}
         world.network.on_send = self._hear
 
@@ -84,11 +88,15 @@ class Traffic:
                 self._readers[end] = Reader(takes_inline=True)
             for words in filter(is_command, self._readers[end].values(data)):
                 name = words[0].upper()
+                if name == b"MULTI":
+                    self._in_transaction.add(end)
+                elif name in (b"EXEC", b"DISCARD", b"RESET"):
+                    self._in_transaction.discard(end)
                 row = None if name in _CHATTER else target.server.commands.resolve(words)
                 if row is not None and row.accepts(len(words)):
                     key = next(iter(keys_of(row, words)), b"") if row.has_keys else b""
-                    is_write = bool(row.is_write or row.runs_script)
-                    self.on_request(Request(source, target, end, name.decode(), words, is_write, key))
+                    is_write, is_queued = bool(row.is_write or row.runs_script), end in self._in_transaction
+                    self.on_request(Request(source, target, end, name.decode(), words, is_write, key, is_queued))
 
 
 def first_difference(first: Sequence[Send], second: Sequence[Send]) -> str:
