@@ -310,6 +310,16 @@ def test_the_printed_command_repeats_a_failure_in_another_process(tmp_path: Path
     assert len(re.findall(r"printed in \d", found)) == len(re.findall(r"logged in \d", found)) == 1
 
 
+@hashslot.simulate(seeds=6, servers="node", faults=["cut_power"])
+def test_a_client_of_the_test_works_after_a_power_cut(world: hashslot.World) -> None:
+    client = redis.from_url(world.url, retry=Retry(NoBackoff(), 0))
+    client.ping()
+
+    world.run(charge, allow=redis.RedisError)
+
+    assert client.ping()
+
+
 def failure_with(fault: str, main, monkeypatch) -> tuple[str, dict]:
     """Return the report and the page's data of a test that fails after this fault."""
     monkeypatch.setenv("HASHSLOT_SEED", "1")

@@ -134,10 +134,18 @@ class Stage:
             self._wanted.remove(copy)
             copy.kill()
         world.settle()
+        self._end_dead_connections()
         if failure is not None:
             raise failure
         self._raise_failure_of_copy()
         return results
+
+    def _end_dead_connections(self) -> None:
+        """End the test's connections that have died in a power cut, so that a pool replaces them unused."""
+        assert self._hosting is not None
+        for end in list(self._hosting.test.endpoints):
+            if end.peer is not None and end.peer.is_broken and not end.is_broken:
+                end.fail(0)
 
     def _add(self, main: Callable[[], object], count: int, allowed: Allowed) -> tuple[list[Copy], list[Any]]:
         if self._hosting is None or self.world.scheduler.is_running:
