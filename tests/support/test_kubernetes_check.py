@@ -6,6 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
@@ -66,7 +67,7 @@ def test_a_report_has_the_other_parts_if_kubectl_and_a_node_do_not_answer(tmp_pa
         (log := tmp_path / name).write_text("".join(f"line {number} of {name}\n" for number in range(100)))
         node = None if name == "pending" else SimpleNamespace(log=log)
         pods[name] = SimpleNamespace(container=node, zone="north", is_ready=False, is_stopping=False, has_power=True)
-    deployment = SimpleNamespace(
+    deployment: Any = SimpleNamespace(
         terminal=SimpleNamespace(type=fail),
         site=SimpleNamespace(blocked=set(), names={}),
         kubelet=SimpleNamespace(pods=pods),
