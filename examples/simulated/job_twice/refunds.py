@@ -1,12 +1,11 @@
 """Workers that pay refunds. A job that is not finished within two seconds goes to another worker, so none is lost."""
 
+import contextlib
 import os
 import time
 from concurrent.futures import ThreadPoolExecutor
 
 import redis
-from redis.backoff import ConstantBackoff
-from redis.retry import Retry
 
 TAKE = """
 local now = redis.call('TIME')[1]
@@ -28,15 +27,19 @@ def refund_once(bank, order):
 
 def worker(refund, bank):
     """Run jobs in two threads until the queue is empty."""
-    client = redis.from_url(os.environ["REDIS_URL"], decode_responses=True, retry=Retry(ConstantBackoff(0.2), 100))
+    client = redis.from_url(os.environ["REDIS_URL"], decode_responses=True, socket_timeout=5)
 
     def work():
-        while client.zcard("refunds"):
-            if order := client.eval(TAKE, 1, "refunds"):
-                refund(bank, order)
-                client.zrem("refunds", order)
-            else:
-                time.sleep(0.5)
+        while True:
+            # The client's own `retry` would miss a connection that breaks while its pool checks it.
+            with contextlib.suppress(redis.ConnectionError, redis.TimeoutError):
+                if not client.zcard("refunds"):
+                    return
+                if order := client.eval(TAKE, 1, "refunds"):
+                    refund(bank, order)
+                    client.zrem("refunds", order)
+                    continue
+            time.sleep(0.5)
 
     with ThreadPoolExecutor() as pool:
         for thread in [pool.submit(work), pool.submit(work)]:
