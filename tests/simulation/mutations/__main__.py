@@ -20,6 +20,7 @@ from concurrent.futures import ProcessPoolExecutor, as_completed
 from pathlib import Path
 
 from cluster.simulation import __main__ as simulator
+from cluster.simulation.system.hashes import fix_hashes
 from tests.simulation.mutations import MUTATIONS, ROOT, Mutation
 
 FIRST_SHARE = 0.4
@@ -152,6 +153,8 @@ def main(arguments: list[str]) -> int:
 
 
 if __name__ == "__main__":
-    gc.freeze()  # As in the simulator's own command, because the seeds without a mutation run in this process.
+    # As in the simulator's own command, because the seeds without a mutation run in this process.
+    fix_hashes()
+    gc.freeze()
     gc.set_threshold(200_000, 2, 2)
     sys.exit(main(sys.argv[1:]))
