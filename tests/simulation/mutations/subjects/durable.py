@@ -71,7 +71,7 @@ MUTATIONS = [
         "released",
         "a reply leaves although its write may be lost",
         "durable-rivals",
-        4,
+        9,
     ),
     Mutation(
         "durable-believes-any-link",

@@ -75,7 +75,7 @@ MUTATIONS = [
         "    node.refused_since_ms = 0\n",
         "",
         "refusals count although the port has accepted a connection since",
-        "crashes-of-most",
+        test="tests/gossip/test_engine_crashes.py::test_it_goes_on_if_the_refusals_end_or_no_node_can_replace_it",
     ),
     Mutation(
         "firewall-is-a-crash",

@@ -10,6 +10,7 @@ MUTATIONS = [
         "    is_old = master.crashed_ms - master.repl_offset_ms >= IN_STEP_MS\n    return True or (\n",
         "a replica whose link was down replaces a master that restarts",
         "restart-stale-replica",
+        2,
     ),
     Mutation(
         "announced-stop-is-crash",
@@ -17,7 +18,8 @@ MUTATIONS = [
         "    if master.is_stopping:\n",
         "    if False:\n",
         "a master that stops without a successor is replaced after the crash timeout",
-        "restart-backup-now",
+        test="tests/gossip/test_engine_crashes.py::"
+        "test_only_a_replica_that_was_in_step_reports_it_and_requests_votes_before_the_node_timeout",
     ),
     Mutation(
         "crash-successor-saves-less",
@@ -172,5 +174,6 @@ MUTATIONS = [
         "pass",
         "the files of a backup show different moments",
         "tool-far-backup",
+        2,
     ),
 ]

@@ -10,6 +10,7 @@ MUTATIONS = [
         "owner.config_epoch > config_epoch:\n            continue",
         "`>` for `>=`: a claim with the same epoch takes a slot",
         "double-takeover",
+        1,
     ),
     Mutation(
         "old-claims-win",
@@ -35,7 +36,7 @@ MUTATIONS = [
         "    if True:",
         "an old message makes slots free for any master",
         "old-backups",
-        1,
+        3,
     ),
     Mutation(
         "collision-stays",
@@ -85,7 +86,8 @@ MUTATIONS = [
         "if link.config_epoch < sender.config_epoch or",
         "if False or",
         "a new master loses its slots by a message from before its election, which arrives on the other link",
-        "planned-failovers",
+        test="tests/gossip/test_engine_roles.py::"
+        "test_an_older_message_on_the_other_link_does_not_take_the_slots_of_a_new_master",
     ),
     Mutation(
         "slots-wait-for-the-successor",

@@ -135,9 +135,9 @@ MUTATIONS = [
     ),
     Mutation(
         "shutdown-does-not-sync",
-        _SHUTDOWN,
-        "            aof.make_durable()\n",
-        "            aof.flush(force=True)\n",
+        _AOF,  # The shutdown calls this function twice, so one missing call loses nothing.
+        "        self.flush(force=True)\n        try:\n            MACHINE.files.sync_data(self.descriptor)\n",
+        "        self.flush(force=True)\n        try:\n            pass\n",
         "a power cut after an orderly stop loses the end of the append-only file",
         "storage-files",
         1,
