@@ -85,3 +85,10 @@ def test_a_mate_is_down_from_before_a_blow_until_after_it() -> None:
 def test_a_wish_replaces_the_size_of_a_drawn_cluster() -> None:
     assert "cluster 2 2 2 2" in draw(1, ["three-shards"], Wishes(nodes=8))
     assert "cluster 3:yes 3:yes 3:yes" in draw(1, ["one-durable-shard"], Wishes(nodes=9))
+
+
+def test_no_disk_is_lost_while_a_drain_leaves_two_masters() -> None:
+    stories = [" ".join(draw(seed, {"drain", "lost-disk", "listed-ordinary"}, Wishes(episodes=1))) for seed in range(5)]
+
+    assert not [story for story in stories if "every-slot" in story and "erase x0" in story]
+    assert any("every-slot" in story for story in stories)

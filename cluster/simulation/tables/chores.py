@@ -180,9 +180,10 @@ CHORES: Final = {
         weight=6,
     ),
     # The source stays a shard of its own, because other rows count on the shape.
+    # It has no vote meanwhile, so the two other masters are no majority after a lost disk, and need a takeover.
     "drain": _move(
         f"set {_STAYING}; send nodes CONFIG SET {_STAYING}; migrate every-slot; heal; migrate back; {_MOVED}",
-        "!absence",
+        "!absence !lost-disk",
         weight=0.7,
     ),
     "sure-move": _move("migrate; heal; expect-moved", weight=0),
