@@ -229,8 +229,8 @@ def test_no_save_point_follows_a_shutdown_in_the_same_round_of_the_cron() -> Non
     assert not [line for line in node.log if "Background saving started" in line]
 
 
-def test_the_advice_helps_a_master_that_has_restarted_as_the_only_member_without_its_data() -> None:
-    """The master crashes when it has begun durable writes, before its replica with the keys is a member."""
+def _world_with_an_empty_sole_member() -> World:
+    """Let a master crash when it has begun durable writes, before its replica with the keys is a member."""
     world = World(0)
     steps = """
         set appendonly no; cluster 2 1 1; clients log; hurry 200; wait 200
@@ -238,6 +238,23 @@ def test_the_advice_helps_a_master_that_has_restarted_as_the_only_member_without
         switch node0 on-request; wait 600; writes off; wait 2500
     """
     perform(world, "; ".join(steps_in(steps)))
+    return world
+
+
+def test_no_advice_adds_a_replica_to_an_empty_taker_beside_a_node_with_the_data() -> None:
+    world = _world_with_an_empty_sole_member()
+    replica = world.nodes[3]
+    world.nodes[0].command("CLUSTER", "FAILOVER", "TAKEOVER")
+    world.run_until(lambda: b"durable_stopped:ahead" in replica.command("CLUSTER", "INFO"))
+
+    for command in ("check", "doctor"):
+        world.tool.call(command, contact(replica))
+        assert world.tool.has_printed(f"TAKEOVER to {contact(replica)}, which has more data")
+        assert not world.tool.has_printed("add a replica")
+
+
+def test_the_advice_helps_a_master_that_has_restarted_as_the_only_member_without_its_data() -> None:
+    world = _world_with_an_empty_sole_member()
     master, replica = world.nodes[0], world.nodes[3]
     keys = replica.command("DBSIZE")
     assert keys and not master.command("DBSIZE")

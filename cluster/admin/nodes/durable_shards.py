@@ -30,6 +30,9 @@ _SOLE_MEMBER_ADVICE = (
     "send CLUSTER FAILOVER TAKEOVER to its replica with the most keys, because its only member may have lost data; "
     "if no replica takes over, send it to that member"
 )
+_RICHER_REPLICA_ADVICE = (
+    "send CLUSTER FAILOVER TAKEOVER to {}, which has more data; a new replica would let the shard serve without it"
+)
 _REPLACED_ADVICE = (
     "stop it, and keep its files; do not start its other members, because their majority would take the slots and the "
     "keys from {}"
@@ -192,6 +195,7 @@ def findings(facts: Sequence[Facts]) -> Iterator[Finding]:
 
     with_bad_disk = {fact.node.node_id for fact in facts if fact.text("durable_failing_files")}
     serving = [fact.node for fact in facts if _serves(fact.node, fact.text("durable_state"))]
+    ahead = [fact.node for fact in facts if fact.text("durable_stopped") == "ahead"]
     for fact in facts:
         if files := fact.text("durable_failing_files"):
             yield Finding(Severity.ERROR, _disk_problem(fact.node, files), _DISK_ADVICE)
@@ -203,7 +207,7 @@ def findings(facts: Sequence[Facts]) -> Iterator[Finding]:
         shard = f"the durable shard of {fact.node.address}"
         if fact.text("durable_state") == "fail":
             members, is_elected = fact.text("durable_members").split(","), fact.text("durable_elected") != "no"
-            advice = _majority_advice(fact.node, members, with_bad_disk, serving, is_elected=is_elected)
+            advice = _majority_advice(fact.node, members, with_bad_disk, serving, ahead, is_elected=is_elected)
             yield Finding(Severity.ERROR, f"{shard} has no majority, and refuses queries", advice)
             continue
         for node_id in filter(None, fact.text("durable_silent_members").split(",")):
@@ -221,12 +225,14 @@ def _majority_advice(
     members: Sequence[str],
     with_bad_disk: Set[str],
     serving: Sequence[ClusterNode],
+    ahead: Sequence[ClusterNode],
     *,
     is_elected: bool,
 ) -> str:
     """Return the remedy for a shard without a majority.
 
     If other masters serve all its slots, the shard has gone on elsewhere. With some, its master has missed a move.
+    ``ahead`` are the nodes that have stopped because they have more data than a taker.
     """
     heirs = [node for node in serving if not node.slots.isdisjoint(master.slots)]
     if master.slots <= set().union(*(node.slots for node in heirs)):
@@ -237,6 +243,8 @@ def _majority_advice(
         return _OUTBID_ADVICE.format(", ".join(str(node.address) for node in heirs))
     if len(members) > 1:
         return NO_MAJORITY_ADVICE
+    if richer := [str(node.address) for node in ahead if node.master_id == master.node_id]:
+        return _RICHER_REPLICA_ADVICE.format(" or ".join(richer))
     # A master that is not elected feeds no replica, so a new one would not help.
     return "add a replica" if is_elected else _SOLE_MEMBER_ADVICE
 
@@ -341,6 +349,7 @@ def report(context: Context, view: ClusterView) -> list[str]:
             console.error(errors[-1])
             console.line(f"   To repair it, {_DISK_ADVICE}.")
     serving = [node for node in masters if _serves(node, _field(node, "state"))]
+    ahead = [node for node in view.nodes if stops[node.node_id] is _STOPS["ahead"]]
     for node in view.nodes:
         if stop := stops[node.node_id]:
             errors.append(f"[ERR] {node.address} {stop.meaning}.")
@@ -355,7 +364,7 @@ def report(context: Context, view: ClusterView) -> list[str]:
             errors.append(f"[ERR] The durable shard of {master.address} has no majority, and refuses queries.")
             console.error(errors[-1])
             is_elected = _is_elected(master)
-            advice = _majority_advice(master, _members(master), with_bad_disk, serving, is_elected=is_elected)
+            advice = _majority_advice(master, _members(master), with_bad_disk, serving, ahead, is_elected=is_elected)
             console.line(f"   To repair it, {advice}.")
         elif master.node_id not in with_bad_disk:
             _describe(context, view, master, mode, with_bad_disk)
