@@ -42,7 +42,8 @@ OVERCOMMIT: Final = "/proc/sys/vm/overcommit_memory"
 
 _STALLED_RETRANSMISSIONS: Final = 2
 _NO_FULL_SYNC: Final = frozenset({errno.EINVAL, errno.ENOTSUP, errno.ENOTTY})
-_PR_SET_THP_DISABLE: Final = 41
+_PR_SET_SECCOMP, _PR_SET_NO_NEW_PRIVS, _PR_SET_THP_DISABLE = 22, 38, 41
+_SECCOMP_MODE_FILTER: Final = 2
 _STAT_ARG_START: Final = 45
 """The place of arg_start behind the program's name in proc_pid_stat(5). arg_end, env_start and env_end follow."""
 _TITLE_BYTES: Final = 4096
@@ -111,9 +112,9 @@ def _c_function(name: str) -> Any:
     return getattr(ctypes.CDLL(None), name, None)
 
 
-def _prctl(option: int, value: int) -> bool:
+def _prctl(option: int, value: int, pointer: object = 0) -> bool:
     prctl = _c_function("prctl")
-    return prctl is not None and prctl(option, value, 0, 0, 0) == 0
+    return prctl is not None and prctl(option, value, pointer, 0, 0) == 0
 
 
 # Files ----------------------------------------------------------------------------------------------------------------
@@ -255,6 +256,14 @@ def write_oom_score(pid: int, score: int) -> None:
 
 
 # Processes ------------------------------------------------------------------------------------------------------------
+
+
+def filter_system_calls(program: object) -> bool:
+    """Give the calling thread a filter for good; return whether that worked. See seccomp(2).
+
+    ``program`` is a pointer of ctypes to a ``sock_fprog``.
+    """
+    return _prctl(_PR_SET_NO_NEW_PRIVS, 1) and _prctl(_PR_SET_SECCOMP, _SECCOMP_MODE_FILTER, program)
 
 
 def set_processors(pid: int, cpus: Collection[int]) -> None:

@@ -17,13 +17,14 @@ import sys
 import traceback
 from typing import Any, Final
 
+from cluster import system
+
 _ENONET: Final = 64
 _CALLS: Final = {"x86_64": (0xC000003E, (42, 44, 46, 307)), "aarch64": (0xC00000B7, (203, 206, 211, 269))}
 """For each processor, its AUDIT_ARCH and the numbers of connect, sendto, sendmsg and sendmmsg."""
 _LOAD, _JUMP_IF_EQUAL, _RETURN = 0x20, 0x15, 0x06
 _NUMBER_OFFSET, _PROCESSOR_OFFSET = 0, 4
 _ALLOW, _FAIL = 0x7FFF0000, 0x00050000
-_PR_SET_SECCOMP, _PR_SET_NO_NEW_PRIVS, _MODE_FILTER = 22, 38, 2
 _IS_POSSIBLE: Final = sys.platform == "linux" and sys.maxsize > 1 << 32 and os.uname().machine in _CALLS
 
 
@@ -37,8 +38,7 @@ def enclose_thread() -> bool:
         return False
     if _libc().connect(-1, None, 0) < 0 and ctypes.get_errno() == _ENONET:
         return True
-    program = _program()
-    return _control(_PR_SET_NO_NEW_PRIVS, 1, 0) and _control(_PR_SET_SECCOMP, _MODE_FILTER, ctypes.addressof(program))
+    return system.filter_system_calls(ctypes.byref(_program()))
 
 
 def has_caused(failure: BaseException) -> bool:
@@ -49,10 +49,6 @@ def has_caused(failure: BaseException) -> bool:
 @functools.cache
 def _libc() -> Any:
     return ctypes.CDLL(None, use_errno=True)
-
-
-def _control(option: int, first: int, second: int) -> bool:
-    return not _libc().prctl(option, *map(ctypes.c_ulong, (first, second, 0, 0)))
 
 
 @functools.cache
