@@ -24,6 +24,8 @@ import hashslot
 from tests.support.servers import REPOSITORY
 from tests.support.wheels import run
 
+pytestmark = pytest.mark.slow
+
 on_a_node = hashslot.simulate(seeds=1, servers="node", faults=[])
 
 
