@@ -75,7 +75,8 @@ MUTATIONS = [
         "    node.refused_since_ms = 0\n",
         "",
         "refusals count although the port has accepted a connection since",
-        test="tests/gossip/test_engine_crashes.py::test_it_goes_on_if_the_refusals_end_or_no_node_can_replace_it",
+        "crashes-of-most",
+        8,
     ),
     Mutation(
         "firewall-is-a-crash",

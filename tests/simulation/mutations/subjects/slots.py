@@ -86,8 +86,8 @@ MUTATIONS = [
         "if link.config_epoch < sender.config_epoch or",
         "if False or",
         "a new master loses its slots by a message from before its election, which arrives on the other link",
-        test="tests/gossip/test_engine_roles.py::"
-        "test_an_older_message_on_the_other_link_does_not_take_the_slots_of_a_new_master",
+        "planned-failovers",
+        5,
     ),
     Mutation(
         "slots-wait-for-the-successor",
