@@ -55,6 +55,7 @@ def checkout(tmp_path: Path) -> Path:
         "bin/make": "",
         "bin/x86_64-linux-musl-gcc": "cat >/dev/null",
         "bin/aarch64-linux-gnu-gcc": "exit 1",
+        "bin/aarch64-linux-musl-gcc": 'cat >/dev/null; exit "${ARM_MUSL_STATUS:-1}"',
         ".venv/bin/python": TRYING_PYTHON,
         ".ci/show-progress": "",
         ".ci/list-pythons": "echo first",
@@ -99,6 +100,13 @@ def test_make_wheels_names_the_target_that_it_leaves_out(checkout: Path) -> None
     status, calls, output = run(checkout, "make-wheels")
     assert (status, calls) == (0, [f"first {NATIVE}", f"first {MUSL}"])
     assert "Left out: aarch64-linux-gnu" in output
+
+
+@pytest.mark.parametrize(("words", "is_built"), [([], True), (["--release", "first"], False)])
+def test_only_make_wheels_uses_a_compiler_for_arm_with_musl(checkout: Path, words: list[str], is_built: bool) -> None:
+    status, calls, output = run(checkout, "make-wheels", *words, ARM_MUSL_STATUS="0")
+    assert status == 0, output
+    assert ("first .cpython-311-aarch64-linux-musl.so cheap" in calls) is is_built
 
 
 def test_an_unknown_target_is_an_error(checkout: Path) -> None:
