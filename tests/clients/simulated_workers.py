@@ -58,7 +58,7 @@ def dramatiq_actor() -> dramatiq.Actor:
 
     @dramatiq.actor(broker=RedisBroker(client=client))
     def store_square(number: int) -> None:
-        time.sleep(0.1)
+        time.sleep(0.1)  # Virtual time.
         client.hset("squares", number, number**2)
 
     return store_square
@@ -77,7 +77,7 @@ def dramatiq_producer() -> list[int]:
         with contextlib.suppress(redis.RedisError):
             for number in missing:
                 actor.send(number)
-        time.sleep(1)
+        time.sleep(1)  # Virtual time.
         with contextlib.suppress(redis.RedisError):
             squares |= {int(number): int(value) for number, value in actor.broker.client.hgetall("squares").items()}
     return [squares[number] for number in NUMBERS]

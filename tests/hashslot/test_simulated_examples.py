@@ -68,6 +68,7 @@ def test_the_first_screen_of_the_readme(tmp_path: Path) -> None:
 def test_the_command_of_the_readme_finds_all_bugs(tmp_path: Path) -> None:
     shutil.copytree(EXAMPLES, tmp_path / "examples" / "simulated")
 
+    # The bugs are expected failures, so that a user's run of the examples passes. --runxfail prints their reports.
     printed = Terminal(tmp_path).run("pytest examples/simulated -k bug --runxfail --tb=short").stdout
 
     assert printed.count("Repeat: ") == len(BUGS) == len(list(EXAMPLES.glob("*/test_*.py"))), printed

@@ -1,4 +1,4 @@
-"""The decorator ``simulate``, as a user sees it."""
+"""The decorator ``simulate``, as a user sees it. Each sleep here is inside a run, so it passes only virtual time."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Worlds for applications. Most tests need no server."""
+"""Worlds for applications. Most tests need no server. A sleep inside a run passes only virtual time."""
 
 from __future__ import annotations
 

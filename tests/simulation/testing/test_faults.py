@@ -36,7 +36,7 @@ def replay(setup: Setup, faults: str) -> tuple[Run, list[int], int]:
             client = world.client()
             for _ in range(6):
                 yield client.incr("n")
-                time.sleep(0.02)
+                time.sleep(0.02)  # Virtual time.
 
         outcome.extend([world.run(count, allow=Exception), int(world.client().get("n") or 0)])
 
