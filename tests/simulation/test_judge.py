@@ -153,3 +153,14 @@ def test_wait_may_count_a_replica_that_was_just_reset_only_if_it_had_the_write(i
 
     with pytest.raises(AssertionError, match="WAIT on node0 counts") if is_cut_off else contextlib.nullcontext():
         world.judge.confirmed(item, master, 1)
+
+
+@pytest.mark.slow
+def test_a_source_with_older_files_may_take_back_a_slot_whose_target_has_lost_everything() -> None:
+    """A power cut sometimes spares the release in nodes.conf, so the test tries some seeds."""
+    steps = steps_in("""
+        set appendonly no; set save ''; cluster 1 1; clients log; hurry 300; wait 150; send node0 SAVE; wait 100
+        migrate node1 slot0; expect-moved; cut-power nodes; start nodes
+    """)
+
+    assert {window for seed in range(3) for window in tell(Story(seed, steps)).lost} == {"unsaved", "taken back"}

@@ -150,3 +150,13 @@ def test_del_node_waits_for_the_load_of_the_master_that_it_has_drained(monkeypat
     monkeypatch.setattr(removal, "remove_member", lambda context, *_: context.sleep_s(0.4))
 
     assert statuses(f"{TWO_MASTERS}; load-time node1 1500; del-node node1 --move-slots") == [0]
+
+
+def test_a_spare_replica_may_migrate_while_shutdown_runs() -> None:
+    steps = 'cluster 3 1 1; child-time 400; wait 4500; shutdown; expect-log node4 "Migrating to orphaned master" 0'
+    tell(Story(0, steps_in(steps)))
+
+
+def test_import_reads_from_a_cluster_behind_proxies_that_hide_each_caller() -> None:
+    steps = "hide-callers; form 3 2; clients log; wait 300; ballast 12; backup; import 3 --replace; expect-status 0"
+    tell(Story(0, steps_in(steps)))

@@ -26,6 +26,7 @@ from cluster.slots.move_context import FLUSHED
 if TYPE_CHECKING:
     from cluster.simulation.world import World
 
+_ASKS_TARGET: Final = "Asking the target whether it has the keys."
 _OPENS_SLOT: Final = re.compile(r"I have keys for slot (\d+), but")
 
 
@@ -59,6 +60,8 @@ class Moves(Rule):
         super().__init__(world)
         self.grants: dict[int, Grant] = {}
         self.grant_count = 0
+        self.older_than_grant: set[Node] = set()
+        """The sources whose data files have lacked a grant, since the world was last at rest."""
         self._arrivals: dict[str, Arrival] = {}
         """The attempts whose targets still run, by name."""
         self._seen: set[tuple[str, object]] = set()
@@ -111,6 +114,7 @@ class Moves(Rule):
 
     def at_rest(self) -> None:
         self.grants.clear()
+        self.older_than_grant.clear()
         self._arrivals.clear()
         for node in self.world.present:
             if node.in_cluster and node.master not in self.world.away:
@@ -191,7 +195,9 @@ class Moves(Rule):
     # -- starts -----------------------------------------------------------------------------------------
 
     def on_log(self, node: Node, text: str) -> None:
-        if node.is_starting and (found := _OPENS_SLOT.match(text)):
+        if text.endswith(_ASKS_TARGET):
+            self.older_than_grant.add(node)
+        elif node.is_starting and (found := _OPENS_SLOT.match(text)):
             state, engine, ledger = node.server.cluster, node.server.engine, node.moves.engine.ledger
             assert state is not None and engine is not None
             of_whole_moves = ledger.slots_in() | state.departed & ~ledger.departed

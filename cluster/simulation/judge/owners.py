@@ -47,6 +47,8 @@ class Owners(Rule):
         """The versions that each server has surely loaded at its last start."""
         self.restored: set[Node] = set()
         """The nodes that have started with an operator's files since the world was last at rest."""
+        self.started_in_window: set[Node] = set()
+        """The nodes that may have lost writes at a start since then."""
         self._claims: dict[Node, Claim] = defaultdict(Claim)
         self._importers: dict[int, Node] = {}
         """The masters that have imported slots key by key. They hold some items before they own the slot."""
@@ -66,6 +68,7 @@ class Owners(Rule):
         if judge.files[node].is_edited:
             self.restored.add(node)
         if window := window_of_start(judge, node):
+            self.started_in_window.add(node)
             if heirs := self._heirs_of_emptied(node):
                 self._emptied[node] = window, heirs
                 for item in self._items_of(node) if self.world.sentinels else ():
@@ -203,6 +206,7 @@ class Owners(Rule):
 
     def at_rest(self) -> None:
         self.restored.clear()
+        self.started_in_window.clear()
         self._importers = {slot: node for slot, node in self._importers.items() if slot in node.state.importing}
 
     # -- items ------------------------------------------------------------------------------------------

@@ -23,6 +23,7 @@ TAKEOVERS: Final = ("Taking over the master", TAKES_OVER_ALONE)
 _FORCED: Final = ("Forced failover user request accepted", "MASTER MODE enabled (user", *TAKEOVERS)
 _PLANNED: Final = ("All master replication stream processed", "Failover request received for replid")
 _ELECTION: Final = "Starting a failover election"
+_MIGRATES: Final = "Migrating to orphaned master"
 
 
 @attrs.define(eq=False)
@@ -51,6 +52,8 @@ class Roles(Rule):
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._roles: dict[Node, Role] = defaultdict(Role)
+        self.migrated_ms: dict[Node, int] = {}
+        """The time at which each replica has last migrated to an orphaned master."""
         self._master_hosts: dict[Node, str | None] = {}
         self._stopping_ms: dict[Node, int] = {}
 
@@ -96,6 +99,8 @@ class Roles(Rule):
             role.forced_ms = self.world.now_ms
         elif text.startswith(_PLANNED):
             role.planned_ms = self.world.now_ms
+        elif text.startswith(_MIGRATES):
+            self.migrated_ms[node] = self.world.now_ms
         elif text.startswith(_ELECTION):
             master = node.state.myself.master
             has_failed = master is None or master.is_fail

@@ -119,10 +119,23 @@ def window_of_succession(change: Succession) -> str | None:
     return next((name for name, applies in AT_SUCCESSION.items() if applies(change)), None)
 
 
+def _is_taken_back(judge: Judge, slot: int, target: Node, source: Node) -> bool:
+    """Return whether the source of a move has only files from before it, and the target has lost all its items.
+
+    A power cut can take the release from the source's nodes.conf. The source then asks the target about its grant.
+    """
+    has_lost_all = target in judge.owners.started_in_window and all(
+        item.value_on(target) is None for item in judge.world.clients.items if item.slot == slot
+    )
+    return has_lost_all and source in judge.moves.older_than_grant
+
+
 def window_of_move(judge: Judge, slot: int, former: Node, heir: Node) -> str | None:
     """Return the window of a slot that passes to another shard, or None. All must remain that ``heir`` has."""
     if (grant := judge.moves.grants.get(slot)) is not None and grant.is_shaken:
         return "shaken move"  # A master has failed while both shards had the keys, and either copy can win.
+    if _is_taken_back(judge, slot, former, heir):
+        return "taken back"
     # An operator has given both shards files from before the move.
     are_restored = (judge.owners.restored.intersection(judge.world.shard_of(node)) for node in (former, heir))
     return "other files" if all(are_restored) else None

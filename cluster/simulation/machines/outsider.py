@@ -26,6 +26,8 @@ class Outsider(Node):
         number = len(world.network.hosts)
         super().__init__(world, -1, f"other{number}", f"10.8.0.{number}")
         self.directives = _PLAIN | {"cluster_enabled": in_cluster}
+        if in_cluster and world.network.shown_source:  # Without a list of members, others would take that address.
+            self.directives |= {"cluster_announce_ip": self.ip}
         self.disk.write(f"{DIR}/dump.rdb", snapshot)
         self._deaf_judge = Rule(world)
         self.start()

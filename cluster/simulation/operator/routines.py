@@ -49,10 +49,10 @@ class Shutdown(Job):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self._roles = self._present_roles()
+        self._roles, self._began_ms = self._present_roles(), world.now_ms
 
     def words(self) -> Words:
-        self._roles = self._present_roles()
+        self._roles, self._began_ms = self._present_roles(), self.world.now_ms
         return "shutdown", self.contact(), "--wait", 3, "--allow-unsaved"
 
     def _present_roles(self) -> dict[Node, tuple[Node, int]]:
@@ -76,8 +76,14 @@ class Shutdown(Job):
             world.run(world.rng.choice((0, 100)))
         if not self.is_troubled:
             world.calm_down()
-            if self._present_roles() != self._roles:
-                world.fail(f"the roles were {self._roles} before shutdown, and are {self._present_roles()}")
+            self._require_roles()
+
+    def _require_roles(self) -> None:
+        """Require the roles from before the run. As at any time, a spare replica may migrate to an orphaned master."""
+        roles, migrated_ms = self._present_roles(), self.world.judge.roles.migrated_ms
+        migrants = [node for node in roles if migrated_ms.get(node, -1) >= self._began_ms and not node.is_master]
+        if roles != self._roles | {node: roles[node] for node in migrants}:
+            self.world.fail(f"the roles were {self._roles} before shutdown, and are {roles}")
 
 
 class Setting(Job):

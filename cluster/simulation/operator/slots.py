@@ -186,7 +186,8 @@ def abandon_move(world: World, nodes: list[Node], orders: int, copies: str = "")
         if orders > 1:
             _set_slot(source, slot, "MIGRATING", target.node_id)
         lasting = [item.keys[0] for item, value in ballast_in(world).items() if item.slot == slot and value]
-        keys = dict.fromkeys([*lasting[:1], *source.command("CLUSTER", "GETKEYSINSLOT", slot, orders)])
+        listed = source.command("CLUSTER", "GETKEYSINSLOT", slot, orders, wait_ms=_ORDER_MS)
+        keys = dict.fromkeys([*lasting[:1], *listed])
         copied = [item.keys[0] for item in world.tool.strays]
         for key in [key for key in keys if key not in copied][: max(orders - 2, 0)]:
             _migrate(source, target, key)
