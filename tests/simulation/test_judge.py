@@ -6,6 +6,7 @@ import contextlib
 
 import pytest
 
+from cluster.simulation.judge.windows import window_of_move
 from cluster.simulation.machines.node import DIR
 from cluster.simulation.story import Story, perform, steps_in, tell
 from cluster.simulation.world import World
@@ -164,3 +165,15 @@ def test_a_source_with_older_files_may_take_back_a_slot_whose_target_has_lost_ev
     """)
 
     assert {window for seed in range(3) for window in tell(Story(seed, steps)).lost} == {"unsaved", "taken back"}
+
+
+def test_no_slot_may_be_taken_back_from_a_target_whose_replica_must_take_over() -> None:
+    world = resting("set appendonly no; set save ''; cluster 3 3")
+    slot = world.clients.items[0].slot
+    target = world.judge.owners.of[slot].node
+    source = next(node for node in world.nodes if node.is_master and node is not target)
+    perform(world, f"kill {target}; start {target}")
+    world.judge.moves.older_than_grant[source] = 1 << slot
+
+    assert target.key_count == 0
+    assert window_of_move(world.judge, slot, target, source) is None

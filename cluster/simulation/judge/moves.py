@@ -60,8 +60,8 @@ class Moves(Rule):
         super().__init__(world)
         self.grants: dict[int, Grant] = {}
         self.grant_count = 0
-        self.older_than_grant: set[Node] = set()
-        """The sources whose data files have lacked a grant, since the world was last at rest."""
+        self.older_than_grant: dict[Node, int] = {}
+        """The sources whose data files have lacked a grant since the world was last at rest, with its slots as bits."""
         self._arrivals: dict[str, Arrival] = {}
         """The attempts whose targets still run, by name."""
         self._seen: set[tuple[str, object]] = set()
@@ -196,7 +196,7 @@ class Moves(Rule):
 
     def on_log(self, node: Node, text: str) -> None:
         if text.endswith(_ASKS_TARGET):
-            self.older_than_grant.add(node)
+            self.older_than_grant[node] = self.older_than_grant.get(node, 0) | node.moves.engine.ledger.slots_in()
         elif node.is_starting and (found := _OPENS_SLOT.match(text)):
             state, engine, ledger = node.server.cluster, node.server.engine, node.moves.engine.ledger
             assert state is not None and engine is not None

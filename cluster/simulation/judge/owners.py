@@ -48,7 +48,7 @@ class Owners(Rule):
         self.restored: set[Node] = set()
         """The nodes that have started with an operator's files since the world was last at rest."""
         self.started_in_window: set[Node] = set()
-        """The nodes that may have lost writes at a start since then."""
+        """The nodes that may have lost writes at a start since then, and that no replica must replace."""
         self._claims: dict[Node, Claim] = defaultdict(Claim)
         self._importers: dict[int, Node] = {}
         """The masters that have imported slots key by key. They hold some items before they own the slot."""
@@ -68,13 +68,16 @@ class Owners(Rule):
         if judge.files[node].is_edited:
             self.restored.add(node)
         if window := window_of_start(judge, node):
-            self.started_in_window.add(node)
             if heirs := self._heirs_of_emptied(node):
                 self._emptied[node] = window, heirs
                 for item in self._items_of(node) if self.world.sentinels else ():
                     judge.replies.begin_side_line(item, node)  # It answers reads meanwhile.
             else:
-                self._open(window, node, self._items_of(node))
+                self._open_at_start(window, node)
+
+    def _open_at_start(self, window: str, node: Node) -> None:
+        self.started_in_window.add(node)
+        self._open(window, node, self._items_of(node))
 
     def _may_serve_uninformed(self, node: Node, slot: int) -> bool:
         """Return whether a replaced master starts in its old role, and no majority tells it of its successor."""
@@ -113,7 +116,7 @@ class Owners(Rule):
                 del self._emptied[node]
                 for item in self._items_of(node):
                     self.world.judge.replies.adopt_side_line(item, node, window)
-                self._open(window, node, self._items_of(node))
+                self._open_at_start(window, node)
 
     def unrest(self) -> str:
         return next((f"{node} has started without keys, and no replica has taken over" for node in self._emptied), "")

@@ -127,7 +127,7 @@ def _is_taken_back(judge: Judge, slot: int, target: Node, source: Node) -> bool:
     has_lost_all = target in judge.owners.started_in_window and all(
         item.value_on(target) is None for item in judge.world.clients.items if item.slot == slot
     )
-    return has_lost_all and source in judge.moves.older_than_grant
+    return has_lost_all and bool(judge.moves.older_than_grant.get(source, 0) >> slot & 1)
 
 
 def window_of_move(judge: Judge, slot: int, former: Node, heir: Node) -> str | None:
