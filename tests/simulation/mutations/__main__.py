@@ -35,7 +35,8 @@ FAILED_TEST = "FAILED "
 def find(mutation: Mutation, seconds: float) -> tuple[str, float]:
     """Run seeds or a test with this mutation. Return the failure, or nothing, and the seconds that it took."""
     with tempfile.TemporaryDirectory(prefix="hashslot-mutation-") as folder:
-        shutil.copytree(ROOT / "cluster", Path(folder, "cluster"))  # With its bytecode, which saves seconds.
+        # The bytecode saves seconds. Its temporary files, which other processes write, can vanish during the copy.
+        shutil.copytree(ROOT / "cluster", Path(folder, "cluster"), ignore=shutil.ignore_patterns("*.pyc.*"))
         mutation.apply(Path(folder))
         began_s = _child_seconds()
         if mutation.test:
