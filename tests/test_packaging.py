@@ -16,9 +16,9 @@ import pytest
 
 import cluster
 from tests.support.servers import REPOSITORY
-from tests.support.wheels import build_wheel, copy_sources, install, run
+from tests.support.wheels import TIMEOUT_S, build_wheel, copy_sources, install, run
 
-pytestmark = pytest.mark.release
+pytestmark = [pytest.mark.release, pytest.mark.timeout(TIMEOUT_S)]
 
 
 @pytest.fixture(scope="module")

@@ -16,6 +16,8 @@ from tests.support.real_servers import in_ci
 from tests.support.servers import REPOSITORY
 
 OFFLINE = ("Temporary failure in name resolution", "Failed to establish a new connection", "Could not find a version")
+TIMEOUT_S = 1200
+"""The limit for one command. Some run mypyc on the package, while other steps of a release share the cores."""
 
 
 def run(*command: str, cwd: str | Path = "/", **environment: str) -> subprocess.CompletedProcess[str]:
@@ -26,7 +28,7 @@ def run(*command: str, cwd: str | Path = "/", **environment: str) -> subprocess.
         if name not in ("PYTHONPATH", "VIRTUAL_ENV") and not name.startswith("PYTEST")
     }
     return subprocess.run(
-        command, capture_output=True, text=True, timeout=300, check=False, cwd=cwd, env={**outside, **environment}
+        command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False, cwd=cwd, env={**outside, **environment}
     )
 
 
