@@ -176,7 +176,7 @@ Redis 7.0 is redis-server 7.0.15.
 The build is compiled as for the wheels, with `-O2` and a profile.
 [The build that pip compiles](../docs/reference/builds.md) is a little slower.
 `make bench` prefers a Python that was itself built with optimisation.
-[Machines](#machines) names the Python of each part. The parts with pyenv's Python were measured without a profile.
+[Machines](#machines) names the Python of each part.
 
 Means are geometric. In the everyday cases and those for each command, all servers get the same requests, and only
 the server's processor time counts. Each such case is compared with the best of Redis 7.0, Redis 8.8 and Valkey 9.1.
