@@ -28,15 +28,16 @@ TOKENS_MAX: Final = 32_768
 NESTING_MAX: Final = 64
 PATTERN_BYTES_MAX: Final = 256
 
-_DIGITS: Final = rb"(?:\d++(?:\.\d*+)?+|\.\d++)(?:[eE][-+]?\d++)?+"
+# Before Python 3.11.5, a possessive group such as (?:e\d+)?+ keeps what it has read when it fails. Atomic ones work.
+_DIGITS: Final = rb"(?>(?:\d++\.?\d*+|\.\d++)(?:[eE][-+]?\d++)?)"
 _NUMBER: Final = re.compile(rb"[-+]?(?:%b|inf(?:inity)?)" % _DIGITS, re.IGNORECASE)
 _COMMON_TOKENS: Final = rb"""
     | (?i:ismissing)\s*+\(\s*+@(?P<missing>WORD)\s*+\)
-    | @(?P<fields>WORD(?:\s*+\|\s*+WORD)*+)\s*+:
+    | @(?P<fields>WORD(?>(?:\s*+\|\s*+WORD)*))\s*+:
     | @(?P<comparison>(?P<compared>WORD)\s*+(?P<operator>[=!<>]=|[<>])\s*+(?P<operand>[-+]?\$?[\w.]++(?:[-+]\d++)?))
     | =>\s*+(?:\{(?P<attributes>[^}]*+)\}|\[(?P<knn>[^\]]*+)\])
     | \[(?P<range>[^\]]*+)\]
-    | (?P<word>\*?(?:\$WORD|-?\d++(?:\.\d++)?+(?:[eE][-+]?\d++)?+(?!LETTER|\\)|WORD)\*?)
+    | (?P<word>\*?(?:\$WORD|(?>-?\d++(?:\.\d++)?(?:[eE][-+]?\d++)?)(?!LETTER|\\)|WORD)\*?)
     | (?P<sign>=>|@(?=LETTER)|[-(){}\[\]|~%*":;])
     """.replace(b"WORD", WORD).replace(b"LETTER", LETTER)
 _TOKEN: Final = re.compile(
