@@ -12,6 +12,7 @@ from cluster.admin.loading.key_router import KeyRouter
 from cluster.admin.membership import removal
 from cluster.admin.slots import reshard
 from cluster.admin.slots.slot_move import SlotMover
+from cluster.simulation.operator.routines import Shutdown
 from cluster.simulation.story import Story, perform, steps_in, tell
 from cluster.simulation.world import World
 
@@ -155,6 +156,18 @@ def test_del_node_waits_for_the_load_of_the_master_that_it_has_drained(monkeypat
 def test_a_spare_replica_may_migrate_while_shutdown_runs() -> None:
     steps = 'cluster 3 1 1; child-time 400; wait 4500; shutdown; expect-log node4 "Migrating to orphaned master" 0'
     tell(Story(0, steps_in(steps)))
+
+
+def test_a_shutdown_that_makes_a_replica_migrate_to_a_master_that_had_one_is_found() -> None:
+    world = World(1)
+    perform(world, "cluster 3 2 2")
+    shutdown, replica, master = Shutdown(world), world.nodes[3], world.nodes[1]
+    replica.command("CLUSTER", "REPLICATE", master.node_id)
+    world.judge.roles.migrated_ms[replica] = world.now_ms
+    world.calm_down()
+
+    with pytest.raises(AssertionError, match="before shutdown, and are"):
+        shutdown._require_roles()
 
 
 def test_import_reads_from_a_cluster_behind_proxies_that_hide_each_caller() -> None:
