@@ -316,6 +316,17 @@ def send_update(ctx: Context, target: Node, owner: Node) -> None:
     send(ctx, (target.link,), build_header(ctx, MessageType.UPDATE), body)
 
 
+def announce_successor(ctx: Context, successor: Node) -> None:
+    """Tell the nodes that name no risk, such as Redis, which master has replaced this one.
+
+    If Redis hears first that a master has become a replica, it leaves the slots without an owner, and answers
+    CLUSTERDOWN until it hears the successor. So this UPDATE precedes the news of the role on each link.
+    """
+    for node in ctx.state.nodes.values():
+        if node.risk == risks.UNKNOWN and node.link is not None and node is not successor and not _is_left_out(node):
+            send_update(ctx, node, successor)
+
+
 def publish(ctx: Context, body: Publish, *, is_sharded: bool) -> None:
     """Send a client's PUBLISH to all nodes, or its SPUBLISH to the nodes of this shard.
 

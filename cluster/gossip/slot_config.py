@@ -19,7 +19,7 @@ from cluster.gossip.effects import LogLevel, StartReplication
 from cluster.gossip.engine_context import SAVE_FSYNC, SAVE_UPDATE, SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.messages import Header
 from cluster.gossip.nodes import Condition, Extensions, Node
-from cluster.gossip.outgoing import broadcast_pong, has_pong_table, send_update
+from cluster.gossip.outgoing import announce_successor, broadcast_pong, has_pong_table, send_update
 from cluster.gossip.state import Backup, Todo
 from cluster.slots.ranges import BITMAP_BYTES, bitmap_to_slots, bits_to_ranges, bits_to_slots, lowest_slot
 
@@ -294,8 +294,11 @@ def reconfigure_as_replica_of(ctx: Context, master: Node, *, is_successor: bool)
     """
     name = ctx.settings.dialect.new_master_in_log.format(node=ctx.named(master), shard=master.shard_id)
     ctx.log(LogLevel.WARNING, f"Configuration change detected. Reconfiguring myself as a replica of {name}")
+    was_master = ctx.state.myself.is_master
     set_my_master(ctx, master, is_successor=is_successor)
     ctx.todo(SAVE_UPDATE_FSYNC)
+    if was_master and is_successor and master.slot_count:
+        announce_successor(ctx, master)
     # Redis announces the new role with the next pings. Until then the new master ignores a CLUSTER FAILOVER here.
     broadcast_pong(ctx)
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.gossip.effects import DeleteKeysInSlots, DropShardChannels, SaveConfig, StartReplication
+from cluster.gossip import risks
+from cluster.gossip.effects import DeleteKeysInSlots, DropShardChannels, SaveConfig, Send, StartReplication
 from cluster.gossip.messages import Gossip, MessageType, Update
 from cluster.gossip.nodes import Node, NodeFlags
 from cluster.slots.ranges import bitmap_to_slots, slots_to_bitmap
@@ -211,6 +212,24 @@ def test_losing_the_last_slot_makes_a_replica_of_the_winner() -> None:
     assert of_kind(effects, SaveConfig) == [SaveConfig(fsync=True)]
     assert f"Configuration change detected. Reconfiguring myself as a replica of {a.node_id}" in logged(effects)
     assert receivers(effects, MessageType.PONG) >= {a}, "a CLUSTER FAILOVER may follow at once"
+
+
+@pytest.mark.parametrize("is_successor", [True, False])
+def test_a_replaced_master_names_its_successor_to_redis_before_its_new_role(is_successor: bool) -> None:
+    bench = EngineHarness(slots=third(0), epoch=1)
+    winner = bench.peer("a", of=bench.myself if is_successor else None)
+    redis = bench.peer("b", slots=third(1), epoch=2)
+    bench.peer("c", slots=third(2), epoch=3)
+    winner.risk = redis.risk = risks.UNKNOWN
+    claim = {"master_id": None, "flags": NodeFlags.MASTER, "slots": third(0), "config_epoch": 5, "current_epoch": 5}
+
+    effects = bench.hear(winner, MessageType.PONG, **claim)
+
+    to_redis = [send.message for send in of_kind(effects, Send) if redis.link in send.links]
+    news = [Update(winner.node_id, 5, slots_to_bitmap(third(0)))] if is_successor else []
+    assert [message.body for message in to_redis[:-1]] == news
+    assert to_redis[-1].header.master_id == winner.node_id
+    assert receivers(effects, MessageType.UPDATE) <= {redis}
 
 
 def test_becoming_a_replica_closes_open_slots_and_drops_shard_channels() -> None:

@@ -145,3 +145,18 @@ def fail_over(cluster: ClusterFixture, master: Server, replica: Server) -> None:
     with master.raw() as connection:
         connection.call("READONLY")
         assert [connection.call("GET", key) for key in keys] == [replica.call("GET", key) for key in keys]
+
+
+@pytest.mark.parametrize("successor_kind", ["ours", "real"])
+def test_redis_stays_up_if_it_hears_our_replaced_master_before_the_successor(successor_kind: Kind) -> None:
+    with ClusterFixture(masters=2, replicas=1, kind=["ours", "real", successor_kind, "real"]) as cluster:
+        master, bystander, successor, _ = cluster.calm().nodes
+        cluster.wait_agreement()
+        successor.call("CLUSTER", "FORGET", cluster.node_id(bystander))  # So its broadcast leaves the bystander out.
+        before = len(bystander.log_text())
+
+        successor.call("CLUSTER", "FAILOVER", "TAKEOVER")
+
+        eventually(lambda: not cluster.view_of(master, on=bystander).is_master)
+        eventually(lambda: cluster.view_of(successor, on=bystander).slots)
+        assert "Cluster state changed: fail" not in bystander.log_text()[before:]
