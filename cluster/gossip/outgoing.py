@@ -319,8 +319,11 @@ def send_update(ctx: Context, target: Node, owner: Node) -> None:
 def announce_successor(ctx: Context, successor: Node) -> None:
     """Tell the nodes that name no risk, such as Redis, which master has replaced this one.
 
-    If Redis hears first that a master has become a replica, it leaves the slots without an owner, and answers
-    CLUSTERDOWN until it hears the successor. So this UPDATE precedes the news of the role on each link.
+    If Redis 7.0 hears first that a master has become a replica, it leaves the slots without an owner, and answers
+    CLUSTERDOWN until it hears the successor. So this UPDATE precedes the news of the role on each outbound link.
+
+    Call this while the node is still a master. A replica's header has the successor's epoch. Redis 7.0 would give that
+    epoch to the slots' old owner, and then move no slot.
     """
     for node in ctx.state.nodes.values():
         if node.risk == risks.UNKNOWN and node.link is not None and node is not successor and not _is_left_out(node):

@@ -294,11 +294,10 @@ def reconfigure_as_replica_of(ctx: Context, master: Node, *, is_successor: bool)
     """
     name = ctx.settings.dialect.new_master_in_log.format(node=ctx.named(master), shard=master.shard_id)
     ctx.log(LogLevel.WARNING, f"Configuration change detected. Reconfiguring myself as a replica of {name}")
-    was_master = ctx.state.myself.is_master
+    if ctx.state.myself.is_master and is_successor and master.slot_count:
+        announce_successor(ctx, master)
     set_my_master(ctx, master, is_successor=is_successor)
     ctx.todo(SAVE_UPDATE_FSYNC)
-    if was_master and is_successor and master.slot_count:
-        announce_successor(ctx, master)
     # Redis announces the new role with the next pings. Until then the new master ignores a CLUSTER FAILOVER here.
     broadcast_pong(ctx)
 

@@ -228,6 +228,7 @@ def test_a_replaced_master_names_its_successor_to_redis_before_its_new_role(is_s
     to_redis = [send.message for send in of_kind(effects, Send) if redis.link in send.links]
     news = [Update(winner.node_id, 5, slots_to_bitmap(third(0)))] if is_successor else []
     assert [message.body for message in to_redis[:-1]] == news
+    assert all(message.header.config_epoch == 1 for message in to_redis[:-1]), "or Redis 7.0 moves no slot"
     assert to_redis[-1].header.master_id == winner.node_id
     assert receivers(effects, MessageType.UPDATE) <= {redis}
 

@@ -8,6 +8,7 @@ from typing import cast
 import pytest
 
 from tests.support.clusters import SLOTS, ClusterFixture, key_slot, nodes_seen_by, slot_ranges
+from tests.support.cuttable_links import CuttableLinks
 from tests.support.servers import Kind, Server
 from tests.support.waiting import PATIENCE, eventually
 from tests.support.wire import ReplyError
@@ -148,15 +149,16 @@ def fail_over(cluster: ClusterFixture, master: Server, replica: Server) -> None:
 
 
 @pytest.mark.parametrize("successor_kind", ["ours", "real"])
-def test_redis_stays_up_if_it_hears_our_replaced_master_before_the_successor(successor_kind: Kind) -> None:
-    with ClusterFixture(masters=2, replicas=1, kind=["ours", "real", successor_kind, "real"]) as cluster:
-        master, bystander, successor, _ = cluster.calm().nodes
+def test_redis_learns_of_the_successor_from_our_replaced_master(successor_kind: Kind) -> None:
+    cluster = ClusterFixture(masters=2, replicas=1, kind=["ours", "real", successor_kind, "real"])
+    with CuttableLinks(cluster.nodes) as links, cluster:
+        master, bystander, successor, its_replica = cluster.calm().nodes
+        master.call("CLUSTER", "BUMPEPOCH")  # A replica that has the highest epoch would take over without a new one.
         cluster.wait_agreement()
-        successor.call("CLUSTER", "FORGET", cluster.node_id(bystander))  # So its broadcast leaves the bystander out.
-        before = len(bystander.log_text())
+        links.separate(successor, bystander, its_replica)
 
         successor.call("CLUSTER", "FAILOVER", "TAKEOVER")
 
         eventually(lambda: not cluster.view_of(master, on=bystander).is_master)
-        eventually(lambda: cluster.view_of(successor, on=bystander).slots)
-        assert "Cluster state changed: fail" not in bystander.log_text()[before:]
+        eventually(lambda: cluster.view_of(successor, on=bystander).slots, message=cluster.describe)
+        assert bystander.cluster_info()["cluster_state"] == "ok"

@@ -62,8 +62,11 @@ class CuttableLinks:
 
     def isolate(self, server: Server) -> None:
         """Cut the connections between one server and all others."""
-        one = self._servers.index(server)
-        self._cut = frozenset(frozenset((one, other)) for other in range(len(self._servers)) if other != one)
+        self.separate(server, *(other for other in self._servers if other is not server))
+
+    def separate(self, server: Server, *others: Server) -> None:
+        """Cut the connections between one server and some others."""
+        self._cut = frozenset(frozenset(map(self._servers.index, (server, other))) for other in others)
 
     def mend(self) -> None:
         """Let all connections work again. Data that was held back arrives now."""
