@@ -28,8 +28,8 @@ from tests.support.waiting import eventually
 from tests.support.wire import Argument
 from tests.support.writers import ContinuousWriter, RedirectingClient
 
-LAST_RELEASE: Final = "45cff422"
-"""The commit of version 0.2."""
+LAST_RELEASE: Final = "029be394"
+"""The commit of version 0.3."""
 SHARDS: Final = 3
 MOVED_SLOTS: Final = 500
 WRITES_MAX: Final = 400_000

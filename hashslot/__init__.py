@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from hashslot.single import Node
     from hashslot.world import World
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"
 """The version of the kit, which is that of the server. The kit may be installed without ``cluster``."""
 
 _MODULES = {
