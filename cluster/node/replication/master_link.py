@@ -60,6 +60,8 @@ STREAM_BYTES = 64 * 1024
 """The most that the reactor reads of the stream before it serves the clients of a pass."""
 VALUE_BYTES = 4 << 20
 """The same inside a large value. The marks of a durable shard wait behind that value, and with them all replies."""
+SHORT_READ_BYTES = STREAM_BYTES // 2
+"""A shorter read has emptied the socket. With TLS, even a full read can return one record less than was asked for."""
 UNSENT_BYTES_MAX = 1 << 20
 """The link is closed when more than this is unsent. A replica sends little; a master that does not read it is gone."""
 LAST_BYTES_MAX = 8 << 20
@@ -68,7 +70,7 @@ master that is still alive from extending the stream without end."""
 HELD_LOOK_S = 0.02
 BUSY_READS = 16
 BUSY_MS = 16
-"""The stream is busy after BUSY_READS reads within BUSY_MS. The reactor then rests after each read."""
+"""The stream is busy after BUSY_READS reads within BUSY_MS. The reactor then rests after each short read."""
 ASKED_MS = 1000
 """The stream is read at once for this long after a WAIT on the master."""
 _STILL_HERE = b"\n"
@@ -451,7 +453,7 @@ class ReplicaLink:
         if has_more or self._stream.is_held:
             self._is_applying = has_more
             self._wake_task()
-        elif size == STREAM_BYTES and self._is_busy():
+        elif size == STREAM_BYTES and len(data) < SHORT_READ_BYTES and self._is_busy():
             server.reactor.rest(self._socket.fileno())
 
     def _is_busy(self) -> bool:
