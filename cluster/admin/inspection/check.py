@@ -1,4 +1,4 @@
-"""``check``: whether the nodes agree, whether a slot is open, uncovered, or has two owners.
+"""``check``: whether the nodes agree and the masters serve, and whether a slot is open, uncovered, or has two owners.
 
 An open whole move is named, and is no error: it ends by itself. The other checks leave its slots out.
 
@@ -13,7 +13,9 @@ from collections.abc import Callable, Iterable, Sequence, Set
 import attrs
 
 from cluster.admin.cli_context import Context
+from cluster.admin.connection import call_text, info_field
 from cluster.admin.console import ProgressBar
+from cluster.admin.errors import ReplyError
 from cluster.admin.nodes import durable_shards, failing_replicas
 from cluster.admin.nodes.databases import selected, used_databases
 from cluster.admin.nodes.node_table import ALL_SLOTS
@@ -49,6 +51,8 @@ def run_check(context: Context, view: ClusterView, search_multiple_owners: bool 
     findings = check_cluster(context, view, search_multiple_owners=search_multiple_owners)
     findings.errors += durable_shards.report(context, view)
     findings.errors += failing_replicas.report(context, view)
+    if not findings.errors:  # Most of those errors stop the masters too, and they name the cause.
+        check_service(context, view, findings)
     return findings
 
 
@@ -131,6 +135,20 @@ def check_coverage(context: Context, view: ClusterView, findings: Findings) -> N
         _find(context, findings, f"[ERR] Not all {SLOT_COUNT} slots are covered by nodes.\n")
     else:
         context.console.ok(f"[OK] All {SLOT_COUNT} slots covered.")
+
+
+def check_service(context: Context, view: ClusterView, findings: Findings) -> None:
+    """Find masters that own slots and answer CLUSTERDOWN. redis-cli does not check this."""
+    for node in view.masters:
+        if node.slots and _is_down(node):
+            _find(context, findings, f"[ERR] The master {node.address} answers CLUSTERDOWN. Run doctor for the cause.")
+
+
+def _is_down(node: ClusterNode) -> bool:
+    try:
+        return info_field(call_text(node.link, "CLUSTER", "INFO"), "cluster_state") == "fail"
+    except ReplyError:
+        return False  # The node is loading its data, or the user may not run this command.
 
 
 def check_multiple_owners(context: Context, view: ClusterView, findings: Findings) -> None:

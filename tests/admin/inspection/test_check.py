@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+import pytest
+
 from cluster.admin.address import Address
 from cluster.admin.inspection.check import Findings, run_check
 from cluster.admin.nodes.view import load_view
@@ -60,6 +62,21 @@ def test_uncovered_slots_are_an_error() -> None:
     assert findings.uncovered == {100}
     assert not findings.is_healthy
     assert "[ERR] Not all 16384 slots are covered by nodes.\n\n" in person.seen
+
+
+def test_a_master_that_answers_clusterdown_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = three_masters()
+    contact, down, _ = cluster.nodes
+    info = type(down).do_cluster_info
+    monkeypatch.setattr(
+        type(down),
+        "do_cluster_info",
+        lambda node, words: b"cluster_state:fail\r\n" if node is down else info(node, words),
+    )
+
+    (error,) = check(person_at(cluster), contact.address).errors
+
+    assert f"{down.address} answers CLUSTERDOWN" in error
 
 
 def test_open_slots_are_named_in_order() -> None:
