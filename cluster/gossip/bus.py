@@ -559,6 +559,11 @@ class ClusterBus:
             if node.ping_sent_ms and link is not None and (connection := self._connections.get(link.link_id)):
                 sock = connection.sock
                 link.delivers = sock is not None and network.tells_confirmations and not network.is_retransmitting(sock)
+            link = node.inbound_link
+            if link is not None and link.reverse_ping_ms and (connection := self._connections.get(link.link_id)):
+                sock = connection.sock
+                if sock is not None and not link.send_buffer_bytes and not network.has_unconfirmed_bytes(sock):
+                    link.delivers = True
 
     def _tick(self) -> None:
         if self._engine.state.rules.is_durable:

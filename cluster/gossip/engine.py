@@ -208,6 +208,8 @@ class GossipEngine:
                 ctx.state.pongs.note(sender.node_id, ctx.state.to_unix_ms(ctx.now_ms))
                 sender.answered_link_created_ms = link.created_ms
                 failure_detector.clear_suspicion(ctx, sender)
+        elif header.type is MessageType.PONG:
+            link.has_reverse_pong = True
         elif sender is not None and header.type is MessageType.PING and sender.answered_ms >= link.created_ms:
             # This spares a PING in the other direction, unless the sender may have restarted since its last answer.
             ctx.state.pongs.note(sender.node_id, ctx.state.to_unix_ms(ctx.now_ms))

@@ -2,8 +2,8 @@
 
 Role        Evaluates coverage and majority, delays a master's return, and notices that this process was blocked.
 Invariants  A master leaves FAIL only when (1) it has been up for WRITABLE_DELAY_MS, (2) it has been in the majority for
-            the rejoin delay, and (3) after a restart or a long stall, a majority of masters answered it over links
-            made since. It is in the majority only by answers to itself (own_answers.py).
+            the rejoin delay, and (3) after a restart or a long stall, a majority of masters answered a PING
+            sent since. It is in the majority only by answers to itself (own_answers.py).
             Only this module calls ClusterState.set_health.
 After a     A majority of masters elects a successor in a new epoch. So if a majority answers and no answer shows a new
 stall or    epoch, there was no election, and the master serves again after EVIDENCE_DELAY_MS. That delay covers two
@@ -32,7 +32,7 @@ from cluster.gossip.failure_detector import forgive_own_lateness, is_down
 from cluster.gossip.links import close_link
 from cluster.gossip.nodes import ClusterHealth, Node
 from cluster.gossip.outgoing import broadcast_pong, has_pong_table, pong_replicas_of_my_shard
-from cluster.gossip.own_answers import has_own_answers
+from cluster.gossip.own_answers import has_fresh_answer, has_own_answers
 from cluster.gossip.state import FOREVER_MS, Backup, Todo
 from cluster.slots.hashing import SLOT_COUNT
 
@@ -139,7 +139,7 @@ def stop_if_refused(ctx: Context) -> None:
 
 
 def demand_evidence(ctx: Context) -> None:
-    """Count a master as reachable only after it has answered over a link that is made from now on."""
+    """Count a master as reachable only after it has answered a PING that is sent from now on."""
     clock = ctx.state.health_clock
     clock.evidence_since_ms = ctx.now_ms
     clock.evidence_complete_ms = 0
@@ -179,7 +179,7 @@ def _doubt_everything(ctx: Context, stalled_ms: int) -> None:
 
 
 def wait_for_majority(ctx: Context) -> None:
-    """Stop serving until a majority of masters has answered over new links."""
+    """Stop serving until a majority of masters has answered anew."""
     demand_evidence(ctx)
     ctx.state.health_clock.stalled_epoch = ctx.state.current_epoch
     if ctx.state.health is not ClusterHealth.FAIL:
@@ -249,14 +249,14 @@ def _was_surely_not_replaced(ctx: Context, voters: list[Node]) -> bool:
 
 
 def _has_evidence(ctx: Context, voters: list[Node]) -> bool:
-    """Return whether a majority of masters has answered over new links, EVIDENCE_DELAY_MS ago or earlier.
+    """Return whether a majority of masters has given a fresh answer, EVIDENCE_DELAY_MS ago or earlier.
 
     Always True while no such evidence is demanded.
     """
     clock = ctx.state.health_clock
     if not clock.evidence_since_ms:
         return True
-    heard = sum(node.is_myself or node.answered_link_created_ms >= clock.evidence_since_ms for node in voters)
+    heard = sum(node.is_myself or has_fresh_answer(ctx, node) for node in voters)
     if heard < ctx.state.quorum:
         clock.evidence_complete_ms = 0
         return False

@@ -110,6 +110,10 @@ class Link:
     """The last time at which the full socket took bytes again, so the peer has read some. Written by the adapter."""
     delivers: bool = False
     """True if TCP is known to deliver its bytes to the peer's kernel. Written by the adapter while a PING waits."""
+    reverse_ping_ms: int = 0
+    """The time of the pending PING on this inbound link (reverse_pings.py); 0: none is pending."""
+    has_reverse_pong: bool = False
+    """True if a PONG has arrived on this inbound link since that PING."""
     has_write_handler: bool = False
     """True while the adapter waits for the socket to become writable (``events`` of CLUSTER LINKS). Written by it."""
 
@@ -156,6 +160,8 @@ class Node:
     ClusterState.last_pong_ms adds what the table of PONG times says."""
     answered_ms: int = 0
     """The time of its last answer to this node itself: a PONG, or a vote (own_answers.py)."""
+    reverse_answered_ms: int = 0
+    """The time at which this node sent the last reverse ping that it has answered (reverse_pings.py)."""
     data_received_ms: int = 0
     """The time of its last message of any type."""
     answered_link_created_ms: int = 0

@@ -1,16 +1,16 @@
-"""The rule of own answers: a master serves only while a majority of masters answers this master itself.
+"""The quorum check: a master serves only while a majority of masters answers this master itself.
 
-Reason      The majority replaces a master that it cannot reach, and the later writes of that master are lost. A report
-            that other nodes reach the majority says nothing about this master. Neither does a message that it has not
-            asked for, because a cut can be one-way. So only PONGs to its own PINGs count, and votes for it.
-Bound       Every master has been asked when the answers of the majority are half a node timeout old. Each has a whole
-            node timeout for its answer, as in Redis. So a master that is cut off stops within one and a half.
-            It does not stop sooner for a PING that happened to leave early, because its peers may only be busy.
-            A command that blocks this process delays both the PINGs and the verdict.
-Witnesses   A majority is enough, so a master first asks only the half of the masters that follows it in the order of
-            ids. The other half asks this master. It asks all only if an answer is missing a moment later.
-Busy links  A PING can wait behind publications. A peer that takes them, and whose messages arrive, owes no answer yet.
-Redis       Redis counts a master as reachable until it is PFAIL. Gossip and any message of that master postpone this.
+The majority replaces a master that it cannot reach, and the later writes of that master are lost. Gossip that other
+nodes reach the majority says nothing about this master, and neither does an unsolicited message, because a partition
+can be one-way. So only votes for this master and PONGs to its own PINGs count, on either of the two connections to a
+peer (reverse_pings.py). Redis instead counts a master until it is PFAIL, which gossip and any message postpone.
+
+A master first pings its witnesses, the half of the masters that follows it in the order of ids. If an answer is
+missing, it pings all masters by the time that the majority's answers are half a node timeout old. Each has a whole node
+timeout to answer, as in Redis, so a partitioned master stops within one and a half. A PING that happened to leave early
+does not shorten this time, because the peers may only be busy. A command that blocks this process extends it.
+
+A PING can wait behind publications. A peer that reads them, and whose messages arrive, owes no answer yet.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from cluster.gossip import reverse_pings
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import Context
 from cluster.gossip.links import renew_if_silent
@@ -33,11 +34,20 @@ LATE_TICK_MS_MIN: Final = 300
 """Ticks are 100 ms apart. If one comes so long after the last, this process was blocked."""
 
 
+def _last_answer_ms(node: Node) -> int:
+    return max(node.answered_ms, node.reverse_answered_ms)
+
+
+def has_fresh_answer(ctx: Context, node: Node) -> bool:
+    """Return whether ``node`` has answered a PING that was sent after health.demand_evidence."""
+    return max(node.answered_link_created_ms, node.reverse_answered_ms) >= ctx.state.health_clock.evidence_since_ms
+
+
 def has_own_answers(ctx: Context, voters: Sequence[Node]) -> bool:
     """Return False from the verdict that the answers of a majority are missing, until a majority has answered."""
     clock = ctx.state.health_clock
     if clock.unanswered_since_ms and ctx.state.myself in voters:
-        heard = sum(node.is_myself or node.answered_ms >= clock.unanswered_since_ms for node in voters)
+        heard = sum(node.is_myself or _last_answer_ms(node) >= clock.unanswered_since_ms for node in voters)
         if heard <= len(voters) // 2:
             return False
     clock.unanswered_since_ms = 0
@@ -64,20 +74,38 @@ class OwnAnswers:
         if not self._ring:
             self.next_tick_ms = FOREVER_MS
             return
+        for node in self._ring:
+            reverse_pings.collect_answer(ctx, node)
+        self._ask_early()
         head_start_ms = timeout_ms // HEAD_START_SHARE
         longest_ms = timeout_ms // 2 - min(head_start_ms, TICKS_MS)
-        majority_ms = sorted([node.answered_ms for node in self._ring])[-self._needed]
+        majority_ms = sorted([_last_answer_ms(node) for node in self._ring])[-self._needed]
         all_due_ms = majority_ms + longest_ms if majority_ms else 0
         if ctx.now_ms < all_due_ms - head_start_ms:
             self.next_tick_ms = all_due_ms - head_start_ms
             return
         self.next_tick_ms = all_due_ms
         for node in self._witnesses() if ctx.now_ms < all_due_ms else self._ring:
-            if ctx.age_ms(node.answered_ms) >= longest_ms - 2 * head_start_ms:
+            if ctx.age_ms(_last_answer_ms(node)) >= longest_ms - 2 * head_start_ms:
                 ping_unless_pending(ctx, node)
+                if ctx.now_ms >= all_due_ms:
+                    reverse_pings.send_if_overdue(ctx, node)
         if ctx.now_ms >= all_due_ms:
             # After a late tick, answers can wait in the sockets. Those that came before the previous tick are read.
             self._judge(ctx.now_ms - elapsed_ms if elapsed_ms > LATE_TICK_MS_MIN else ctx.now_ms, all_due_ms)
+
+    def _ask_early(self) -> None:
+        """Send reverse pings for the rules that stop a master before its answers are old (health.py, silence.py)."""
+        ctx, dispensable = self.ctx, len(self._ring) - self._needed
+        doubtful = [node for node in self._ring if node.refused_since_ms or node.unconfirmed_ms]
+        if len(doubtful) > dispensable:
+            for node in doubtful:
+                reverse_pings.send(ctx, node)
+        if ctx.state.health_clock.evidence_since_ms:
+            unheard = [node for node in self._ring if not has_fresh_answer(ctx, node)]
+            if len(unheard) > dispensable:
+                for node in unheard:
+                    reverse_pings.send_if_overdue(ctx, node)
 
     @property
     def _needed(self) -> int:
@@ -124,8 +152,8 @@ class OwnAnswers:
         """Return the time since which ``node`` owes an answer; the present time if it owes none."""
         if not node.ping_sent_ms:
             return self.ctx.now_ms
-        if self._asked_ms.get(node, 0) <= node.answered_ms:
-            self._asked_ms[node] = max(node.ping_sent_ms, node.answered_ms)
+        if self._asked_ms.get(node, 0) <= _last_answer_ms(node):
+            self._asked_ms[node] = max(node.ping_sent_ms, _last_answer_ms(node))
         busy_ms = 0 if node.link is None else min(node.link.drained_ms, node.data_received_ms)
         # A master that demands evidence does not serve, and has asked all masters anew.
         return max(self._asked_ms[node], busy_ms, self.ctx.state.health_clock.evidence_since_ms)

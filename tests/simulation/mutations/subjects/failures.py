@@ -37,6 +37,14 @@ MUTATIONS = [
         test="tests/gossip/test_own_answers.py::test_the_word_of_others_does_not_keep_a_master_serving",
     ),
     Mutation(
+        "unsolicited-pong-is-an-answer",
+        "cluster/gossip/reverse_pings.py",
+        "link.has_reverse_pong and link.delivers",
+        "link.has_reverse_pong",
+        "unsolicited PONGs keep a master serving in a one-way partition",
+        test="tests/gossip/test_reverse_pings.py::test_a_late_answer_counts_from_the_time_of_the_ping",
+    ),
+    Mutation(
         "rejoins-at-once",
         "cluster/gossip/health.py",
         "        if is_master and not _may_rejoin(ctx, voters):",
