@@ -183,6 +183,7 @@ class LuaEngine:
             b"protocols": self._host.protocols,
             b"short_double": self._guarded(lambda number: short_double(float(number))),
             b"overflowing_line": self._guarded(overflowing_line),
+            b"make_room_for": self._guarded(self._make_room_for),
             **{name: self._guarded(function) for name, function in api.functions().items()},
         }
         quick = self._quick_calls(in_c) if in_c else {}

@@ -380,6 +380,50 @@ def test_functions_that_would_overflow_the_stack_are_refused(lua: LuaEngine) -> 
     assert value(lua, "local function f(a, b, c, d, e) return a + e end return f(1, 2, 3, 4, 5)") == 6
 
 
+def test_a_function_is_refused_if_no_memory_is_left_to_check_it(
+    lua: LuaEngine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(lua, "_is_full", lambda: True)
+    assert value(lua, "return select(2, loadstring('return 1'))") == b"not enough memory"
+
+
+def test_load_reads_all_pieces_before_it_parses(lua: LuaEngine) -> None:
+    """CVE-2025-49844. A parser that called the reader itself would stop at the syntax error in the first piece."""
+    body = "local n = 0 local _, e = load(function() n = n + 1 return ({') ', 'a', 'b'})[n] end) return n .. ' ' .. e"
+    assert value(lua, body) == b"4 (load):1: unexpected symbol near ')'"
+
+
+@pytest.mark.parametrize(
+    ("pieces", "name", "expected"),
+    [
+        ("'return ', 1, 2", "nil", 12),
+        ("'return 1', '', '2'", "nil", 1),
+        ("'', 'return 1'", "nil", 1),
+        ("'return 1', false", "nil", b"reader function must return a string"),
+        ("')'", r"'=name\0rest'", b"name:1: unexpected symbol near ')'"),
+        ("')'", "5", b"[string \"5\"]:1: unexpected symbol near ')'"),
+    ],
+)
+def test_pieces_and_chunk_names_of_load(lua: LuaEngine, pieces: str, name: str, expected: object) -> None:
+    reader = f"function() n = n + 1 return ({{{pieces}}})[n] end"
+    assert value(lua, f"local n = 0 local f, e = load({reader}, {name}) return e or f()") == expected
+
+
+def test_an_endless_reader_stops_near_the_memory_limit(small: LuaEngine) -> None:
+    body = (
+        "local n, mb = 0, (' '):rep(2 ^ 20) local _, e = load(function() n = n + 1 return mb end) return n .. ' ' .. e"
+    )
+    megabytes, error = value(small, body).split(b" ", 1)
+    assert error == b"not enough memory"
+    assert int(megabytes) <= 32
+
+
+@pytest.mark.parametrize("option", ["setpause", r"setpause\0"])
+def test_garbage_collector_settings_end_with_the_script(lua: LuaEngine, option: str) -> None:
+    run(lua, f"collectgarbage('{option}', 300)")
+    assert value(lua, "return collectgarbage('setpause', 200)") == 200
+
+
 # Calls in C ---------------------------------------------------------------------------------------------------------
 
 REPLIES = [

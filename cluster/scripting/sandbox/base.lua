@@ -125,7 +125,8 @@ local collection_changed = false
 
 function base.collectgarbage(...)
     local option = ...
-    if option == "stop" or option == "setpause" or option == "setstepmul" then
+    -- This lists the harmless options, because Lua ignores whatever follows a zero byte in an option.
+    if option ~= nil and option ~= "collect" and option ~= "count" and option ~= "step" then
         collection_changed = true
     end
     return collectgarbage(...)

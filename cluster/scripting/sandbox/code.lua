@@ -1,17 +1,27 @@
 -- load and loadstring. They accept source text only and compile it into the environment of scripts.
+--
+-- No Lua code runs during parsing. The parser of Lua 5.1 does not protect the chunk name from the garbage collector
+-- while it calls a reader function (CVE-2025-49844), so the sandbox only ever gives it a complete string.
 
 local sandbox = ...
 
 local byte, dump, format, getinfo = string.byte, string.dump, string.format, debug.getinfo
-local load, loadstring, setfenv, tostring, type = load, loadstring, setfenv, tostring, type
+local concat, find, sub = table.concat, string.find, string.sub
+local error, loadstring, pcall, setfenv, tostring, type = error, loadstring, pcall, setfenv, tostring, type
 local base, environment = sandbox.base, sandbox.environment
 local mismatch, pass_on_overflow, presentable, refuse_argument = sandbox.mismatch, sandbox.pass_on_overflow, sandbox.presentable, sandbox.refuse_argument
 local overflowing_line = python.as_function(sandbox.host.overflowing_line)
+local make_room_for = python.as_function(sandbox.host.make_room_for)
+
+local NO_MEMORY = "not enough memory"
+local FIRST_MEMORY_CHECK_BYTES = 65536
 
 -- Returns the compiled code, or an error if one of its functions could write beyond Lua's stack.
 local function admitted(chunk)
     local line = overflowing_line(dump(chunk))
-    if line then
+    if line == false then -- Memory is exhausted, so the check did not run.
+        return nil, NO_MEMORY
+    elseif line then
         return nil, format("%s:%d: too many parameters before '...'", getinfo(chunk, "S").short_src, line)
     end
     return setfenv(chunk, environment)
@@ -22,6 +32,11 @@ local function compile(text, name)
     if byte(text) == 27 then
         text = " " .. text
     end
+    -- The parser uses the name up to its first zero byte. Strings are interned, so `name` keeps that string alive.
+    local zero = find(name, "\0", 1, true)
+    if zero then
+        name = sub(name, 1, zero - 1)
+    end
     local chunk, failure = loadstring(text, name)
     if chunk then
         return admitted(chunk)
@@ -29,36 +44,57 @@ local function compile(text, name)
     return nil, failure
 end
 
-function base.loadstring(...)
-    local text, name = ...
-    if type(text) ~= "string" or (name ~= nil and type(name) ~= "string") then
-        text = text ~= nil and type(text) == "number" and tostring(text) or text
-        if type(text) ~= "string" then
-            refuse_argument(1, mismatch("string", 1, ...))
-        end
-    end
-    return compile(text, name or text)
+local function is_text(value)
+    return type(value) == "string" or type(value) == "number"
 end
 
-function base.load(reader, name)
-    if type(reader) ~= "function" then
-        refuse_argument(1, format("function expected, got %s", reader == nil and "no value" or type(reader)))
+function base.loadstring(...)
+    local text, name = ...
+    if not is_text(text) then
+        refuse_argument(1, mismatch("string", 1, ...))
+    elseif name ~= nil and not is_text(name) then
+        refuse_argument(2, mismatch("string", 2, ...))
     end
-    local is_beginning = true
-    local chunk, failure = load(function()
-        local piece = reader()
-        if is_beginning then
-            is_beginning = false
-            if type(piece) == "string" and byte(piece) == 27 then
-                piece = " " .. piece
-            end
+    return compile(tostring(text), tostring(name or text))
+end
+
+-- Returns the concatenated pieces of a reader. A piece that repeats takes almost no memory until the concatenation, so
+-- the total size is checked against the memory limit each time it doubles.
+local function read_all(reader)
+    local pieces, size, next_check = {}, 0, FIRST_MEMORY_CHECK_BYTES
+    local piece = reader()
+    if piece == nil or piece == "" then -- Lua's own load looks ahead once, and ignores an end of input there.
+        piece = reader()
+    end
+    while piece ~= nil and piece ~= "" do
+        if not is_text(piece) then
+            error("reader function must return a string", 0)
         end
-        return piece
-    end, name or "=(load)")
-    if chunk then
-        return admitted(chunk)
+        pieces[#pieces + 1] = piece
+        size = size + #tostring(piece)
+        if size > next_check then
+            if not make_room_for(size) then
+                error(NO_MEMORY, 0)
+            end
+            next_check = 2 * size
+        end
+        piece = reader()
     end
-    failure = presentable(failure)
+    return concat(pieces)
+end
+
+function base.load(...)
+    local reader, name = ...
+    if name ~= nil and not is_text(name) then
+        refuse_argument(2, mismatch("string", 2, ...))
+    elseif type(reader) ~= "function" then
+        refuse_argument(1, mismatch("function", 1, ...))
+    end
+    local done, result = pcall(read_all, reader)
+    if done then
+        return compile(result, tostring(name or "=(load)"))
+    end
+    local failure = presentable(result)
     pass_on_overflow(failure)
     return nil, failure
 end
