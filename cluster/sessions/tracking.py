@@ -8,6 +8,9 @@ Invariants  A client with a :class:`Tracking` record is in ``clients``. A client
             command after the reply.
             Entries of clients that disconnected or stopped tracking stay until their key changes.
 Source      Redis 7.0.15, tracking.c, ``call`` and ``processCommand`` in server.c.
+
+An invalidation names a key only if both the tracking client and the target of its REDIRECT may access that key. This
+never leaves a cache stale: where a client may have cached a key that cannot be named, it is told to drop all keys.
 """
 
 from __future__ import annotations
@@ -15,6 +18,8 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
+from cluster.acl.key_names import Grant, grants_of, is_narrowed, may_access, may_read, reads_all_keys
+from cluster.acl.users import User
 from cluster.keyspace.database import Database
 from cluster.resp.encode import RESP2, RESP3, bulk, bulk_array, integer
 from cluster.sessions.key_positions import keys_of
@@ -49,6 +54,8 @@ class Tracking:
         self.prefixes: set[bytes] = set()
         self.prefix_bytes = 0
         """The length of all prefixes together; set by :meth:`TrackingTable.enable`."""
+        self.grants: set[Grant] = set()
+        """The key permissions under which the client fills its cache."""
 
     def remembers(self) -> bool:
         """Return whether the keys of the command that is running are remembered."""
@@ -60,12 +67,33 @@ class Tracking:
 class _Broadcast:
     """The clients of one prefix, and the keys below it that changed in this turn of the event loop."""
 
-    __slots__ = ("clients", "keys")
+    __slots__ = ("clients", "keys", "locations")
 
     def __init__(self) -> None:
         self.clients: dict[Session, None] = {}
         self.keys: dict[bytes, Session | None] = {}
         """Changed keys, each with the client that changed it last; None if no client did."""
+        self.locations: set[tuple[int, bytes]] = set()
+        """The database index and the name of each changed key."""
+
+
+class _Changes:
+    """The keys of one broadcast, which are filtered and encoded once per user."""
+
+    def __init__(self, changers: dict[bytes, Session | None], locations: set[tuple[int, bytes]]) -> None:
+        self.changers = changers
+        self._locations = locations
+        self._by_user: dict[User, tuple[list[bytes], bytes]] = {}
+
+    def readable_by(self, user: User) -> tuple[list[bytes], bytes]:
+        """Return the sorted keys that a user may read, as a list and as a RESP array."""
+        if user not in self._by_user:
+            if reads_all_keys(user):
+                keys = sorted(self.changers)
+            else:
+                keys = sorted({key for database, key in self._locations if may_read(user, database, key)})
+            self._by_user[user] = (keys, bulk_array(keys))
+        return self._by_user[user]
 
 
 class TrackingTable:
@@ -100,6 +128,7 @@ class TrackingTable:
             wanted.prefixes |= client.tracking.prefixes
             wanted.is_caching = client.tracking.is_caching
         wanted.prefix_bytes = sum(map(len, wanted.prefixes))
+        wanted.grants = grants_of(client.user)
         client.tracking = wanted
         for prefix in wanted.prefixes:
             self.prefixes.setdefault(prefix, _Broadcast()).clients[client] = None
@@ -119,6 +148,18 @@ class TrackingTable:
         del self.clients[client]
         self._stop_if_idle()
 
+    def permissions_changed(self, client: Session) -> None:
+        """Invalidate a client's whole cache if AUTH or an ACL change took keys from it.
+
+        For example, a client caches ``a`` and loses ``~a``. It is not told when ``a`` changes, so it would otherwise
+        serve the old value even after it got the permission back.
+        """
+        record = client.tracking
+        if record is not None:
+            before, record.grants = record.grants, grants_of(client.user)
+            if is_narrowed(before, record.grants):
+                self._invalidate_all(client)
+
     def _stop_if_idle(self) -> None:
         if not self.clients and not self.keys:
             self._keyspace.unobserve(self.key_changed)
@@ -136,7 +177,10 @@ class TrackingTable:
             client = self._current
             if client is not None and client.tracking is not None:
                 for key in pending:
-                    self._send(client, client.encoder.null if key is None else bulk_array((key,)))
+                    if key is None:
+                        self._send(client, client.encoder.null)
+                    else:
+                        self._send_key(client, key)
 
     def end_command(self, client: Session) -> None:
         """Finish a command after its reply was written: send its invalidations, end the effect of CLIENT CACHING."""
@@ -191,6 +235,7 @@ class TrackingTable:
             for prefix, broadcast in self.prefixes.items():
                 if key.startswith(prefix):
                     broadcast.keys[key] = changer
+                    broadcast.locations.add((database.index, key))
         holders = self.keys.pop(key, None)
         if holders is not None:
             self._invalidate(key, holders)
@@ -218,15 +263,27 @@ class TrackingTable:
                 if not at_once:
                     self.pending.append(key)
                     continue
-            self._send(target, bulk_array((key,)))
+            self._send_key(target, key)
+
+    def _send_key(self, client: Session, key: bytes) -> None:
+        if self._may_access(client, key):
+            receiver = self._receiver(client)
+            is_named = receiver is client or self._may_access(receiver, key)
+            self._send(client, bulk_array((key,)) if is_named else receiver.encoder.null)
+
+    def _may_access(self, client: Session, key: bytes) -> bool:
+        return self._is_logged_in(client) and may_access(client.user, key)
+
+    def _invalidate_all(self, client: Session) -> None:
+        if client is self._current:
+            self.pending.append(None)
+        else:
+            self._send(client, client.encoder.null)
 
     def all_keys_gone(self) -> None:
         """Tell all tracking clients, in either mode, that all keys are invalid (FLUSHALL, FLUSHDB, a new data set)."""
         for client in sorted(self.clients, key=lambda client: client.id):
-            if client is self._current:
-                self.pending.append(None)
-            else:
-                self._send(client, client.encoder.null)
+            self._invalidate_all(client)
         self.keys = {}
         self.item_count = self._key_bytes = 0
         self._stop_if_idle()
@@ -268,22 +325,40 @@ class TrackingTable:
         for prefix in sorted(self.prefixes):
             broadcast = self.prefixes[prefix]
             if broadcast.keys:
-                changed, broadcast.keys = broadcast.keys, {}
-                self._tell_all(broadcast, changed)
+                changes = _Changes(broadcast.keys, broadcast.locations)
+                broadcast.keys, broadcast.locations = {}, set()
+                for client in tuple(broadcast.clients):
+                    self._send_changes(client, changes)
 
-    def _tell_all(self, broadcast: _Broadcast, changed: dict[bytes, Session | None]) -> None:
-        everything = bulk_array(sorted(changed))
-        for client in tuple(broadcast.clients):
-            record = client.tracking
-            assert record is not None
-            if not record.is_noloop:
-                self._send(client, everything)
-                continue
-            others = sorted(key for key, changer in changed.items() if changer is not client)
-            if others:
-                self._send(client, bulk_array(others))
+    def _send_changes(self, client: Session, changes: _Changes) -> None:
+        record = client.tracking
+        if record is None or not self._is_logged_in(client):
+            return
+        keys, encoded = changes.readable_by(client.user)
+        if record.is_noloop:
+            keys = [key for key in keys if changes.changers[key] is not client]
+            encoded = bulk_array(keys)
+        if not keys:
+            return
+        receiver = self._receiver(client)
+        is_named = self._is_logged_in(receiver) and (
+            receiver.user is client.user or set(keys).issubset(changes.readable_by(receiver.user)[0])
+        )
+        self._send(client, encoded if is_named else receiver.encoder.null)
 
     # Sending --------------------------------------------------------------------------------------------------
+
+    def _is_logged_in(self, client: Session) -> bool:
+        """Return whether ``client.user`` applies. A client that is logged out also has the default user there."""
+        return client.authenticated or self._server.acl.default.needs_no_password
+
+    def _receiver(self, client: Session) -> Session:
+        """Return the connected target of a client's REDIRECT, or else the client itself."""
+        record = client.tracking
+        if record is None or not record.redirect_id:
+            return client
+        target: Session | None = self._server.sessions.by_id.get(record.redirect_id)
+        return client if target is None else target
 
     def _send(self, client: Session, what: bytes) -> None:
         """Send an invalidation (an array of keys, or null) to a client or to the client it redirects to."""

@@ -91,6 +91,8 @@ class Sessions:
         client = cast(Client, session)
         client.authenticated = authenticated
         client.parser.authenticated = authenticated or self._server.acl.default.needs_no_password
+        if client.tracking is not None:
+            self._server.tracking.permissions_changed(client)
 
     def describe(self, session: Session) -> str:
         """Return the session's line of CLIENT LIST."""
