@@ -256,3 +256,9 @@ def test_only_the_files_of_an_added_type_name_it() -> None:
         "persistence/vector_set_layout.py",
         "simulation/clients/items.py",  # The judge reads each type by itself, and trusts no code that it judges.
     ]
+
+
+def test_no_subclass_is_keyword_only_as_a_whole() -> None:
+    """Before attrs 25.4, ``kw_only`` on a class also applies to inherited fields. Set it on single fields instead."""
+    subclass = re.compile(r"@attrs\.\w+\([^)]*kw_only=True[^)]*\)\nclass (\w+)\(")
+    assert [name for path in PACKAGE.rglob("*.py") for name in subclass.findall(path.read_text())] == []

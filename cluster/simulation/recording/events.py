@@ -47,12 +47,12 @@ class Event:
         self.arrived_ms = now_ms
 
 
-@attrs.define(eq=False, kw_only=True)
+@attrs.define(eq=False)
 class Request(Event):
     """A command or a transaction of a client, with its reply."""
 
-    node: Node
-    connection: Conversation
+    node: Node = attrs.field(kw_only=True)
+    connection: Conversation = attrs.field(kw_only=True)
     digest: int = 0
     """Equal for two requests with the same words."""
     written: list[Key] = attrs.field(factory=list)
