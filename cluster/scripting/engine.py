@@ -246,6 +246,10 @@ class LuaEngine:
         has_room: bool = self._used() + size < self._full_bytes
         return has_room
 
+    def is_low_on_memory(self) -> bool:
+        """Return whether half of the memory limit is in use, including garbage."""
+        return self.used_bytes() > MEMORY_MAX_BYTES // 2
+
     def free_unused(self) -> None:
         """Free the memory of scripts that nothing refers to any more, and of the last script's arguments."""
         self._forget_arguments()

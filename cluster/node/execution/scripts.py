@@ -37,6 +37,8 @@ if TYPE_CHECKING:
 BUSY_SCRIPT: Final = b"BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE."
 BUSY_FUNCTION: Final = b"BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE."
 _ENTRY_BYTES: Final = 160
+_WORKING_SET_SCRIPTS: Final = 500
+"""The number of recently used EVAL scripts that may stay cached under memory pressure. Redis 7.4 keeps as many."""
 _LOG_LEVELS: Final = ("debug", "verbose", "notice", "warning")
 
 
@@ -64,6 +66,7 @@ class Scripting:
         """The cached scripts by their source: this lookup is faster than computing the SHA1."""
         self._evictable: OrderedDict[bytes, None] = OrderedDict()
         """The SHA1s of the scripts that may leave the cache, the least recently used first."""
+        self._evictable_bytes = 0
         self._encoders = encoders_of(server.settings.dialect)
         self._calls = ScriptCalls(server)
         self.call = self._calls.call
@@ -90,7 +93,7 @@ class Scripting:
     def flush(self) -> None:
         """Empty the cache, and free the memory of its scripts. Scripts leave nothing else behind."""
         self.cache.clear()
-        self._cached_bytes = 0
+        self._cached_bytes = self._evictable_bytes = 0
         self._scripts.clear()
         self._evictable.clear()
         if self._engine is not None:
@@ -100,8 +103,9 @@ class Scripting:
         """Return the cached script with this source; compile and cache it if it is new. Raises CommandError."""
         script = self._scripts.get(body)
         if script is not None:
-            if not for_eval:
-                self._evictable.pop(script.sha, None)
+            if not for_eval and script.sha in self._evictable:
+                del self._evictable[script.sha]
+                self._evictable_bytes -= len(body) + _ENTRY_BYTES
             return script
         try:
             flags, header_size = read_script_header(body, self._server.settings.dialect)
@@ -115,14 +119,33 @@ class Scripting:
         sha = sha1_hex(body)
         script = self.cache[sha] = self._scripts[body] = CachedScript(sha, body, flags, function)
         self._cached_bytes += len(body) + _ENTRY_BYTES
-        if for_eval and (most := self._server.settings.dialect.eval_scripts_max):
+        if for_eval:
             self._evictable[sha] = None
-            if len(self._evictable) > most:
-                oldest, _ = self._evictable.popitem(last=False)
-                evicted = self._scripts.pop(self.cache.pop(oldest).body)
-                self._cached_bytes -= len(evicted.body) + _ENTRY_BYTES
-                self._server.statistics.evicted_scripts += 1
+            self._evictable_bytes += len(body) + _ENTRY_BYTES
+            self._limit_cache()
         return script
+
+    def _limit_cache(self) -> None:
+        """After EVAL added a script, apply the compatibility mode's limit and keep old scripts from filling Lua."""
+        if 0 < self._server.settings.dialect.eval_scripts_max < len(self._evictable):
+            self.evict_script()
+        elif self.engine.is_low_on_memory():
+            for _ in range(min(2, len(self._evictable) - _WORKING_SET_SCRIPTS)):  # Two, so that the cache shrinks.
+                self.evict_script()
+
+    def has_surplus_scripts(self, allowed_bytes: int) -> bool:
+        """Return whether EVAL has cached more than a working set. The last used script always belongs to that set."""
+        count = len(self._evictable)
+        return count > _WORKING_SET_SCRIPTS or (count > 1 and self._evictable_bytes > allowed_bytes)
+
+    def evict_script(self) -> int:
+        """Evict the least recently used EVAL script, and return the bytes freed."""
+        sha, _ = self._evictable.popitem(last=False)
+        size = len(self._scripts.pop(self.cache.pop(sha).body).body) + _ENTRY_BYTES
+        self._cached_bytes -= size
+        self._evictable_bytes -= size
+        self._server.statistics.evicted_scripts += 1
+        return size
 
     def find(self, sha: bytes) -> CachedScript | None:
         """Return the cached script with this SHA1, in upper or lower case."""

@@ -43,6 +43,9 @@ _GROWTH_MAX: Final = 1024
 _SLACK_SHARE: Final = 4096
 """Evictions free one part in 4096 of the limit more than they must, so that not every request causes them."""
 _OVERSHOOT_BYTES: Final = 8 << 20
+_SCRIPTS_SHARE: Final = 16
+_SCRIPTS_BYTES_MIN: Final = 64 << 10
+"""EVAL scripts may keep a sixteenth of the limit, and at least 64 kB."""
 _LOOK_AFTER_KEYS: Final = 16
 _RECLAIM_US: Final = 10_000
 _TIMER_MS: Final = 1
@@ -173,7 +176,7 @@ class MemoryLimit:
         """
         if self.free_bytes() >= size_bytes:
             return True
-        may_fit = self.evicts and self._may_evict() and size_bytes < self._limit_bytes
+        may_fit = (self.evicts or self._has_surplus_scripts()) and self._may_evict() and size_bytes < self._limit_bytes
         return may_fit and self._evict(_TIMER_SLICE_US, size_bytes)
 
     # Checks before commands ---------------------------------------------------------------------------------
@@ -243,6 +246,14 @@ class MemoryLimit:
             return False
         return not (server.replication.state.is_replica and server.settings.replica_ignore_maxmemory)
 
+    def _has_surplus_scripts(self) -> bool:
+        """Return whether an EVAL script is to be evicted before any key, whatever the policy.
+
+        A small working set stays, because a full cache is under pressure at every write. A client that sends a script
+        once with EVAL and from then on with EVALSHA would otherwise keep getting NOSCRIPT.
+        """
+        return self._server.scripting.has_surplus_scripts(max(self._limit_bytes // _SCRIPTS_SHARE, _SCRIPTS_BYTES_MIN))
+
     def _evict(self, least_us: int = 0, spare_bytes: int = 0) -> bool:
         """Evict until ``spare_bytes`` are free or the time is up. Return False if no key can be evicted."""
         server = self._server
@@ -254,7 +265,7 @@ class MemoryLimit:
             self._ceiling_bytes = sys.maxsize
             self._note_exceeded(False)
             return True
-        if not self.evicts:
+        if not self.evicts and not self._has_surplus_scripts():
             self._note_exceeded(True)
             return False
         server.handlers.end_series()  # The time of evictions belongs to no command.
@@ -268,20 +279,24 @@ class MemoryLimit:
         return has_room
 
     def _evict_until(self, deadline_us: int, limit_bytes: int) -> bool:
-        """Evict keys until the limit is kept or the time is up. Return False if it is exceeded without keys."""
+        """Evict scripts, then keys, until the limit is kept or the time is up. Return False if that is not enough."""
         goal_bytes = limit_bytes - limit_bytes // _SLACK_SHARE
         server, evictor = self._server, self._evictor
         samples = server.settings.maxmemory_samples
         evicted = 0
+        evicts_keys, has_scripts = self.evicts, self._has_surplus_scripts()
         while (used := self._other_bytes + self._counted_bytes()) > goal_bytes:
-            victim = evictor.choose(samples)
-            if victim is None:
+            if has_scripts:
+                self._other_bytes -= server.scripting.evict_script()
+                has_scripts = self._has_surplus_scripts()
+            elif evicts_keys and (victim := evictor.choose(samples)) is not None:
+                try:
+                    self._evict_key(*victim)
+                except Exception:
+                    server.report_exception()
+                    victim[0].table.remove(victim[1])  # Otherwise it could be chosen again and again.
+            else:
                 return self._used() <= limit_bytes
-            try:
-                self._evict_key(*victim)
-            except Exception:
-                server.report_exception()
-                victim[0].table.remove(victim[1])  # Otherwise it could be chosen again and again.
             evicted += 1
             if evicted % _LOOK_AFTER_KEYS == 0 and used <= self._ceiling_bytes and clock.monotonic_us() > deadline_us:
                 self._ceiling_bytes = min(self._ceiling_bytes, used + _OVERSHOOT_BYTES)
