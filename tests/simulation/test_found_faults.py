@@ -8,6 +8,7 @@ import pytest
 
 from cluster import clock
 from cluster.settings import SavePoint
+from cluster.simulation.clients.connection import Reply
 from cluster.simulation.judge.syncs import log_paths
 from cluster.simulation.machines.node import NODES_CONF
 from cluster.simulation.machines.tool import contact
@@ -268,3 +269,19 @@ def test_the_advice_helps_a_master_that_has_restarted_as_the_only_member_without
     perform(world, "take-advice")
 
     assert replica.is_master and master.command("DBSIZE") == keys
+
+
+def test_flushall_starts_no_full_sync_inside_the_command() -> None:
+    """FLUSHALL kills the BGSAVE for whose end a replica waits. The stream does not have the FLUSHALL yet."""
+    world = World(0, save="3600 1", appendonly=False)
+    perform(world, "servers 2; child-time node0 5000; kill node1; erase node1; send node0 BGSAVE")
+    perform(world, "child-time node0 20; start node1")
+    master, replica = world.nodes
+    world.run_until(lambda: b"state=wait_bgsave" in master.command("INFO", "replication"))
+    replies: list[Reply] = []
+
+    master.request([["MULTI"], ["FLUSHALL"], ["INFO", "persistence"], ["INCR", "n"], ["EXEC"]], replies.extend)
+    world.check()
+
+    assert b"rdb_bgsave_in_progress:0" in replies[-1][1]
+    assert replica.command("GET", "n") == b"1"

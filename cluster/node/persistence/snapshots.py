@@ -43,12 +43,13 @@ class Snapshots:
         )
         self.is_relaying = False
         """True from the fork of a snapshot for replicas until its last byte was handed out (snapshot_sender.py)."""
+        self._is_killing = False
 
     # State --------------------------------------------------------------------------------------------------
 
     def child_is_active(self) -> bool:
-        """Return whether a child runs, or its snapshot is still being relayed."""
-        return self.saver.child is not None or self.is_relaying
+        """Return whether a child runs or is being killed, or its snapshot is still being relayed."""
+        return self.saver.child is not None or self.is_relaying or self._is_killing
 
     def disk_snapshot_is_running(self) -> bool:
         """Return whether a child writes a snapshot file."""
@@ -144,15 +145,22 @@ class Snapshots:
             server.reactor.request_flush()
 
     def kill_child(self) -> None:
-        """Kill the child that makes a snapshot, if any, and wait until it is gone."""
+        """Kill the child that makes a snapshot, if any, and wait until it is gone.
+
+        Replicas that wait for the next snapshot get it from the cron, because the caller can be inside a command. A
+        snapshot taken inside FLUSHALL would be empty, and yet have the replication offset from before the command.
+        """
         child = self.saver.child
         if child is not None and child.kind is not ChildKind.AOF:
             if child.kind is ChildKind.RDB_DISK:
                 self._server.log.warning("There is a child saving an .rdb. Killing it!")
             child.kill()
             child.wait()
-            if not self.is_relaying:
+            self._is_killing = True
+            try:
                 self.check_child()
+            finally:
+                self._is_killing = False
 
     def check_save_points(self) -> None:
         """Start a snapshot if a save point or BGSAVE SCHEDULE asks for one. The cron calls this ten times a second."""
