@@ -6,8 +6,10 @@ import contextlib
 
 import pytest
 
+from cluster.simulation.clients.items import Item
 from cluster.simulation.judge.windows import window_of_move
 from cluster.simulation.machines.node import DIR
+from cluster.simulation.operator.membership import DelNode
 from cluster.simulation.story import Story, perform, steps_in, tell
 from cluster.simulation.world import World
 
@@ -177,3 +179,44 @@ def test_no_slot_may_be_taken_back_from_a_target_whose_replica_must_take_over() 
 
     assert target.key_count == 0
     assert window_of_move(world.judge, slot, target, source) is None
+
+
+@pytest.mark.parametrize("has_expired", [False, True])
+def test_a_deletion_must_count_as_a_change_unless_the_key_has_expired(
+    has_expired: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world = World(0)
+    perform(world, "servers 1; send node0 DEBUG SET-ACTIVE-EXPIRE 0")
+    node, item = world.nodes[0], Item(0, (b"key",))
+    monkeypatch.setattr(type(world.clients), "items", [item])
+    node.command("SET", "key", "value", "PX", 100 if has_expired else 10_000)
+    item.note(item.value_on(node))
+    perform(world, "send node0 SAVE; wait 200")
+    item.note(None)
+    node.command("DEL", "key")
+    world.judge.files.acknowledged(item, node, world.now_ms)
+    node.server.keyspace.dirty = 0
+
+    with contextlib.nullcontext() if has_expired else pytest.raises(AssertionError, match="counts no change"):
+        node.command("PING")
+
+
+def test_concurrent_changes_of_durable_writes_may_take_effect_in_either_order() -> None:
+    """The replica answers ``yes`` with OK while the master's earlier ``no`` is still on its way."""
+    world = World(0)
+
+    perform(world, "cluster 3:yes; switch node0 no; switch node1 yes; wait 500; check")
+
+    assert not any(node.is_durable for node in world.nodes)
+
+
+def test_the_operator_repeats_a_failover_whose_replica_was_down() -> None:
+    world = World(0)
+    perform(world, "cluster 2 1 1; kill node3")
+    old, replica = world.nodes[0], world.nodes[3]
+    world.scheduler.after(200, replica.start)
+    job = DelNode(world, old, ())
+    job.is_troubled = True
+
+    assert job.words()[0] == "del-node"
+    assert old.master is replica

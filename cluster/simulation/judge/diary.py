@@ -114,6 +114,11 @@ class Diary:
         state = self.states[page]
         return page if value == item.history[-1] and not state.is_loaded and state.at_ms >= sent_ms else None
 
+    def has_expired_at(self, item: Item, page: int) -> bool:
+        """Return whether the item vanishes at this page, and its expiry time has passed."""
+        before, unix_ms = self.states[page - 1].values.get(item), self._node.unix_ns() // 1_000_000
+        return item not in self.states[page].values and type(before) is Expiring and before.unix_ms <= unix_ms
+
     def page_of_arrival(self, versions: Versions) -> int:
         """Return the page from which the present data set has had these versions, or later ones."""
         self.read_memory()

@@ -312,7 +312,8 @@ class Files(Rule):
         self._confirmable[item] = page
         if page is not None:
             self._logs[node].acknowledged(page, sent_ms)
-            self._snapshots[node].last_write = max(page, self._snapshots[node].last_write)
+            if not diary.has_expired_at(item, page):  # As in Redis, DEL of an expired key counts as no change.
+                self._snapshots[node].last_write = max(page, self._snapshots[node].last_write)
 
     def confirmed(self, item: Item, node: Node, reply: Reply) -> None:
         if isinstance(reply, list) and reply[0] == 1 and (page := self._confirmable[item]) is not None:

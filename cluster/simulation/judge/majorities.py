@@ -27,7 +27,8 @@ class Majorities(Rule):
         """A member may have lost a value since the commit, so its present data is not enough."""
         self._promises: dict[Node, str] = {}
         """The nodes that have accepted a mode since the world was last calm."""
-        self._open_orders = 0
+        self._open_orders: list[tuple[Node, str]] = []
+        """The requests without a reply: the node, and the mode."""
 
     # -- replies ----------------------------------------------------------------------------------------
 
@@ -55,18 +56,21 @@ class Majorities(Rule):
 
     # -- orders -----------------------------------------------------------------------------------------
 
-    def ordered(self, node: Node) -> None:
+    def ordered(self, node: Node, mode: str) -> None:
         """Note that an operator sends a mode to this node. Earlier promises of its shard end."""
-        self._open_orders += 1
+        self._open_orders.append((node, mode))
         for other in self.world.shard_of(node):
             self._promises.pop(other, None)
 
     def answered(self, node: Node, mode: str, *, is_ok: bool) -> None:
         """Check the reply to a mode. Before an OK, all replicas that the master knows have stored the mode."""
-        self._open_orders -= 1
+        self._open_orders.remove((node, mode))
         if not is_ok or mode == "no":
             return
-        self._promises[node] = mode
+        # A concurrent request for another mode may take effect after this one, even if it was sent first.
+        shard = self.world.shard_of(node)
+        if not any(other in shard and wanted != mode for other, wanted in self._open_orders):
+            self._promises[node] = mode
         followers = [other for other in self.world.nodes if other.is_ready and other.master is node is not other]
         replicas = [other for other in followers if other.node_id in node.state.nodes]
         if replicas or not node.is_master:  # A master alone refuses queries until it has a replica.

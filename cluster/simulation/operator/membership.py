@@ -148,6 +148,10 @@ class DelNode(Removal):
         heirs = [node for node in world.present if node.master is old is not node]
         if _has_slots(old) and heirs and "--move-slots" not in self._options:
             heirs[0].order("CLUSTER", "FAILOVER")
+            if self.is_troubled:  # The replica may be down, or the failover may time out. An operator then retries.
+                world.run_while(lambda: calm.unrest(world))
+                if _has_slots(old):
+                    heirs[0].order("CLUSTER", "FAILOVER")
             world.run_while(lambda: _has_slots(old) or calm.unrest(world), f"{old} is no replica")
         return self._removal(*self._options)
 

@@ -35,7 +35,7 @@ def switch(node: Node, mode: str) -> None:
         world.judge.majorities.answered(node, mode, is_ok=replies == [b"OK"])
 
     if node.is_ready and node.is_awake:
-        world.judge.majorities.ordered(node)
+        world.judge.majorities.ordered(node, mode)
         node.request([["CONFIG", "SET", "durable-writes", mode]], on_replies)
         node.process.run_now()
 
