@@ -51,13 +51,23 @@ class PlannedStop:
         if not myself.is_master or not state.needs_master:
             return []
         voters = [node for node in state.nodes.values() if node.is_master and node.slot_count]
+        is_disk_failover = bool(state.failing_files) and not myself.is_stopping
+        if is_disk_failover:  # A hopeless election would only pause the commands that still work, such as PUBLISH.
+            voters = [node for node in voters if self._can_save_vote(node)]
         lacks_quorum = sum(node is myself or _is_reachable(node) for node in voters) < state.quorum
         if lacks_quorum and not state.rules.is_durable:  # A durable shard needs no votes of other masters.
             return []
         safe = myself.replicas
         if state.rules.can_lose_data:
             safe = [node for node in safe if risks.keeps_as_well(node.risk, myself.risk)]
+        if is_disk_failover:
+            safe = [node for node in safe if Condition.HAS_BAD_DISK not in node.condition]
         return [node for node in safe if _is_reachable(node) and not node.is_nofailover and not node.is_stopping]
+
+    def _can_save_vote(self, node: Node) -> bool:
+        if node.is_myself:
+            return "nodes.conf" not in self._ctx.state.failing_files
+        return Condition.HAS_BAD_DISK not in node.condition
 
     def wait_for_turn_ms(self) -> int:
         """Return how long this master should wait at most for other masters that are shutting down too."""
@@ -76,16 +86,23 @@ class PlannedStop:
 
 
 def on_order(ctx: Context, master: Node) -> None:
-    """Take over from the master, which stops or lacks data. The order may be older than this replica's settings."""
+    """Take over from the master, which stops, lacks data or has a failing disk. The order may be outdated."""
     lacks_data = Condition.LACKS_DATA in master.condition
     is_safe = not ctx.state.rules.can_lose_data or risks.keeps_as_well(risks.my_risk(ctx.settings), master.risk)
     if ctx.state.myself.is_stopping or not (lacks_data or (is_safe and not ctx.state.myself.is_nofailover)):
         return
     if ctx.facts.has_missed_command() and not lacks_data:
         return
-    reason = "has started without its data" if lacks_data else "is shutting down"
+    if lacks_data:
+        cause, reason = Cause.EMPTY_MASTER, "has started without its data"
+    elif Condition.HAS_BAD_DISK in master.condition and not master.is_stopping:
+        if ctx.state.failing_files:
+            return
+        cause, reason = Cause.STEPPED_DOWN, "cannot write to its disk"
+    else:
+        cause, reason = Cause.PLANNED_STOP, "is shutting down"
     ctx.log(LogLevel.WARNING, f"Master {master.node_id} {reason} and wants me to replace it.")
-    manual.start(ctx, Motive(Cause.EMPTY_MASTER if lacks_data else Cause.PLANNED_STOP))
+    manual.start(ctx, Motive(cause))
     election.abandon(ctx)
     manual.ask_master_to_pause(ctx, master)
 

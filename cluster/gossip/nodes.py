@@ -47,7 +47,7 @@ class Condition(enum.IntFlag):
     HOLDS_BACKUP = 8  # A node that may have started with a backup (failover/lent_role.py).
     FEEDS_ALL = 16  # A master whose replicas are in step, although some cannot report that (crashes.py).
     IS_DURABLE = 32  # A node whose shard elects its master by itself (cluster/durability).
-    HAS_BAD_DISK = 64  # A member of such a shard that cannot write one of its files.
+    HAS_BAD_DISK = 64  # A node that cannot write one of its files.
     SHARES_RECORDS = 128  # A node that shares users, functions or indexes (cluster/sharing).
 
 

@@ -206,7 +206,7 @@ class ClusterState:
     feeds_all: bool = False
     """True while this master reports Condition.FEEDS_ALL."""
     failing_files: str = ""
-    """The files that this member of a durable shard cannot write. It reports Condition.HAS_BAD_DISK meanwhile."""
+    """The files that this node cannot write. It reports Condition.HAS_BAD_DISK meanwhile."""
     shares_records: bool = False
     """True if this node reports Condition.SHARES_RECORDS."""
     lacks_data: bool = False

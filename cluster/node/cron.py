@@ -20,6 +20,7 @@ from cluster.keyspace.expiry import Left, expire_due, is_due_before
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.machine import MACHINE
 from cluster.node.memory.trimming import Trimmer
+from cluster.node.persistence.failing_disk import FailingDisk
 from cluster.persistence.child import collect_orphans
 
 if TYPE_CHECKING:
@@ -66,6 +67,7 @@ class Cron:
             (100, server.stop_snapshot.check),
             (100, server.kept.tick),
             (1000, server.aof.retry_write),
+            (100, FailingDisk(server).tick),
             (1000, lambda: server.replication.perform(server.replication.engine.cron(clock.monotonic_ms()))),
             (1000, self._note_memory),
             *([(1000, server.collector.tick), (1000, self._trim)] if MACHINE.process.owns_interpreter else []),
