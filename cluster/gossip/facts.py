@@ -61,6 +61,9 @@ class NodeFacts(Protocol):
     def slots_under_way(self) -> int:
         """Return a bit for each slot from which a MIGRATE has sent keys that it has not deleted yet."""
 
+    def has_unreplicated_writes(self) -> bool:
+        """Return whether a MIGRATE or a busy script will still add to the stream, even though writes are paused."""
+
     def was_flushed(self) -> bool:
         """Return whether FLUSHALL or FLUSHDB has run since the data was loaded."""
 

@@ -125,7 +125,7 @@ def build_header(
     state, myself = ctx.state, ctx.state.myself
     slots_owner = myself.master if myself.is_replica and myself.master is not None else myself
     port, plain_port, bus_port = announced_ports(ctx.settings)
-    if myself.is_master and state.manual.end_ms and not ctx.facts.slots_under_way():  # A MIGRATE must end first.
+    if myself.is_master and state.manual.end_ms and not ctx.facts.has_unreplicated_writes():
         mflags |= MessageFlags.PAUSED
     elif ctx.has_foreign_data() or (myself.is_replica and not ctx.facts.is_in_sync() and ctx.facts.is_database_empty()):
         mflags |= MessageFlags.NO_DATA

@@ -40,6 +40,7 @@ from cluster.node.replication.replaced_data import save_replaced_data
 from cluster.node.replication.replica_orders import order_if_it_has_keys
 from cluster.node.sharing.start import prepare_sharing
 from cluster.node.tls.context import encrypt_link
+from cluster.replication.effects import UnblockClients
 from cluster.replication.facts import ReplicationFacts
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import bits_to_slots
@@ -74,6 +75,10 @@ class ClusterAdapter(ReplicationFacts):
     def slots_under_way(self) -> int:
         return self._server.pauses.slots_under_way()
 
+    def has_unreplicated_writes(self) -> bool:
+        busy = self._server.dispatcher.busy_request
+        return bool(self.slots_under_way()) or (busy is not None and busy.has_unreplicated_writes())
+
     def was_flushed(self) -> bool:
         return self._server.keyspace.was_flushed
 
@@ -98,20 +103,22 @@ class ClusterAdapter(ReplicationFacts):
                 case local.Log(level, text):
                     self.log(level, text)
                 case local.StartReplication(host, port):
-                    self._start_replication(host, port)
+                    self._release_clients_during_script()
+                    self._between_requests(partial(self._start_replication, host, port))
                 case local.StopReplication():
-                    self._stop_replication()
+                    self._between_requests(self._stop_replication)
                 case local.PauseClients(until_ms):
                     server.pauses.pause_for_failover(until_ms)
                 case local.UnpauseClients():
                     server.pauses.pause_for_failover(None)
                 case local.DeleteKeysInSlots(slots):
-                    self._delete_keys_in_slots(slots)
+                    self._between_requests(partial(self._delete_keys_in_slots, slots))
                 case local.DropShardChannels(slots):
                     server.channels.close_slots(server.moves.spare_subscribers(slots) if server.moves else slots)
                     server.slot_usage.reset(slots)
                 case local.EmptyDatabase(has_living_master):
-                    self._empty_database(Evidence.LIVING_MASTER if has_living_master else Evidence.NONE)
+                    evidence = Evidence.LIVING_MASTER if has_living_master else Evidence.NONE
+                    self._between_requests(partial(self._empty_database, evidence))
                 case local.FinishPass():
                     assert self.durable is not None
                     self.durable.watch_stream()
@@ -131,6 +138,23 @@ class ClusterAdapter(ReplicationFacts):
 
     def report_exception(self) -> None:
         self._server.report_exception()
+
+    def _between_requests(self, change: Callable[[], None]) -> None:
+        """Change the role or the data now, or after the request whose busy script is serving the bus."""
+        busy = self._server.dispatcher.busy_request
+        if busy is None:
+            change()
+        else:
+            busy.defer(change)
+
+    def _release_clients_during_script(self) -> None:
+        """Send the clients of a replaced master away at once, because its busy script may never end."""
+        server = self._server
+        busy = server.dispatcher.busy_request
+        if busy is not None and not server.replication.state.is_replica:
+            busy.note_demotion()
+            server.blocking.redirect(at_once=True)
+            server.replication.perform([UnblockClients()])
 
     def _start_replication(self, host: str, port: int) -> None:
         if self._server.moves is not None:

@@ -75,7 +75,8 @@ class LongQueries:
         reply = self.start(begin, ground, lambda result, ms: self._release(client, result, ms), goes_first=goes_first)
         if not isinstance(reply, LongQuery):
             return reply
-        self._server.sessions.block(client, BlockedState("query", None, lambda: None, lambda: self.cancel(reply)))
+        kind = "cursor" if ground is None else "query"
+        self._server.sessions.block(client, BlockedState(kind, None, lambda: None, lambda: self.cancel(reply)))
         return None
 
     def _release(self, client: Session, result: bytes | CommandError | None, used_ms: int) -> None:

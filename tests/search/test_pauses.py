@@ -132,13 +132,17 @@ def test_a_query_begins_again_on_other_ground(pauses: Pauses, event: str, expect
     assert pauses.reply(client)[: len(expected)] == expected
 
 
-@pytest.mark.parametrize("event", ["leaves", "is killed", "role"])
+def test_queries_restart_at_a_role_change(pauses: Pauses) -> None:
+    clients = [pauses.begin(COUNT, 1) for _ in range(long_queries.PAUSED_MAX + 1)]
+    pauses.bench.server.sessions.unblock_all()
+    assert (pauses.queries.paused, pauses.queries.waiting) == ([], {})
+    assert [pauses.reply(client) for client in clients] == [COUNTED] * len(clients)
+
+
+@pytest.mark.parametrize("event", ["leaves", "is killed"])
 def test_a_query_ends_with_its_client(pauses: Pauses, event: str) -> None:
     clients = [pauses.begin(COUNT, 1) for _ in range(long_queries.PAUSED_MAX + 1)]
-    if event == "role":
-        pauses.bench.server.sessions.unblock_all()
-        assert all(pauses.reply(client).startswith("-UNBLOCKED") for client in clients)
-    elif event == "leaves":
+    if event == "leaves":
         for client in clients:
             client.close()
     else:

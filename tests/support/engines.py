@@ -69,6 +69,9 @@ class FakeFacts:
     def slots_under_way(self) -> int:
         return self.migrating_slots
 
+    def has_unreplicated_writes(self) -> bool:
+        return bool(self.migrating_slots)
+
     def was_flushed(self) -> bool:
         return self.is_flushed
 

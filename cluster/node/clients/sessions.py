@@ -23,6 +23,9 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
 
 _ROLE_CHANGED = b"UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)"
+_SURVIVE_ROLE_CHANGE: Final = ("postponed", "shutdown", "import", "resuming", "cursor")
+_RESTART_AT_ROLE_CHANGE: Final = ("query", "shards")
+"""Search queries start over, because their rows so far may show writes that the new master lacks."""
 _RESUMING = BlockedState("resuming", None, lambda: None)
 """The state of a client whose wait is over. The requests it sent meanwhile run before the loop sleeps."""
 SMALL_OUTPUT_BYTES: Final = 16 * 1024
@@ -177,20 +180,24 @@ class Sessions:
                     self._server.dispatcher.resume(session)  # type: ignore[arg-type]
 
     def unblock_all(self) -> None:
-        """Answer blocked clients with an error and close them, after the node's role changed.
+        """End the waits that depend on the node's role, because it has become a replica or has a new master.
 
-        In a cluster, clients that wait for a key were redirected before. One that waits for a shutdown goes on.
+        In a cluster, clients that wait for a key of another node were redirected before.
         """
         for client in list(self.by_id.values()):
             blocked = client.blocked
-            if blocked is not None and blocked.keys and self._server.cluster is None:
-                if client.readonly and client.last_command == b"xread":
-                    continue
-                if redirection := self.redirection(client):
-                    blocked.cancel()
-                    self.unblock(client, error(redirection))
-                    continue
-            if blocked is not None and blocked.kind not in ("postponed", "shutdown", "import", "resuming"):
+            if blocked is None or blocked.kind in _SURVIVE_ROLE_CHANGE:
+                continue
+            if blocked.keys and client.readonly and client.last_command == b"xread":
+                continue
+            if blocked.kind in _RESTART_AT_ROLE_CHANGE and client.request is not None:
+                blocked.cancel()
+                client.queued.appendleft(client.request)
+                self.unblock(client, None)
+            elif blocked.keys and (redirection := self.redirection(client)):
+                blocked.cancel()
+                self.unblock(client, error(redirection))
+            else:
                 blocked.cancel()
                 client.blocked = None
                 if blocked.uncounted is not None:

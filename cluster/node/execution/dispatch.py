@@ -16,6 +16,7 @@ from cluster.errors import CommandError
 from cluster.housekeeping import attempt
 from cluster.native.kernel import share_names
 from cluster.node.clients.expulsion import drop_large_request, drop_replying_replica, end_after_protocol_error
+from cluster.node.execution.busy_request import BusyRequest
 from cluster.node.execution.checks import CommandChecks, Redirected
 from cluster.node.execution.handlers import CLOCK_AGE_NS
 from cluster.node.execution.lookahead import FEW, look_ahead
@@ -58,6 +59,7 @@ class Dispatcher:
         self._replication_state = server.replication.state
         self.slots = SlotMaps(server)
         self._checks: Final = CommandChecks(server, self.slots)
+        self.busy_request: BusyRequest | None = None
         self._depth = 0
         self._batch: list[tuple[int, list[bytes]]] = []
         self._batch_writer: Session | None = None
@@ -325,10 +327,25 @@ class Dispatcher:
                     self._batch_writer = client
                 else:
                     self._keyspace.effects.append((client.db.index, argv))
+        if self.busy_request is not None and self._depth == 0:
+            self._end_busy_request(client, self.busy_request)
         if self._keyspace.effects and self._depth == 0:
             self.end_unit(is_atomic=not row.touches_arbitrary_keys)
             self._note_written(client)
         return reply
+
+    def _end_busy_request(self, client: Session, request: BusyRequest) -> None:
+        """Replicate the writes of a request with a busy script, then apply the role changes that waited for it."""
+        self.busy_request = None
+        if self._server.exit_requested.is_set():  # SHUTDOWN NOSAVE has cut it short, so no part of it may survive.
+            self._keyspace.effects.clear()
+            self._server.sessions.close(client)
+            return
+        if self._keyspace.effects:
+            self.end_unit()
+            self._note_written(client)
+        request.end()
+        self.slots.refresh()
 
     def _call_with_context(self, client: Session, row: Command, argv: list[bytes]) -> bytes | None:
         """Call a command that may run others or change the node, or one of a client with NO-TOUCH or IMPORT-SOURCE."""

@@ -166,6 +166,9 @@ class ScriptCalls:
         """Refuse the script's first write if the node accepts none. Raises ScriptFailure."""
         server = self._server
         obeys = run.caller.is_master_link
+        busy = server.dispatcher.busy_request
+        if busy is not None and busy.refuses_first_write() and not obeys:
+            raise self._refused(row, _FAILOVER_BEGAN)
         if may_refuse_writes(server):
             if server.conditions.is_read_only and not obeys:
                 raise self._refused(row, errors.READONLY)
@@ -255,6 +258,7 @@ class ScriptCalls:
 
 
 _NOT_LOCAL: Final = b"ERR Script attempted to access a non local key in a cluster node"
+_FAILOVER_BEGAN: Final = b"TRYAGAIN A failover began before the first write of the script"
 _NO_MASTER: Final = b"MASTERDOWN This server is not a working master now"
 _WHILE_DOWN: Final[dict[Any, bytes]] = {
     Refusal.CLUSTER_READ_ONLY: (

@@ -7,7 +7,7 @@ Invariants  One script runs at a time. Its effects are one unit, like those of a
 Busy        Lua calls back every so many instructions (:meth:`Scripting.interrupt`). Once a script has run for
             busy-reply-threshold, each such call serves the other clients and the cluster bus for a moment. So the node
             stays reachable, and its peers do not mark it as failing. Clients get BUSY, except for the commands that may
-            end the script.
+            end the script. busy_request.py has the rules for a role change during that time.
 Source      script.c, eval.c; networking.c (processEventsWhileBlocked).
 """
 
@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 from cluster import clock, errors
 from cluster.errors import CommandError
 from cluster.keyspace.strings import INT64_MIN
+from cluster.node.execution.busy_request import BusyRequest
 from cluster.node.execution.script_calls import ScriptCalls, ScriptRun
 from cluster.node.execution.script_checks import check_declared, flags_of_script, is_stale
 from cluster.node.execution.script_debugging import ScriptDebugging
@@ -263,8 +264,6 @@ class Scripting:
                 server.conditions.refresh()
         if server.conditions.counts_slot_usage and not run.allows_cross_slot:
             server.slot_usage.slot_of_script = run.slot
-        if run.is_killed and server.exit_requested.is_set():
-            server.keyspace.effects.clear()  # After SHUTDOWN NOSAVE, nothing more is propagated.
         client.propagated_commands = []
         return reply
 
@@ -368,6 +367,8 @@ class Scripting:
                 f"{run.name.decode('latin-1')}."
             )
             self.is_busy = True
+            if self._server.dispatcher.busy_request is None:
+                self._server.dispatcher.busy_request = BusyRequest(self._server, run)
             self._server.conditions.refresh()
         return 1 if run.is_killed or self._pump(run) else None
 

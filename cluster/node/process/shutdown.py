@@ -23,6 +23,7 @@ from cluster.errors import CommandError
 from cluster.failover.stop_wait import LISTENING, StopWait, limit_in_seconds
 from cluster.machine import MACHINE
 from cluster.node.process.handover import Handover
+from cluster.node.process.running_queries import RunningQueries
 from cluster.persistence.aof_adapter import AofState
 from cluster.persistence.snapshot import remove_temp_file
 from cluster.replication.replica import ReplicaState
@@ -67,6 +68,7 @@ class Stopping:
         """The search for a new master. None outside of cluster mode, and if the node is not to wait for it."""
         self._waits_for_replicas = False
         """True while writes are paused so that the replicas catch up."""
+        self._queries: RunningQueries | None = None
         self._waiting: list[Session] = []
         """Clients whose SHUTDOWN waits for replicas."""
         self.has_saved = False
@@ -103,7 +105,9 @@ class Stopping:
         A waiting ``client`` gets an error if the shutdown is cancelled. Raises CommandError if the shutdown fails.
         """
         server = self._server
-        if client is not None and self.in_progress:
+        if server.scripting.is_busy:  # No timer runs during a script, so a wait would never end.
+            options = attrs.evolve(options, now=True, failover=False)
+        elif client is not None and self.in_progress:
             self._waiting.append(client)
             return False
         if self._wait is not None and self._wait.reason:
@@ -161,7 +165,7 @@ class Stopping:
 
         The cron calls this periodically.
         """
-        if self._server.exit_requested.is_set():
+        if self._server.exit_requested.is_set() or self._server.scripting.is_busy:
             return
         if self._signal is not None and not self.in_progress:
             if not self._serves_on():
@@ -214,9 +218,20 @@ class Stopping:
         self._server.timers.call_at(clock.monotonic_ms() + STEP_MS, look)
 
     def _must_wait(self) -> bool:
-        """Return whether the shutdown has to wait for other nodes, or for the last replies to plain clients."""
+        """Return whether the shutdown has to wait for other nodes, queries, or the last replies to plain clients."""
         plain = self._server.plain
-        return self._must_wait_for_nodes() or (plain is not None and plain.closing.delays_shutdown())
+        if self._must_wait_for_nodes() or self._must_wait_for_queries():
+            return True
+        return plain is not None and plain.closing.delays_shutdown()
+
+    def _must_wait_for_queries(self) -> bool:
+        """Wait only in the first half of shutdown-timeout, so that a supervisor does not kill the final save."""
+        assert self._options is not None
+        if self._options.now or self.remaining_ms() <= self._server.settings.shutdown_timeout * 1000 // 2:
+            return False
+        if self._queries is None:
+            self._queries = RunningQueries(self._server.sessions.by_id.values())
+        return not self._queries.are_answered()
 
     def _must_wait_for_nodes(self) -> bool:
         """Return whether the shutdown has to wait for a new master, or for lagging replicas."""
@@ -399,6 +414,7 @@ class Stopping:
         self._signal = None
         self._deadline_ms = 0
         self._handover = None
+        self._queries = None
         self._waits_for_replicas = False
         if self._server.engine is not None and self._server.bus is not None:
             self._server.engine.planned_stop.announce(clock.monotonic_ms(), is_stopping=False)

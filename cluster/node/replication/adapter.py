@@ -140,6 +140,8 @@ class ReplicationAdapter:
                 server.oom_score.apply()
                 if not self.state.is_replica:
                     server.aof_adapter.data_set_is_settled()
+                elif self.state.link_up:
+                    self._wake_readers()
                 if server.plain is not None:
                     server.plain.on_role_change()
             case SaveReplacedData():
@@ -154,6 +156,14 @@ class ReplicationAdapter:
                 server.pauses.pause_for_failover(None)
             case _:
                 assert_never(effect)
+
+    def _wake_readers(self) -> None:
+        """Serve clients in XREAD whose entries have arrived in a snapshot."""
+        server = self._server
+        for database in server.keyspace.databases:
+            server.blocking.contents_replaced(database)
+        if server.blocking.ready:
+            server.reactor.request_flush()
 
     @staticmethod
     def send(replica: Replica, data: bytes) -> None:

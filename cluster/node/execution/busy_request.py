@@ -1,0 +1,60 @@
+"""A request with a busy script, which the cluster bus can interrupt with a role change.
+
+A request's writes enter the replication stream when it ends, so until then the data is ahead of the offset. Suppose
+that master A is at offset 100, its script has set a key, and replica B takes over at 100. If A became a replica now,
+B would accept a partial resync, and only A would have the key. Three rules prevent that:
+
+* A manual failover waits for a request that has unreplicated writes.
+* A script that has not written when a failover begins may not start to write.
+* Replication changes its role only between requests. After a forced failover, A's offset then includes the script,
+  so A needs a full sync and reports the lost write. The script's client is disconnected without a reply.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from cluster.housekeeping import attempt
+
+if TYPE_CHECKING:
+    from cluster.node.execution.script_calls import ScriptRun
+    from cluster.node.server import Server
+
+
+class BusyRequest:
+    """One request, from the moment at which a script becomes busy until the request's writes are replicated."""
+
+    def __init__(self, server: Server, run: ScriptRun) -> None:
+        self._server = server
+        self._run = run
+        transaction = run.caller.executing
+        self._has_other_writers = transaction is not None and any(
+            (row.is_may_replicate or row.runs_script) and argv is not run.argv for row, argv in transaction.queue
+        )
+        self._deferred: list[Callable[[], None]] = []
+        self._is_demoted = False
+
+    def has_unreplicated_writes(self) -> bool:
+        """Return whether the script has written, or is in a transaction whose other commands can write."""
+        return self._run.has_written or self._has_other_writers
+
+    def refuses_first_write(self) -> bool:
+        """Return whether a replica may already rely on the present offset being this master's last."""
+        return not self.has_unreplicated_writes() and (self._is_demoted or self._server.pauses.holds_stream())
+
+    def note_demotion(self) -> None:
+        """Disconnect the caller if the new master lacks its writes."""
+        self._is_demoted = True
+        if self.has_unreplicated_writes():
+            self._server.log.warning("This master was replaced during a busy script, whose writes will be lost.")
+            self._server.sessions.close(self._run.caller)
+
+    def defer(self, change: Callable[[], None]) -> None:
+        """Call ``change`` when the request has ended."""
+        self._deferred.append(change)
+
+    def end(self) -> None:
+        """Apply the deferred changes in order."""
+        for change in self._deferred:
+            attempt(self._server.report_exception, change)
