@@ -177,6 +177,13 @@ def cork(sock: socket.socket) -> None:
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
 
 
+def resize_pipe(descriptor: int, size_bytes: int) -> None:
+    """Set the capacity of a pipe. It stays as it is outside Linux, and above the limits in pipe(7)."""
+    if sys.platform == "linux":
+        with contextlib.suppress(OSError):
+            fcntl.fcntl(descriptor, fcntl.F_SETPIPE_SZ, size_bytes)
+
+
 def mark_socket(sock: socket.socket, mark: int) -> None:
     """Mark a socket for policy routing, which needs CAP_NET_ADMIN. As in Redis, a failure is not reported."""
     if sys.platform == "linux":

@@ -32,6 +32,10 @@ class Files:
     def pipe(self) -> tuple[int, int]:
         return os.pipe()
 
+    def resize_pipe(self, descriptor: int, size_bytes: int) -> None:
+        """Set the capacity of a pipe, if the system allows that."""
+        system.resize_pipe(descriptor, size_bytes)
+
     def set_blocking(self, descriptor: int, is_blocking: bool) -> None:
         os.set_blocking(descriptor, is_blocking)
 

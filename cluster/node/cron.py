@@ -35,6 +35,9 @@ active-expire-effort adds 2."""
 EXPIRE_FREE_US = 22_000
 """The time for which large values are freed before their keys are deleted, without lazyfree-lazy-expire. A cycle of
 Redis may take 25 ms for this. Here the work is done in slices."""
+EXPIRE_CATCH_UP_US = 25_000
+"""The longest extension of a slice for keeping pace with writes."""
+_CATCH_UP_STEP_US = 250
 _RECLAIM_US = 1000
 _TRAFFIC_BYTES = 1 << 16
 _RECLAIM_PAUSE_MS = 2
@@ -87,6 +90,8 @@ class Cron:
         """The part of EXPIRE_FREE_US that is left. While it is positive, large values are freed and their keys wait."""
         self._freed_us = 0
         """The time spent on freeing them. LATENCY adds it to the expire-cycle that then deletes their keys."""
+        self._dirty_after_slice: int | None = None
+        """The count of changes after the last slice of expiry, if that slice has left due keys."""
         self._trimmer = Trimmer()
         self._noted_traffic = -1
         self._noted_commands = 0
@@ -159,7 +164,8 @@ class Cron:
     def _expire(self) -> None:
         """Delete expired keys. If that takes longer than a slice, the loop serves clients between the slices.
 
-        The slices use the share of time that active-expire-effort allows, as the longer cycles of Redis do.
+        The slices use the share of time that active-expire-effort allows, as the longer cycles of Redis do, and more
+        if that does not keep pace with writes.
         """
         if self._expiring is not None and self._expiring.is_pending:
             self._server.statistics.expired_time_cap_reached += 1
@@ -185,13 +191,14 @@ class Cron:
         if self._free_left_us > 0:
             left = Left.LARGE_VALUES if RECLAIMER.drain(min(EXPIRE_SLICE_US, self._free_left_us)) else Left.KEYS
         else:
-            left = expire_due(server.keyspace, EXPIRE_SLICE_US)
+            left = self._delete_due(began_us + EXPIRE_CATCH_UP_US)
             earlier_us, self._freed_us = self._freed_us, 0
             if left is Left.LARGE_VALUES:
                 self._free_left_us = EXPIRE_FREE_US
+        self._dirty_after_slice = server.keyspace.dirty if left is Left.KEYS else None
         if left is not Left.NOTHING:
             share = EXPIRE_SHARE + 2 * (server.settings.active_expire_effort - 1)
-            pause_ms = (clock.monotonic_us() - began_us) * (100 - share) // (share * 1000)
+            pause_ms = min(clock.monotonic_us() - began_us, EXPIRE_SLICE_US) * (100 - share) // (share * 1000)
             self._expiring = server.timers.call_at(clock.monotonic_ms() + pause_ms, self._expire_slice)
         if server.keyspace.effects:
             server.dispatcher.end_unit(is_atomic=False)
@@ -203,6 +210,22 @@ class Cron:
             self._free_left_us = self._free_left_us - elapsed_us if left is Left.LARGE_VALUES else 0
         else:
             server.latency.note(b"expire-cycle", earlier_us + elapsed_us)
+
+    def _delete_due(self, deadline_us: int) -> Left:
+        """Delete due keys for a slice, and then until they outnumber the changes since the previous slice.
+
+        Each change may have added an expiry time. With a fixed share of time, clients that write short-lived keys at
+        full speed would add them faster than they are deleted.
+        """
+        keyspace = self._server.keyspace
+        changes = 0 if self._dirty_after_slice is None else keyspace.dirty - self._dirty_after_slice
+        goal = keyspace.expired_keys + keyspace.expired_fields + changes + changes // 4
+        left = expire_due(keyspace, EXPIRE_SLICE_US)
+        while left is Left.KEYS and keyspace.expired_keys + keyspace.expired_fields < goal:
+            if clock.monotonic_us() > deadline_us:
+                break
+            left = expire_due(keyspace, _CATCH_UP_STEP_US)
+        return left
 
     def _limit_tracking(self) -> None:
         if self._server.tracking.clients:

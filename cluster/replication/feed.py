@@ -96,8 +96,8 @@ class ReplicationFeed:
         self._reserve_bytes = 0
         self._announcements: dict[int, Announcement] = {}
         self._unsettled: list[bytes] = []
-        self._unfinished: list[Replica] = []
-        """The replicas that had all of the stream before this pass, and have not got all that it has added."""
+        self._unfinished: list[tuple[Replica, int]] = []
+        """The replicas that get further parts in this pass, each with the offset up to which it gets them."""
         self._limits_checked_at = 0
         """The end of the stream at the last check of the replicas' output limits before a sleep."""
 
@@ -273,12 +273,11 @@ class ReplicationFeed:
                 continue
             if replica.state is ReplicaState.ONLINE and not replica.start_stream_on_ack and not replica.session.unsent:
                 # Send everything that this pass has added, because the replies to the writing clients follow. A replica
-                # that was behind before gets one part in each pass, so that clients need not wait for it.
+                # that was behind before gets twice that amount and at least one part, so that it catches up without
+                # keeping clients waiting.
                 if not self._add_part(replica, backlog, parts):
-                    if cursor < previous_end:
-                        is_behind = True
-                    else:
-                        self._unfinished.append(replica)
+                    is_behind = is_behind or cursor < previous_end
+                    self._unfinished.append((replica, cursor + 2 * (end - previous_end)))
         if has_grown or parts:
             backlog.trim(self._first_needed())
         if parts:
@@ -299,10 +298,11 @@ class ReplicationFeed:
         backlog = self.backlog
         if backlog is None:
             return parts
-        for replica in unfinished:
-            if replica.cursor is not None and not replica.leaving and not replica.session.unsent:
+        for replica, goal in unfinished:
+            cursor = replica.cursor
+            if cursor is not None and cursor < goal and not replica.leaving and not replica.session.unsent:
                 if not self._add_part(replica, backlog, parts):
-                    self._unfinished.append(replica)
+                    self._unfinished.append((replica, goal))
         backlog.trim(self._first_needed())
         return parts
 

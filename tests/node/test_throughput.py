@@ -2,15 +2,30 @@
 
 from __future__ import annotations
 
+import fcntl
+import os
 import socket
 from collections.abc import Iterator
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
+import trio
 
+from cluster import clock
+from cluster.keyspace.reclaim import RECLAIMER
+from cluster.node.clients.output import LARGE_BYTES
+from cluster.node.clients.poller import READ
+from cluster.node.cron import Cron
+from cluster.node.moves import export_link, import_link
+from cluster.node.persistence.snapshot_sender import READ_BYTES, SnapshotSender
 from cluster.node.replication.master_link import BUSY_READS, STREAM_BYTES, ReplicaLink
 from cluster.node.replication.master_stream import MasterStream
+from cluster.node.time_share import CATCH_UP_WEIGHT, SLICE_NS_MAX, TimeShare
+from cluster.replication.replica import Announcement, RdbRequirement, Replica, ReplicaState
+from cluster.slots.move_effects import SNAPSHOT_EOF, Link
 from tests.support.sessions import ServerHarness
+from tests.support.still_time import StillTime
 from tests.support.wire import encode
 
 pytestmark = pytest.mark.usefixtures("still_time")
@@ -20,13 +35,15 @@ WRITE = encode("SET", "key", "x" * 994)
 
 
 class BufferedSocket(socket.socket):
-    """A socket that always polls as readable, and whose input is the buffer ``unread``."""
+    """A socket that always polls as readable, and whose input is the buffer ``unread``. A read takes 1 ms."""
 
     unread = b""
+    read_s = 0.001
 
     def recv(self, size: int, _flags: int = 0) -> bytes:
         if not self.unread:
             raise BlockingIOError
+        clock.SOURCE.sleep(self.read_s)
         data, self.unread = self.unread[:size], self.unread[size:]
         return data
 
@@ -48,7 +65,156 @@ def link(bench: ServerHarness) -> Iterator[Any]:
     ("size", "sleeps"), [(len(WRITE), True), (STREAM_BYTES, False), (STREAM_BYTES * 3 // 4, False)]
 )
 def test_a_replica_sleeps_only_after_short_reads(bench: ServerHarness, link: Any, size: int, sleeps: bool) -> None:
+    link._socket.read_s = 0
     for _ in range(BUSY_READS + 1):
         link._socket.unread = WRITE * (size // len(WRITE))
         link._read_stream()
     assert (not bench.server.reactor.poller.poll(0, 10)) == sleeps
+
+
+def serve_clients(bench: ServerHarness, duration_ms: int) -> None:
+    bench.server.statistics.time_pass(duration_ms * 1_000_000, 0)
+
+
+@pytest.mark.parametrize(("client_ms", "reads"), [(0, 2), (3, 3 * CATCH_UP_WEIGHT), (1000, SLICE_NS_MAX // 1_000_000)])
+def test_a_replica_that_is_behind_reads_more_the_busier_its_clients_are(
+    bench: ServerHarness, link: Any, client_ms: int, reads: int
+) -> None:
+    link._socket.unread = WRITE * 3000
+    link._read_stream()
+    assert link._needs_task.is_set()
+    before = len(link._socket.unread)
+    serve_clients(bench, client_ms)
+    assert trio.run(link._apply_in_turn)
+    assert before - len(link._socket.unread) == reads * STREAM_BYTES
+
+
+def test_a_job_that_has_caught_up_saves_up_no_time(bench: ServerHarness) -> None:
+    share = TimeShare(lambda: bench.server.statistics.passes_ns, 0)
+    share.begin_slice()
+    share.reset()
+    serve_clients(bench, 1000)
+    share.begin_slice()
+    assert not share.has_time()
+
+
+@pytest.mark.usefixtures("own_reclaimer")
+def test_a_replica_frees_deleted_values_as_fast_as_the_stream_adds_data(link: Any) -> None:
+    RECLAIMER.free_later([None] * 1000, size_bytes=1 << 20)
+    link._socket.unread = b"".join(encode("SET", number, bytes(50_000)) for number in range(120))
+    link._read_stream()
+    trio.run(link._apply)
+    assert not link._socket.unread
+    assert RECLAIMER.pending_bytes() == 0
+
+
+@pytest.mark.parametrize(("messages", "reads"), [(set(), 3), ({SNAPSHOT_EOF}, 3 * CATCH_UP_WEIGHT)])
+def test_a_busy_target_of_a_migration_reads_in_proportion_to_its_clients(
+    bench: ServerHarness, messages: set[bytes], reads: int
+) -> None:
+    server: Any = bench.server
+    server.moves = SimpleNamespace(wake=lambda: None, engine=SimpleNamespace(is_busy=False))
+    session, move = bench.connect().session, Link("name", 1, "peer", is_extended=True, takes_data=True)
+    move.messages |= messages
+    session.sock = sock = BufferedSocket(fileno=session.sock.detach())
+    connection = import_link._Connection(server, session, move)
+    connection.flush()
+    ping = encode("PING", bytes(50_000))
+    sock.unread = ping * 100
+    connection._receive(ping)
+    connection._continue()
+    before = server.statistics.reads_processed
+    serve_clients(bench, 3)
+    connection._continue()
+    assert server.statistics.reads_processed - before == reads
+    while session.is_set_aside:
+        connection._continue()
+    assert not (sock.unread or move.failure or server.reactor.tasks_at_work)
+
+
+def test_a_busy_source_of_a_migration_sends_its_snapshot_for_as_long_as_clients_have_run(
+    bench: ServerHarness, still_time: StillTime
+) -> None:
+    def read_frame() -> bytes:
+        still_time.pass_ms(1)
+        return b"x"
+
+    connection: Any = export_link._Connection(bench.server, Link("name", 1, "peer", is_extended=True))
+    connection._socket = SimpleNamespace(send=len)
+    connection.snapshot = SimpleNamespace(read=read_frame, keys=0, is_between_commands=True, is_complete=False)
+    trio.run(connection._step)
+    serve_clients(bench, 5)
+    trio.run(connection._step)
+    assert connection.link.data_bytes == 1 + 5
+
+
+def test_the_source_of_a_migration_sends_all_writes_of_a_pass(bench: ServerHarness) -> None:
+    connection: Any = export_link._Connection(bench.server, Link("name", 1, "peer", is_extended=True))
+    connection._socket = SimpleNamespace(send=len)
+    connection.queue_write(WRITE * 3000)
+
+    async def flush() -> None:
+        connection.flush()
+
+    trio.run(flush)
+    assert connection.link.unsent_bytes == 0
+
+
+@pytest.mark.linux
+def test_the_child_of_a_full_sync_can_write_a_whole_read_ahead(bench: ServerHarness) -> None:
+    server: Any = bench.server
+    server.nursery = SimpleNamespace(start_soon=lambda *_: None)
+    sender: Any = SnapshotSender(server)
+    assert sender.start_stream_snapshot(None, (SimpleNamespace(announced=Announcement()),), RdbRequirement(0))
+    child = server.saving.saver.child
+    capacity = fcntl.fcntl(child.data_fd, fcntl.F_GETPIPE_SZ)
+    child.wait()
+    os.close(child.data_fd)
+    assert capacity == READ_BYTES
+
+
+def test_a_busy_node_reads_publications_in_proportion_to_its_clients(
+    bench: ServerHarness, still_time: StillTime
+) -> None:
+    batches: list[None] = []
+
+    def read_batch() -> bool:
+        still_time.pass_ms(1)
+        batches.append(None)
+        return True
+
+    bench.server.reactor.bus_input.read(-1, read_batch)
+    serve_clients(bench, 3)
+    bench.server.reactor.bus_input.read(-1, read_batch)
+    assert len(batches) == 1 + 3 * CATCH_UP_WEIGHT
+
+
+def test_a_subscriber_that_is_behind_gets_output_between_two_polls(bench: ServerHarness) -> None:
+    subscriber = bench.connect()
+    for size in (4 << 20, LARGE_BYTES + 1):
+        subscriber.session.push(bytes(size))
+        bench.server.reactor.output.flush()
+        assert subscriber.read()
+
+
+def test_a_replica_that_is_behind_gets_output_between_two_polls(bench: ServerHarness) -> None:
+    reactor, replica, writers = bench.server.reactor, bench.connect(), [bench.connect(), bench.connect()]
+    bench.server.replication.feed.replicas.append(Replica(replica.session, Announcement(), ReplicaState.ONLINE, 0, 0))
+    reactor.output.send_at_once(replica.session, bytes(4 << 20))
+    replica.read()
+    for writer in writers:
+        writer.say(WRITE)
+    assert reactor._run_pass([(writer.session.fd, READ) for writer in writers], began_ns=1)
+    assert replica.read()
+
+
+def test_expiry_deletes_more_keys_than_clients_add(bench: ServerHarness, still_time: StillTime) -> None:
+    client, cron, sizes = bench.connect(), Cron(bench.server), []
+    for batch, count in enumerate((1000, 250, 250)):
+        client.pipeline(*(("SET", f"{batch}:{number}", 1, "PX", 1) for number in range(count)))
+        still_time.pass_ms(2)
+        still_time.per_look_ms = 1
+        cron._expire_slice()
+        still_time.per_look_ms = 0
+        sizes.append(len(bench.server.keyspace.databases[0]))
+    assert sizes[0] > sizes[1] > sizes[2] > 0

@@ -157,6 +157,20 @@ def test_after_a_streamed_snapshot_the_stream_waits_for_an_ack() -> None:
     assert sent(replica) == command(b"SELECT", b"0") + command(*SET)
 
 
+def test_a_replica_that_is_behind_gains_on_large_writes() -> None:
+    world = World()
+    replica, feed = world.online_replica(), world.replication.feed
+    session_of(replica).stuck = True
+    world.write(b"SET", b"k", bytes(10 * PUSH_BYTES_MAX))
+    world.sleep()
+    lag_bytes = feed.stream_bytes_for(replica)
+    session_of(replica).drain()
+    session_of(replica).stuck = False
+    world.write(b"SET", b"k", bytes(2 * PUSH_BYTES_MAX))
+    world.sleep()
+    assert 0 < feed.stream_bytes_for(replica) < lag_bytes
+
+
 def test_a_slow_replica_holds_a_place_in_the_shared_stream_and_no_copy_of_it() -> None:
     world = World()
     world.settings.client_output_buffer_limit = {"replica": OutputBufferLimit(0, 0, 0)}

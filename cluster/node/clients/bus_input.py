@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster import clock
 from cluster.node.clients.poller import LINGER_S, READ, Poller, new_poller
+from cluster.node.time_share import TimeShare
 
 if TYPE_CHECKING:
     from cluster.node.clients.reactor import Reactor
@@ -28,7 +29,8 @@ BURST_NS: Final = 5_000_000
 class BusInput:
     """The caller of the function that reads one server's bus."""
 
-    def __init__(self, reactor: Reactor) -> None:
+    def __init__(self, reactor: Reactor, client_ns: Callable[[], int]) -> None:
+        self._share = TimeShare(client_ns, 0)
         self._reactor = reactor
         self._published_ns = -GAP_NS
         """The end of the last batch with publications."""
@@ -39,8 +41,11 @@ class BusInput:
         """Call ``read_batch``, which returns whether it has found publications. Repeat that while they keep coming."""
         began_ns = clock.monotonic_ns()
         may_linger = began_ns - self._published_ns < GAP_NS
+        self._share.begin_slice()
         while self._reactor.call_and_flush(read_batch):
             self._published_ns = clock.monotonic_ns()
+            if not self._reactor.is_idle() and self._share.has_time():
+                continue  # With one batch for each turn of busy clients, publications would pile up at their sender.
             if not may_linger or self._published_ns - began_ns >= BURST_NS:
                 return
             if not self._reactor.is_idle() or not self._linger(bus_fd):

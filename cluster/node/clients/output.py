@@ -125,6 +125,13 @@ class Output:
                 self.send_at_once(cast(Client, replica.session), data)
             parts = self._server.replication.feed.next_parts()
 
+    def retry_replicas(self) -> None:
+        """Send the replicas' queued output without waiting for the next poll, before which many clients may write."""
+        for replica in self._server.replication.feed.replicas.copy():
+            client = cast(Client, replica.session)
+            if client.unsent and not client.closed:
+                self.send_unsent(client)
+
     def send_at_once(self, client: Client, data: bytes) -> None:
         """Send ``data`` now, after earlier output. The rest waits if the kernel does not accept all of it."""
         if client.closed:
@@ -191,6 +198,8 @@ class Output:
                 self._update_events(client)
             else:
                 self.send_unsent(client)
+        elif size > LARGE_BYTES and not must_wait and not client.closed:
+            self.send_unsent(client)  # Publishers can add more than SEND_BYTES_MAX between two polls.
         if client.unsent and not client.closed:
             self._check_output_limit(client)
 

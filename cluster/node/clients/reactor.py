@@ -11,6 +11,7 @@ Lingering   After a pass, the reactor first waits for the next requests by itsel
             nor with maxmemory-clients, for which it must know when nothing was ready.
 Resting     A replica reads a busy stream from its master once in LINGER_S, and before any client's request. Without
             that, it would wake up for every few commands, and need more time for that than to run them.
+            It never rests while the socket has more data.
 Turns       Passes run in turns (turns.py). While requests are put off (line.py), the reactor alternates: it reads all
             ready clients into the line, then serves the urgent ones, then the others for one turn.
 Invariants  Only this module and output.py touch the sockets of sessions.
@@ -75,7 +76,7 @@ class Reactor:
         """The poller for the clients, the listeners and the watched sockets."""
         self.acceptor = Acceptor(server, self)
         self.output = Output(server, self)
-        self.bus_input = BusInput(self)
+        self.bus_input = BusInput(self, self._client_ns)
         self._clients: dict[int, Client] = {}
         """The clients without TLS, by fd."""
         self._tls_clients: dict[int, Client] = {}
@@ -98,6 +99,9 @@ class Reactor:
         """The time after which the current sequence of passes ends."""
         self.tasks_at_work = 0
         """The number of other trio tasks that work in many short steps, such as the transfer of a snapshot."""
+
+    def _client_ns(self) -> int:
+        return self._server.statistics.passes_ns
 
     def close(self) -> None:
         """Send as much output as the kernel accepts, then close all clients and listeners."""
@@ -331,6 +335,8 @@ class Reactor:
                 client.read_bytes = READ_BYTES_MIN if client.read_bytes == AFTER_SHORT_READ else AFTER_SHORT_READ
         self._served_fd = events[-1][0] if events else -1
         left = list(waiting)
+        if left:
+            self.output.retry_replicas()
         server.statistics.net_input_bytes += received
         server.statistics.reads_processed += len(events) - len(left) - not_read
         self._in_pass = False

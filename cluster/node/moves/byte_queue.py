@@ -44,9 +44,9 @@ class ByteQueue:
         self._pieces.clear()
         self.size = 0
 
-    def send(self, send: Callable[[memoryview], int]) -> None:
-        """Give bytes to ``send``, until it raises BlockingIOError or has taken SEND_BYTES_MAX. Raises OSError."""
-        pieces, goal = self._pieces, max(self.size - SEND_BYTES_MAX, 0)
+    def send(self, send: Callable[[memoryview], int], extra_bytes: int = 0) -> None:
+        """Give bytes to ``send``, until it blocks or has taken SEND_BYTES_MAX + ``extra_bytes``. Raises OSError."""
+        pieces, goal = self._pieces, max(self.size - SEND_BYTES_MAX - extra_bytes, 0)
         while self.size > goal:
             first = pieces[0] = memoryview(pieces[0])  # It must not grow from now on: TLS repeats the same bytes.
             try:

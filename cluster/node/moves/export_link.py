@@ -27,6 +27,7 @@ from cluster.node.moves.slot_writes import SlotWrites
 from cluster.node.moves.snapshot_child import SlotSnapshot
 from cluster.node.moves.target_types import ask_for_lacked_types
 from cluster.node.moves.valkey_replicas import wait_for_replicas
+from cluster.node.time_share import TimeShare
 from cluster.node.tls.context import encrypt_link
 from cluster.node.tls.socket import text_of
 from cluster.persistence.added_types import AddedType
@@ -146,6 +147,7 @@ class _Connection:
         self._ready = ByteQueue()
         """The output that waits only for the socket."""
         self._over_soft_limit_ms: int | None = None
+        self._share = TimeShare(lambda: server.statistics.passes_ns, 0)
         self._life = trio.CancelScope()
         self._wait = trio.CancelScope()
         self._wait_for_replicas: trio.CancelScope | None = None
@@ -181,8 +183,9 @@ class _Connection:
             if self._overtaking and not self._ready.size:
                 self._wait.cancel()
         elif self._queued.size:
+            added_bytes = self._queued.size
             self._ready.take_all(self._queued)
-            self._send_ready()
+            self._send_ready(added_bytes)
             if self._ready.size and self._is_idle:
                 self._wait.cancel()
                 self._server.reactor.let_tasks_run()
@@ -280,7 +283,12 @@ class _Connection:
 
     async def _step(self) -> None:
         """Send some output, then wait until more can be sent."""
-        has_more = self.snapshot is not None and not self._ready.size and self._read_snapshot(self.snapshot)
+        self._share.begin_slice(weight=1)
+        while True:
+            self._send_ready()
+            has_more = self.snapshot is not None and not self._ready.size and self._read_snapshot(self.snapshot)
+            if not has_more or not self._share.has_time():
+                break
         self._send_ready()
         if self.snapshot is None and self.link.unsent_bytes:
             self.link.unsent_bytes = self._ready.size
@@ -322,10 +330,10 @@ class _Connection:
                 self._wake()
         return True
 
-    def _send_ready(self) -> None:
+    def _send_ready(self, extra_bytes: int = 0) -> None:
         if self._socket is not None:
             try:
-                self._ready.send(self._socket.send)
+                self._ready.send(self._socket.send, extra_bytes)
             except OSError as problem:
                 self._read()  # The target may have told its cause.
                 self._lose(problem)

@@ -14,13 +14,15 @@ from typing import TYPE_CHECKING, Final, cast
 
 from cluster import clock
 from cluster.node.clients.connection import Client
+from cluster.node.clients.reactor import DIVERTED_READ_BYTES
 from cluster.node.execution.checks import disk_error
-from cluster.node.moves.import_stream import ImportStream
+from cluster.node.moves.import_stream import SLICE_NS, ImportStream
+from cluster.node.time_share import CATCH_UP_WEIGHT, TimeShare
 from cluster.replication.feed_cron import SILENCE_MS
 from cluster.replication.replica import ReplicaState
 from cluster.replication.unit_encoding import encode_command
 from cluster.sessions.session import BlockedState
-from cluster.slots.move_effects import ABORT
+from cluster.slots.move_effects import ABORT, SNAPSHOT_EOF
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -78,6 +80,9 @@ class _Connection:
         self.is_closed = False
         self._has_begun = False
         """False until the end of the greeting's pass, at which the slots are hidden."""
+        self._is_behind = False
+        """True if the last read may have left data in the socket."""
+        self._share = TimeShare(lambda: server.statistics.passes_ns, SLICE_NS)
         client.no_evict = True
         server.sessions.block(client, BlockedState("import", None, lambda: None, self._on_disconnect))
         server.reactor.divert(client, self._receive)
@@ -119,8 +124,28 @@ class _Connection:
             return
         if client.queued or client.parser.pending:
             data = self._behind_greeting(data)
-        self._stream.receive(data)
+        self._take(data)
+        self._share.reset()
         self._work()
+        self._share.reset()  # That slice was a part of a pass, and must not count as the clients' time.
+
+    def _take(self, data: bytes) -> None:
+        self._is_behind = len(data) >= DIVERTED_READ_BYTES // 4
+        self._stream.receive(data)
+
+    def _read_more(self) -> bool:
+        """Read without waiting for the reactor, which would serve all other clients first. Return True for data."""
+        client, statistics = self._client, self._server.statistics
+        try:
+            data = client.sock.recv(DIVERTED_READ_BYTES)
+        except OSError:
+            return False  # The reactor finds the end of a broken connection.
+        self._link.heard_ms = client.last_active_ms = clock.monotonic_ms()
+        client.received_bytes += len(data)
+        statistics.net_input_bytes += len(data)
+        statistics.reads_processed += 1
+        self._take(data)
+        return bool(data)
 
     def _behind_greeting(self, data: bytes) -> bytes:
         """Return the commands that began in the same read as the greeting. The client's own parser has them."""
@@ -146,12 +171,32 @@ class _Connection:
             server.reactor.set_aside(self._client)
             server.timers.call_at(link.heard_ms + WAIT_MS, self._work)
             return
-        elif self._run_slice():
+        elif self._catch_up():
             server.reactor.set_aside(self._client)
-            server.reactor.call_soon(self._work)
+            server.reactor.tasks_at_work += 1  # The reactor must not linger meanwhile.
+            server.reactor.call_soon(self._continue)
         else:
             self._read_again()
         self._wake()
+
+    def _continue(self) -> None:
+        self._server.reactor.tasks_at_work -= 1
+        self._work()
+
+    def _catch_up(self) -> bool:
+        """Run commands and read further ones for one slice of the time share; return whether there may be more.
+
+        The snapshot has a fixed size, so it shares the time equally with clients. The writes behind it keep coming.
+        """
+        link, client = self._link, self._client
+        self._share.begin_slice(CATCH_UP_WEIGHT if SNAPSHOT_EOF in link.messages else 1)
+        while True:
+            if not self._run_slice():
+                may_read = self._is_behind and not (link.failure or client.parser.pending or self._has_ended())
+                if not (may_read and self._read_more()):
+                    return False
+            if not self._share.has_time() or self._must_wait():
+                return True
 
     def _run_slice(self) -> bool:
         link = self._link

@@ -7,6 +7,7 @@ Invariants  The child waits while the parent does not read, and ends when the pa
 
 from __future__ import annotations
 
+import contextlib
 import enum
 import socket
 import struct
@@ -21,6 +22,8 @@ from cluster.persistence.snapshot import delay_save
 FRAME_BYTES: Final = 128 * 1024
 """The size from which the child ends a frame."""
 READ_BYTES: Final = 256 * 1024
+BUFFER_BYTES: Final = 1024 * 1024
+"""How far the child may write ahead while its parent serves clients. The system may allow less."""
 _HEADER: Final = struct.Struct("<BQQ")
 """The kind of a frame, its size, and the number of keys that are complete with it."""
 
@@ -81,6 +84,8 @@ class SlotSnapshot:
         self.socket, other_end = MACHINE.network.socketpair()
         """Readable when :meth:`read` has a result."""
         with other_end:
+            with contextlib.suppress(OSError):
+                other_end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, BUFFER_BYTES)
             try:
                 self.socket.setblocking(False)
                 self.child = fork_child(

@@ -21,7 +21,9 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
 
 RELAY_BYTES_MAX = 8 << 20
-READ_BYTES = 256 << 10
+READ_BYTES = 1 << 20
+"""The size of a read, and of the child's pipe. Busy clients run for a few milliseconds between two reads, so a pipe's
+usual 64 kB would make the snapshot much slower than the writes that pile up behind it."""
 FULL_OUTPUT_PAUSE_S = 0.002
 KILLED_LOOK_S = 0.1
 
@@ -46,6 +48,7 @@ class SnapshotSender:
         child = self._saving.saver.start_stream(options)
         if child is None:
             return False
+        MACHINE.files.resize_pipe(child.data_fd, READ_BYTES)
         self._saving.set_up_child(child)
         self._saving.is_relaying = True
         self._server.nursery.start_soon(self._relay, child, replicas)
@@ -119,7 +122,6 @@ class SnapshotSender:
     async def _wait_for_room(self, replicas: list[Replica], child: ChildProcess | None = None) -> None:
         """Wait until no replica has more than RELAY_BYTES_MAX of unsent output, or until the child has failed."""
         server = self._server
-        await trio.lowlevel.checkpoint()
         held: dict[Replica, int] = {}
         while full := [
             replica
@@ -176,6 +178,7 @@ class SnapshotSender:
                     return
                 left -= len(chunk)
                 server.replication.send(replica, chunk)
+                await trio.lowlevel.checkpoint()
                 await self._wait_for_room([replica])
         if replica in server.replication.feed.replicas:
             server.replication.perform(server.replication.engine.file_sent(replica, clock.monotonic_ms()))

@@ -22,10 +22,11 @@ import trio
 from cluster import clock
 from cluster.errors import reason_of
 from cluster.gossip.sockets import open_connection
+from cluster.keyspace.reclaim import RECLAIMER
 from cluster.machine import MACHINE
 from cluster.node.kept.full_sync import OldData
 from cluster.node.replication.lost_writes import LostWrites
-from cluster.node.replication.master_stream import MasterStream
+from cluster.node.replication.master_stream import SLICE_NS, MasterStream
 from cluster.node.replication.snapshot_receiver import (
     Loaded,
     ReceiveError,
@@ -33,6 +34,7 @@ from cluster.node.replication.snapshot_receiver import (
     loads_directly,
     new_receiver,
 )
+from cluster.node.time_share import TimeShare
 from cluster.node.tls.context import encrypt_link
 from cluster.node.tls.socket import TlsSocket
 from cluster.replication.effects import Log
@@ -56,8 +58,10 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
 
 RECEIVE_BYTES = 256 * 1024
+SNAPSHOT_BYTES = 2 << 20
+"""The size of a read of the snapshot. Busy clients run for a few milliseconds between two reads."""
 STREAM_BYTES = 64 * 1024
-"""The most that the reactor reads of the stream before it serves the clients of a pass."""
+"""The size of a read of the stream."""
 VALUE_BYTES = 4 << 20
 """The same inside a large value. The marks of a durable shard wait behind that value, and with them all replies."""
 SHORT_READ_BYTES = STREAM_BYTES // 2
@@ -102,6 +106,9 @@ class ReplicaLink:
         self._needs_task = trio.Event()
         self._has_ended = False
         """True once the master has closed the connection of its stream."""
+        self._is_behind = False
+        """True if the last read of the stream may have left data in the socket."""
+        self._share = TimeShare(lambda: server.statistics.passes_ns, SLICE_NS)
         self._reads = 0
         """The number of reads since ``_counted_since_ms``."""
         self._counted_since_ms = 0
@@ -280,7 +287,7 @@ class ReplicaLink:
         while True:
             await MACHINE.loop.wait_readable(sock)
             try:
-                return self._counted(sock.recv(RECEIVE_BYTES))
+                return self._counted(sock.recv(RECEIVE_BYTES if self._receiver is None else SNAPSHOT_BYTES))
             except BlockingIOError:
                 continue
             except OSError as problem:
@@ -425,36 +432,46 @@ class ReplicaLink:
 
     def _read_stream(self) -> None:
         """Read from the stream and run commands, for the time of a slice. The reactor calls this."""
-        server = self._server
-        if self._closed or self._socket is None or self._stream is None:
+        if self._socket is None or self._stream is None:
             return
-        if server.scripting.is_busy or server.loader.is_loading:
-            return  # No command may run in the middle of a script or a load.
+        is_in_large_value = self._stream.missing_bytes() > STREAM_BYTES
+        try:
+            has_read = self._read_once()
+            may_rest = has_read and not self._is_behind and not is_in_large_value
+            self._share.reset()
+            has_more = has_read and (self._catch_up() if self._is_behind else self._apply_slice())
+        except Exception:
+            # A bug in this program ends the link, not the node.
+            self._server.report_exception()
+            self._connection_lost("internal error")
+            return
+        if has_more or self._stream.is_held or self._has_ended:
+            self._is_applying = has_more
+            self._wake_task()
+        elif may_rest and not self._closed and self._is_busy():
+            self._server.reactor.rest(self._socket.fileno())
+
+    def _read_once(self) -> bool:
+        """Pass one read to the stream's parser; return whether there was data."""
+        if self._closed or self._socket is None or self._stream is None:
+            return False
+        if self._server.scripting.is_busy or self._server.loader.is_loading:
+            return False  # No command may run in the middle of a script or a load.
         size = min(max(self._stream.missing_bytes(), STREAM_BYTES), VALUE_BYTES)
+        self._is_behind = False
         try:
             data = self._counted(self._socket.recv(size))
         except BlockingIOError:
             self._reads = 0
-            return
+            return False
         except OSError:
             data = b""
         if not data:
             self._has_ended = True
-            self._wake_task()
-            return
-        try:
-            self._stream.receive(data)
-            has_more = self._apply_slice()
-        except Exception:
-            # A bug in this program ends the link, not the node.
-            server.report_exception()
-            self._connection_lost("internal error")
-            return
-        if has_more or self._stream.is_held:
-            self._is_applying = has_more
-            self._wake_task()
-        elif size == STREAM_BYTES and len(data) < SHORT_READ_BYTES and self._is_busy():
-            server.reactor.rest(self._socket.fileno())
+            return False
+        self._is_behind = len(data) >= SHORT_READ_BYTES
+        self._stream.receive(data)
+        return True
 
     def _is_busy(self) -> bool:
         """Count a read; return whether there are so many that the next one can wait for more data."""
@@ -488,8 +505,9 @@ class ReplicaLink:
         server.conditions.refresh()
 
     async def _apply(self) -> None:
-        """Run the received commands, a slice in each turn."""
+        """Run the stream until this replica has caught up, a slice in each turn."""
         self._is_applying = True
+        self._share.reset()
         try:
             while await self._apply_in_turn():
                 await trio.lowlevel.checkpoint()
@@ -502,9 +520,23 @@ class ReplicaLink:
             await turns.wait()
         turns.begin(clock.monotonic_ns())
         try:
-            return not self._closed and self._apply_slice()
+            return not self._closed and self._catch_up()
         finally:
             turns.end(clock.monotonic_ns())
+
+    def _catch_up(self) -> bool:
+        """Run commands and read further ones for one slice of the time share; return whether there may be more."""
+        server, stream = self._server, self._stream
+        assert stream is not None
+        self._share.begin_slice()
+        while True:
+            has_more = self._apply_slice()
+            if RECLAIMER:
+                RECLAIMER.keep_pace(server.keyspace.table_bytes())
+            if not has_more and not (self._is_behind and not stream.is_held and self._read_once()):
+                return False
+            if server.turns.is_over or not self._share.has_time():
+                return True
 
     def _apply_slice(self) -> bool:
         """Run received commands for a slice; return whether there may be more. Malformed bytes end the link."""

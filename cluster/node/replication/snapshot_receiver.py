@@ -28,6 +28,7 @@ from cluster.errors import RdbError
 from cluster.keyspace.keyspace import Keyspace
 from cluster.machine import MACHINE
 from cluster.node.execution.threads import in_thread
+from cluster.node.time_share import TimeShare
 from cluster.persistence.rdb_reader import SHORT_READ, Progress, RdbParser
 from cluster.persistence.snapshot import BOOKMARK_FIELD, load_file
 from cluster.replication.server_facts import NOTED_SLOTS_FIELD, OPEN_SLOTS_FIELD
@@ -36,7 +37,7 @@ from cluster.scripting.functions import Collection
 if TYPE_CHECKING:
     from cluster.node.server import Server
 
-SLICE_S = 0.004
+SLICE_NS = 4_000_000
 SLICE_KEYS = 1000
 
 
@@ -153,7 +154,8 @@ class FileReceiver:
     async def _load(self, path: str) -> RdbParser:
         server = self._server
         progress = server.loader.begin_loading(MACHINE.files.stat(path).st_size)
-        slice_ends = clock.monotonic_s() + SLICE_S
+        share = TimeShare(lambda: server.statistics.passes_ns, SLICE_NS)
+        share.begin_slice()
         keys, _delay_s = _slice(server)
         sink = server.loader.sink(server.keyspace)
         loaded_keys = 0
@@ -164,10 +166,10 @@ class FileReceiver:
             if parser.counts.keys_loaded == loaded_keys:
                 delay_s = 0.0  # Without new keys there is no delay, so clients do not notice the load of an empty file.
             loaded_keys = parser.counts.keys_loaded
-            if delay_s or (progress.serves_clients() and clock.monotonic_s() > slice_ends):
+            if delay_s or (progress.serves_clients() and not share.has_time()):
                 self._keep_alive()
                 await trio.sleep(delay_s)
-                slice_ends = clock.monotonic_s() + SLICE_S
+                share.begin_slice()
         return parser
 
     def _remove_if_unwanted(self) -> None:
@@ -198,6 +200,7 @@ class DirectReceiver:
     def __init__(self, server: Server, keep_alive: Callable[[], None], *, swap: bool, same_history: bool) -> None:
         self._server = server
         self._keep_alive = keep_alive
+        self._share = TimeShare(lambda: server.statistics.passes_ns, SLICE_NS)
         self._swap = swap
         self._same_history = same_history
         self._keyspace = server.keyspace
@@ -232,14 +235,14 @@ class DirectReceiver:
     async def _parse(self) -> None:
         parser = self._parser
         assert parser is not None
-        slice_ends = clock.monotonic_s() + SLICE_S
+        self._share.begin_slice()
         keys, delay_s = _slice(self._server)
         try:
             while parser.parse(keys) is Progress.PAUSED:
-                if delay_s or clock.monotonic_s() > slice_ends:
+                if delay_s or not self._share.has_time():
                     self._note_progress(parser)
                     await trio.sleep(delay_s)
-                    slice_ends = clock.monotonic_s() + SLICE_S
+                    self._share.begin_slice()
                     keys, delay_s = _slice(self._server)
         except RdbError as problem:
             raise ReceiveError(f"Failed trying to load the MASTER synchronization DB from socket: {problem}") from None

@@ -120,6 +120,9 @@ class SimulatedFiles(Files):
     def dup(self, descriptor: int) -> int:
         return self.process.add(self.process.get(descriptor))
 
+    def resize_pipe(self, descriptor: int, size_bytes: int) -> None:
+        """Do nothing: a simulated pipe has room for any amount."""
+
     def pipe(self) -> tuple[int, int]:
         self.process.check_alive()
         end = PipeEnd()
