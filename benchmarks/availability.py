@@ -53,7 +53,7 @@ def _row(ending: signal.Signals, repetitions: int, progress: Progress) -> Row:
 def outage(kind: Kind, ending: signal.Signals) -> float:
     """Return the seconds between the last write acknowledged by the old master and the first by the new one."""
     cluster = ClusterFixture(MASTERS, 1, kind, create="none", cluster_node_timeout=NODE_TIMEOUT_MS)
-    _write_nodes_conf(cluster.nodes)
+    write_nodes_conf(cluster.nodes)
     with cluster:
         cluster.wait_ok()
         cluster.wait_in_sync()
@@ -72,7 +72,7 @@ def outage(kind: Kind, ending: signal.Signals) -> float:
             return writer.stop().longest_gap
 
 
-def _write_nodes_conf(nodes: list[Server]) -> None:
+def write_nodes_conf(nodes: list[Server]) -> None:
     """Write the nodes.conf of each node, so that the cluster is complete as soon as the nodes have started."""
     ids = [f"{random.getrandbits(160):040x}" for _ in nodes]
     for myself in nodes:

@@ -26,6 +26,8 @@ class Row:
     ours: Samples
     real: Samples | None = None
     notes: Mapping[str, str] = attrs.field(factory=dict)
+    unit: str = ""
+    """The unit, if it is not that of the section."""
 
 
 @attrs.frozen
@@ -40,8 +42,9 @@ class Section:
 
 
 def ratio(row: Row) -> float | None:
-    """Return our median as a share of the peer's."""
-    return statistics.median(row.ours) / statistics.median(row.real) if row.real and row.ours else None
+    """Return our median as a share of the peer's, unless that is missing or zero."""
+    peers = statistics.median(row.real) if row.real else 0
+    return statistics.median(row.ours) / peers if peers and row.ours else None
 
 
 def medians(ours: Samples, real: Samples) -> str:

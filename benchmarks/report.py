@@ -88,6 +88,15 @@ SHOWN: Final = {
         ("time without writes after a master falls silent (SIGSTOP), cluster", "outage", "SIGSTOP"),
         ("time without writes after a master is killed, Sentinel", "sentinel", "down-after-milliseconds 30000"),
     ),
+    "Replication and failover at full load": (
+        ("writes of 1 kB that the master accepts", "full-load", "writes"),
+        ("highest replication lag", "full-load", "lag"),
+        ("full syncs caused by the load; worst run {highest}", "full-load", "full syncs"),
+        ("write pause in `CLUSTER FAILOVER`", "full-load", "pause, CLUSTER FAILOVER"),
+        ("acknowledged `INCR`s lost in it; worst run {highest}", "full-load", "lost, CLUSTER FAILOVER"),
+        ("write pause after the master is killed", "full-load", "pause, SIGKILL"),
+        ("acknowledged `INCR`s lost then; worst run {highest}", "full-load", "lost, SIGKILL"),
+    ),
     "Time without writes after the master's machine is unplugged": (
         (f"durable shard of three{WORST}", "lost-machine", "three members"),
         (f"the same{WORST}", "lost-machine", "beside a hasty Sentinel"),
@@ -132,6 +141,7 @@ PEER_OF_SECTION: Final = {
     "durable": f"{REDIS}, `SET` and `WAIT 1`",
     "passed-on": "HAProxy before Hashslot's master",
     "large-values": VALKEY,
+    "full-load": VALKEY,
     "sentinel": f"{REDIS} with Sentinel",
     "lost-machine": f"{REDIS} with Sentinel",
     "resharding": f"{REDIS} with `redis-cli`",
@@ -249,7 +259,7 @@ def table(section: Section, peer: str = "redis-server") -> list[str]:
 
 
 def _cells(row: Row, unit: str) -> list[str]:
-    share = ratio(row)
+    share, unit = ratio(row), row.unit or unit
     return [_figure(row.ours, unit), _figure(row.real, unit), "–" if share is None else f"{share:.2f}"]
 
 

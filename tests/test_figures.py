@@ -10,6 +10,7 @@ from benchmarks.chart import chart
 from benchmarks.command_cases import COMMAND_CASES
 from benchmarks.everyday_cases import CASES
 from benchmarks.figures import FOLDER, RESULTS, ratio, saved, saved_row
+from benchmarks.full_load import pause_and_loss
 from cluster.dialects.table import REDIS_7_0
 from cluster.sessions.records import LENT_BY_REDIS_8_8
 from cluster.sessions.registry import load_command_table, module_commands
@@ -40,6 +41,11 @@ def test_each_named_peer_belongs_to_a_shown_row() -> None:
 
     assert report.PEER_OF_ROW.keys() <= shown
     assert report.PEER_OF_SECTION.keys() <= {name for name, _ in shown}
+
+
+def test_increments_count_as_lost_if_the_counter_goes_back() -> None:
+    assert pause_and_loss([(0, 1), (1, 2), (2, 3), (7, 2), (8, 3)]) == (5, 2)
+    assert pause_and_loss([(0, 1), (3, 3)]) == (3, 0)  # An increment has run without a reply.
 
 
 def test_the_everyday_figures_are_of_the_present_cases() -> None:
