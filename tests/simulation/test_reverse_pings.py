@@ -7,6 +7,7 @@ import pytest
 from cluster.gossip.nodes import BUS_PORT_INCREMENT
 from cluster.gossip.state import Todo
 from cluster.simulation.machines.node import PORT
+from cluster.simulation.machines.tool import contact
 from tests.support.simulated_clusters import TIMEOUT_MS, given_cluster
 
 pytestmark = pytest.mark.slow
@@ -29,3 +30,17 @@ def test_a_master_serves_over_the_connection_of_its_peer_until_a_one_way_partiti
         world.run(100)
 
     assert not master.serves(0)
+
+
+def test_doctor_warns_of_a_link_that_brings_no_answers() -> None:
+    world = given_cluster(2, 0, cluster_node_timeout=15_000)
+    master, peer = world.nodes
+    seen = master.state.nodes[peer.node_id]
+
+    def warns(waited_ms: int) -> bool:
+        seen.ping_sent_ms = master.state.health_clock.last_tick_ms - waited_ms
+        world.tool.call("doctor", contact(master))
+        return any(f"no bus link to {peer.ip}" in line for line in world.tool.lines)
+
+    assert not warns(1000)
+    assert warns(16_000)

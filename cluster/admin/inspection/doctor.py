@@ -120,7 +120,7 @@ def _links(facts: Sequence[Facts]) -> Iterator[Finding]:
         _name(row)
         for fact in facts
         for row in fact.rows
-        if not (row.is_connected or row.is_myself or {"fail", "fail?", "handshake", "noaddr"} & set(row.flags))
+        if not (_has_link(fact, row) or row.is_myself or {"fail", "fail?", "handshake", "noaddr"} & set(row.flags))
     )
     owners = {_name(row) for fact in facts for row in fact.rows if row.slot_ranges}
     for name, count in failed.items():
@@ -132,6 +132,13 @@ def _links(facts: Sequence[Facts]) -> Iterator[Finding]:
         yield Finding(
             Severity.WARNING, f"{count} nodes have no bus link to {name}", "is its bus port open to all the others?"
         )
+
+
+def _has_link(fact: Facts, row: NodeRow) -> bool:
+    """Return whether a bus link works. CLUSTER NODES also says ``connected`` while a firewall drops the attempt."""
+    timeout = fact.settings.get("cluster-node-timeout", "")
+    waited_ms = fact.number("server_time_usec") // 1000 - row.ping_sent_ms if row.ping_sent_ms else 0
+    return row.is_connected and not (timeout.isdecimal() and waited_ms > int(timeout))
 
 
 def _name(row: NodeRow) -> str:
