@@ -161,7 +161,8 @@ class Stage(BothServers):
         for side in self._sides:
             side.end_story()
             side.call("CLIENT", "UNPAUSE")
-            side.call("FLUSHALL")
+            flushed = side.call("FLUSHALL")
+            assert flushed == b"+OK\r\n", f"an earlier story left the server unusable: {flushed!r}"
             side.call("FUNCTION", "FLUSH")
             side.call("SCRIPT", "FLUSH")
             side.call("CONFIG", "RESETSTAT")
