@@ -47,6 +47,8 @@ _DEBUGGER: Final = (_FOLDER / "debugger.lua").read_bytes()
 MEMORY_MAX_BYTES: Final = 1 << 30
 """Memory limit for scripts. Redis has no limit and crashes when the machine has no memory left."""
 _RESERVE_BYTES: Final = 1 << 20
+_COMPILE_FACTOR: Final = 32
+"""The memory that must be free for each byte of source to compile."""
 _STEP_KB: Final = 4
 """A step of the garbage collector for each library. Without it, many libraries leave as much garbage as they need."""
 _LITTLE_BYTES: Final = 32 * 1024
@@ -246,9 +248,13 @@ class LuaEngine:
         has_room: bool = self._used() + size < self._full_bytes
         return has_room
 
-    def is_low_on_memory(self) -> bool:
-        """Return whether half of the memory limit is in use, including garbage."""
-        return self.used_bytes() > MEMORY_MAX_BYTES // 2
+    def is_low_on_memory(self, source_bytes: int) -> bool:
+        """Return whether half of the limit is in use, including garbage, or too much to compile such a source."""
+        return self.used_bytes() > MEMORY_MAX_BYTES // 2 or not self.has_room_for(_COMPILE_FACTOR * source_bytes)
+
+    def working_set_bytes(self) -> int:
+        """Return the size of the recently used scripts that may stay cached while memory is low."""
+        return MEMORY_MAX_BYTES // 16
 
     def free_unused(self) -> None:
         """Free the memory of scripts that nothing refers to any more, and of the last script's arguments."""
@@ -268,7 +274,7 @@ class LuaEngine:
 
     def compile(self, code: bytes, name: str) -> Any:
         """Compile a script and return the Lua function. Raises CompileError."""
-        if not self._make_room_for(32 * len(code)):
+        if not self._make_room_for(_COMPILE_FACTOR * len(code)):
             raise CompileError(b"not enough memory")
         if code.startswith(b"\x1b"):
             code = b" " + code  # The blank keeps Lua from loading it as bytecode, which could escape the sandbox.

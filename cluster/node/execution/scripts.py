@@ -110,6 +110,7 @@ class Scripting:
             return script
         try:
             flags, header_size = read_script_header(body, self._server.settings.dialect)
+            self._make_room_in_lua(len(body))
             function = self.engine.compile(body[header_size:], "@user_script")
         except HeaderError as problem:
             raise CommandError(b"ERR " + problem.message) from None
@@ -123,15 +124,15 @@ class Scripting:
         if for_eval:
             self._evictable[sha] = None
             self._evictable_bytes += len(body) + _ENTRY_BYTES
-            self._limit_cache()
+            if 0 < self._server.settings.dialect.eval_scripts_max < len(self._evictable):
+                self.evict_script()
         return script
 
-    def _limit_cache(self) -> None:
-        """After EVAL added a script, apply the compatibility mode's limit and keep old scripts from filling Lua."""
-        if 0 < self._server.settings.dialect.eval_scripts_max < len(self._evictable):
-            self.evict_script()
-        elif self.engine.is_low_on_memory():
-            for _ in range(min(2, len(self._evictable) - _WORKING_SET_SCRIPTS)):  # Two, so that the cache shrinks.
+    def _make_room_in_lua(self, source_bytes: int) -> None:
+        """If Lua is low on memory, evict twice the size of a new script, so that the cache shrinks."""
+        if self.engine.is_low_on_memory(source_bytes):
+            goal_bytes = self._evictable_bytes - 2 * (source_bytes + _ENTRY_BYTES)
+            while self._evictable_bytes > goal_bytes and self.has_surplus_scripts(self.engine.working_set_bytes()):
                 self.evict_script()
 
     def has_surplus_scripts(self, allowed_bytes: int) -> bool:

@@ -55,3 +55,9 @@ def test_generated_scripts_do_not_exhaust_lua_without_maxmemory(monkeypatch: pyt
     monkeypatch.setattr(engine, "MEMORY_MAX_BYTES", 8 << 20)
     with ServerHarness() as bench:
         generate(bench.connect(), 1200, 6000)
+
+
+def test_fewer_than_500_large_scripts_do_not_exhaust_lua(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(engine, "MEMORY_MAX_BYTES", 16 << 20)
+    with ServerHarness() as bench:
+        generate(bench.connect(), 120, 150_000)
