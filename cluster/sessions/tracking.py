@@ -178,7 +178,7 @@ class TrackingTable:
             if client is not None and client.tracking is not None:
                 for key in pending:
                     if key is None:
-                        self._send(client, client.encoder.null)
+                        self._send(client, self._receiver(client).encoder.null)
                     else:
                         self._send_key(client, key)
 
@@ -278,7 +278,7 @@ class TrackingTable:
         if client is self._current:
             self.pending.append(None)
         else:
-            self._send(client, client.encoder.null)
+            self._send(client, self._receiver(client).encoder.null)
 
     def all_keys_gone(self) -> None:
         """Tell all tracking clients, in either mode, that all keys are invalid (FLUSHALL, FLUSHDB, a new data set)."""

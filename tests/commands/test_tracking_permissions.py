@@ -99,3 +99,14 @@ def test_the_cached_length_of_a_write_only_key_is_invalidated(bench: ServerHarne
     change(bench, "a")
 
     assert client.read() == invalidated("a")
+
+
+def test_a_null_invalidation_uses_the_protocol_of_the_redirect_target(bench: ServerHarness) -> None:
+    client, target = log_in(bench, "alice", "~a", "~b"), bench.connect()
+    client.ask("CLIENT", "TRACKING", "ON", "REDIRECT", int(target.ask("CLIENT", "ID")[1:]))
+    target.ask("SUBSCRIBE", "__redis__:invalidate")
+
+    bench.connect().ask("ACL", "SETUSER", "alice", "resetkeys", "~a")
+    assert target.read().endswith(b"invalidate\r\n$-1\r\n")
+    client.ask("ACL", "SETUSER", "alice", "resetkeys")
+    assert target.read().endswith(b"invalidate\r\n$-1\r\n")
