@@ -158,6 +158,8 @@ class LuaEngine:
         """The debug session while a script is debugged, else None."""
         self._has_debugger = False
         self._table = runtime.table_from
+        self._chunk_name = runtime.table(b"")
+        """Holds the name of the chunk that is being compiled, which Lua's parser does not anchor (CVE-2025-49844)."""
         self._used: Callable[[], int] = runtime.get_memory_used
         self._install(registrar, lua51.__file__)
         self._reserve_references()
@@ -279,6 +281,7 @@ class LuaEngine:
         if code.startswith(b"\x1b"):
             code = b" " + code  # The blank keeps Lua from loading it as bytecode, which could escape the sandbox.
         try:
+            self._chunk_name[1] = name.encode()
             compiled = self._runtime.compile(code, name=name)
             if b"..." in code and (line := overflowing_line(self._dump(compiled))) is not None:
                 raise CompileError(b"%b:%d: %b" % (name[1:].encode(), line, TOO_MANY_PARAMETERS))

@@ -364,6 +364,11 @@ def test_a_range_beyond_32_bits_is_refused(lua: LuaEngine, bounds: str) -> None:
     assert b"too many results to unpack" in message(lua, f"return unpack({{}}, {bounds})")
 
 
+@pytest.mark.parametrize(("bounds", "expected"), [("nil", b"abc"), ("2", b"bc"), ("nil, '2'", b"ab"), ("2.5, 2", b"b")])
+def test_unpack_converts_its_bounds(lua: LuaEngine, bounds: str, expected: bytes) -> None:
+    assert value(lua, f"return table.concat({{unpack({{'a', 'b', 'c'}}, {bounds})}})") == expected
+
+
 _MANY = "function(a, b, c, d, ...) return a end"
 
 

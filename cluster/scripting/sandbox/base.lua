@@ -103,7 +103,13 @@ function base.unpack(...)
     if size + select("#", ...) > VALUES_MAX then
         error("too many results to unpack", 2)
     end
-    return unpack(...)
+    -- Pass the checked bounds, because C converts a number that is out of range differently on each platform.
+    if last then
+        return unpack(list, first, last)
+    elseif first then
+        return unpack(list, first)
+    end
+    return unpack(list)
 end
 
 local string_metatable = getmetatable("")
