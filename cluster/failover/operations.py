@@ -63,8 +63,12 @@ class ClusterOperations:
         return ctx.take_local()
 
     def forget(self, node_id: str, now_ms: int) -> list[LocalEffect]:
-        """Remove a node for CLUSTER FORGET, and ignore gossip about it for a minute."""
+        """Remove a node for CLUSTER FORGET, and ignore gossip about it for a minute.
+
+        A node that is only invited is refused as unknown, as in Redis, but loses its invitation all the same.
+        """
         ctx = self._at(now_ms)
+        membership.cancel_invitation(ctx, node_id)
         if (
             ctx.settings.dialect.forgets_twice
             and node_id not in ctx.state.nodes
@@ -371,6 +375,7 @@ class ClusterOperations:
         ctx, state, myself = self._ctx, self._ctx.state, self._ctx.state.myself
         state.durable_members = ()
         self._leave_shard()
+        state.invited = ()
         outdated_keys.forget(ctx)
         state.close_slots()
         manual.reset(ctx)

@@ -16,6 +16,7 @@ from cluster.gossip import (
     extensions,
     failure_detector,
     health,
+    invitations,
     links,
     membership,
     open_slots,
@@ -166,7 +167,11 @@ class GossipEngine:
             link.config_epoch = max(link.config_epoch, header.config_epoch)
             for hook in () if is_meet or not header.sender else ctx.hooks.on_unknown_ping:
                 hook(header)
-        if sender is None and is_meet:
+            if not is_meet:
+                membership.resume_handshake(ctx, link, header)
+                outgoing.pong_stranger(ctx, link)
+                self._on_gossip(link, None, message)
+                return
             membership.meet_caller(ctx, link, header)
             membership.process_gossip(ctx, None, message.body)
         about = membership.reached_elsewhere(ctx, message.body)
@@ -174,7 +179,7 @@ class GossipEngine:
             about += failure_detector.known_failures(ctx, message.body)
         if sender is not None and outgoing.knows_few_nodes(ctx.state, header, message.body):
             about += [node for node in ctx.state.nodes.values() if node.is_settled]
-        outgoing.send_ping(ctx, link, MessageType.PONG, about=about)
+        outgoing.send_ping(ctx, link, MessageType.PONG, about=about, answers_meet=is_meet)
         self._on_gossip(link, sender, message)
         if sender is not None and sender.link is None and sender.connecting_ms and sender.ip:
             links.open_link(ctx, sender)  # It has returned, and the next attempt can be a second away.
@@ -200,8 +205,11 @@ class GossipEngine:
         asked_ms = 0
         if not link.inbound:
             sender = self._check_peer(link, sender, header)
-            if sender is None:
-                return
+        if sender is None:
+            return
+        if sender.unconfirmed_meet is not None:
+            invitations.follow_up(ctx, sender, link, header, body)
+        if not link.inbound:
             if header.type is MessageType.PONG:
                 sender.pong_received_ms = sender.answered_ms = ctx.now_ms
                 asked_ms, sender.ping_sent_ms = sender.ping_sent_ms, 0
@@ -210,10 +218,10 @@ class GossipEngine:
                 failure_detector.clear_suspicion(ctx, sender)
         elif header.type is MessageType.PONG:
             link.has_reverse_pong = True
-        elif sender is not None and header.type is MessageType.PING and sender.answered_ms >= link.created_ms:
+        elif header.type is MessageType.PING and sender.answered_ms >= link.created_ms:
             # This spares a PING in the other direction, unless the sender may have restarted since its last answer.
             ctx.state.pongs.note(sender.node_id, ctx.state.to_unix_ms(ctx.now_ms))
-        if sender is None or sender.is_myself:
+        if sender.is_myself:
             return
         if sender.is_nofailover != (int.__and__(header.flags, _NOFAILOVER) != 0):
             sender.set_flag(NodeFlags.NOFAILOVER, not sender.is_nofailover)
@@ -253,10 +261,14 @@ class GossipEngine:
             links.close_link(ctx, link)
             ctx.todo(SAVE)
             return None
+        invitations.remove_for(ctx, peer)
         if peer.caller_id not in ("", header.sender):
             ctx.log(LogLevel.WARNING, f"Node {peer.caller_id} is not at {peer.ip}. It needs cluster-announce-ip.")
             membership.delete_node(ctx, peer)
             return None
+        invitations.remove(ctx, header.sender)
+        if NodeFlags.MEET in peer.flags:
+            invitations.await_confirmation(sender or peer, link, header)
         if sender is not None:
             ctx.log(
                 LogLevel.VERBOSE,

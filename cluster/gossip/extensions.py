@@ -61,6 +61,7 @@ def process(ctx: Context, sender: Node, header: Header, gossip: Gossip) -> None:
             sender.own_shard_id = gossip.shard_id
             state.has_unsaved_news = True
     for node_id, seconds in gossip.forgotten:
+        membership.cancel_invitation(ctx, node_id)
         node = state.find(node_id)
         if node is None or node in (sender, state.myself, state.myself.master):
             continue

@@ -22,7 +22,7 @@ import zlib
 from collections.abc import Iterator
 from typing import Final
 
-from cluster.gossip import failure_detector, links, membership, outgoing
+from cluster.gossip import failure_detector, invitations, links, membership, outgoing
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import Context
 from cluster.gossip.messages import MessageType
@@ -30,7 +30,6 @@ from cluster.gossip.nodes import Link, Node, NodeFlags
 from cluster.gossip.state import FOREVER_MS
 from cluster.housekeeping import attempt
 
-HANDSHAKE_TIMEOUT_MS_MIN: Final = 1000
 RANDOM_PING_MS: Final = 1000
 TICK_MS: Final = 100
 EARLY_MS: Final = 50
@@ -242,7 +241,7 @@ class Heartbeats:
         failure_detector.clear_if_serving(ctx, node)
         if node.fail_reports:
             failure_detector.count_failure_reports(ctx, node)  # This removes those that are too old.
-        if node.in_handshake and ctx.now_ms - node.created_ms > max(ctx.node_timeout_ms, HANDSHAKE_TIMEOUT_MS_MIN):
+        if node.in_handshake and ctx.now_ms - node.created_ms > invitations.handshake_timeout_ms(ctx):
             membership.delete_node(ctx, node)
         elif not node.ip or not node.has_address:
             node.ping_sent_ms = node.ping_sent_ms or ctx.now_ms  # It cannot be reached, so it is judged as silent.

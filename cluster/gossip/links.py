@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from cluster.gossip import invitations
 from cluster.gossip.crashes import note_sign_of_life
 from cluster.gossip.effects import CloseLink, LogLevel, OpenLink
 from cluster.gossip.engine_context import Context
@@ -121,6 +122,8 @@ def connected(ctx: Context, link: Link) -> None:
         return
     note_sign_of_life(ctx, node)
     pending_ms = node.ping_sent_ms
+    if NodeFlags.MEET in node.flags:
+        invitations.add(ctx, invitations.bus_address(node.ip, node.bus_port))
     # Each new link begins with MEET until the peer answers. A peer that gets only a PING never adds this node.
     send_ping(ctx, link, MessageType.MEET if NodeFlags.MEET in node.flags else MessageType.PING)
     if pending_ms:

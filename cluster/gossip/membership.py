@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.gossip import trials
+from cluster.gossip import invitations, trials
 from cluster.gossip.effects import LogLevel, StartReplication
 from cluster.gossip.engine_context import SAVE, SAVE_UPDATE, Context
 from cluster.gossip.failure_detector import (
@@ -92,7 +92,23 @@ def meet_caller(ctx: Context, link: Link, header: Header) -> None:
         node = start_handshake(ctx, ip, header.port, header.bus_port, with_meet=False, plain_port=header.plain_port)
         if node is not None and ctx.settings.cluster_members:
             node.caller_id = header.sender
+        if is_node_id(header.sender):
+            invitations.add(ctx, header.sender)
         ctx.todo(SAVE)
+
+
+def resume_handshake(ctx: Context, link: Link, header: Header) -> None:
+    """Start the handshake with the unknown sender of a PING again, if it is invited."""
+    ip, invited = sender_address(link, header), ctx.state.invited
+    addresses = [invitations.bus_address(host, header.bus_port) for host in (ip, link.peer_ip)]
+    if not ip or not is_node_id(header.sender) or not any(name in invited for name in (header.sender, *addresses)):
+        return
+    invitations.remove(ctx, *addresses)
+    invitations.add(ctx, header.sender)
+    node = start_handshake(ctx, ip, header.port, header.bus_port, with_meet=False, plain_port=header.plain_port)
+    if node is not None:
+        node.caller_id = header.sender
+        ctx.log(LogLevel.NOTICE, f"Resuming the handshake with node {header.sender} at {ip}:{header.bus_port}")
 
 
 def process_gossip(ctx: Context, sender: Node | None, gossip: Gossip) -> None:
@@ -198,6 +214,7 @@ def _add_from_gossip(ctx: Context, entry: GossipEntry) -> None:
     node = Node(entry.node_id, flags, created_ms=ctx.now_ms)
     node.ip, node.port, node.plain_port, node.bus_port = entry.ip, entry.port, entry.plain_port, entry.bus_port
     ctx.state.add_node(node)
+    invitations.remove_for(ctx, node)
 
 
 # -- moving ---------------------------------------------------------------------------------------
@@ -300,7 +317,17 @@ def delete_node(ctx: Context, node: Node) -> None:
     close_link(ctx, node.link)
     close_link(ctx, node.inbound_link)
     close_link(ctx, node.trial)
+    if not node.in_handshake:
+        invitations.remove_for(ctx, node)
     ctx.state.remove_node(node)
+
+
+def cancel_invitation(ctx: Context, node_id: str) -> None:
+    """End the invitation of a node, and the handshake that it has resumed."""
+    if node_id in ctx.state.invited:
+        invitations.remove(ctx, node_id)
+        for node in [node for node in ctx.state.nodes.values() if node.in_handshake and node.caller_id == node_id]:
+            delete_node(ctx, node)
 
 
 def forget(ctx: Context, node_id: str, seconds: int) -> None:

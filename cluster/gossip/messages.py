@@ -65,6 +65,7 @@ class MessageFlags(enum.IntFlag):
 
     PAUSED = 1  # From a master that paused its clients for a manual failover.
     FORCEACK = 2  # Asks for a vote even though the master is up (manual failover).
+    MEET_SAVED = 2  # The same bit in a PONG: the MEET need not be repeated (invitations.py). Not in Redis.
     EXT_DATA = 4  # The body may carry ping extensions. Nodes after Redis 7.0 answer it with their own.
     WAITS_TO_STOP = 8  # From a node that serves on after SIGTERM (failover/stop_wait.py). Not in Redis.
     CLAIMS_ROLE = 16  # From a replica that is about to even the zones (forming/zones.py). Not in Redis.

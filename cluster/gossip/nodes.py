@@ -119,6 +119,17 @@ class Link:
 
 
 @record(auto_attribs=True, eq=False)
+class UnconfirmedMeet:
+    """A MEET that a peer has answered, but may not have completed on its side (invitations.py)."""
+
+    sent_ms: int
+    place: tuple[str | None, bytes] | None = None
+    """The peer's master and slots in its last message, if it was part of a cluster."""
+    late_link: Link | None = None
+    """A link from the peer that may belong to a handshake that has timed out."""
+
+
+@record(auto_attribs=True, eq=False)
 class Node:
     """A member of the cluster or a peer in handshake, as this node sees it."""
 
@@ -203,7 +214,8 @@ class Node:
     tried_address: tuple[str, int] = ("", 0)
     """The host and the bus port of that trial."""
     caller_id: str = ""
-    """In a handshake with ``cluster-members``: the sender of the MEET. No other node completes the handshake."""
+    """The only node that may complete this handshake. Set if it is resumed, and with ``cluster-members``."""
+    unconfirmed_meet: UnconfirmedMeet | None = field(default=None, repr=False)
     connecting_ms: int = 0
     """The time of the last attempt to connect."""
     refused_since_ms: int = 0

@@ -129,6 +129,8 @@ def format_nodes_conf(state: ClusterState, settings: Settings | None = None) -> 
     for name, words in (("inStepFiles", state.in_step_files), ("stoppedReplicas", state.stopped_replicas)):
         if words:
             epochs = f"vars {name} {','.join(words)}\n{epochs}"
+    if state.invited:
+        epochs = f"vars invited {','.join(state.invited)}\n{epochs}"
     if state.has_foreign_data:
         epochs = f"vars foreignData 1\n{epochs}"
     if state.departed:
@@ -186,7 +188,7 @@ def persistent_fields(state: ClusterState, settings: Settings | None = None) -> 
     moving_slots = tuple(
         tuple((slot, peer.node_id) for slot, peer in table.items()) for table in (state.migrating, state.importing)
     )
-    records = (state.durable_record, state.lender_id, state.stop_record, state.has_foreign_data)
+    records = (state.durable_record, state.lender_id, state.stop_record, state.has_foreign_data, state.invited)
     whole_stop = (state.in_step_files, state.stopped_replicas)
     moves = (state.departed, state.grants, state.outdated_slots, state.has_foreign_master)
     epochs = (state.current_epoch, state.last_vote_epoch)

@@ -115,6 +115,8 @@ class _Reader:
                 self.variables["in_step_files"] = tuple(value.split(","))
             elif name.lower() == "stoppedreplicas":
                 self.variables["stopped_replicas"] = tuple(value.split(","))
+            elif name.lower() == "invited":
+                self.variables["invited"] = tuple(value.split(","))
             elif name.lower() == "foreigndata":
                 self.variables["has_foreign_data"] = value == "1"
             elif name.lower() == "foreignmaster":

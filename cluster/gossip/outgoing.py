@@ -198,6 +198,7 @@ def send_ping(
     about: Sequence[Node] = (),
     slots: bytes | None = None,
     vouches: bool = False,
+    answers_meet: bool = False,
 ) -> None:
     """Queue a PING, PONG or MEET, with gossip about some random nodes and about all nodes that are PFAIL.
 
@@ -218,7 +219,18 @@ def send_ping(
         entries += [_gossip_entry(ctx, node) for node in dict.fromkeys(about) if node.node_id not in named]
     body = _gossip_for(ctx, peer, tuple(entries), pong_times)
     mflags = MessageFlags.EXT_DATA | MessageFlags.VOUCHES if vouches else MessageFlags.EXT_DATA
+    if answers_meet:
+        mflags |= MessageFlags.MEET_SAVED
     send(ctx, (link,), build_header(ctx, kind, mflags, slots), body)
+
+
+def pong_stranger(ctx: Context, link: Link) -> None:
+    """Answer the PING of an unknown node, without gossip.
+
+    Suppose that B is reset and joins another cluster, while its former peer A still pings it. From B's gossip, A would
+    add the nodes of that cluster, and lose its slots to those with a greater epoch.
+    """
+    send(ctx, (link,), build_header(ctx, MessageType.PONG, MessageFlags.EXT_DATA), _gossip_for(ctx, None, (), None))
 
 
 def ping_unless_pending(ctx: Context, node: Node) -> None:

@@ -238,6 +238,8 @@ class ClusterState:
     health_clock: HealthClock = field(factory=HealthClock)
     forgotten: dict[str, int] = field(factory=dict)
     """Node ids that gossip may not add again, each with the time at which that ends (monotonic ms)."""
+    invited: tuple[str, ...] = ()
+    """The ids and bus addresses of nodes whose MEET this node has not completed, oldest first (invitations.py)."""
     unix_offset_ms: int = 0
     """Wall clock minus monotonic clock, as of the last tick."""
     messages_sent: list[int] = field(factory=lambda: [0] * MESSAGE_TYPE_COUNT)

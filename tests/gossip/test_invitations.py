@@ -1,0 +1,248 @@
+"""A MEET that only one side completed is repaired, without undoing CLUSTER FORGET or CLUSTER RESET."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from cluster.errors import CommandError
+from cluster.gossip import invitations, links
+from cluster.gossip.effects import OpenLink, SaveConfig
+from cluster.gossip.messages import Gossip, MessageFlags, MessageType
+from cluster.gossip.nodes import Link, Node, NodeFlags
+from cluster.gossip.nodes_conf import persistent_fields
+from tests.support.engines import MY_ID, TIMEOUT_MS, EngineHarness, node_id, of_kind, sent, stranger
+
+PEER = stranger("a")
+Setup = Callable[[], EngineHarness]
+
+
+def connect(bench: EngineHarness) -> Link:
+    (opened,) = of_kind(bench.tick(), OpenLink)
+    bench.do(bench.engine.link_connected(opened.link, opened.host, "10.0.0.9", bench.now_ms))
+    return opened.link
+
+
+def complete_handshake(bench: EngineHarness, peer: Node = PEER, **changes: Any) -> None:
+    link = connect(bench)
+    bench.do(bench.engine.on_message(link, bench.message(peer, MessageType.PONG, **changes), bench.now_ms))
+
+
+def meet(bench: EngineHarness) -> None:
+    bench.do(bench.engine.operations.meet(PEER.ip, PEER.port, None, bench.now_ms))
+
+
+def time_out(bench: EngineHarness) -> EngineHarness:
+    bench.ticks(2 * TIMEOUT_MS)
+    assert list(bench.state.nodes) == [MY_ID]
+    return bench
+
+
+def receiver_timed_out() -> EngineHarness:
+    bench = EngineHarness()
+    bench.hear(PEER, MessageType.MEET)
+    return time_out(bench)
+
+
+def sender_timed_out() -> EngineHarness:
+    bench = EngineHarness()
+    meet(bench)
+    connect(bench)
+    return time_out(bench)
+
+
+def resumes(bench: EngineHarness, peer: Node = PEER) -> bool:
+    bench.hear(peer, MessageType.PING)
+    return any(node.in_handshake for node in bench.state.nodes.values())
+
+
+either_side = pytest.mark.parametrize("setup", [receiver_timed_out, sender_timed_out])
+
+
+@either_side
+def test_a_ping_resumes_the_handshake_until_it_completes_also_after_a_restart(setup: Setup) -> None:
+    bench = setup()
+    bench.restart()
+    assert not resumes(bench, stranger("b"))
+    assert resumes(bench)
+    assert resumes(time_out(bench))
+
+    complete_handshake(bench)
+
+    assert set(bench.state.nodes) == {MY_ID, PEER.node_id}
+    assert not bench.state.invited
+
+
+def test_the_invitation_is_saved_before_the_pong_says_so() -> None:
+    bench = EngineHarness(cluster_announce_ip="10.0.0.9")
+    before = persistent_fields(bench.state)
+
+    effects = bench.hear(PEER, MessageType.MEET)
+
+    assert of_kind(effects, SaveConfig)
+    assert persistent_fields(bench.state) != before
+    assert MessageFlags.MEET_SAVED in sent(effects, MessageType.PONG)[0].header.mflags
+
+
+@either_side
+@pytest.mark.parametrize("source", ["handshake", "gossip", "bootstrap"])
+def test_a_forgotten_node_stays_forgotten_after_the_blacklist_and_a_restart(setup: Setup, source: str) -> None:
+    bench = setup()
+    if source == "handshake":
+        assert resumes(bench)
+        complete_handshake(bench)
+    elif source == "gossip":
+        bench.report(bench.peer("b"), PEER, NodeFlags.MASTER)
+    else:
+        bench.peer("a")
+
+    bench.do(bench.engine.operations.forget(PEER.node_id, bench.now_ms))
+
+    assert not resumes(bench)
+    bench.tick(61_000)
+    assert not resumes(bench)
+    bench.restart()
+    assert not resumes(bench)
+
+
+@pytest.mark.parametrize("is_resumed", [False, True])
+@pytest.mark.parametrize("by_gossip", [False, True])
+def test_forget_ends_an_invitation_and_its_handshake(is_resumed: bool, by_gossip: bool) -> None:
+    bench = receiver_timed_out()
+    if is_resumed:
+        assert resumes(bench)
+
+    if by_gossip:
+        bench.hear(bench.peer("b"), MessageType.PING, Gossip(forgotten=((PEER.node_id, 60),)))
+    else:
+        with pytest.raises(CommandError, match="Unknown node"):
+            bench.engine.operations.forget(PEER.node_id, bench.now_ms)
+
+    assert not resumes(bench)
+
+
+@either_side
+@pytest.mark.parametrize("hard", [False, True])
+def test_a_reset_ends_all_invitations(setup: Setup, hard: bool) -> None:
+    bench = setup()
+
+    bench.do(bench.engine.operations.reset(hard, bench.now_ms))
+
+    assert not resumes(bench)
+
+
+def test_no_other_node_completes_a_resumed_handshake() -> None:
+    bench = receiver_timed_out()
+    assert resumes(bench)
+
+    complete_handshake(bench, stranger("b"))
+
+    assert list(bench.state.nodes) == [MY_ID]
+    assert not resumes(bench)
+
+
+def test_the_oldest_invitation_is_dropped_at_the_limit() -> None:
+    bench = EngineHarness()
+    full = bench.state.invited = tuple(f"{number:040x}" for number in range(invitations.INVITATIONS_MAX))
+
+    bench.hear(PEER, MessageType.MEET)
+
+    assert bench.state.invited == (*full[1:], PEER.node_id)
+
+
+@pytest.mark.parametrize(("greeting", "has_gossip"), [(MessageType.PING, False), (MessageType.MEET, True)])
+def test_an_unknown_node_learns_of_members_only_by_meet(greeting: MessageType, has_gossip: bool) -> None:
+    bench = EngineHarness()
+    for letter in "bcd":
+        bench.peer(letter)
+
+    (pong,) = sent(bench.hear(PEER, greeting), MessageType.PONG)
+
+    assert isinstance(pong.body, Gossip)
+    assert bool(pong.body.entries) is has_gossip
+
+
+# -- peers that keep no invitations ---------------------------------------------------------------
+
+
+def met(**changes: Any) -> tuple[EngineHarness, Node]:
+    bench = EngineHarness()
+    meet(bench)
+    complete_handshake(bench, slots=[1], config_epoch=1, **changes)
+    return bench, bench.find("a")
+
+
+def repeats(bench: EngineHarness, peer: Node, after_ms: int = TIMEOUT_MS + 1, **changes: Any) -> bool:
+    bench.now_ms += after_ms
+    return bool(sent(bench.answer(peer, **changes), MessageType.MEET))
+
+
+def test_the_meet_is_repeated_once_per_handshake_timeout() -> None:
+    bench, peer = met()
+
+    assert [repeats(bench, peer, TIMEOUT_MS * 2 // 3) for _ in range(4)] == [False, True, False, True]
+
+
+def test_the_meet_is_not_repeated_to_a_peer_that_saved_it() -> None:
+    assert not repeats(*met(mflags=MessageFlags.MEET_SAVED))
+
+
+def test_only_cluster_meet_starts_the_repeats_to_a_known_node() -> None:
+    bench = EngineHarness()
+    peer = bench.peer("a")
+    assert not repeats(bench, peer)
+
+    meet(bench)
+    complete_handshake(bench)
+
+    assert repeats(bench, peer)
+
+
+@pytest.mark.parametrize(
+    ("delay_ms", "pings", "expected"), [(0, 1, False), (TIMEOUT_MS, 2, False), (TIMEOUT_MS, 1, True)]
+)
+def test_a_peer_that_disconnects_is_met_again_only_after_a_late_handshake(
+    delay_ms: int, pings: int, expected: bool
+) -> None:
+    bench, peer = met()
+    bench.now_ms += delay_ms
+    for _ in range(pings):
+        bench.hear(peer, MessageType.PING)
+    assert not repeats(bench, peer)
+
+    links.close_link(bench.engine.context, peer.inbound_link)
+
+    assert repeats(bench, peer) is expected
+
+
+def test_a_reverse_ping_confirms_the_meet() -> None:
+    bench, peer = met()
+
+    bench.answer(peer, type=MessageType.PING)
+
+    assert not repeats(bench, peer)
+
+
+def test_gossip_about_this_node_confirms_the_meet() -> None:
+    bench, peer = met()
+
+    bench.answer(peer, Gossip((bench.entry(bench.myself),)))
+
+    assert not repeats(bench, peer)
+
+
+@pytest.mark.parametrize(
+    "changes", [{"slots": []}, {"slots": [2]}, {"sender": node_id("b")}], ids=["soft", "rejoined", "hard"]
+)
+def test_the_meet_is_not_repeated_to_a_reset_peer(changes: dict[str, Any]) -> None:
+    assert not repeats(*met(), **changes)
+
+
+def test_the_meet_is_not_repeated_after_a_partition() -> None:
+    bench, peer = met()
+    peer.set_flag(NodeFlags.PFAIL, True)
+
+    assert not repeats(bench, peer)
+    assert not repeats(bench, peer)
