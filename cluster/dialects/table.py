@@ -191,6 +191,7 @@ class Dialect:
         self.spop_may_unlink: Final = newer  # Lazy freeing propagates SPOP of all members as UNLINK.
         self.members_per_srem: Final = 1024 if newer else 1  # SPOP propagates so many members per SREM.
         self.selects_after_multi: Final = newer  # The first SELECT of a transaction follows its MULTI.
+        self.pings_empty_stream: Final = valkey  # A master at offset 0 pings a new replica at once.
         self.counts_second_channels: Final = valkey  # `INFO replication` has `replicas_waiting_psync`.
         self.replica_type_field: Final = ",type=replica" if valkey else ""  # INFO adds this to a replica.
 

@@ -64,6 +64,7 @@ SUCCESSION_MS = 600_000
 _VIEW_BYTES = 320
 """The size of a memoryview, which holds the rest of a partly sent piece."""
 
+PING = b"*1\r\n$4\r\nPING\r\n"
 OVERCOMING = "overcoming of output buffer limits."
 _GETACK = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n"
 
@@ -491,6 +492,9 @@ class ReplicationFeed:
             replica.start_stream_on_ack = False
         elif replica.state is ReplicaState.WAIT_BGSAVE_END:
             replica.acknowledged_early = True
+        is_empty = not self.state.master_repl_offset
+        if is_empty and self.settings.dialect.pings_empty_stream and not self._facts.writes_paused():
+            self.feed_without_database(PING)  # CLUSTER SLOTS omits a replica while its offset is 0.
 
     def acknowledge_sync(self, replica: Replica, offset: int) -> None:
         """Record that the replica has the stream up to ``offset`` on its disk (FACK)."""

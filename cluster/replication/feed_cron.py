@@ -9,13 +9,12 @@ from cluster.replication.effects import (
     Log,
     SendToReplica,
 )
-from cluster.replication.feed import OVERCOMING, ReplicationFeed
+from cluster.replication.feed import OVERCOMING, PING, ReplicationFeed
 from cluster.replication.replica import Replica, ReplicaState
 from cluster.replication.server_facts import ServerFacts
 
 SILENCE_MS = 2000
 """After this time without an acknowledgement, the replicas may be out of reach. They acknowledge once a second."""
-_PING = b"*1\r\n$4\r\nPING\r\n"
 
 
 class FeedCron:
@@ -52,7 +51,7 @@ class FeedCron:
         # During the last phase of a failover, master and replica compare their offsets, which must not change.
         holding_still = self._facts.manual_failover_in_progress() or self._feed.state.failover_deadline_ms is not None
         if not (holding_still and self._facts.writes_paused()):
-            self._feed.feed_without_database(_PING)
+            self._feed.feed_without_database(PING)
 
     def _keep_alive_or_drop(self, replica: Replica, now_ms: int, streaming: bool) -> None:
         if replica.leaving:

@@ -462,6 +462,20 @@ def test_pings_come_every_repl_ping_replica_period() -> None:
     assert sent(replica) == command(b"PING") * 3
 
 
+@pytest.mark.parametrize(
+    ("mode", "paused", "pings"), [("valkey-9.1", False, 1), ("valkey-9.1", True, 0), ("redis-7.0", False, 0)]
+)
+def test_valkey_moves_a_new_replica_past_offset_zero_at_once(mode: str, paused: bool, pings: int) -> None:
+    world = World()
+    world.settings.compatible_with = mode
+    replica = world.online_replica()
+    world.facts.paused = paused
+    for _ in range(2):
+        world.replication.feed.acknowledge(replica, 0, world.now_ms)
+    world.seconds(1)
+    assert sent(replica) == command(b"PING") * pings
+
+
 def test_pings_stop_while_a_failover_compares_offsets() -> None:
     world = World()
     replica = world.online_replica()
