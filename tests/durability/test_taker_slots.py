@@ -281,6 +281,7 @@ def test_no_node_takes_over_against_a_master_that_it_does_not_know() -> None:
     story.until(lambda: newcomer.has_started)
     meet(newcomer, story.master)
     story.until(lambda: story.taker.node_id in newcomer.state.nodes and accepts_queries(newcomer))
+    story.until(lambda: newcomer.node_id in story.master.state.nodes)
     story.move(SLOT, story.master, newcomer)
     story.lose_all_but(story.taker)
 
