@@ -20,7 +20,7 @@ from tests.support.clusters import NOT_YET, ClusterFixture, key_slot
 from tests.support.durable import DurableCluster
 from tests.support.servers import OurNode, Server
 from tests.support.waiting import eventually
-from tests.support.wire import Argument, RawConnection, ReplyError
+from tests.support.wire import Argument, RawConnection, ReplyError, encode
 
 Phases = Iterator[None]
 CLOSED = "closed"
@@ -156,6 +156,8 @@ CHANGES |= {
     "replicaof": Change(lambda shard: shard.new.call("REPLICAOF", "NO", "ONE"), follow_new_master, "standalone"),
     "coordinated": Change(lambda _shard: None, coordinated_failover, "standalone", is_lossless=True),
 }
+UNANNOUNCED = (CHANGES["hang"], CHANGES["replicaof"])
+"""The master can acknowledge a write before it knows of its successor, so asynchronous replication may lose it."""
 
 
 # Work in progress -----------------------------------------------------------------------------------------------------
@@ -227,9 +229,7 @@ def busy(requests: list[tuple[Argument, ...]], shard: Shard, *, writes_late: boo
     yield
     reply, change = outcome(client), shard.change
     has_succeeded, is_stored = not isinstance(reply, str), shard.new.call("GET", "{b}script") == b"new"
-    # In these cases, the master finishes the script before it can know of its successor.
-    may_lose = change in (CHANGES["hang"], CHANGES["replicaof"])
-    assert is_stored or not has_succeeded or may_lose
+    assert is_stored or not has_succeeded or change in UNANNOUNCED
     if change.is_lossless:
         assert has_succeeded or (writes_late and reply == "TRYAGAIN" and not is_stored)
 
@@ -244,6 +244,30 @@ def read_only_script(shard: Shard) -> Phases:
     brake.close()
     yield
     shard.expect(outcome(client), 1)
+
+
+def write_behind_script(shard: Shard) -> Phases:
+    brake, client = shard.connect("PSUBSCRIBE", "x"), shard.connect("PING")
+    client.sendall(encode("EVAL_RO", SPIN, 0) + encode("SET", "{b}behind", 1) * 3)
+    shard.wait_for_log("Slow script detected", [shard.old])
+    yield
+    brake.close()
+    yield
+    replies = [outcome(client) for _ in range(4)]
+    assert b"OK" not in replies or shard.new.call("GET", "{b}behind") or shard.change in UNANNOUNCED
+
+
+def open_slot(shard: Shard) -> Phases:
+    cluster, target = shard.cluster, shard.cluster.nodes[1]
+    shard.old.call("MSET", "{f}moved", 1, "{f}left", 2)
+    target.call("CLUSTER", "SETSLOT", MOVING_SLOT, "IMPORTING", cluster.node_id(shard.old))
+    shard.old.call("CLUSTER", "SETSLOT", MOVING_SLOT, "MIGRATING", cluster.node_id(target))
+    shard.old.call("MIGRATE", "127.0.0.1", target.port, "{f}moved", 0, 60_000)
+    shard.wait_for_same_data()
+    yield
+    yield
+    assert outcome(shard.send("GET", "{f}moved", to=shard.new)) == "ASK"
+    assert shard.new.call("GET", "{f}left") == b"2"
 
 
 def queries(shard: Shard) -> Phases:
@@ -319,26 +343,30 @@ EXCLUSIVE: dict[str, Callable[[Shard], Phases]] = {
     "function": partial(busy, [("FCALL", "f", 0)]),
     "exec": partial(busy, [("MULTI",), ("EVAL", SPIN, 0), ("PUBLISH", "c", 1), ("EVAL", WRITE, 0), ("EXEC",)]),
     "read_only": read_only_script,
+    "pipeline": write_behind_script,
     "queries": queries,
     "bgsave": partial(child_process, "BGSAVE"),
     "aof_rewrite": partial(child_process, "BGREWRITEAOF"),
     "paused": paused_writer,
     "atomic_migration": atomic_migration,
     "migrate": migrate,
+    "open_slot": open_slot,
 }
+SLOT_MIGRATIONS = {"atomic_migration": ("cluster", "durable"), "open_slot": ("cluster",)}
+"""The work that needs a second shard, with the modes that support it."""
 IN_CI = {("script", "manual"), ("late_write", "manual"), ("exec", "takeover"), ("queries", "shutdown")}
 CASES = [
     pytest.param(work, name, marks=() if (work, name) in IN_CI else pytest.mark.release)
     for work in EXCLUSIVE
     for name, change in CHANGES.items()
-    if (work, change.mode) != ("atomic_migration", "standalone")
+    if work not in SLOT_MIGRATIONS or change.mode in SLOT_MIGRATIONS[work]
 ]
 
 
 @pytest.mark.parametrize(("work", "change"), CASES)
 def test_work_in_progress(work: str, change: str) -> None:
     with ExitStack() as stack:
-        shard = Shard(stack, CHANGES[change], needs_target=work == "atomic_migration")
+        shard = Shard(stack, CHANGES[change], needs_target=work in SLOT_MIGRATIONS)
         running = [start(shard) for start in (*CONCURRENT, EXCLUSIVE[work])]
         for phases in running[:-1]:
             next(phases)
@@ -358,6 +386,36 @@ def test_work_in_progress(work: str, change: str) -> None:
             next(phases, None)
         shard.wait_for_same_data()
         assert not [node for node in shard.nodes if "Traceback" in node.log_text()]
+
+
+@pytest.mark.release
+def test_a_replica_takes_over_during_its_own_busy_script() -> None:
+    with ExitStack() as stack:
+        shard = Shard(stack, CHANGES["shutdown"], needs_target=False)
+        shard.old.call("CONFIG", "SET", "repl-ping-replica-period", 3600)  # A busy replica cannot catch up.
+        shard.old.call("SET", "k", 1)
+        shard.cluster.wait_in_sync()
+        brake = shard.connect("PSUBSCRIBE", "x", to=shard.new)
+        caller = shard.send("EVAL_RO", SPIN + "return 1", 0, to=shard.new)
+        shard.wait_for_log("Slow script detected", [shard.new])
+        terminate(shard)
+        shard.wait_for_log("Failover election won", [shard.new])
+        brake.close()
+        assert caller.reply() == 1
+        shard.converge()
+        assert shard.new.call("INCR", "k") == 2
+
+
+def test_shutdown_nosave_overrides_a_shutdown_that_a_script_holds_up() -> None:
+    with ExitStack() as stack:
+        shard = Shard(stack, CHANGES["replicaof"], needs_target=False)
+        shard.wait_for_same_data()
+        shard.new.pause()
+        shard.block("SHUTDOWN", after=("SET", "k", 1))
+        shard.send("EVAL_RO", "while true do end", 0)
+        shard.wait_for_log("Slow script detected", [shard.old])
+        shard.send("SHUTDOWN", "NOSAVE")
+        assert shard.old.wait_exit() == 0
 
 
 def test_a_reader_gets_an_entry_that_arrives_in_a_full_sync() -> None:
