@@ -25,6 +25,9 @@ from cluster.admin.slots.slot_costs import count_in_database
 from cluster.slots.hashing import SLOT_COUNT
 
 _COUNTS_PER_BATCH = 1024
+_SERVICE_TIMEOUT_MS = 10_000
+"""A healthy master answers CLUSTERDOWN for up to 5 s after it has reached a majority, in Redis too."""
+_SERVICE_POLL_MS = 100
 
 
 @attrs.define
@@ -138,10 +141,21 @@ def check_coverage(context: Context, view: ClusterView, findings: Findings) -> N
 
 
 def check_service(context: Context, view: ClusterView, findings: Findings) -> None:
-    """Find masters that own slots and answer CLUSTERDOWN. redis-cli does not check this."""
-    for node in view.masters:
-        if node.slots and _is_down(node):
-            _find(context, findings, f"[ERR] The master {node.address} answers CLUSTERDOWN. Run doctor for the cause.")
+    """Find masters that own slots and keep answering CLUSTERDOWN. redis-cli does not check this.
+
+    Scripts run ``check`` right after they start a node, so the masters get time to begin serving.
+    """
+    down = [node for node in view.masters if node.slots]
+
+    def all_serve() -> bool:
+        down[:] = filter(_is_down, down)
+        return not down
+
+    if not all_serve():
+        context.console.info(f">>> Waiting up to {_SERVICE_TIMEOUT_MS // 1000} seconds for all masters to serve...")
+        context.wait_until(all_serve, _SERVICE_TIMEOUT_MS, _SERVICE_POLL_MS)
+    for node in down:
+        _find(context, findings, f"[ERR] The master {node.address} answers CLUSTERDOWN. Run doctor for the cause.")
 
 
 def _is_down(node: ClusterNode) -> bool:

@@ -79,6 +79,23 @@ def test_a_master_that_answers_clusterdown_is_an_error(monkeypatch: pytest.Monke
     assert f"{down.address} answers CLUSTERDOWN" in error
 
 
+@pytest.mark.parametrize("delay_ms", [0, 2000, 7000])
+def test_check_waits_for_masters_that_have_just_started(monkeypatch: pytest.MonkeyPatch, delay_ms: int) -> None:
+    cluster = three_masters()
+    person, contact = person_at(cluster), cluster.nodes[0]
+    now_ms, info = person.context.now_ms, type(contact).do_cluster_info
+    ready_ms = now_ms() + delay_ms
+    monkeypatch.setattr(
+        type(contact),
+        "do_cluster_info",
+        lambda node, words: b"cluster_state:fail\r\n" if now_ms() < ready_ms else info(node, words),
+    )
+
+    assert check(person, contact.address).is_healthy
+    assert now_ms() == ready_ms
+    assert ("Waiting" in person.seen) == (delay_ms > 0)
+
+
 def test_open_slots_are_named_in_order() -> None:
     cluster = three_masters()
     one, two, _ = cluster.nodes
