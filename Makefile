@@ -9,7 +9,7 @@ JOBS ?= auto
 PYTEST_ARGS ?=
 PYTEST = $(BIN)/python -m pytest -n $(JOBS) --dist loadfile --no-loadscope-reorder
 RELEASE_TESTS := test-platforms test-packaging test-pythons test-sanitizer test-clients test-upgrade test-kubernetes test-python-build
-RELEASE_COMPUTING := mutations fuzz-wheel simulate
+RELEASE_COMPUTING := mutations fuzz-wheel simulate fault-matrix
 # A make without this one's flags. `make -n` runs each line that names $(MAKE) itself, and this make would lack the -n.
 FRESH_MAKE = env MAKEFLAGS= $(MAKE)
 # Tests start Python hundreds of times. Without cached bytecode, each start would compile all that it imports.
@@ -157,6 +157,10 @@ explore: $(VENV)/.development redis  ## all tests with random examples that no r
 
 simulate: $(VENV)/.development  ## simulated clusters with faults, for MINUTES=5; docs/reference/simulator.md explains the output
 	$(BIN)/python -m cluster.simulation --for $(MINUTES) --seed $(SEED)
+
+.PHONY: fault-matrix
+fault-matrix: $(VENV)/.development  ## simulate every lasting fault of one machine, and compare with the committed outcomes
+	$(BIN)/python -m checks.fault_matrix
 
 simulated-examples: SEEDS = 1000
 simulated-examples: $(VENV)/.testing  ## find the five bugs of examples/simulated, and run SEEDS=1000 seeds of each repair

@@ -1,0 +1,1 @@
+"""The fault matrix: every combination from short lists of faults, roles and shards, checked against one invariant."""

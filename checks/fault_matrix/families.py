@@ -1,0 +1,43 @@
+"""The families of cases, and their committed tables: ``NAME.txt`` for Hashslot, and ``NAME.redis.txt`` for Redis."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Final, Generic, NamedTuple, TypeVar
+
+from checks.fault_matrix import lasting, lasting_on_redis
+
+OK: Final = "ok"
+"""The outcome of a case that keeps its family's invariant. Any other outcome is one word for the violation."""
+Case = TypeVar("Case")
+
+
+class Family(NamedTuple, Generic[Case]):
+    """Cases that share an invariant. ``str()`` of a case is its name."""
+
+    name: str
+    cases: Sequence[Case]
+    simulate: Callable[[Case, Callable[[str], None] | None], str]
+    """Returns the outcome. The second argument receives the trace."""
+    run_on_redis: Callable[[Case], str | None]
+
+    def read(self, *, of_redis: bool = False) -> dict[str, str]:
+        """Return the committed outcome of each case, by its name."""
+        rows = (line.split(maxsplit=1) for line in self._path(of_redis).read_text().splitlines())
+        return {name: outcome for outcome, name in rows}
+
+    def write(self, outcomes: dict[str, str], *, of_redis: bool = False) -> None:
+        """Write a table in the order of the cases, without the rows of cases that no longer exist."""
+        names = [name for name in map(str, self.cases) if name in outcomes]
+        self._path(of_redis).write_text("".join(f"{outcomes[name]:4}  {name}\n" for name in names))
+
+    def is_acceptable(self, name: str, outcome: str) -> bool:
+        """Return whether a case has passed, or has failed as it does on Redis."""
+        return outcome in (OK, self.read(of_redis=True).get(name))
+
+    def _path(self, of_redis: bool) -> Path:
+        return Path(__file__).with_name(f"{self.name}.redis.txt" if of_redis else f"{self.name}.txt")
+
+
+FAMILIES: Final = [Family("lasting", lasting.CASES, lasting.Case.run, lasting_on_redis.run)]
