@@ -268,7 +268,7 @@ def _figure(samples: Samples | None, unit: str) -> str:
     if not samples:
         return "–"
     value = statistics.median(samples)
-    digits = 0 if value >= 100 else 1 if value >= 10 else 2
+    digits = 0 if value >= 100 or unit in ("syncs", "writes") else 1 if value >= 10 else 2
     return f"{value:,.{digits}f} {unit}"
 
 

@@ -307,7 +307,7 @@ class ClusterBus:
         """Write the queued messages, with one write for each link."""
         connections, self._to_write = self._to_write, {}
         for connection in connections.values():
-            if connection.sock is not None and not connection.waits_for_room:
+            if connection.sock is not None:  # Also while a task waits for room: busy clients delay that task.
                 self._write(connection)
             connection.note_buffer()
 
@@ -316,9 +316,10 @@ class ClusterBus:
         assert connection.sock is not None
         try:
             while connection.unsent or connection.refill():
-                connection.unsent = connection.unsent[connection.sock.send(connection.unsent) :]
-                if connection.unsent:
-                    break
+                sent = connection.sock.send(connection.unsent)
+                connection.unsent = connection.unsent[sent:]
+                if connection.waits_for_room and connection.has_drained(sent):
+                    connection.link.drained_ms = clock.monotonic_ms()
         except BlockingIOError:
             pass
         except OSError as error:
@@ -328,8 +329,8 @@ class ClusterBus:
             with contextlib.suppress(OSError):
                 connection.sock.shutdown(socket.SHUT_RDWR)
             return
-        if connection.unsent and self._nursery is not None:
-            connection.waits_for_room = True
+        if connection.unsent and not connection.waits_for_room and self._nursery is not None:
+            connection.waits_for_room, connection.taken_bytes = True, 0
             self._nursery.start_soon(self._write_when_possible, connection)
 
     async def _write_when_possible(self, connection: Connection) -> None:
@@ -372,6 +373,8 @@ class ClusterBus:
             self._log_io_error("reading from", error)
             self._end(link)
             return
+        if len(chunk) > READ_BYTES // 2:
+            self._has_read_publication = True  # Probably a part of a large one, whose rest follows.
         if not chunk:
             self._actions.log(LogLevel.DEBUG, "I/O error reading from node link: connection closed")
             self._end(link, in_order=True)

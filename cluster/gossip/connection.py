@@ -14,6 +14,8 @@ from cluster.gossip.wire import FrameDecoder
 from cluster.settings import NO_TOKEN
 
 READ_BYTES: Final = 64 * 1024
+DRAINED_BYTES: Final = 256 * 1024
+"""A full socket takes this much only if the peer reads. It can take a little even in a network partition."""
 _NOTHING: Final = memoryview(b"")
 
 
@@ -30,6 +32,7 @@ class Connection:
         "seal",
         "shared",
         "sock",
+        "taken_bytes",
         "unsealed",
         "unsent",
         "waits_for_room",
@@ -56,6 +59,16 @@ class Connection:
         self.unsent = _NOTHING
         """Bytes that the kernel did not take. They are sent first."""
         self.waits_for_room = False
+        self.taken_bytes = 0
+        """The bytes that the full socket has taken since the last sign that the peer reads."""
+
+    def has_drained(self, sent_bytes: int) -> bool:
+        """Count a write to the full socket; return whether it shows that the peer reads."""
+        self.taken_bytes += sent_bytes
+        if self.taken_bytes < DRAINED_BYTES:
+            return False
+        self.taken_bytes = 0
+        return True
 
     def adopt(self, handshake: Handshake | None) -> bytes:
         """Take over the result of a handshake. Return the bytes that have arrived after it."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import socket
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import attrs
@@ -15,6 +16,7 @@ import trio.testing
 from cluster import clock
 from cluster.gossip import bus as bus_module
 from cluster.gossip.bus import TICK_MS
+from cluster.gossip.connection import DRAINED_BYTES
 from cluster.gossip.effects import (
     Log,
     LogLevel,
@@ -241,6 +243,28 @@ class TestWriting:
 
             await receive(peer, len(encode(long)))
             assert 0 < began_ms <= link.drained_ms <= clock.monotonic_ms()
+
+    @in_trio
+    async def test_a_flush_fills_the_socket_without_waiting_for_the_writing_task(self, tmp_path: Path) -> None:
+        rooms: list[int] = []
+
+        def send(_data: memoryview) -> int:
+            if not rooms:
+                raise BlockingIOError
+            return rooms.pop()
+
+        async with running(tmp_path) as bench:
+            peer = bench.peer()
+            await until(lambda: bench.engine.of("accepted"))
+            [link] = bench.engine.links
+            with peer, pytest.MonkeyPatch.context() as patch:
+                patch.setattr(bench.bus._connections[link.link_id], "sock", SimpleNamespace(send=send))
+                bench.say(Send((link,), message(MessageType.PUBLISH, Publish(b"c", bytes(2 * DRAINED_BYTES)))))
+                for room, shows_a_reader in ((1000, False), (DRAINED_BYTES // 2, True)):
+                    rooms += [room, room]  # With TLS, a short write does not mean that the socket is full.
+                    bench.say(Send((link,), HELLO))
+                    assert not rooms
+                    assert bool(link.drained_ms) is shows_a_reader
 
     @in_trio
     async def test_a_link_that_breaks_under_a_write_is_reported_once(self, tmp_path: Path) -> None:

@@ -44,7 +44,7 @@ class BusInput:
         self._share.begin_slice()
         while self._reactor.call_and_flush(read_batch):
             self._published_ns = clock.monotonic_ns()
-            if not self._reactor.is_idle() and self._share.has_time():
+            if self._share.has_time():
                 continue  # With one batch for each turn of busy clients, publications would pile up at their sender.
             if not may_linger or self._published_ns - began_ns >= BURST_NS:
                 return
