@@ -18,6 +18,8 @@ import pytest
 
 from tests.support.clusters import NOT_YET, ClusterFixture, key_slot
 from tests.support.durable import DurableCluster
+from tests.support.plain_shard import PlainShard
+from tests.support.sentinels import CALM, NAME, SentinelGroup
 from tests.support.servers import OurNode, Server
 from tests.support.waiting import eventually
 from tests.support.wire import Argument, RawConnection, ReplyError, encode
@@ -45,23 +47,36 @@ class Change:
 class Shard:
     """A master, ``old``, and the replica that replaces it, ``new``."""
 
-    def __init__(self, stack: ExitStack, change: Change, *, needs_target: bool) -> None:
+    def __init__(
+        self, stack: ExitStack, change: Change, *, needs_target: bool, failover_timeout_ms: int = 30_000
+    ) -> None:
         self.stack, self.change = stack, change
         settings: dict[str, Any] = {"busy_reply_threshold": 10, "shutdown_timeout": 60}
         self.nodes: list[Server]
         if change.mode == "standalone":
             self.nodes = [stack.enter_context(OurNode(**settings)) for _ in range(2)]
             self.nodes[1].call("REPLICAOF", "127.0.0.1", self.nodes[0].port)
+        elif change.mode == "sentinel":
+            group = SentinelGroup(
+                sentinels=["ours"], nodes=["ours"] * 2, quorum=1, node_directives=settings, sentinel_lines=[CALM]
+            )
+            self.group, self.nodes = stack.enter_context(group), group.nodes
         else:
             masters = 3 if change.is_automatic and change.mode == "cluster" else 2 if needs_target else 1
-            settings["cluster_manual_failover_timeout"] = 30_000
+            settings["cluster_manual_failover_timeout"] = failover_timeout_ms
             kind, replicas = (DurableCluster, 2) if change.mode == "durable" else (ClusterFixture, 1)
-            self.cluster = stack.enter_context(kind(masters, replicas, **settings)).calm()
+            cluster = PlainShard(**settings) if change.mode == "plain" else kind(masters, replicas, **settings)
+            self.cluster = stack.enter_context(cluster).calm()
             self.nodes = self.cluster.nodes[::masters]
         self.old, self.new = self.nodes[:2]
 
     def send(self, *request: Argument, to: Server | None = None) -> RawConnection:
-        client = self.stack.enter_context((to or self.old).raw())
+        """Send a request as an application does, or to the main port of the node ``to``."""
+        if to is None and self.change.mode == "plain":
+            assert isinstance(self.cluster, PlainShard)
+            client = self.stack.enter_context(self.cluster.plain(self.old))
+        else:
+            client = self.stack.enter_context((to or self.old).raw())
         client.send(*request)
         return client
 
@@ -95,8 +110,15 @@ class Shard:
         self.wait_for_same_data()
 
     def expect(self, found: object, *allowed: object) -> None:
-        """A connection may also close if the process ends, or if a durable shard cannot commit the reply."""
-        assert found in allowed or (found == CLOSED and (self.change.exits or self.change.mode == "durable"))
+        """Check an outcome. Clients of a plain port never get an error, only a closed connection.
+
+        A connection may also close if the process ends, a durable shard cannot commit the reply, or Sentinel kills it.
+        """
+        if found == CLOSED:
+            assert self.change.exits or self.change.mode in ("durable", "plain", "sentinel")
+        else:
+            assert found in allowed
+            assert self.change.mode != "plain" or not isinstance(found, str)
 
 
 def outcome(client: RawConnection, *request: Argument) -> Any:
@@ -142,6 +164,11 @@ def coordinated_failover(shard: Shard) -> None:
     eventually(lambda: shard.old.call("FAILOVER"), ignore=NOT_YET)
 
 
+def sentinel_failover(shard: Shard) -> None:
+    eventually(lambda: shard.group.sentinels[0].call("SENTINEL", "FAILOVER", NAME), ignore=NOT_YET)
+    shard.group.await_new_master(shard.old)
+
+
 CHANGES = {
     "manual": Change(manual_failover, is_lossless=True),
     "force": Change(partial(forced_failover, "FORCE")),
@@ -149,14 +176,19 @@ CHANGES = {
     "crash": Change(lambda shard: shard.old.kill9(), wait_for_election, exits=True, is_automatic=True),
     "hang": Change(lambda shard: shard.old.pause(), wait_for_election, is_automatic=True),
 }
-CHANGES |= {f"durable_{name}": attrs.evolve(change, mode="durable") for name, change in CHANGES.items()}
+CHANGES |= {
+    f"{mode}_{name}": attrs.evolve(change, mode=mode)
+    for mode in ("durable", "plain")
+    for name, change in CHANGES.items()
+}
 CHANGES |= {
     "takeover": Change(partial(forced_failover, "TAKEOVER")),
+    "sentinel": Change(sentinel_failover, mode="sentinel"),
     # A busy master refuses these two commands, so it gets them when the work has been released.
     "replicaof": Change(lambda shard: shard.new.call("REPLICAOF", "NO", "ONE"), follow_new_master, "standalone"),
     "coordinated": Change(lambda _shard: None, coordinated_failover, "standalone", is_lossless=True),
 }
-UNANNOUNCED = (CHANGES["hang"], CHANGES["replicaof"])
+UNANNOUNCED = (CHANGES["hang"], CHANGES["replicaof"], CHANGES["sentinel"])
 """The master can acknowledge a write before it knows of its successor, so asynchronous replication may lose it."""
 
 
@@ -186,13 +218,13 @@ def blocked_writers(shard: Shard) -> Phases:
     clients = [shard.block(*line.split()) for line in lines]
     yield
     yield
-    allowed = ["UNBLOCKED" if shard.change.mode == "standalone" else "MOVED"]
+    allowed = ["UNBLOCKED" if shard.change.mode in ("standalone", "sentinel") else "MOVED"]
     for client in clients:
         shard.expect(outcome(client), *allowed, *["CLUSTERDOWN"] * shard.change.is_automatic)
 
 
 def blocked_reader(shard: Shard) -> Phases:
-    is_readonly = shard.change.mode != "standalone"  # Redis 7.0 has READONLY only in cluster mode.
+    is_readonly = shard.change.mode in ("cluster", "durable")  # Redis 7.0 has READONLY only in cluster mode.
     client = shard.block("XREAD", "BLOCK", 0, "STREAMS", "{b}log", "$", after=("READONLY" if is_readonly else "PING",))
     yield
     yield
@@ -219,7 +251,7 @@ def subscriber(shard: Shard) -> Phases:
 def busy(requests: list[tuple[Argument, ...]], shard: Shard, *, writes_late: bool = False) -> Phases:
     library = f"#!lua name=l\nredis.register_function('f', function() {WRITE}{SPIN} end)"
     eventually(lambda: shard.old.call("FUNCTION", "LOAD", "REPLACE", library), ignore=NOT_YET)
-    brake, client = shard.connect("PSUBSCRIBE", "x"), shard.connect("PING")
+    brake, client = shard.connect("PSUBSCRIBE", "x", to=shard.old), shard.connect("PING")
     for request in requests[:-1]:
         client.call(*request)
     client.send(*requests[-1])
@@ -231,15 +263,17 @@ def busy(requests: list[tuple[Argument, ...]], shard: Shard, *, writes_late: boo
     has_succeeded, is_stored = not isinstance(reply, str), shard.new.call("GET", "{b}script") == b"new"
     assert is_stored or not has_succeeded or change in UNANNOUNCED
     if change.is_lossless:
-        assert has_succeeded or (writes_late and reply == "TRYAGAIN" and not is_stored)
+        assert has_succeeded or (writes_late and not is_stored)
+        if not has_succeeded:
+            assert reply == (CLOSED if change.mode == "plain" else "TRYAGAIN")
 
 
 def read_only_script(shard: Shard) -> Phases:
-    brake = shard.connect("PSUBSCRIBE", "x")
+    brake = shard.connect("PSUBSCRIBE", "x", to=shard.old)
     client = shard.send("EVAL_RO", SPIN + "return 1", 0)
     shard.wait_for_log("Slow script detected", [shard.old])
     yield
-    if shard.change is CHANGES["manual"]:
+    if shard.change in (CHANGES["manual"], CHANGES["plain_manual"]):
         eventually(lambda: shard.cluster.is_master(shard.new))  # The failover need not wait for this script.
     brake.close()
     yield
@@ -247,7 +281,7 @@ def read_only_script(shard: Shard) -> Phases:
 
 
 def write_behind_script(shard: Shard) -> Phases:
-    brake, client = shard.connect("PSUBSCRIBE", "x"), shard.connect("PING")
+    brake, client = shard.connect("PSUBSCRIBE", "x", to=shard.old), shard.connect("PING")
     client.sendall(encode("EVAL_RO", SPIN, 0) + encode("SET", "{b}behind", 1) * 3)
     shard.wait_for_log("Slow script detected", [shard.old])
     yield
@@ -283,7 +317,7 @@ def queries(shard: Shard) -> Phases:
     yield
     result = [1, [b"sum", b"%d" % DOCUMENTS]]
     for client in clients:
-        if shard.change.is_lossless:
+        if shard.change.is_lossless and shard.change.mode != "plain":
             assert client.reply() == result
         else:
             shard.expect(outcome(client), result, "LOADING", "CLUSTERDOWN")
@@ -354,12 +388,19 @@ EXCLUSIVE: dict[str, Callable[[Shard], Phases]] = {
 }
 SLOT_MIGRATIONS = {"atomic_migration": ("cluster", "durable"), "open_slot": ("cluster",)}
 """The work that needs a second shard, with the modes that support it."""
-IN_CI = {("script", "manual"), ("late_write", "manual"), ("exec", "takeover"), ("queries", "shutdown")}
+IN_CI = {
+    ("late_write", "plain_manual"),
+    ("script", "manual"),
+    ("late_write", "manual"),
+    ("exec", "takeover"),
+    ("queries", "shutdown"),
+}
 CASES = [
     pytest.param(work, name, marks=() if (work, name) in IN_CI else pytest.mark.release)
     for work in EXCLUSIVE
     for name, change in CHANGES.items()
     if work not in SLOT_MIGRATIONS or change.mode in SLOT_MIGRATIONS[work]
+    if (work, name) != ("paused", "sentinel")  # As in Redis, Sentinel cannot demote a paused master.
 ]
 
 
@@ -404,6 +445,22 @@ def test_a_replica_takes_over_during_its_own_busy_script() -> None:
         assert caller.reply() == 1
         shard.converge()
         assert shard.new.call("INCR", "k") == 2
+
+
+@pytest.mark.release
+def test_a_refused_script_cannot_write_after_the_failover_times_out() -> None:
+    with ExitStack() as stack:
+        shard = Shard(stack, CHANGES["manual"], needs_target=False, failover_timeout_ms=1000)
+        shard.new.call("CLIENT", "PAUSE", 600_000, "WRITE")
+        shard.old.call("SET", "k", 1)  # The paused replica cannot catch up.
+        brake = shard.connect("PSUBSCRIBE", "x")
+        outlast_pause = "local stop = redis.call('TIME')[1] + 4 while redis.call('TIME')[1] + 0 < stop do end"
+        caller = shard.send("EVAL", f"{SPIN} redis.pcall('SET', '{{b}}first', 1) {outlast_pause} {WRITE}", 0)
+        shard.wait_for_log("Slow script detected", [shard.old])
+        manual_failover(shard)
+        brake.close()
+        reply = outcome(caller)
+        assert (reply, shard.old.call("EXISTS", "{b}first", "{b}script")) in (("TRYAGAIN", 0), (None, 2))
 
 
 def test_shutdown_nosave_overrides_a_shutdown_that_a_script_holds_up() -> None:

@@ -193,6 +193,14 @@ def test_a_paused_read_of_a_cursor_never_begins_again(pauses: Pauses, monkeypatc
     assert len({row[1] for row in first[1:] + second[1:]}) == 8
 
 
+def test_a_cursor_read_continues_through_a_role_change(pauses: Pauses) -> None:
+    first, number = pauses.reply(pauses.begin(f"{KEYS} WITHCURSOR COUNT 4"))
+    client = pauses.begin(f"FT.CURSOR READ i {number}", 1)
+    pauses.bench.server.sessions.unblock_all()
+    second, same = pauses.reply(client)
+    assert (len({row[1] for row in first[1:] + second[1:]}), same) == (8, number)
+
+
 def test_sorting_and_grouping_by_sortable_fields_read_no_key(
     client: BenchClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:

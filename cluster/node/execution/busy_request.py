@@ -16,6 +16,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from cluster.housekeeping import attempt
+from cluster.sessions.session import ReplyMode
 
 if TYPE_CHECKING:
     from cluster.node.execution.script_calls import ScriptRun
@@ -33,7 +34,7 @@ class BusyRequest:
             (row.is_may_replicate or row.runs_script) and argv is not run.argv for row, argv in transaction.queue
         )
         self._deferred: list[Callable[[], None]] = []
-        self._is_demoted = False
+        self._is_fenced = False
 
     def has_unreplicated_writes(self) -> bool:
         """Return whether the script has written, or is in a transaction whose other commands can write."""
@@ -41,11 +42,22 @@ class BusyRequest:
 
     def refuses_first_write(self) -> bool:
         """Return whether a replica may already rely on the present offset being this master's last."""
-        return not self.has_unreplicated_writes() and (self._is_demoted or self._server.pauses.holds_stream())
+        return not self.has_unreplicated_writes() and (self._is_fenced or self._server.pauses.holds_stream())
+
+    def note_refusal(self) -> None:
+        """Refuse later writes too, even if the failover times out: a script that catches the error must not half run.
+
+        A plain client's library does not know TRYAGAIN, but retries on a closed connection.
+        """
+        self._is_fenced = True
+        caller, plain = self._run.caller, self._server.plain
+        if caller.is_plain and plain is not None:
+            caller.reply_mode = ReplyMode.OFF
+            plain.send_away(caller)
 
     def note_demotion(self) -> None:
         """Disconnect the caller if the new master lacks its writes."""
-        self._is_demoted = True
+        self._is_fenced = True
         if self.has_unreplicated_writes():
             self._server.log.warning("This master was replaced during a busy script, whose writes will be lost.")
             self._server.sessions.close(self._run.caller)

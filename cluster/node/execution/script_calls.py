@@ -168,6 +168,7 @@ class ScriptCalls:
         obeys = run.caller.is_master_link
         busy = server.dispatcher.busy_request
         if busy is not None and busy.refuses_first_write() and not obeys:
+            busy.note_refusal()
             raise self._refused(row, _FAILOVER_BEGAN)
         if may_refuse_writes(server):
             if server.conditions.is_read_only and not obeys:
