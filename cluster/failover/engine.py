@@ -22,6 +22,7 @@ from cluster.failover import election, epochs, manual, planned_stop, replica_mig
 from cluster.failover.empty_foreign_master import EmptyForeignMaster
 from cluster.failover.lent_role import NO_FILES, Files, LentRole
 from cluster.failover.lost_data_wait import LostDataWait
+from cluster.failover.minority_failover import MinorityFailover
 from cluster.failover.operations import ClusterOperations
 from cluster.failover.whole_stop import WholeStop
 from cluster.gossip import failure_detector, health, links, membership, outdated_keys, outgoing
@@ -71,6 +72,7 @@ class ClusterEngine:
         hooks = self._ctx.hooks
         hooks.on_config.append(lambda sender, header: epochs.resolve_collision(self._ctx, sender, header))
         hooks.on_tick.append(self._advance_failover)
+        hooks.on_tick.append(MinorityFailover(self._ctx).tick)
         hooks.on_todo.append(self._on_todo)
 
     @property

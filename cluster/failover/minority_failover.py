@@ -1,0 +1,75 @@
+"""The minority failover: a replica replaces a master that it reaches, but that is cut off from the other masters.
+
+Such a master fails its quorum check and answers CLUSTERDOWN. In two cases, no election follows. The members of a
+durable shard still hear their master. And if A loses its links to two of the masters A, B, C and D, it has no majority,
+but two failure reports are no quorum either.
+
+A replica that reaches a majority of masters therefore starts a manual failover (manual.py). That loses no write, even
+if the partition has healed meanwhile.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.causes import Cause, Motive
+from cluster.failover import election, manual
+from cluster.failover.successor_search import ATTEMPT_MS
+from cluster.gossip import health, risks
+from cluster.gossip.effects import LogLevel
+from cluster.gossip.engine_context import Context
+from cluster.gossip.nodes import ClusterHealth, Condition, Node
+
+RETRY_MS: Final = 30_000
+
+
+class MinorityFailover:
+    """A replica's decision when to take over."""
+
+    def __init__(self, ctx: Context) -> None:
+        self._ctx = ctx
+        self._due_ms = 0
+
+    def tick(self) -> None:
+        """Start the failover if the master has been cut off for long enough."""
+        ctx, master = self._ctx, self._ctx.state.myself.master
+        if master is None or not (self._is_cut_off(master) and self._can_replace(master)):
+            self._due_ms = 0
+        elif not self._due_ms:
+            self._due_ms = ctx.now_ms + self._delay_ms(master)
+        elif ctx.now_ms >= self._due_ms and not ctx.state.manual.end_ms:
+            self._due_ms = ctx.now_ms + RETRY_MS
+            ctx.log(LogLevel.WARNING, f"Master {master.node_id} reaches no majority of masters. Replacing it.")
+            manual.start(ctx, Motive(Cause.SILENCE))
+            election.abandon(ctx)
+            manual.ask_master_to_pause(ctx, master)
+
+    def _is_cut_off(self, master: Node) -> bool:
+        """Return whether the master says that it does not serve, and too many masters report it as failing."""
+        state = self._ctx.state
+        if master.health == ClusterHealth.OK or not master.slot_count:
+            return False
+        if master.is_fail:
+            return state.rules.is_durable  # An ordinary shard holds its usual election.
+        reports = sum(node.slot_count > 0 for node in master.fail_reports)
+        return state.size - reports < state.quorum
+
+    def _can_replace(self, master: Node) -> bool:
+        """Return whether this replica may take over, and would reach a majority of masters in that role."""
+        ctx, state = self._ctx, self._ctx.state
+        if state.myself.is_nofailover or state.myself.is_stopping or state.failing_files:
+            return False
+        if Condition.LACKS_DATA in master.condition or not ctx.facts.is_in_sync() or ctx.facts.has_missed_command():
+            return False
+        if state.rules.can_lose_data and not risks.keeps_as_well(state.myself.risk, master.risk):
+            return False
+        if ctx.age_ms(master.data_received_ms) > ctx.node_timeout_ms:
+            return False
+        others = [node for node in state.nodes.values() if node.slot_count and node is not master]
+        return 1 + sum(not node.is_suspected for node in others) >= state.quorum
+
+    def _delay_ms(self, master: Node) -> int:
+        """Return the time in which a master that has returned serves again, plus the turns of the other replicas."""
+        ctx = self._ctx
+        rank = sum(node.node_id < ctx.state.myself.node_id and not node.is_suspected for node in master.replicas)
+        return health.WRITABLE_DELAY_MS + min(ctx.node_timeout_ms, health.REJOIN_DELAY_MS_MAX) + rank * ATTEMPT_MS
