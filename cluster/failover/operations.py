@@ -375,7 +375,7 @@ class ClusterOperations:
         ctx, state, myself = self._ctx, self._ctx.state, self._ctx.state.myself
         state.durable_members = ()
         self._leave_shard()
-        state.invited = ()
+        state.invited, state.was_pinged, state.introducer_id = (), False, ""
         outdated_keys.forget(ctx)
         state.close_slots()
         manual.reset(ctx)

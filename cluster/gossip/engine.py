@@ -162,6 +162,7 @@ class GossipEngine:
         ctx, header = self.ctx, message.header
         assert isinstance(message.body, Gossip)
         is_meet = header.type is MessageType.MEET
+        ctx.state.was_pinged = True
         self._learn_my_address(link, is_meet=is_meet)
         if sender is None:  # Later messages on this link must not look overtaken (_take_config).
             link.config_epoch = max(link.config_epoch, header.config_epoch)
@@ -216,6 +217,8 @@ class GossipEngine:
                 ctx.state.pongs.note(sender.node_id, ctx.state.to_unix_ms(ctx.now_ms))
                 sender.answered_link_created_ms = link.created_ms
                 failure_detector.clear_suspicion(ctx, sender)
+                if not ctx.state.was_pinged:
+                    invitations.replace_failed_introducer(ctx, sender, link, header)
         elif header.type is MessageType.PONG:
             link.has_reverse_pong = True
         elif header.type is MessageType.PING and sender.answered_ms >= link.created_ms:
@@ -268,6 +271,7 @@ class GossipEngine:
             return None
         invitations.remove(ctx, header.sender)
         if NodeFlags.MEET in peer.flags:
+            ctx.state.introducer_id = header.sender
             invitations.await_confirmation(sender or peer, link, header)
         if sender is not None:
             ctx.log(

@@ -58,6 +58,22 @@ def remove_for(ctx: Context, node: Node) -> None:
     remove(ctx, node.node_id, node.caller_id, bus_address(node.ip, node.bus_port))
 
 
+def replace_failed_introducer(ctx: Context, node: Node, link: Link, header: Header) -> None:
+    """Send a MEET to ``node``, which has just answered, if the node that got the last MEET has failed.
+
+    Suppose that A meets B, learns of C from the answer, and B fails before it can connect to A. Then C never hears of
+    A. The caller checks that A was never pinged: no node has added it, so none can have forgotten it.
+    """
+    introducer = ctx.state.find(ctx.state.introducer_id)
+    if introducer is None or introducer is node or not introducer.is_suspected:
+        return
+    if any(header.slots):  # Otherwise it may have been reset. A replica sends the slots of its master.
+        ctx.log(LogLevel.NOTICE, f"Sending MEET to node {ctx.named(node)}: node {ctx.named(introducer)} is unreachable")
+        ctx.state.introducer_id = node.node_id
+        node.unconfirmed_meet = UnconfirmedMeet(ctx.now_ms)
+        send_ping(ctx, link, MessageType.MEET)
+
+
 # -- peers that keep no invitations ---------------------------------------------------------------
 
 
@@ -78,7 +94,8 @@ def follow_up(ctx: Context, node: Node, link: Link, header: Header, gossip: Goss
     may_be_reset = node.is_suspected or meet.place not in (None, place)
     meet.place = place
     is_reverse_ping = not link.inbound and header.type is MessageType.PING  # Only known nodes get one.
-    if may_be_reset or is_reverse_ping or _has_added_me(ctx, meet, link, gossip):
+    is_saved = MessageFlags.MEET_SAVED in header.mflags
+    if is_saved or may_be_reset or is_reverse_ping or _has_added_me(ctx, meet, link, gossip):
         node.unconfirmed_meet = None
     elif link.inbound:
         meet.late_link = link

@@ -240,6 +240,10 @@ class ClusterState:
     """Node ids that gossip may not add again, each with the time at which that ends (monotonic ms)."""
     invited: tuple[str, ...] = ()
     """The ids and bus addresses of nodes whose MEET this node has not completed, oldest first (invitations.py)."""
+    was_pinged: bool = False
+    """True if a PING or MEET has arrived since the start or the last reset."""
+    introducer_id: str = ""
+    """The node that this node met last. It matters only until ``was_pinged`` (invitations.py)."""
     unix_offset_ms: int = 0
     """Wall clock minus monotonic clock, as of the last tick."""
     messages_sent: list[int] = field(factory=lambda: [0] * MESSAGE_TYPE_COUNT)

@@ -246,3 +246,30 @@ def test_the_meet_is_not_repeated_after_a_partition() -> None:
 
     assert not repeats(bench, peer)
     assert not repeats(bench, peer)
+
+
+# -- the node that was met fails ------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("is_saved", [False, True])
+def test_the_meet_goes_to_one_other_member_when_the_introducer_fails(is_saved: bool) -> None:
+    bench, introducer = met(mflags=MessageFlags.MEET_SAVED)
+    first, second = bench.peer("b", slots=[2], epoch=2), bench.peer("c", slots=[3], epoch=3)
+    assert not repeats(bench, first)
+
+    introducer.set_flag(NodeFlags.PFAIL, True)
+
+    assert not repeats(bench, bench.peer("d"))  # It looks like a reset node.
+    assert repeats(bench, first)
+    assert not repeats(bench, first, 1, mflags=MessageFlags.MEET_SAVED if is_saved else MessageFlags.EXT_DATA)
+    assert not repeats(bench, second)
+    assert repeats(bench, first) is not is_saved
+
+
+def test_a_node_that_may_have_been_forgotten_does_not_replace_its_introducer() -> None:
+    bench, introducer = met(mflags=MessageFlags.MEET_SAVED)
+    bench.hear(introducer, MessageType.PING)
+
+    introducer.set_flag(NodeFlags.PFAIL, True)
+
+    assert not repeats(bench, bench.peer("b", slots=[2], epoch=2))
