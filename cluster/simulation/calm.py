@@ -41,6 +41,16 @@ def lag(world: World) -> str:
     return next((f"{node} lags" for node in replicas if place_of(node) != place_of(node.master)), "")
 
 
+def pending_deletion(world: World) -> str:
+    """Return a master that still has to delete a key in a slot that it has lost (outdated_keys.py), or nothing."""
+    for node in world.present:
+        if node.in_cluster and node.state.myself.slot_count:
+            for item in world.clients.items:
+                if node.state.outdated_slots >> item.slot & 1 and item.value_on(node) is not None:
+                    return f"{node} has not deleted {item}, whose slot it has lost"
+    return ""
+
+
 def place_of(node: Node) -> tuple[str, int] | None:
     """Return the replication id and offset, or None while they do not describe the data."""
     stream = node.replication

@@ -278,7 +278,7 @@ class World:
         self.calm_down()
         self.judge.calmed()
         with self.clients.resting():
-            self.run_while(lambda: calm.unrest(self) or calm.lag(self))
+            self.run_while(lambda: calm.unrest(self) or calm.lag(self) or calm.pending_deletion(self))
             self.judge.at_rest()
 
     def heal(self) -> None:
