@@ -110,7 +110,7 @@ class SlotMover:
         try:
             if source.migrating.get(slot) != target.node_id:
                 set_slot(source, slot, "MIGRATING", target)
-        except NodeError:
+        except ReplyError:  # Without a reply, the source may be sending clients to the target already.
             if not is_open:  # No key has moved yet, so end the import on the target.
                 self._close_quietly(target, slot)
             raise
@@ -168,7 +168,7 @@ class SlotMover:
             if not self._set_several(source, text, "MIGRATING", target):
                 self._close_quietly(target, text)
                 return None
-        except NodeError:
+        except ReplyError:  # Only a refusal shows that the source has not opened the slots.
             self._close_quietly(target, text)
             raise
         counts = Counter(dict.fromkeys(slots, 0))

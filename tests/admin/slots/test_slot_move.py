@@ -12,9 +12,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from cluster.admin.connection import Credentials
-from cluster.admin.errors import AdminError, NodeError, Refused
+from cluster.admin.errors import AdminError, ConnectionLost, NodeError, Refused
 from cluster.admin.errors import ReplyError as RefusedByNode
-from cluster.admin.nodes.view import ClusterView, load_view
+from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view
 from cluster.admin.slots import slot_move
 from cluster.admin.slots.fix import FixOptions, fix_cluster
 from cluster.admin.slots.slot_move import MoveOptions, SlotMover, migrate_command
@@ -423,3 +423,25 @@ def test_a_source_that_has_restarted_without_keys_keeps_its_slot(
         scene.move()
     assert SLOT in scene.source.slots and SLOT not in scene.target.slots
     assert bool(scene.steps()) is is_open
+
+
+@pytest.mark.parametrize("together", [False, True])
+def test_the_import_stays_open_if_the_reply_to_migrating_is_lost(
+    together: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The source already sends new keys to the target, which serves them only while it imports the slot."""
+    scene = given_scene(takes_several_slots=together)
+    set_slot = slot_move.set_slot
+
+    def lose_reply(node: ClusterNode, slot: int | str, state: str, other: ClusterNode) -> None:
+        set_slot(node, slot, state, other)
+        if state == "MIGRATING":
+            raise ConnectionLost(node.address, "Connection reset by peer")
+
+    monkeypatch.setattr(slot_move, "set_slot", lose_reply)
+
+    with pytest.raises(ConnectionLost):
+        move_together(scene, [SLOT, 9000]) if together else scene.move()
+
+    assert SLOT in scene.source.migrating
+    assert SLOT in scene.target.importing
