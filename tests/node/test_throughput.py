@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import fcntl
+import itertools
 import os
 import socket
 from collections.abc import Iterator
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -19,9 +21,11 @@ from cluster.node.clients.poller import READ
 from cluster.node.cron import Cron
 from cluster.node.moves import export_link, import_link
 from cluster.node.persistence.snapshot_sender import READ_BYTES, SnapshotSender
+from cluster.node.replication import snapshot_receiver
 from cluster.node.replication.master_link import BUSY_READS, STREAM_BYTES, ReplicaLink
 from cluster.node.replication.master_stream import MasterStream
 from cluster.node.time_share import CATCH_UP_WEIGHT, SLICE_NS_MAX, TimeShare
+from cluster.persistence.rdb_reader import Progress, RdbParser
 from cluster.replication.replica import Announcement, RdbRequirement, Replica, ReplicaState
 from cluster.slots.move_effects import SNAPSHOT_EOF, Link
 from tests.support.sessions import ServerHarness
@@ -171,6 +175,34 @@ def test_the_child_of_a_full_sync_can_write_a_whole_read_ahead(bench: ServerHarn
     child.wait()
     os.close(child.data_fd)
     assert capacity == READ_BYTES
+
+
+@pytest.mark.parametrize("directly", [False, True])
+def test_a_busy_replica_loads_a_snapshot_in_proportion_to_its_clients(
+    bench: ServerHarness, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, directly: bool
+) -> None:
+    parse, keys_by_slice = RdbParser.parse, [0]
+
+    def parse_one_key(parser: RdbParser, *_limits: int) -> Progress:
+        clock.SOURCE.sleep(0.001)
+        keys_by_slice[-1] += 1
+        return parse(parser, 1)
+
+    def end_slice() -> None:
+        serve_clients(bench, 3)
+        keys_by_slice.append(0)
+
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(RdbParser, "parse", parse_one_key)
+    monkeypatch.setattr(clock.SOURCE, "thread_s", itertools.count().__next__)  # Ends the uninterrupted start of a load.
+    bench.server.settings.dir = str(tmp_path)
+    receiver = snapshot_receiver.new_receiver(bench.server, end_slice, directly=directly, replid="a" * 40)
+    keys = b"".join(b"\x00\x02%02d\x01v" % number for number in range(100))
+    trio.run(receiver.begin, None)
+    trio.run(receiver.write, b"REDIS0010%b\xff%b" % (keys, bytes(8)))
+    trio.run(receiver.finish)
+    assert keys_by_slice[:3] == [snapshot_receiver.SLICE_NS // 1_000_000, 3 * CATCH_UP_WEIGHT, 3 * CATCH_UP_WEIGHT]
+    assert len(bench.server.keyspace.databases[0]) == 100
 
 
 def test_a_busy_node_reads_publications_in_proportion_to_its_clients(
