@@ -278,7 +278,7 @@ class ClusterBus:
             connection = self._connections.get(link.link_id)
             if connection is not None:
                 packets = packets or encode(order.message)
-                connection.chunks.append(packets)
+                connection.queue(packets)
                 sizes[kind] = sizes.get(kind, 0) + len(packets)
                 self._to_write[link.link_id] = connection
 
@@ -319,9 +319,10 @@ class ClusterBus:
                 sent = connection.sock.send(connection.unsent)
                 connection.unsent = connection.unsent[sent:]
                 if connection.waits_for_room and connection.has_drained(sent):
-                    connection.link.drained_ms = clock.monotonic_ms()
+                    # Not the present time: the peer may have made this room just before a partition, seconds ago.
+                    connection.link.drained_ms = connection.full_ms
         except BlockingIOError:
-            pass
+            connection.full_ms = clock.monotonic_ms()
         except OSError as error:
             connection.drop_queue()
             self._log_io_error("writing to", error)

@@ -24,8 +24,10 @@ class Connection:
 
     __slots__ = (
         "chunks",
+        "chunks_bytes",
         "decoder",
         "fd",
+        "full_ms",
         "link",
         "proving",
         "scope",
@@ -54,13 +56,22 @@ class Connection:
         self.decoder = FrameDecoder()
         self.chunks: list[bytes] = []
         """Packets queued since the last write."""
+        self.chunks_bytes = 0
+        """Their total size. Adding it up in each flush would take quadratic time while the peer does not read."""
         self.unsealed = _NOTHING
         """Bytes that did not fit into the last record. They are sent before ``chunks``."""
         self.unsent = _NOTHING
         """Bytes that the kernel did not take. They are sent first."""
         self.waits_for_room = False
+        self.full_ms = 0
+        """The last time at which the socket was found full."""
         self.taken_bytes = 0
         """The bytes that the full socket has taken since the last sign that the peer reads."""
+
+    def queue(self, packets: bytes) -> None:
+        """Queue packets for the next write."""
+        self.chunks.append(packets)
+        self.chunks_bytes += len(packets)
 
     def has_drained(self, sent_bytes: int) -> bool:
         """Count a write to the full socket; return whether it shows that the peer reads."""
@@ -86,6 +97,7 @@ class Connection:
                 return False
             data = memoryview(b"".join(self.chunks))
             self.chunks.clear()
+            self.chunks_bytes = 0
         if self.seal is None:
             self.unsent = data
         else:  # One record at a time, so that a large message does not hold up the node.
@@ -96,10 +108,11 @@ class Connection:
     def drop_queue(self) -> None:
         self.unsent = self.unsealed = _NOTHING
         self.chunks.clear()
+        self.chunks_bytes = 0
 
     def note_buffer(self) -> None:
         """Update the size of the send buffer, for CLUSTER LINKS and cluster-link-sendbuf-limit."""
         link = self.link
-        link.send_buffer_bytes = len(self.unsent) + len(self.unsealed) + sum(map(len, self.chunks))
+        link.send_buffer_bytes = len(self.unsent) + len(self.unsealed) + self.chunks_bytes
         link.send_buffer_allocated_bytes = link.send_buffer_bytes
         link.has_write_handler = self.waits_for_room or bool(self.chunks)

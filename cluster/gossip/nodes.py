@@ -107,7 +107,7 @@ class Link:
     send_buffer_allocated_bytes: int = 0
     """The memory for these bytes, compared with cluster-link-sendbuf-limit. The adapter sets it after each write."""
     drained_ms: int = 0
-    """The last time at which the full socket took bytes again, so the peer has read some. Written by the adapter."""
+    """The last time at which the peer is known to have still read from the full socket. Written by the adapter."""
     delivers: bool = False
     """True if TCP is known to deliver its bytes to the peer's kernel. Written by the adapter while a PING waits."""
     reverse_ping_ms: int = 0

@@ -259,12 +259,21 @@ class TestWriting:
             [link] = bench.engine.links
             with peer, pytest.MonkeyPatch.context() as patch:
                 patch.setattr(bench.bus._connections[link.link_id], "sock", SimpleNamespace(send=send))
-                bench.say(Send((link,), message(MessageType.PUBLISH, Publish(b"c", bytes(2 * DRAINED_BYTES)))))
+                bench.say(Send((link,), message(MessageType.PUBLISH, Publish(b"c", bytes(3 * DRAINED_BYTES)))))
                 for room, shows_a_reader in ((1000, False), (DRAINED_BYTES // 2, True)):
                     rooms += [room, room]  # With TLS, a short write does not mean that the socket is full.
                     bench.say(Send((link,), HELLO))
                     assert not rooms
                     assert bool(link.drained_ms) is shows_a_reader
+
+                # Room that a much later flush finds must not prolong the quorum of a partitioned master.
+                partition_ms, queued_bytes = clock.monotonic_ms(), link.send_buffer_bytes
+                later_ns = clock.SOURCE.monotonic_ns() + 10**10
+                patch.setattr(clock.SOURCE, "monotonic_ns", lambda: later_ns)
+                rooms.append(DRAINED_BYTES)
+                bench.say(Send((link,), HELLO))
+                assert link.drained_ms <= partition_ms < clock.monotonic_ms()
+                assert link.send_buffer_bytes == queued_bytes - DRAINED_BYTES + len(encode(HELLO))
 
     @in_trio
     async def test_a_link_that_breaks_under_a_write_is_reported_once(self, tmp_path: Path) -> None:
