@@ -19,6 +19,7 @@ from cluster.gossip import health, risks
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import Context
 from cluster.gossip.nodes import ClusterHealth, Condition, Node
+from cluster.gossip.state import FOREVER_MS
 
 RETRY_MS: Final = 30_000
 
@@ -28,27 +29,31 @@ class MinorityFailover:
 
     def __init__(self, ctx: Context) -> None:
         self._ctx = ctx
-        self._due_ms = 0
+        self._due_ms = FOREVER_MS
+        self._retry_ms = 0
+        self._unable_ms = ctx.now_ms
+        """When this replica last could not have replaced a master that did not serve."""
 
     def tick(self) -> None:
         """Start the failover if the master has been cut off for long enough."""
         ctx, master = self._ctx, self._ctx.state.myself.master
-        if master is None or not (self._is_cut_off(master) and self._can_replace(master)):
-            self._due_ms = 0
-        elif not self._due_ms:
-            self._due_ms = ctx.now_ms + self._delay_ms(master)
-        elif ctx.now_ms >= self._due_ms and not ctx.state.manual.end_ms:
-            self._due_ms = ctx.now_ms + RETRY_MS
+        if master is None or master.health == ClusterHealth.OK or not master.slot_count:
+            self._due_ms, self._retry_ms = FOREVER_MS, 0
+            return
+        if not self._can_replace(master):
+            self._due_ms, self._unable_ms = FOREVER_MS, ctx.now_ms
+            return
+        self._due_ms = min(self._due_ms, self._start_ms(master)) if self._is_cut_off(master) else FOREVER_MS
+        if ctx.now_ms >= max(self._due_ms, self._retry_ms) and not ctx.state.manual.end_ms:
+            self._retry_ms = ctx.now_ms + RETRY_MS
             ctx.log(LogLevel.WARNING, f"Master {master.node_id} reaches no majority of masters. Replacing it.")
             manual.start(ctx, Motive(Cause.SILENCE))
             election.abandon(ctx)
             manual.ask_master_to_pause(ctx, master)
 
     def _is_cut_off(self, master: Node) -> bool:
-        """Return whether the master says that it does not serve, and too many masters report it as failing."""
+        """Return whether so many masters report the master as failing that it has no majority."""
         state = self._ctx.state
-        if master.health == ClusterHealth.OK or not master.slot_count:
-            return False
         if master.is_fail:
             return state.rules.is_durable  # An ordinary shard holds its usual election.
         reports = sum(node.slot_count > 0 for node in master.fail_reports)
@@ -68,8 +73,15 @@ class MinorityFailover:
         others = [node for node in state.nodes.values() if node.slot_count and node is not master]
         return 1 + sum(not node.is_suspected for node in others) >= state.quorum
 
-    def _delay_ms(self, master: Node) -> int:
-        """Return the time in which a master that has returned serves again, plus the turns of the other replicas."""
+    def _start_ms(self, master: Node) -> int:
+        """Return when to start: after a master that has returned would serve again, and after other replicas' turns.
+
+        A master that is marked as FAIL while this replica has followed it all along has not just returned. It is
+        replaced at once, as in Redis.
+        """
         ctx = self._ctx
-        rank = sum(node.node_id < ctx.state.myself.node_id and not node.is_suspected for node in master.replicas)
-        return health.WRITABLE_DELAY_MS + min(ctx.node_timeout_ms, health.REJOIN_DELAY_MS_MAX) + rank * ATTEMPT_MS
+        rejoin_ms = health.WRITABLE_DELAY_MS + min(ctx.node_timeout_ms, health.REJOIN_DELAY_MS_MAX)
+        since_ms = self._unable_ms if master.is_fail else ctx.now_ms
+        candidates = [node for node in master.replicas if not node.is_suspected and not node.is_nofailover]
+        rank = sum(node.node_id < ctx.state.myself.node_id for node in candidates)
+        return max(ctx.now_ms, since_ms + rejoin_ms) + rank * ATTEMPT_MS

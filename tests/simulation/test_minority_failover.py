@@ -39,3 +39,24 @@ def test_the_replica_makes_no_attempt(obstacle: str) -> None:
 
     assert master.is_master
     assert not replica.state.manual.end_ms
+
+
+def test_a_durable_master_that_a_majority_has_marked_is_replaced_at_once() -> None:
+    world = World(1, 0)
+
+    perform(world, f"cluster 3:yes 1 1; wait 3000; {CUT}; wait 2500")
+
+    assert not world.nodes[0].is_master
+    assert sum(node.has_logged("Replacing it") for node in world.nodes) == 1
+    assert any(node.serves(0) for node in world.nodes)
+
+
+def test_a_durable_shard_that_returns_as_a_whole_keeps_its_master() -> None:
+    world = World(1, 0)
+    cuts = "; ".join(CUT.replace("node0", member) for member in ("node0", "node3", "node4"))
+    perform(world, f"cluster 3:yes 1 1; wait 500; {cuts}; wait 3000")
+
+    perform(world, "heal; wait 4000")
+
+    assert not any(node.has_logged("Replacing it") for node in world.nodes)
+    assert world.nodes[0].serves(0)
