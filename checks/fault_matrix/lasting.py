@@ -32,6 +32,8 @@ STEPS: Final = DISK_STEPS | {
 }
 """The simulator's step for each other fault of the machine ``x``."""
 FAULTS: Final = [*FIREWALLS, *STEPS]
+CUT_FROM_MASTERS: Final = "partition from other masters"
+"""The machine still reaches its own shard and all replicas."""
 
 SETUPS: Final = [
     ("2 1 1", "everysec", ("master", "replica"), FAULTS),
@@ -41,6 +43,11 @@ SETUPS: Final = [
     ("3:on-request", "always", ("master",), FAULTS),
     ("3:yes 1 1", "always", ("master",), FAULTS),
     ("3:yes 3:yes", "always", ("master", "replica", "other master"), FAULTS),
+    ("2 1 1", "everysec", ("master", "replica"), [CUT_FROM_MASTERS]),
+    ("2 2 1", "everysec", ("other master",), [CUT_FROM_MASTERS]),
+    ("3:on-request 1 1", "always", ("master",), [CUT_FROM_MASTERS]),
+    ("3:yes 1 1", "always", ("master",), [CUT_FROM_MASTERS]),
+    ("3:yes 3:yes", "always", ("master", "replica", "other master"), [CUT_FROM_MASTERS]),
 ]
 """The shards (nodes, and ``durable-writes`` after a colon), ``appendfsync``, the faulty roles, and their faults."""
 
@@ -66,6 +73,12 @@ class Case(NamedTuple):
         """The index of the other end of a partial partition."""
         return 0 if self.faulty_index == 2 else 2
 
+    @property
+    def other_master_indexes(self) -> list[int]:
+        """The indexes of the masters outside the faulty node's shard."""
+        count = len(self.shards.split())
+        return [index for index in range(count) if index != self.faulty_index % count]
+
     def run(self, on_trace: Callable[[str], None] | None = None) -> str:
         """Return ``ok`` or ``DOWN``."""
         world = BareWorld(1, appendfsync=self.appendfsync, **DIRECTIVES)
@@ -84,6 +97,9 @@ class Case(NamedTuple):
         if self.fault in STEPS:
             world.names |= {"x": [node], "peer": [peer]}
             perform(world, STEPS[self.fault])
+        elif self.fault == CUT_FROM_MASTERS:
+            for index in self.other_master_indexes:
+                perform(world, f"cut node{self.faulty_index} node{index}")
         else:
             action, direction, ports = self.fault.split()
             world.add_firewall(node, PORTS[ports], is_outgoing=direction == "outgoing", refuses=action == "refuse")

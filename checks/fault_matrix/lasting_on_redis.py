@@ -12,7 +12,7 @@ import subprocess
 import time
 from typing import Final
 
-from checks.fault_matrix.lasting import DIRECTIVES, FIRST_MS, LAST_MS, PAUSE_MS, Case
+from checks.fault_matrix.lasting import CUT_FROM_MASTERS, DIRECTIVES, FIRST_MS, LAST_MS, PAUSE_MS, Case
 from cluster.simulation.clients.keys import tag_of
 from tests.support.clusters import NOT_YET, slot_ranges
 from tests.support.machines import Machine, Network, machines_missing
@@ -79,6 +79,10 @@ def _inject(case: Case, nodes: list[Server], machines: list[Machine]) -> None:
     elif case.fault in _PARTITIONS:
         for hook, rule in _PARTITIONS[case.fault].items():
             _add_rule(machine, hook, rule.format(peer=peer.ip))
+    elif case.fault == CUT_FROM_MASTERS:
+        for index in case.other_master_indexes:
+            for hook, rule in _PARTITIONS["partition from peer"].items():
+                _add_rule(machine, hook, rule.format(peer=machines[index].ip))
     else:
         action, direction, kind = case.fault.split()
         data, bus = [str(each.port) for each in nodes], [str(each.bus_port) for each in nodes]
