@@ -43,7 +43,9 @@ class MinorityFailover:
         if not self._can_replace(master):
             self._due_ms, self._unable_ms = FOREVER_MS, ctx.now_ms
             return
-        self._due_ms = min(self._due_ms, self._start_ms(master)) if self._is_cut_off(master) else FOREVER_MS
+        if not self._is_cut_off(master):
+            return  # The wait continues, because a report can expire before gossip repeats it.
+        self._due_ms = min(self._due_ms, self._start_ms(master))
         if ctx.now_ms >= max(self._due_ms, self._retry_ms) and not ctx.state.manual.end_ms:
             self._retry_ms = ctx.now_ms + RETRY_MS
             ctx.log(LogLevel.WARNING, f"Master {master.node_id} reaches no majority of masters. Replacing it.")

@@ -51,12 +51,14 @@ def test_a_durable_master_that_a_majority_has_marked_is_replaced_at_once() -> No
     assert any(node.serves(0) for node in world.nodes)
 
 
-def test_a_durable_shard_that_returns_as_a_whole_keeps_its_master() -> None:
-    world = World(1, 0)
-    cuts = "; ".join(CUT.replace("node0", member) for member in ("node0", "node3", "node4"))
-    perform(world, f"cluster 3:yes 1 1; wait 500; {cuts}; wait 3000")
+def test_a_replica_that_has_just_become_eligible_waits_for_a_marked_master() -> None:
+    world = World(1, 0, cluster_replica_no_failover=True)
+    perform(world, f"cluster 3:yes 1 1; wait 500; {CUT}; wait 2000")
+    master = world.nodes[0]
 
-    perform(world, "heal; wait 4000")
+    world.nodes[3].command("CONFIG", "SET", "cluster-replica-no-failover", "no")
 
-    assert not any(node.has_logged("Replacing it") for node in world.nodes)
-    assert world.nodes[0].serves(0)
+    world.run(1500)
+    assert master.is_master
+    world.run(4000)
+    assert not master.is_master
