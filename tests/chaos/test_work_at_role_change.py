@@ -463,6 +463,26 @@ def test_a_refused_script_cannot_write_after_the_failover_times_out() -> None:
         assert (reply, shard.old.call("EXISTS", "{b}first", "{b}script")) in (("TRYAGAIN", 0), (None, 2))
 
 
+@pytest.mark.release
+@pytest.mark.parametrize("scripts", [("return", SPIN, "return"), (WRITE, SPIN)], ids=["reads", "writes"])
+def test_a_transaction_of_scripts_loses_writes_only_if_one_has_written(scripts: tuple[str, ...]) -> None:
+    with ExitStack() as stack:
+        shard = Shard(stack, CHANGES["manual"], needs_target=False)
+        brake, caller = shard.connect("PSUBSCRIBE", "x"), shard.connect("MULTI")
+        for script in scripts:
+            caller.call("EVAL", script, 0)
+        caller.send("EXEC")
+        shard.wait_for_log("Slow script detected", [shard.old])
+        if WRITE in scripts:
+            forced_failover("TAKEOVER", shard)
+            shard.wait_for_log("whose writes will be lost", [shard.old])
+        else:
+            manual_failover(shard)
+            eventually(lambda: shard.cluster.is_master(shard.new))
+        brake.close()
+        assert outcome(caller) == (CLOSED if WRITE in scripts else [None] * 3)
+
+
 def test_shutdown_nosave_overrides_a_shutdown_that_a_script_holds_up() -> None:
     with ExitStack() as stack:
         shard = Shard(stack, CHANGES["replicaof"], needs_target=False)

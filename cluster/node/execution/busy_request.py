@@ -30,15 +30,24 @@ class BusyRequest:
         self._server = server
         self._run = run
         transaction = run.caller.executing
-        self._has_other_writers = transaction is not None and any(
-            (row.is_may_replicate or row.runs_script) and argv is not run.argv for row, argv in transaction.queue
+        # Earlier scripts of a transaction have left effects if they wrote. Later ones call note_write().
+        self._has_writes = run.has_written or (
+            transaction is not None
+            and (
+                bool(server.keyspace.effects)
+                or any(row.is_may_replicate and not row.runs_script for row, _argv in transaction.queue)
+            )
         )
         self._deferred: list[Callable[[], None]] = []
         self._is_fenced = False
 
     def has_unreplicated_writes(self) -> bool:
-        """Return whether the script has written, or is in a transaction whose other commands can write."""
-        return self._run.has_written or self._has_other_writers
+        """Return whether a script of the request has written, or its transaction has a write command."""
+        return self._has_writes
+
+    def note_write(self) -> None:
+        """Record that a script of the request has begun to write."""
+        self._has_writes = True
 
     def refuses_first_write(self) -> bool:
         """Return whether a replica may already rely on the present offset being this master's last."""

@@ -181,6 +181,8 @@ class ScriptCalls:
             if server.memory_limit.is_out_of_memory:
                 raise self._refused(row, errors.OOM)
         run.has_written = True
+        if busy is not None:
+            busy.note_write()
 
     def _check_keys(
         self, cluster: ClusterState, run: ScriptRun, session: Session, row: Command, argv: list[bytes]
