@@ -89,7 +89,7 @@ def run_check(context: Context, arguments: argparse.Namespace) -> bool:
     context.console.result({"errors": [text.strip() for text in findings.errors]})
     report_absent(context, view, given_up=False)
     healthy = findings.is_healthy
-    if not healthy:
+    if not healthy and not findings.is_one_sided:
         context.console.hint(f"\nTo repair what can be repaired: {PROGRAM} fix {view.contact.address}")
     return healthy
 

@@ -16,6 +16,7 @@ from cluster.admin.cli_context import Context
 from cluster.admin.connection import call_text, info_field
 from cluster.admin.console import ProgressBar
 from cluster.admin.errors import ReplyError
+from cluster.admin.inspection import one_sided
 from cluster.admin.nodes import durable_shards, failing_replicas
 from cluster.admin.nodes.databases import selected, used_databases
 from cluster.admin.nodes.node_table import ALL_SLOTS
@@ -40,6 +41,8 @@ class Findings:
     multiple_owners: dict[int, list[ClusterNode]] = attrs.field(factory=dict)
     moving: frozenset[int] = frozenset()
     """The slots of open whole moves."""
+    is_one_sided: bool = False
+    """True if the membership needs a CLUSTER MEET or FORGET, which ``fix`` does not send."""
 
     @property
     def is_healthy(self) -> bool:
@@ -52,6 +55,9 @@ def run_check(context: Context, view: ClusterView, search_multiple_owners: bool 
 
     show_keys(context, view)
     findings = check_cluster(context, view, search_multiple_owners=search_multiple_owners)
+    for problem, advice in one_sided.find({node: read_nodes(node.link) for node in view.nodes}):
+        findings.is_one_sided = True
+        _find(context, findings, f"[ERR] Node {problem}: {advice}.")
     findings.errors += durable_shards.report(context, view)
     findings.errors += failing_replicas.report(context, view)
     if not findings.errors:  # Most of those errors stop the masters too, and they name the cause.

@@ -16,6 +16,7 @@ from collections.abc import Iterator, Sequence
 from cluster.admin.cli_context import Context
 from cluster.admin.command_table import CERTIFICATE_DAYS, PROGRAM
 from cluster.admin.connection import info_fields
+from cluster.admin.inspection import one_sided
 from cluster.admin.inspection.doctor_differences import differences
 from cluster.admin.inspection.doctor_facts import Facts, Finding, Severity, gather
 from cluster.admin.inspection.doctor_notices import index_builds, lost_shards, unconfigured_users
@@ -31,6 +32,7 @@ from cluster.placement import zone_with_majority
 _LAG_REPORTED_BYTES = 10 * 1024 * 1024
 _MEMORY_NEARLY_FULL = 0.9
 _DAY_S = 86_400
+_MEMBERSHIP_FIRST = "repair the membership first (see above), then run doctor again"
 
 
 def node_timeout_ms(node: ClusterNode) -> int | None:
@@ -45,12 +47,20 @@ def examine(
     facts: Sequence[Facts], unreachable_masters: int = 0, certificate_days: int = CERTIFICATE_DAYS
 ) -> list[Finding]:
     """Run all examinations, and return their findings with the errors first."""
-    findings = [finding for examination in _EXAMINATIONS for finding in examination(facts)]
+    findings = _one_sided(facts) + [finding for examination in _EXAMINATIONS for finding in examination(facts)]
     findings += _certificates(facts, certificate_days)
     if unreachable_masters:
         advice = "start them, or see the findings about their replicas"
         findings.append(Finding(Severity.ERROR, f"{unreachable_masters} masters do not answer", advice))
     return sorted(findings, key=lambda finding: finding.severity is not Severity.ERROR)
+
+
+def _one_sided(facts: Sequence[Facts]) -> list[Finding]:
+    """Find one-sided membership. Replaced and empty nodes of cluster-members have findings of their own."""
+    if any(_is_replaced(fact) or _has_no_place(fact) for fact in facts):
+        return []
+    tables = {fact.node: fact.rows for fact in facts}
+    return [Finding(Severity.ERROR, problem, advice) for problem, advice in one_sided.find(tables)]
 
 
 def _is_replaced(fact: Facts) -> bool:
@@ -84,7 +94,8 @@ def _coverage(facts: Sequence[Facts]) -> Iterator[Finding]:
         return  # Such a node knows no owner, although its cluster may have one for each slot.
     missing = ALL_SLOTS - {slot for fact in facts for slot in fact.node.slots | fact.moving}
     if missing:
-        yield Finding(Severity.ERROR, f"{len(missing)} slots have no owner: {slots_text(missing)}", "fix")
+        advice = _MEMBERSHIP_FIRST if _one_sided(facts) else "fix"
+        yield Finding(Severity.ERROR, f"{len(missing)} slots have no owner: {slots_text(missing)}", advice)
 
 
 def _agreement(facts: Sequence[Facts]) -> Iterator[Finding]:
@@ -92,7 +103,9 @@ def _agreement(facts: Sequence[Facts]) -> Iterator[Finding]:
         yield Finding(
             Severity.ERROR,
             "the nodes name different owners for some slots",
-            "wait some seconds; if it stays so, look for nodes that cannot reach each other's bus port",
+            _MEMBERSHIP_FIRST
+            if _one_sided(facts)
+            else "wait some seconds; if it stays so, look for nodes that cannot reach each other's bus port",
         )
 
 

@@ -74,6 +74,13 @@ def _add_again(world: World, address: str) -> None:
     world.tool.call("add-node", address, contact(master), "--master-id", master.node_id)
 
 
+def _forget(world: World, node_id: str) -> None:
+    nodes = [node for node in world.present if node.is_ready and node.in_cluster and node_id in node.state.nodes]
+    if not any(node.state.myself.master is node.state.nodes[node_id] for node in nodes):
+        for node in nodes:
+            node.order("CLUSTER", "FORGET", node_id)
+
+
 _ADVICE: Final[dict[str, Callable[[World, str], None]]] = {
     # The shards come first, because `fix` refuses while one lacks its majority.
     r"(\S+) has more data than .*\n.* TAKEOVER to this node": _take_over,
@@ -83,6 +90,7 @@ _ADVICE: Final[dict[str, Callable[[World, str], None]]] = {
     r"(\S+) was removed from .*\n.* send it CLUSTER RESET and add it": _add_again,
     r"-> redis-cluster-cli (fix .*)": _run,
     r"-> redis-cluster-cli (copy-config .*)": _run,
+    r"-> .* then run CLUSTER FORGET (\w+) on every node": _forget,
 }
 """The lines of a finding and its advice, and the operator's reaction to the part in brackets."""
 

@@ -421,3 +421,29 @@ def test_a_listed_node_that_looks_for_its_place_names_the_cause_and_is_not_sent_
     (finding,) = examine([with_info(alone, "cluster_members_state:empty", "cluster_members_waits:waiting for b")])
 
     assert finding.text.endswith("has no place in a cluster yet: waiting for b") and finding.advice != "fix"
+
+
+@pytest.mark.parametrize("index", [1, 4], ids=["master", "replica"])
+def test_a_node_that_is_alone_but_still_listed_is_named(index: int) -> None:
+    facts = facts_of(healthy())
+    facts[index] = attrs.evolve(facts[index], rows=tuple(row for row in facts[index].rows if row.is_myself))
+    node = facts[index].node
+    node.slots.clear()
+    first, *others = examine(facts)
+    assert first.severity is Severity.ERROR and first.text.startswith(f"{node.address} knows no other node")
+    assert "CLUSTER MEET 10.0.0.1 7000" in first.advice and f"CLUSTER FORGET {node.node_id}" in first.advice
+    assert not any(other.advice == "fix" or "bus port" in other.advice for other in others)
+
+
+def test_the_old_id_of_a_hard_reset_node_is_named() -> None:
+    first, *others = facts_of(healthy())
+    old = attrs.evolve(first.rows[-1], node_id="old", host="", flags=("slave", "noaddr"), slot_ranges=())
+    assert "CLUSTER FORGET old" in examine([attrs.evolve(first, rows=(*first.rows, old)), *others])[0].advice
+
+
+def test_a_node_that_no_member_lists_is_named() -> None:
+    *members, new = facts_of(healthy())
+    members = [
+        attrs.evolve(fact, rows=tuple(row for row in fact.rows if row.node_id != new.node.node_id)) for fact in members
+    ]
+    assert examine([new, *members])[0].text.startswith(f"{new.node.address} lists other nodes, but none")

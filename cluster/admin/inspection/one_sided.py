@@ -1,0 +1,43 @@
+"""Finds membership that only one side knows of, for ``check`` and ``doctor``.
+
+Gossip does not repair these states, because that would undo CLUSTER RESET or CLUSTER FORGET. The operator decides.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from cluster.admin.nodes.node_table import NodeRow
+from cluster.admin.nodes.view import ClusterNode
+
+
+def find(tables: Mapping[ClusterNode, Sequence[NodeRow]]) -> Iterator[tuple[str, str]]:
+    """Yield each problem with its advice, given the CLUSTER NODES of every node that answers."""
+    for node_id in sorted({row.node_id for rows in tables.values() for row in rows if "noaddr" in row.flags}):
+        if all(node.node_id != node_id for node in tables):
+            yield (
+                f"{node_id} is still listed, but its address answered with another id, as after CLUSTER RESET HARD",
+                f"if it has replicas, let one take over first; then run CLUSTER FORGET {node_id} on every node; "
+                "CLUSTER MEET adds the node again under its new id",
+            )
+    known = {node: {row.node_id for row in rows if not row.is_myself} for node, rows in tables.items()}
+    meeting = {node for node, rows in tables.items() if any(row.is_in_handshake for row in rows)}
+    for node in tables:
+        listed_by = [other for other in tables if node.node_id in known[other]]
+        peers = [other for other in tables if other.node_id in known[node]]
+        if listed_by and not known[node]:
+            yield (
+                f"{node.address} knows no other node, but {len(listed_by)} nodes still list it, as after CLUSTER RESET",
+                f"to add it again, {_meet(node, listed_by[0])}; "
+                f"to remove it, run CLUSTER FORGET {node.node_id} on every other node",
+            )
+        elif not listed_by and not meeting and (members := [peer for peer in peers if known[peer]]):
+            yield (
+                f"{node.address} lists other nodes, but none of them lists it: it was forgotten, or its MEET was lost",
+                f"to add it, {_meet(node, members[0])}; to remove it, stop it",
+            )
+
+
+def _meet(node: ClusterNode, member: ClusterNode) -> str:
+    bus_port = f" {member.bus_port}" if member.bus_port else ""
+    return f"run CLUSTER MEET {member.address.host} {member.address.port}{bus_port} on it"
