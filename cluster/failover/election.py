@@ -12,7 +12,7 @@ Delay       Redis waits for 500 to 999 ms, for three reasons. Here a replica wai
               the same connections. These keep the order, so also masters of Redis know it in time.
             * Of several replicas, the one with most data must be the first. Each sends its offset to the others when
               its master is FAIL. A replica that then knows to have most data requests votes at once. If others have as
-              much, the smallest node id decides. The others wait as in Redis.
+              much, a working disk decides, and then the smallest node id. The others wait as in Redis.
             * If several masters fail at once, each voter has one vote in an epoch, and their replicas must not compete
               for it. So they take turns, in the order of their masters' node ids. Repeated requests do so too.
               In a large cluster an election is slow, so a turn can begin with the request before it (_may_overlap).
@@ -330,15 +330,15 @@ def _siblings(ctx: Context, master: Node) -> list[Node]:
 
 
 def _is_first_replica(ctx: Context, master: Node) -> bool:
-    """Return whether this replica surely is the first of its shard: by its offset, then by its node id."""
+    """Return whether this replica surely is the first of its shard: by offset, then working disk, then node id."""
     siblings = _siblings(ctx, master)
     if siblings and ctx.facts.is_in_sync() and not master.is_unreachable:
         return False  # The master may still send, so offsets that nodes report at different times say nothing.
-    mine = (-ctx.facts.replication_offset(), ctx.state.myself.node_id)
+    mine = (-ctx.facts.replication_offset(), bool(ctx.state.failing_files), ctx.state.myself.node_id)
     # A sibling that reports the crash has its last offset, also if it does so before this node hears of FAIL.
     return all(
         (node.repl_offset_ms >= max(master.fail_since_ms, 1) or Condition.WAS_IN_STEP in node.condition)
-        and mine < (-node.repl_offset, node.node_id)
+        and mine < (-node.repl_offset, Condition.HAS_BAD_DISK in node.condition, node.node_id)
         for node in siblings
     )
 

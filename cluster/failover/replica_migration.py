@@ -14,7 +14,7 @@ from typing import Final
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE_UPDATE, Context
 from cluster.gossip.failure_detector import ANSWER_MS, is_answering
-from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags
+from cluster.gossip.nodes import ClusterHealth, Condition, Node, NodeFlags
 from cluster.gossip.outgoing import ping_unless_pending
 from cluster.gossip.slot_config import set_my_master
 
@@ -52,8 +52,9 @@ def _migrate_if_my_turn(ctx: Context, my_master: Node, most: int) -> None:
     state, myself = ctx.state, ctx.state.myself
     if state.health is not ClusterHealth.OK:
         return
-    reachable = sum(not replica.is_suspected for replica in my_master.replicas)
-    if reachable <= ctx.settings.cluster_migration_barrier:
+    # A replica with a failing disk cannot replace the master, so it does not count for the barrier.
+    usable = sum(not node.is_suspected and Condition.HAS_BAD_DISK not in node.condition for node in my_master.replicas)
+    if usable <= ctx.settings.cluster_migration_barrier:
         return
     target: Node | None = None
     candidate = myself

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from cluster.failover.planned_stop import PlannedStop
-from cluster.gossip.nodes import Node
+from cluster.gossip.nodes import Condition, Node
 from cluster.replication.replica import Replica, ReplicaState
 
 GRACE_MS: Final = 100
@@ -54,7 +54,7 @@ class SuccessorSearch:
         self._attempt_until_ms = 0
 
     def _choose(self, nodes: list[Node], replicas: Iterable[Replica]) -> Node | None:
-        """Return the node with the fewest orders that has acknowledged most of the stream, or None."""
+        """Return the best node, or None: by fewest orders, then a working disk, then the acknowledged offset."""
         offsets = {
             (replica.host, replica.announced.listening_port): replica.acknowledged_offset
             for replica in replicas
@@ -65,6 +65,11 @@ class SuccessorSearch:
         # Behind NAT, the cluster knows a replica by another address than its replication link shows.
         return max(
             nodes,
-            key=lambda node: (-self.tried.count(node), offsets.get((node.ip, node.port), -1), node.repl_offset),
+            key=lambda node: (
+                -self.tried.count(node),
+                Condition.HAS_BAD_DISK not in node.condition,
+                offsets.get((node.ip, node.port), -1),
+                node.repl_offset,
+            ),
             default=None,
         )

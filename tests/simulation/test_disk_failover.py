@@ -85,3 +85,25 @@ def test_a_sole_master_that_cannot_save_its_vote_asks_only_once() -> None:
     perform(world, "cluster 2; break-disk node0; send node0 BGSAVE; wait 9000; expect node0 master")
 
     assert sum(ASKS in line for line in world.nodes[0].log) == 1
+
+
+def test_the_last_replica_with_a_working_disk_does_not_migrate() -> None:
+    world = World(0)
+
+    perform(world, "cluster 3 1 1; fill-disk node0")
+    world.nodes[0].command("SET", tag_of(0), 1)
+    world.run(7000)
+
+    assert not world.nodes[0].is_master
+    assert not any(node.has_logged("Migrating to orphaned master") for node in world.nodes[3:])
+
+
+@pytest.mark.parametrize("stop", ["kill", "terminate"])
+@pytest.mark.parametrize("failing", [3, 4])
+def test_a_replica_with_a_working_disk_is_preferred_as_successor(stop: str, failing: int) -> None:
+    world = World(0, save="3600 1", replica_ignore_disk_write_errors=True, cluster_allow_replica_migration=False)
+    perform(world, f"cluster 3 1 1; fill-disk node{failing}; send node{failing} BGSAVE; wait 1500")
+
+    perform(world, f"{stop} node0; expect node{7 - failing} serving 5000")
+
+    assert not world.nodes[failing].has_logged("Starting a failover election")
