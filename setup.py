@@ -93,20 +93,20 @@ COMPILED = {
     "bus": [
         # Every message and every tick runs through these.
         "cluster/failover/engine.py",
-        "cluster/gossip/bus.py",
-        "cluster/gossip/connection.py",
+        "cluster/gossip/transport/bus.py",
+        "cluster/gossip/transport/connection.py",
         "cluster/gossip/engine.py",
         "cluster/gossip/engine_context.py",
         "cluster/gossip/extensions.py",
-        "cluster/gossip/heartbeats.py",
+        "cluster/gossip/failure_detection/heartbeats.py",
         "cluster/gossip/membership.py",
         "cluster/gossip/nodes.py",
         "cluster/gossip/outgoing.py",
-        "cluster/gossip/own_answers.py",
-        "cluster/gossip/pong_table.py",
-        "cluster/gossip/publication.py",
+        "cluster/gossip/failure_detection/quorum_check.py",
+        "cluster/gossip/wire/pong_table.py",
+        "cluster/gossip/wire/publish.py",
         "cluster/gossip/state.py",
-        "cluster/gossip/wire.py",
+        "cluster/gossip/wire/codec.py",
     ],
 }
 """The files by library. The folders of requests are compiled whole. The libraries are compiled at the same time."""

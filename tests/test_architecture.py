@@ -19,13 +19,13 @@ from tests.laptop.imitation import LINUX_FOLDERS, LINUX_FUNCTIONS, LINUX_ONLY
 PACKAGE = Path(__file__).resolve().parents[1] / "cluster"
 ENGINES = ("durability", "failover", "forming", "gossip", "replication", "sentinel", "sharing", "slots")
 SHELLS = (
-    "gossip/actions.py",  # The interface for performing effects.
-    "gossip/bus.py",
-    "gossip/dialing.py",
-    "gossip/entrance.py",
-    "gossip/nodes_conf_file.py",  # Syncs its file.
-    "gossip/saving.py",
-    "gossip/sockets.py",
+    "gossip/transport/actions.py",  # The interface for performing effects.
+    "gossip/transport/bus.py",
+    "gossip/transport/dialer.py",
+    "gossip/transport/listener.py",
+    "gossip/nodes_conf/file.py",  # Syncs its file.
+    "gossip/nodes_conf/saver.py",
+    "gossip/transport/sockets.py",
 )
 
 

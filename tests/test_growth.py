@@ -11,8 +11,8 @@ import pytest
 
 from cluster.acl.access import AccessControl
 from cluster.acl.file import parse_users
-from cluster.gossip import nodes_conf_parser
-from cluster.gossip.wire import FrameDecoder
+from cluster.gossip.nodes_conf import parser
+from cluster.gossip.wire.codec import FrameDecoder
 from cluster.keyspace.glob import matches
 from cluster.native.rdb_strings import encode_length
 from cluster.node.config.rewrite import ConfText
@@ -74,7 +74,7 @@ def _unowned_entries(size: int) -> Callable[[], object]:
 def _slots_claimed_again(size: int) -> Callable[[], object]:
     """The ranges grow, too. But each slot can be assigned only once."""
     text = f"{ME} :0@0 myself,master - 0 0 0 connected" + f" 0-{16 * size - 1}" * size
-    return lambda: nodes_conf_parser.parse(text, 0)
+    return lambda: parser.parse(text, 0)
 
 
 def _lines(*pattern: str) -> Callable[[int], Callable[[], object]]:

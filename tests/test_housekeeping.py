@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from cluster import clock
-from cluster.gossip.messages import MessageType
+from cluster.gossip.wire.messages import MessageType
 from cluster.housekeeping import next_beat
 from cluster.keyspace.reclaim import LARGE, Reclaimer
 from cluster.node.cron import Cron

@@ -9,7 +9,7 @@ import pytest
 
 from cluster.acl.access import AccessControl
 from cluster.acl.file import parse_users
-from cluster.gossip.nodes_conf_file import NodesConfFile
+from cluster.gossip.nodes_conf.file import NodesConfFile
 from cluster.node.config import file as config_file
 from cluster.persistence.aof_manifest import parse_manifest
 from cluster.sessions.key_positions import key_positions_or_none

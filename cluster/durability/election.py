@@ -25,10 +25,12 @@ from cluster.durability.shard import Shard
 from cluster.durability.takeover import Takeover
 from cluster.failover import manual
 from cluster.failover.election import drop_foreign_keys
-from cluster.gossip import health, outgoing, promotions, silence, slot_config
+from cluster.gossip import outgoing, promotions
 from cluster.gossip.effects import StartReplication, StopReplication
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC
+from cluster.gossip.failure_detection import health, unresponsive_hosts
 from cluster.gossip.nodes import Node
+from cluster.gossip.ownership import slot_config
 
 BALLOT_MS: Final = 400
 """The least time for the votes of one term. It grows with each attempt, for slow networks and disks."""
@@ -89,7 +91,11 @@ class Election:
             return True
         if master is not None and master.refused_since_ms and 0 < crash_ms <= ctx.age_ms(master.refused_since_ms):
             return silent_ms >= crash_ms
-        is_lost = master is not None and silence.is_lost(ctx, master) and silence.is_long(ctx, silent_ms)
+        is_lost = (
+            master is not None
+            and unresponsive_hosts.is_lost(ctx, master)
+            and unresponsive_hosts.is_long(ctx, silent_ms)
+        )
         return is_lost or silent_ms > ctx.node_timeout_ms
 
     # -- the candidate --------------------------------------------------------------------------------

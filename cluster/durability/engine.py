@@ -32,13 +32,13 @@ from cluster.durability.shard import MODULE_ID, Shard
 from cluster.durability.storage import Storage
 from cluster.durability.stream_watch import StreamWatch
 from cluster.errors import ConfigError
-from cluster.gossip import health
 from cluster.gossip.effects import FinishPass
 from cluster.gossip.engine_context import Context
-from cluster.gossip.messages import Header, Message, MessageType, Module
+from cluster.gossip.failure_detection import health
 from cluster.gossip.nodes import ClusterHealth, Condition, Link, Node, new_node_id
-from cluster.gossip.nodes_conf_parser import CORRUPTED
+from cluster.gossip.nodes_conf.parser import CORRUPTED
 from cluster.gossip.state import Todo
+from cluster.gossip.wire.messages import Header, Message, MessageType, Module
 from cluster.replication.effects import SendToMaster
 from cluster.replication.manager import Replication
 from cluster.shard_rules import DURABLE, ORDINARY

@@ -14,8 +14,8 @@ from typing import Final
 from cluster.durability.commits import Commits, format_ack
 from cluster.durability.shard import MODULE_ID, Shard
 from cluster.gossip import outgoing
-from cluster.gossip.messages import MessageType, Module
 from cluster.gossip.nodes import Link, Node
+from cluster.gossip.wire.messages import MessageType, Module
 from cluster.replication.replica import Replica, peer_ip
 
 KEY_MESSAGE: Final = 1

@@ -14,8 +14,8 @@ from __future__ import annotations
 from typing import Final
 
 from cluster.durability.shard import Shard
-from cluster.gossip.messages import Header
 from cluster.gossip.nodes import Condition, Node
+from cluster.gossip.wire.messages import Header
 from cluster.slots.ranges import lowest_slot, ranges_to_bits
 
 LISTEN_MS: Final = 1000

@@ -32,10 +32,10 @@ from cluster.durability.takeover_cases import (
     meaning_of,
     reply_to,
 )
-from cluster.gossip import slot_config
-from cluster.gossip.failure_detector import is_answering
-from cluster.gossip.messages import Header
+from cluster.gossip.failure_detection.failure_detector import is_answering
 from cluster.gossip.nodes import Link, Node, new_node_id
+from cluster.gossip.ownership import slot_config
+from cluster.gossip.wire.messages import Header
 from cluster.slots.ranges import ranges_to_bits
 
 POLL_MS: Final = 500

@@ -14,7 +14,7 @@ from typing import Final
 
 from cluster.durability.commits import Commits
 from cluster.durability.shard import Shard
-from cluster.gossip.failure_detector import is_answering
+from cluster.gossip.failure_detection.failure_detector import is_answering
 from cluster.gossip.nodes import Node
 
 ANSWER_MS_MAX: Final = 1500

@@ -14,8 +14,8 @@ from typing import Final
 
 from cluster.durability.commits import Commits
 from cluster.durability.shard import Shard
-from cluster.gossip import silence
-from cluster.gossip.failure_detector import is_answering
+from cluster.gossip.failure_detection import unresponsive_hosts
+from cluster.gossip.failure_detection.failure_detector import is_answering
 from cluster.gossip.nodes import Condition
 from cluster.replication.replica import ReplicaState
 
@@ -50,7 +50,9 @@ def stop_if_cut_off(shard: Shard, commits: Commits) -> None:
     This master asks for no successor. The others elect one if they can, and after a stalled switch they need none.
     """
     ctx = shard.ctx
-    if silence.is_cut_off(ctx) and silence.is_long(ctx, ctx.age_ms(max(commits.answered_ms, shard.term_began_ms))):
+    if unresponsive_hosts.is_cut_off(ctx) and unresponsive_hosts.is_long(
+        ctx, ctx.age_ms(max(commits.answered_ms, shard.term_began_ms))
+    ):
         if commits.cut_off_ms <= commits.answered_ms:
             shard.log("the machines of a majority are silent, so I stop serving.")
         commits.cut_off_ms = ctx.now_ms

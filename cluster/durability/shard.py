@@ -28,9 +28,9 @@ from cluster.durability.records import (
 from cluster.gossip import outgoing
 from cluster.gossip.effects import FinishPass, LogLevel
 from cluster.gossip.engine_context import SAVE_FSYNC, Context
-from cluster.gossip.messages import MessageType, Module
 from cluster.gossip.nodes import Link, Node
 from cluster.gossip.state import Todo
+from cluster.gossip.wire.messages import MessageType, Module
 from cluster.replication.manager import Replication
 
 MODULE_ID: Final = int.from_bytes(b"Hashslot")

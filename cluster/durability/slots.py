@@ -12,9 +12,9 @@ from __future__ import annotations
 
 from cluster.durability.records import Moves, Slots
 from cluster.durability.shard import Shard
-from cluster.gossip.messages import Header
 from cluster.gossip.nodes import Node
 from cluster.gossip.state import ClusterState
+from cluster.gossip.wire.messages import Header
 from cluster.slots.ranges import (
     bitmap_to_slots,
     bits_to_ranges,

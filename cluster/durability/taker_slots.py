@@ -22,9 +22,9 @@ from cluster.durability.shard import Shard
 from cluster.gossip import outgoing
 from cluster.gossip.effects import DeleteKeysInSlots
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC
-from cluster.gossip.messages import Header
 from cluster.gossip.nodes import Condition, Node
 from cluster.gossip.state import Todo
+from cluster.gossip.wire.messages import Header
 from cluster.slots.ranges import bits_to_ranges, bits_to_slots, lowest_slot, ranges_to_bits
 
 PING_MS: Final = 250

@@ -16,7 +16,8 @@ Delay       Redis waits for 500 to 999 ms, for three reasons. Here a replica wai
             * If several masters fail at once, each voter has one vote in an epoch, and their replicas must not compete
               for it. So they take turns, in the order of their masters' node ids. Repeated requests do so too.
               In a large cluster an election is slow, so a turn can begin with the request before it (_may_overlap).
-            A replica that was not in step until its master crashed waits for the node timeout (crashes.py).
+            A replica that was not in step until its master crashed waits for the node timeout
+            (gossip/failure_detection/crashes.py).
 Spec        Redis Cluster specification, "Replica election and promotion"; Redis 7.0.15, clusterHandleSlaveFailover(),
             clusterGetSlaveRank(), clusterLogCantFailover(), clusterFailoverReplaceYourMaster().
 Units       All delays in milliseconds. DELAY = 0 for the first replica of a shard, 500 + random 0…499 + rank * 1000 for
@@ -30,13 +31,15 @@ from typing import Final
 
 from cluster.causes import Cause, Loss, Motive
 from cluster.failover import manual, refusals
-from cluster.gossip import health, outdated_keys, outgoing, promotions
+from cluster.gossip import outgoing, promotions
 from cluster.gossip.effects import DeleteKeysInSlots, LogLevel, StartReplication, StopReplication
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
-from cluster.gossip.failure_detector import ANSWER_MS, is_answering, is_down
-from cluster.gossip.messages import EMPTY, NO_MESSAGE_FLAGS, Message, MessageFlags, MessageType
+from cluster.gossip.failure_detection import health
+from cluster.gossip.failure_detection.failure_detector import ANSWER_MS, is_answering, is_down
 from cluster.gossip.nodes import Condition, Node
+from cluster.gossip.ownership import stale_keys
 from cluster.gossip.state import Backup, CantFailover, ElectionState, Todo
+from cluster.gossip.wire.messages import EMPTY, NO_MESSAGE_FLAGS, Message, MessageFlags, MessageType
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import bitmap_to_slots
 
@@ -157,10 +160,11 @@ def replace_my_master(ctx: Context) -> None:
     if has_foreign_data:
         drop_foreign_keys(ctx)
     else:
-        outdated_keys.note_promotion(ctx)
+        stale_keys.note_promotion(ctx)
     for hook in ctx.hooks.on_promotion:
         hook()
-    # The election, or the operator, is proof enough that this node may serve now; see health.py.
+    # The election, or the operator, is proof enough that this node may serve now; see
+    # gossip/failure_detection/health.py.
     state.health_clock.evidence_since_ms = 0
     health.update_health(ctx)
     ctx.todo(SAVE_UPDATE_FSYNC)

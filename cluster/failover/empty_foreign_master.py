@@ -12,9 +12,10 @@ from typing import Final
 
 from cluster.causes import Cause
 from cluster.failover import election, manual
-from cluster.gossip import health, risks
+from cluster.gossip import persistence_levels
 from cluster.gossip.effects import LogLevel, OrderByCommand
 from cluster.gossip.engine_context import Context
+from cluster.gossip.failure_detection import health
 from cluster.gossip.nodes import ClusterHealth, Node
 from cluster.gossip.state import Backup
 
@@ -51,7 +52,7 @@ class EmptyForeignMaster:
 
     def _restarted_master(self) -> Node | None:
         ctx, master = self._ctx, self._ctx.state.myself.master
-        if master is None or master.risk != risks.UNKNOWN or master.health == ClusterHealth.OK:
+        if master is None or master.risk != persistence_levels.UNKNOWN or master.health == ClusterHealth.OK:
             return None
         is_heard = master.repl_offset_ms and master.link is not None and not master.has_hung_up
         if not (is_heard and master.slot_count and ctx.state.rules.can_lose_data and ctx.state.backup is Backup.NONE):

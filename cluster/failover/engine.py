@@ -25,15 +25,17 @@ from cluster.failover.lost_data_wait import LostDataWait
 from cluster.failover.minority_failover import MinorityFailover
 from cluster.failover.operations import ClusterOperations
 from cluster.failover.whole_stop import WholeStop
-from cluster.gossip import failure_detector, health, links, membership, outdated_keys, outgoing
-from cluster.gossip.checkpoint import Checkpoint, Scope
+from cluster.gossip import links, membership, outgoing
 from cluster.gossip.effects import Effect, LocalEffect, LogLevel
 from cluster.gossip.engine import GossipEngine
 from cluster.gossip.engine_context import SAVE_FSYNC, Context
-from cluster.gossip.facts import NodeFacts
-from cluster.gossip.messages import Message, Publish
+from cluster.gossip.failure_detection import failure_detector, health
+from cluster.gossip.local_node import NodeFacts
 from cluster.gossip.nodes import ClusterHealth, Link, Node
+from cluster.gossip.nodes_conf.checkpoint import Checkpoint, Scope
+from cluster.gossip.ownership import stale_keys
 from cluster.gossip.state import ClusterState, Todo
+from cluster.gossip.wire.messages import Message, Publish
 from cluster.housekeeping import ReportException, reraise
 from cluster.settings import Settings
 
@@ -68,7 +70,7 @@ class ClusterEngine:
         self._whole_stop = WholeStop(self._ctx)
         self._lost_data_wait = LostDataWait(self._ctx)
         self._empty_foreign_master = EmptyForeignMaster(self._ctx)
-        outdated_keys.register(self._ctx)
+        stale_keys.register(self._ctx)
         hooks = self._ctx.hooks
         hooks.on_config.append(lambda sender, header: epochs.resolve_collision(self._ctx, sender, header))
         hooks.on_tick.append(self._advance_failover)
@@ -253,7 +255,7 @@ class ClusterEngine:
         """Compare the slot table with the loaded keys (verifyClusterConfigWithData), before clients are served.
 
         A master takes over slots without an owner for which it has keys. It marks slots of other nodes for which it has
-        keys as importing, unless it knows that these keys are outdated (gossip/outdated_keys.py).
+        keys as importing, unless it knows that these keys are outdated (gossip/ownership/stale_keys.py).
         A replica finds out whether its keys belong to its present shard, and starts to replicate.
         A backup (lent_role.py) and lost data (lost_data_wait.py) show here too.
         Call ``before_sleep`` after this, to save the result.
@@ -266,12 +268,12 @@ class ClusterEngine:
             self._lost_data_wait.begin(self.loaded_files, rivals)
         if state.myself.is_replica:
             self._recognise_foreign_data()
-            outdated_keys.note_backup(ctx)
+            stale_keys.note_backup(ctx)
             self._gossip.start_replication()
             return ctx.take_local()
         populated = ctx.facts.populated_slots()
         files = self.loaded_files
-        outdated_keys.note_start(ctx, populated, is_backup=files.is_copy and not files.is_leftover)
+        stale_keys.note_start(ctx, populated, is_backup=files.is_copy and not files.is_leftover)
         accounted_for = state.moves.moving | state.moves.undeleted
         for slot in populated:
             owner = state.owners[slot]
@@ -281,7 +283,7 @@ class ClusterEngine:
                 ctx.log(LogLevel.WARNING, f"I have keys for unassigned slot {slot}. Taking responsibility for it.")
                 ctx.assign_slot(slot, state.myself)
             else:
-                outdated_keys.mark_as_importing(ctx, slot, owner)
+                stale_keys.mark_as_importing(ctx, slot, owner)
             ctx.todo(SAVE_FSYNC)
         return ctx.take_local()
 

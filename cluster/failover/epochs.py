@@ -1,7 +1,8 @@
 """Config epochs that a master gives itself without a vote.
 
 Role        There are two cases: an operator's order (a resharded slot, a takeover, BUMPEPOCH), and two masters with the
-            same epoch. gossip/slot_config.py has a third one: an old claim to a slot that was moved to this node.
+            same epoch. gossip/ownership/slot_config.py has a third one: an old claim to a slot that was moved to this
+            node.
 Invariants  A new epoch is greater than every epoch known here, and is on disk before it is sent.
 Spec        Redis Cluster specification, "Configuration epoch"; Redis 7.0.15,
             clusterBumpConfigEpochWithoutConsensus(), clusterHandleConfigEpochCollision().
@@ -11,8 +12,8 @@ from __future__ import annotations
 
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import Context
-from cluster.gossip.messages import Header
 from cluster.gossip.nodes import Node
+from cluster.gossip.wire.messages import Header
 
 
 def bump_without_consensus(ctx: Context) -> bool:

@@ -22,13 +22,14 @@ import attrs
 
 from cluster.causes import Cause
 from cluster.failover import election, manual
-from cluster.gossip import health, risks
+from cluster.gossip import persistence_levels
 from cluster.gossip.effects import LogLevel, SaveDroppedBackup, StartReplication
 from cluster.gossip.engine_context import SAVE_FSYNC, SAVE_UPDATE_FSYNC, Context
-from cluster.gossip.messages import Header
+from cluster.gossip.failure_detection import health
 from cluster.gossip.nodes import ClusterHealth, Condition, Node
 from cluster.gossip.outgoing import short_id
 from cluster.gossip.state import Backup, Todo
+from cluster.gossip.wire.messages import Header
 
 RETRY_MS: Final = 500
 """The least time between two elections. A random time up to twice as much is added, because masters can be restored
@@ -108,7 +109,9 @@ class LentRole:
         self._forget_stop()
         if is_replaced or loaded.content in digests:
             return []
-        is_unwanted = loaded.is_leftover and (myself.risk == risks.SAVES_NOTHING or loaded.lacks_later_writes)
+        is_unwanted = loaded.is_leftover and (
+            myself.risk == persistence_levels.SAVES_NOTHING or loaded.lacks_later_writes
+        )
         return [node for node in myself.replicas if is_unwanted or node.node_id == state.lender_id]
 
     def _forget_stop(self) -> None:
@@ -166,7 +169,7 @@ class LentRole:
             self._take_role_back(master)
 
     def _is_lent_to(self, master: Node) -> bool:
-        if master.risk == risks.UNKNOWN:
+        if master.risk == persistence_levels.UNKNOWN:
             return self._was_down_briefly
         return master.lender == short_id(self._ctx.state.myself.node_id)
 

@@ -18,11 +18,12 @@ from __future__ import annotations
 from typing import Final
 
 from cluster.failover.lent_role import Files
-from cluster.gossip import health, outgoing, risks
+from cluster.gossip import outgoing, persistence_levels
 from cluster.gossip.effects import LogLevel, OrderByCommand, RefuseReplicas
 from cluster.gossip.engine_context import Context
-from cluster.gossip.messages import EMPTY, MessageType
+from cluster.gossip.failure_detection import health
 from cluster.gossip.nodes import Condition, Node
+from cluster.gossip.wire.messages import EMPTY, MessageType
 
 HEARING_MS: Final = 500
 """The time for all replicas to report their offsets, before the best one that has done so gets the order."""
@@ -128,7 +129,7 @@ class LostDataWait:
         is_comparable = bool(replica.repl_offset or self._has_log or (self._rivals and not self._lacks_later_writes))
         if is_comparable and replica.repl_offset <= self._loaded_offset:
             return False
-        if replica.risk == risks.UNKNOWN:
+        if replica.risk == persistence_levels.UNKNOWN:
             return replica not in self._keyless and not replica.has_no_data
         return Condition.HAS_KEYS in replica.condition
 
@@ -171,7 +172,7 @@ class LostDataWait:
                 ctx.log(LogLevel.WARNING, text)
             self._tried.append(chosen)
             self._next_order_ms = ctx.now_ms + RETRY_MS + ctx.rng.randrange(RETRY_MS)
-            if chosen.risk == risks.UNKNOWN:
+            if chosen.risk == persistence_levels.UNKNOWN:
                 ctx.emit(OrderByCommand(chosen.node_id))
             else:
                 outgoing.send(ctx, (chosen.link,), outgoing.build_header(ctx, MessageType.MFSTART), EMPTY)

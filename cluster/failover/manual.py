@@ -16,9 +16,9 @@ from cluster.causes import Motive
 from cluster.gossip import outgoing
 from cluster.gossip.effects import LogLevel, PauseClients, UnpauseClients
 from cluster.gossip.engine_context import Context
-from cluster.gossip.messages import EMPTY, Header, Message, MessageFlags, MessageType
 from cluster.gossip.nodes import Condition, Link, Node
 from cluster.gossip.state import ManualFailoverState, Todo
+from cluster.gossip.wire.messages import EMPTY, Header, Message, MessageFlags, MessageType
 
 PAUSE_FACTOR: Final = 2
 """The master pauses for this many timeouts, so that it does not resume before the replica has given up."""

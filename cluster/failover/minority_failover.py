@@ -15,9 +15,10 @@ from typing import Final
 from cluster.causes import Cause, Motive
 from cluster.failover import election, manual
 from cluster.failover.successor_search import ATTEMPT_MS
-from cluster.gossip import health, risks
+from cluster.gossip import persistence_levels
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import Context
+from cluster.gossip.failure_detection import health
 from cluster.gossip.nodes import ClusterHealth, Condition, Node
 from cluster.gossip.state import FOREVER_MS
 
@@ -68,7 +69,7 @@ class MinorityFailover:
             return False
         if Condition.LACKS_DATA in master.condition or not ctx.facts.is_in_sync() or ctx.facts.has_missed_command():
             return False
-        if state.rules.can_lose_data and not risks.keeps_as_well(state.myself.risk, master.risk):
+        if state.rules.can_lose_data and not persistence_levels.keeps_as_well(state.myself.risk, master.risk):
             return False
         if ctx.age_ms(master.data_received_ms) > ctx.node_timeout_ms:
             return False

@@ -16,11 +16,12 @@ from typing import Final
 from cluster.causes import Cause, Motive
 from cluster.errors import CommandError
 from cluster.failover import durable_slots, election, epochs, manual
-from cluster.gossip import membership, open_slots, outdated_keys, outgoing, slot_config
+from cluster.gossip import membership, outgoing
 from cluster.gossip.effects import EmptyDatabase, LocalEffect, LogLevel, StopReplication
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
-from cluster.gossip.failure_detector import count_failure_reports, is_down
+from cluster.gossip.failure_detection.failure_detector import count_failure_reports, is_down
 from cluster.gossip.nodes import BUS_PORT_INCREMENT, Condition, Node, new_node_id
+from cluster.gossip.ownership import open_slots, slot_config, stale_keys
 from cluster.gossip.state import Todo
 from cluster.slots.hashing import SLOT_COUNT
 
@@ -109,7 +110,7 @@ class ClusterOperations:
         """Leave slots without an owner for CLUSTER DELSLOTS and DELSLOTSRANGE. See add_slots about ``ranges``."""
         ctx = self._at(now_ms)
         slots = self._checked_slots(ranges, must_be_assigned=True)
-        outdated_keys.delete_before_order(ctx, slots)
+        stale_keys.delete_before_order(ctx, slots)
         for slot in slots:
             ctx.state.set_importing(slot, None)
             ctx.unassign_slot(slot)
@@ -144,7 +145,7 @@ class ClusterOperations:
         if ctx.state.owners[slot] is ctx.state.myself:
             raise CommandError(b"ERR I'm already the owner of hash slot %d" % slot)
         ctx.state.set_importing(slot, self._other_end(node_id))
-        outdated_keys.delete_before_order(ctx, [slot])
+        stale_keys.delete_before_order(ctx, [slot])
         ctx.state.import_began_ms = now_ms
         return self._done_with_open_slot()
 
@@ -171,7 +172,7 @@ class ClusterOperations:
         if not has_keys:
             state.set_migrating(slot, None)
         if target is myself:
-            outdated_keys.delete_before_order(ctx, [slot])
+            stale_keys.delete_before_order(ctx, [slot])
         ctx.assign_slot(slot, target)
         ctx.todo(Todo.UPDATE_STATE)
         if was_mine and target is not myself and not myself.slot_count:
@@ -376,7 +377,7 @@ class ClusterOperations:
         state.durable_members = ()
         self._leave_shard()
         state.invited, state.was_pinged, state.introducer_id = (), False, ""
-        outdated_keys.forget(ctx)
+        stale_keys.forget(ctx)
         state.close_slots()
         manual.reset(ctx)
         election.abandon(ctx)

@@ -2,8 +2,9 @@
 
 Role        On the master: say who could take over, and order a replica to do it. On the replica: begin a manual
             failover (manual.py) on that order. successor_search.py decides when, and which replica.
-Successor   The role passes only to a replica that keeps data at least as well as the master (gossip/risks.py). It is
-            lent, so that the master can take it back with a backup (lent_role.py).
+Successor   The role passes only to a replica that keeps data at least as well as the master
+            (gossip/persistence_levels.py). It is lent, so that the master can take it back with a backup
+            (lent_role.py).
 Messages    A node that shuts down sets the flag STOPPING in its messages. The order is MFSTART from a master to its
             replica. Replicas that lack this order, such as Redis, get the command ``CLUSTER FAILOVER`` instead.
 Invariants  The master pauses writes only when the replica asks for it. A replica may get the order late, when the
@@ -17,11 +18,11 @@ from typing import Final
 
 from cluster.causes import Cause, Motive
 from cluster.failover import election, manual
-from cluster.gossip import outgoing, risks
+from cluster.gossip import outgoing, persistence_levels
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import Context
-from cluster.gossip.messages import EMPTY, Message, MessageType
 from cluster.gossip.nodes import Condition, Link, Node
+from cluster.gossip.wire.messages import EMPTY, Message, MessageType
 
 TURN_MS: Final = 2000
 """The longest wait for each master whose turn is before."""
@@ -40,7 +41,10 @@ class PlannedStop:
         ctx = self._ctx
         ctx.now_ms = now_ms
         ctx.state.myself.is_stopping = is_stopping
-        ctx.state.myself.risk = min(risks.my_risk(ctx.settings), risks.SAVES_AT_STOP if saves else risks.SAVES_NOTHING)
+        ctx.state.myself.risk = min(
+            persistence_levels.my_risk(ctx.settings),
+            persistence_levels.SAVES_AT_STOP if saves else persistence_levels.SAVES_NOTHING,
+        )
         self.was_master = is_stopping and ctx.state.myself.is_master
         outgoing.broadcast_pong(ctx, with_gossip=False)
 
@@ -59,7 +63,7 @@ class PlannedStop:
             return []
         safe = myself.replicas
         if state.rules.can_lose_data:
-            safe = [node for node in safe if risks.keeps_as_well(node.risk, myself.risk)]
+            safe = [node for node in safe if persistence_levels.keeps_as_well(node.risk, myself.risk)]
         if is_disk_failover:
             safe = [node for node in safe if Condition.HAS_BAD_DISK not in node.condition]
         return [node for node in safe if _is_reachable(node) and not node.is_nofailover and not node.is_stopping]
@@ -88,7 +92,9 @@ class PlannedStop:
 def on_order(ctx: Context, master: Node) -> None:
     """Take over from the master, which stops, lacks data or has a failing disk. The order may be outdated."""
     lacks_data = Condition.LACKS_DATA in master.condition
-    is_safe = not ctx.state.rules.can_lose_data or risks.keeps_as_well(risks.my_risk(ctx.settings), master.risk)
+    is_safe = not ctx.state.rules.can_lose_data or persistence_levels.keeps_as_well(
+        persistence_levels.my_risk(ctx.settings), master.risk
+    )
     if ctx.state.myself.is_stopping or not (lacks_data or (is_safe and not ctx.state.myself.is_nofailover)):
         return
     if ctx.facts.has_missed_command() and not lacks_data:

@@ -18,10 +18,10 @@ from typing import Final
 
 from cluster.gossip import outgoing
 from cluster.gossip.engine_context import Context
-from cluster.gossip.messages import Header, MessageType
 from cluster.gossip.nodes import Node
-from cluster.gossip.slot_config import correct_stale_claims
+from cluster.gossip.ownership.slot_config import correct_stale_claims
 from cluster.gossip.state import Todo
+from cluster.gossip.wire.messages import Header, MessageType
 from cluster.slots.ranges import BITMAP_BYTES
 
 PATIENCE_MS: Final = 500

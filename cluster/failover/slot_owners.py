@@ -6,9 +6,9 @@ Units       Sets of slots are numbers with one bit for each slot.
 
 from __future__ import annotations
 
-from cluster.gossip import slot_config
 from cluster.gossip.engine_context import SAVE, SAVE_FSYNC, SAVE_UPDATE, Context
 from cluster.gossip.nodes import Node
+from cluster.gossip.ownership import slot_config
 from cluster.gossip.state import Todo
 from cluster.slots.ledger import Peer
 from cluster.slots.move_context import Master

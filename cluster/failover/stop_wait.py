@@ -19,7 +19,7 @@ from typing import Final
 from cluster.gossip import outgoing
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import Context
-from cluster.gossip.failure_detector import is_answering
+from cluster.gossip.failure_detection.failure_detector import is_answering
 from cluster.gossip.nodes import ClusterHealth, Condition, Node
 from cluster.gossip.state import Todo
 from cluster.settings import Settings

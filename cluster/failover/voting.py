@@ -14,10 +14,10 @@ from cluster.failover import refusals
 from cluster.gossip import outgoing
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE_FSYNC, Context
-from cluster.gossip.failure_detector import is_down
-from cluster.gossip.messages import EMPTY, Header, Message, MessageFlags, MessageType
+from cluster.gossip.failure_detection.failure_detector import is_down
 from cluster.gossip.nodes import Node
-from cluster.gossip.slot_config import newer_owner
+from cluster.gossip.ownership.slot_config import newer_owner
+from cluster.gossip.wire.messages import EMPTY, Header, Message, MessageFlags, MessageType
 
 VOTE_INTERVAL_FACTOR: Final = 2
 """The node timeouts between two votes for replicas of one failed master. Earlier votes for another replica could split

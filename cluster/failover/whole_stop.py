@@ -24,8 +24,8 @@ from cluster.failover import election
 from cluster.failover.lent_role import Files
 from cluster.gossip import outgoing
 from cluster.gossip.engine_context import SAVE_FSYNC, Context
-from cluster.gossip.messages import Header, MessageFlags, MessageType
 from cluster.gossip.nodes import Node, has_flag
+from cluster.gossip.wire.messages import Header, MessageFlags, MessageType
 
 REPEAT_MS: Final = 500
 """The time between two messages in which a master vouches."""

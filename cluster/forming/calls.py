@@ -19,8 +19,8 @@ from cluster.forming.cards import Card, encode_card
 from cluster.gossip import links, membership, outgoing
 from cluster.gossip.effects import OpenLink
 from cluster.gossip.engine_context import Context
-from cluster.gossip.messages import Header, MessageType, Module
 from cluster.gossip.nodes import Link
+from cluster.gossip.wire.messages import Header, MessageType, Module
 from cluster.hosts import Member, parse_member
 
 MODULE_ID: Final = int.from_bytes(b"HashForm")

@@ -36,9 +36,9 @@ from cluster.forming.waiting import MustWait
 from cluster.gossip import links
 from cluster.gossip.effects import LogLevel, RefuseReplicas
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
-from cluster.gossip.messages import Header, Message, MessageType, Module
 from cluster.gossip.nodes import Link, Node, new_node_id
-from cluster.gossip.nodes_conf_parser import CORRUPTED
+from cluster.gossip.nodes_conf.parser import CORRUPTED
+from cluster.gossip.wire.messages import Header, Message, MessageType, Module
 from cluster.placement import master_count
 
 SEARCH_MS: Final = 500

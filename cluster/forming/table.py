@@ -6,10 +6,11 @@ from cluster.causes import Cause, Loss, Motive, Promotion
 from cluster.forming.cards import Record, Row
 from cluster.forming.places import Place
 from cluster.forming.survey import Survey
-from cluster.gossip import promotions, slot_config
+from cluster.gossip import promotions
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
-from cluster.gossip.failure_detector import is_answering
+from cluster.gossip.failure_detection.failure_detector import is_answering
 from cluster.gossip.nodes import Node, NodeFlags
+from cluster.gossip.ownership import slot_config
 from cluster.hosts import is_loopback
 
 

@@ -17,11 +17,13 @@ from cluster.forming import table
 from cluster.forming.cards import IN_CLUSTER, Card, Record, Stage
 from cluster.forming.survey import Survey
 from cluster.forming.waiting import LOST_MASTERS
-from cluster.gossip import health, links, membership, outgoing, slot_config, trials
+from cluster.gossip import address_verification, links, membership, outgoing
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE, SAVE_UPDATE, SAVE_UPDATE_FSYNC, Context
-from cluster.gossip.messages import Header
+from cluster.gossip.failure_detection import health
 from cluster.gossip.nodes import Link, Node, NodeFlags
+from cluster.gossip.ownership import slot_config
+from cluster.gossip.wire.messages import Header
 from cluster.hosts import is_loopback
 from cluster.replication.replica import ReplicaState
 
@@ -120,7 +122,7 @@ class Upkeep:
         ctx = self._ctx
         is_hidden = card.ip not in ("", membership.sender_address(link, header)) and not is_loopback(card.ip)
         if is_hidden and card.entry not in ctx.settings.cluster_members:
-            trials.begin(ctx, node, card.ip, header.bus_port, link.created_ms)
+            address_verification.begin(ctx, node, card.ip, header.bus_port, link.created_ms)
         elif membership.update_address(ctx, node, link, header):
             links.open_link(ctx, node)
             ctx.todo(SAVE)
@@ -177,7 +179,7 @@ class Upkeep:
         if my_ip and not is_loopback(my_ip):
             for node in ctx.state.nodes.values():
                 if is_loopback(node.ip) and table.is_heard(ctx, node):
-                    trials.begin(ctx, node, my_ip, node.bus_port, ctx.now_ms - SEEKING_MS)
+                    address_verification.begin(ctx, node, my_ip, node.bus_port, ctx.now_ms - SEEKING_MS)
 
     def _set_mode(self) -> None:
         shard, record = self._own.shard, self.record

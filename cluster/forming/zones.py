@@ -21,7 +21,7 @@ from cluster.causes import Cause, Motive
 from cluster.failover import election, manual
 from cluster.forming.cards import Stage
 from cluster.forming.table import is_heard
-from cluster.gossip import risks
+from cluster.gossip import persistence_levels
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import Context
 from cluster.gossip.nodes import ClusterHealth, Node
@@ -132,7 +132,7 @@ class EvenZones:
         ctx, myself, master = self._ctx, self._ctx.state.myself, self._ctx.state.myself.master
         if not ctx.settings.cluster_even_zones or master is None or not master.slot_count or myself.is_nofailover:
             return False
-        if ctx.state.rules.can_lose_data and not risks.keeps_as_well(myself.risk, master.risk):
+        if ctx.state.rules.can_lose_data and not persistence_levels.keeps_as_well(myself.risk, master.risk):
             return False
         masters = self._voters()
         counts, mine = Counter(map(_zone, masters)), _zone(myself)

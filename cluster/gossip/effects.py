@@ -17,8 +17,8 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from cluster.gossip.messages import Message, MessageType, Publish
 from cluster.gossip.nodes import Link
+from cluster.gossip.wire.messages import Message, MessageType, Publish
 
 NEEDS_DISK: Final = frozenset({MessageType.FAILOVER_AUTH_REQUEST, MessageType.FAILOVER_AUTH_ACK, MessageType.MODULE})
 """Messages that are sent only after a save that succeeded: their sender must remember the epoch, to ask or vote in it

@@ -11,25 +11,16 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.gossip import (
-    crashes,
-    extensions,
-    failure_detector,
-    health,
-    invitations,
-    links,
-    membership,
-    open_slots,
-    outgoing,
-    risks,
-    silence,
-    slot_config,
-    successor_by_shard_id,
-)
+from cluster.gossip import extensions, invitations, links, membership, outgoing, persistence_levels
 from cluster.gossip.effects import Effect, LogLevel, PublishLocal, SaveConfig, Send, StartReplication
 from cluster.gossip.engine_context import SAVE, SAVE_FSYNC, SAVE_UPDATE, Context
-from cluster.gossip.heartbeats import Heartbeats
-from cluster.gossip.messages import (
+from cluster.gossip.failure_detection import crashes, failure_detector, health, unresponsive_hosts
+from cluster.gossip.failure_detection.heartbeats import Heartbeats
+from cluster.gossip.failure_detection.quorum_check import LATE_TICK_MS_MIN, OwnAnswers
+from cluster.gossip.nodes import ClusterHealth, Link, Node, NodeFlags, has_flag
+from cluster.gossip.ownership import open_slots, slot_config, successor_by_shard_id
+from cluster.gossip.state import NOTHING_TO_DO, Backup, Todo
+from cluster.gossip.wire.messages import (
     PROTOCOL_VERSION,
     Fail,
     Gossip,
@@ -40,10 +31,7 @@ from cluster.gossip.messages import (
     Publish,
     Update,
 )
-from cluster.gossip.nodes import ClusterHealth, Link, Node, NodeFlags, has_flag
-from cluster.gossip.own_answers import LATE_TICK_MS_MIN, OwnAnswers
-from cluster.gossip.pong_table import FUTURE_TOLERANCE_MS
-from cluster.gossip.state import NOTHING_TO_DO, Backup, Todo
+from cluster.gossip.wire.pong_table import FUTURE_TOLERANCE_MS
 from cluster.housekeeping import attempt
 from cluster.slots.ranges import is_node_id
 
@@ -379,7 +367,7 @@ class GossipEngine:
         if abs(state.unix_offset_ms - self._unix_offset_ms) > FUTURE_TOLERANCE_MS:
             self._unix_offset_ms = state.unix_offset_ms
             state.pongs.clear()
-        has_new_suspect = self._heartbeats.tick(silence.review(ctx, late_ms))
+        has_new_suspect = self._heartbeats.tick(unresponsive_hosts.review(ctx, late_ms))
         attempt(ctx.report_exception, self._own_answers.tick, late_ms)
         crashes.report_for_replicas(ctx)
         for step in (self.start_replication, *ctx.hooks.on_tick):
@@ -405,7 +393,7 @@ class GossipEngine:
             or state.manual.end_ms
             or state.rules.is_durable
             or state.probed
-            or any(node.risk == risks.UNKNOWN for node in state.myself.replicas)
+            or any(node.risk == persistence_levels.UNKNOWN for node in state.myself.replicas)
             or ctx.settings.cluster_link_sendbuf_limit
             or (state.myself.is_replica and not ctx.facts.is_replicating())
         ):
@@ -470,7 +458,7 @@ class GossipEngine:
         if myself.is_nofailover != settings.cluster_replica_no_failover:
             myself.set_flag(NodeFlags.NOFAILOVER, settings.cluster_replica_no_failover)
             ctx.todo(SAVE_UPDATE | Todo.ANNOUNCE)  # A master chooses its successor by this flag.
-        risk = risks.my_risk(settings)
+        risk = persistence_levels.my_risk(settings)
         if myself.risk != risk and not myself.is_stopping:
             if myself.risk:
                 ctx.todo(Todo.ANNOUNCE)

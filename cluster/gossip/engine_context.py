@@ -14,11 +14,11 @@ from collections.abc import Callable
 from typing import TypeAlias
 
 from cluster.gossip.effects import BusEffect, DropShardChannels, LocalEffect, Log, LogLevel, StartReplication
-from cluster.gossip.facts import NodeFacts
-from cluster.gossip.messages import Header, Message, MessageType
+from cluster.gossip.local_node import NodeFacts
 from cluster.gossip.nodes import Link, Node
-from cluster.gossip.profiles import is_word
 from cluster.gossip.state import FOREVER_MS, ClusterState, Todo
+from cluster.gossip.wire.messages import Header, Message, MessageType
+from cluster.gossip.wire.profiles import is_word
 from cluster.housekeeping import ReportException, reraise
 from cluster.native.records import field, record
 from cluster.settings import Settings

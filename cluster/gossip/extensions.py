@@ -12,9 +12,9 @@ from typing import Final
 from cluster.gossip import membership
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE_UPDATE, Context
-from cluster.gossip.messages import Gossip, Header
 from cluster.gossip.nodes import Extensions, Node, NodeFlags
-from cluster.gossip.profiles import Profile, is_word
+from cluster.gossip.wire.messages import Gossip, Header
+from cluster.gossip.wire.profiles import Profile, is_word
 from cluster.settings import Settings
 from cluster.slots.ranges import is_node_id
 

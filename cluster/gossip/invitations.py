@@ -20,9 +20,9 @@ from typing import Final
 
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE, Context
-from cluster.gossip.messages import Gossip, Header, MessageFlags, MessageType
 from cluster.gossip.nodes import Link, Node, UnconfirmedMeet
 from cluster.gossip.outgoing import send_ping
+from cluster.gossip.wire.messages import Gossip, Header, MessageFlags, MessageType
 
 INVITATIONS_MAX: Final = 1000
 HANDSHAKE_TIMEOUT_MS_MIN: Final = 1000

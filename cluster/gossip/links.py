@@ -11,12 +11,12 @@ from __future__ import annotations
 from typing import Final
 
 from cluster.gossip import invitations
-from cluster.gossip.crashes import note_sign_of_life
 from cluster.gossip.effects import CloseLink, LogLevel, OpenLink
 from cluster.gossip.engine_context import Context
-from cluster.gossip.messages import MessageType
+from cluster.gossip.failure_detection.crashes import note_sign_of_life
 from cluster.gossip.nodes import ClusterHealth, Link, Node, NodeFlags
 from cluster.gossip.outgoing import send_ping
+from cluster.gossip.wire.messages import MessageType
 
 RECONNECT_MS: Final = 100
 """A link that is lost sooner after the last attempt to connect is opened by the next tick, and not at once."""

@@ -7,7 +7,8 @@ Addresses   A node loses its address if another node id answers there. It counts
             PFAIL and FAIL. Redis 7.0.15 never judges it again. Its own PING gives it a new address, and so does gossip
             of a peer that reaches it. A replica follows each change of its master's address.
 Members     With ``cluster-members``, a node keeps an address that answers. It gets the source address of its calls only
-            after it has answered there (trials.py). A loopback address from another machine's gossip does not count.
+            after it has answered there (address_verification.py). A loopback address from another machine's gossip does
+            not count.
 Spec        Redis Cluster specification, "Node handshake"; Redis 7.0.15, clusterStartHandshake(),
             clusterProcessGossipSection(), nodeUpdateAddressIfNeeded(), clusterBlacklist*(), clusterDelNode().
 """
@@ -16,10 +17,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.gossip import invitations, trials
+from cluster.gossip import address_verification, invitations
 from cluster.gossip.effects import LogLevel, StartReplication
 from cluster.gossip.engine_context import SAVE, SAVE_UPDATE, Context
-from cluster.gossip.failure_detector import (
+from cluster.gossip.failure_detection.failure_detector import (
     add_failure_report,
     ask_for_missed_verdict,
     count_failure_reports,
@@ -28,10 +29,10 @@ from cluster.gossip.failure_detector import (
     remove_failure_report,
 )
 from cluster.gossip.links import close_link, open_link
-from cluster.gossip.messages import Gossip, GossipEntry, Header
 from cluster.gossip.nodes import Link, Node, NodeFlags, new_node_id
-from cluster.gossip.pong_table import FUTURE_TOLERANCE_MS
 from cluster.gossip.state import Backup
+from cluster.gossip.wire.messages import Gossip, GossipEntry, Header
+from cluster.gossip.wire.pong_table import FUTURE_TOLERANCE_MS
 from cluster.hosts import is_loopback
 from cluster.slots.ranges import bitmap_to_slots, is_node_id
 
@@ -237,7 +238,7 @@ def update_address(ctx: Context, node: Node, link: Link, header: Header) -> bool
         if link.inbound:
             # A call from loopback to another address has passed a proxy on this machine.
             if not is_loopback(ip) or is_loopback(link.local_ip):
-                trials.begin(ctx, node, ip, header.bus_port, link.created_ms)
+                address_verification.begin(ctx, node, ip, header.bus_port, link.created_ms)
             if not node.ip or node.bus_port != header.bus_port:
                 return False
             ip = node.ip  # The ports for clients may be new.

@@ -6,7 +6,7 @@ import enum
 import random
 from typing import Final
 
-from cluster.gossip.profiles import NO_PROFILE, Profile
+from cluster.gossip.wire.profiles import NO_PROFILE, Profile
 from cluster.native.records import field, record
 from cluster.shard_rules import DURABLE, ORDINARY, ShardRules
 from cluster.slots.ranges import BITMAP_BYTES
@@ -42,10 +42,12 @@ class Condition(enum.IntFlag):
     """The facts about its data that a node names in every message. Redis and other nodes without a risk name none."""
 
     HAS_KEYS = 1  # A replica that has keys of its shard.
-    WAS_IN_STEP = 2  # A replica that may replace its crashed master before the node timeout (crashes.py).
+    # A replica that may replace its crashed master before the node timeout (failure_detection/crashes.py).
+    WAS_IN_STEP = 2
     LACKS_DATA = 4  # A master that has started without its data (failover/lost_data_wait.py).
     HOLDS_BACKUP = 8  # A node that may have started with a backup (failover/lent_role.py).
-    FEEDS_ALL = 16  # A master whose replicas are in step, although some cannot report that (crashes.py).
+    # A master whose replicas are in step, although some cannot report that (failure_detection/crashes.py).
+    FEEDS_ALL = 16
     IS_DURABLE = 32  # A node whose shard elects its master by itself (cluster/durability).
     HAS_BAD_DISK = 64  # A node that cannot write one of its files.
     SHARES_RECORDS = 128  # A node that shares users, functions or indexes (cluster/sharing).
@@ -111,7 +113,7 @@ class Link:
     delivers: bool = False
     """True if TCP is known to deliver its bytes to the peer's kernel. Written by the adapter while a PING waits."""
     reverse_ping_ms: int = 0
-    """The time of the pending PING on this inbound link (reverse_pings.py); 0: none is pending."""
+    """The time of the pending PING on this inbound link (failure_detection/reverse_pings.py); 0: none is pending."""
     has_reverse_pong: bool = False
     """True if a PONG has arrived on this inbound link since that PING."""
     has_write_handler: bool = False
@@ -149,7 +151,9 @@ class Node:
     master: Node | None = None
     """The master that it replicates. None for a master, and for a replica whose master is not known here."""
     former_master: Node | None = field(default=None, repr=False)
-    """The master that it replicated before its promotion, until successor_by_shard_id.py has judged that change."""
+    """The master that it replicated before its promotion, until ownership/successor_by_shard_id.py has judged that
+    change.
+    """
     replicas: list[Node] = field(factory=list)
     members: int = 0
     """The digest of all nodes that it knows (Header.members); 0 for a node of Redis."""
@@ -170,9 +174,11 @@ class Node:
     """The time of its last PONG, either to this node or, if later, to a peer that reports it in a gossip entry.
     ClusterState.last_pong_ms adds what the table of PONG times says."""
     answered_ms: int = 0
-    """The time of its last answer to this node itself: a PONG, or a vote (own_answers.py)."""
+    """The time of its last answer to this node itself: a PONG, or a vote (failure_detection/quorum_check.py)."""
     reverse_answered_ms: int = 0
-    """The time at which this node sent the last reverse ping that it has answered (reverse_pings.py)."""
+    """The time at which this node sent the last reverse ping that it has answered
+    (failure_detection/reverse_pings.py).
+    """
     data_received_ms: int = 0
     """The time of its last message of any type."""
     answered_link_created_ms: int = 0
@@ -188,7 +194,7 @@ class Node:
     claims_role: bool = False
     """True while this replica takes its master's role to even the zones, or is about to (forming/zones.py)."""
     risk: int = 0
-    """The number for what its persistence can lose (risks.py); 0 if it names none, as Redis."""
+    """The number for what its persistence can lose (persistence_levels.py); 0 if it names none, as Redis."""
     condition: Condition = NO_CONDITION
     lender: int = 0
     """The short id of the node that has lent the role of its shard's master; 0: none."""
@@ -201,7 +207,7 @@ class Node:
     repl_offset: int = 0
     repl_offset_ms: int = 0
     former_offset: int = 0
-    """For this node's master: an offset that it reported well before ``repl_offset`` (crashes.py)."""
+    """For this node's master: an offset that it reported well before ``repl_offset`` (failure_detection/crashes.py)."""
     orphaned_since_ms: int = 0
     fail_reports: dict[Node, int] = field(factory=dict, repr=False)
     """The masters that report this node as PFAIL or FAIL, with the time of each one's last report."""
@@ -210,7 +216,7 @@ class Node:
     inbound_link: Link | None = field(default=None, repr=False)
     """The connection from it to this node."""
     trial: Link | None = field(default=None, repr=False)
-    """The link of the last trial of another address for it (trials.py)."""
+    """The link of the last trial of another address for it (address_verification.py)."""
     tried_address: tuple[str, int] = ("", 0)
     """The host and the bus port of that trial."""
     caller_id: str = ""
@@ -232,9 +238,11 @@ class Node:
     """True if the latest PFAIL is due to its absence, not to the node timeout. See :attr:`is_early_suspect`."""
 
     kernel_answers: bool | None = None
-    """The latest finding of its probe; None: there is none. Written by the adapter (probes.py)."""
+    """The latest finding of its probe; None: there is none. Written by the adapter (transport/probes.py)."""
     unconfirmed_ms: int = 0
-    """The time for which its kernel has not answered, while this node has looked (silence.py)."""
+    """The time for which its kernel has not answered, while this node has looked
+    (failure_detection/unresponsive_hosts.py).
+    """
     silent_ms: int = 0
     """The last part of that time, in which this node has reached a majority."""
     is_unreachable: bool = False
@@ -271,7 +279,7 @@ class Node:
 
     @property
     def is_early_suspect(self) -> bool:
-        """True if it is PFAIL although it has not been silent for a node timeout (crashes.py)."""
+        """True if it is PFAIL although it has not been silent for a node timeout (failure_detection/crashes.py)."""
         return self.was_suspected_early and self.is_pfail
 
     @property

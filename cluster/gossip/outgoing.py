@@ -12,10 +12,12 @@ from collections.abc import Iterable, Sequence
 from functools import cache
 from typing import Final
 
-from cluster.gossip import risks
+from cluster.gossip import persistence_levels
 from cluster.gossip.effects import Send
 from cluster.gossip.engine_context import Context
-from cluster.gossip.messages import (
+from cluster.gossip.nodes import BUS_PORT_INCREMENT, NO_CONDITION, Condition, Extensions, Link, Node, NodeFlags
+from cluster.gossip.state import Backup, ClusterState
+from cluster.gossip.wire.messages import (
     NO_MESSAGE_FLAGS,
     Body,
     Fail,
@@ -28,10 +30,8 @@ from cluster.gossip.messages import (
     Publish,
     Update,
 )
-from cluster.gossip.nodes import BUS_PORT_INCREMENT, NO_CONDITION, Condition, Extensions, Link, Node, NodeFlags
-from cluster.gossip.pong_table import PongTimes
-from cluster.gossip.profiles import Profile
-from cluster.gossip.state import Backup, ClusterState
+from cluster.gossip.wire.pong_table import PongTimes
+from cluster.gossip.wire.profiles import Profile
 from cluster.settings import Settings
 from cluster.slots.ranges import BITMAP_BYTES
 
@@ -315,7 +315,11 @@ def broadcast_fail(ctx: Context, failing: Node) -> None:
     """
     is_early = ctx.has_just_crashed(failing)
     in_step = failing.replicas if Condition.FEEDS_ALL in failing.condition else []
-    told = [node for node in ctx.state.nodes.values() if not is_early or node.risk != risks.UNKNOWN or node in in_step]
+    told = [
+        node
+        for node in ctx.state.nodes.values()
+        if not is_early or node.risk != persistence_levels.UNKNOWN or node in in_step
+    ]
     told.sort(key=lambda node: not node.slot_count)  # A request for votes leaves with it, first to the voters.
     links = [node.link for node in told if not _is_left_out(node)]
     send(ctx, links, build_header(ctx, MessageType.FAIL), Fail(failing.node_id))
@@ -338,7 +342,12 @@ def announce_successor(ctx: Context, successor: Node) -> None:
     epoch to the slots' old owner, and then move no slot.
     """
     for node in ctx.state.nodes.values():
-        if node.risk == risks.UNKNOWN and node.link is not None and node is not successor and not _is_left_out(node):
+        if (
+            node.risk == persistence_levels.UNKNOWN
+            and node.link is not None
+            and node is not successor
+            and not _is_left_out(node)
+        ):
             send_update(ctx, node, successor)
 
 

@@ -16,9 +16,9 @@ import enum
 from typing import Final
 
 from cluster.causes import NO_MOTIVE, Motive, Promotion
-from cluster.gossip.move_memory import MoveMemory
 from cluster.gossip.nodes import NO_SLOTS, ClusterHealth, Node, NodeFlags
-from cluster.gossip.pong_table import PongTable, members_of
+from cluster.gossip.ownership.recent_migrations import MoveMemory
+from cluster.gossip.wire.pong_table import PongTable, members_of
 from cluster.native.records import field, record
 from cluster.shard_rules import DURABLE, ORDINARY, ShardRules
 from cluster.slots.hashing import SLOT_COUNT
@@ -65,7 +65,10 @@ class CantFailover(enum.IntEnum):
 
 @record(auto_attribs=True)
 class ElectionState:
-    """The progress of this replica's election (``failover_auth_*``). Written only by election.py and refusals.py."""
+    """The progress of this replica's election (``failover_auth_*``).
+
+    Written only by election.py and failover/refusals.py.
+    """
 
     start_ms: int = 0
     """The time at which votes are or were requested; 0: no election yet. Reports of other nodes change it."""
@@ -119,7 +122,10 @@ class ManualFailoverState:
 
 @record(auto_attribs=True)
 class HealthClock:
-    """The times on which ``cluster_state`` depends. Written only by gossip/health.py and own_answers.py."""
+    """The times on which ``cluster_state`` depends.
+
+    Written only by gossip/failure_detection/health.py and failure_detection/quorum_check.py.
+    """
 
     started_ms: int = 0
     first_evaluated_ms: int = 0
@@ -174,13 +180,18 @@ class ClusterState:
     departed: int = field(default=0, repr=False)
     """Bit set of the slots that whole moves have taken from this node's shard (slots/old_files.py). It is saved."""
     outdated_slots: int = field(default=0, repr=False)
-    """Bit set of the slots that this master has lost while it had keys in them (outdated_keys.py). It is saved."""
+    """Bit set of the slots that this master has lost while it had keys in them (ownership/stale_keys.py).
+
+    It is saved.
+    """
     has_foreign_master: bool = False
-    """True on a replica whose master does not announce its imports, as Redis (outdated_keys.py). It is saved."""
+    """True on a replica whose master does not announce its imports, as Redis (ownership/stale_keys.py). It is saved."""
     grants: str = ""
     """The moves that this node's shard has granted and not yet released, as one word of that module. It is saved."""
     possible_successor: Node | None = field(default=None, repr=False)
-    """A master that has taken all slots of this node's shard, until successor_by_shard_id.py has judged it."""
+    """A master that has taken all slots of this node's shard, until ownership/successor_by_shard_id.py has judged
+    it.
+    """
     current_epoch: int = 0
     last_vote_epoch: int = 0
     size: int = 1
@@ -226,7 +237,7 @@ class ClusterState:
     durable_members: tuple[str, ...] = ()
     """The members of this node's durable shard, which elect its master. Emptying this makes the node leave it."""
     probed: tuple[Node, ...] = ()
-    """The nodes whose kernels the adapter must probe before each tick (silence.py)."""
+    """The nodes whose kernels the adapter must probe before each tick (failure_detection/unresponsive_hosts.py)."""
     is_in_command: bool = False
     """True while a busy script reads the bus. A durable shard does not change this node's role then."""
     durable_record: str = ""

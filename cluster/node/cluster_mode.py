@@ -20,12 +20,12 @@ from cluster.durability.engine import Durability
 from cluster.errors import ConfigError
 from cluster.failover.engine import ClusterEngine
 from cluster.gossip import effects as local
-from cluster.gossip.bus import ClusterBus
 from cluster.gossip.effects import LocalEffect, LogLevel
 from cluster.gossip.nodes import BUS_PORT_INCREMENT
-from cluster.gossip.nodes_conf_file import NodesConfFile
-from cluster.gossip.sockets import listen_everywhere
+from cluster.gossip.nodes_conf.file import NodesConfFile
 from cluster.gossip.state import new_state
+from cluster.gossip.transport.bus import ClusterBus
+from cluster.gossip.transport.sockets import listen_everywhere
 from cluster.kept_files import Reason
 from cluster.keyspace.effects import Housekeeping
 from cluster.machine import MACHINE

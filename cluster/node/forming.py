@@ -17,9 +17,9 @@ from cluster.forming.cards import Stage
 from cluster.forming.engine import LOG_MS, Forming
 from cluster.forming.zones import EvenZones
 from cluster.gossip.effects import LogLevel
-from cluster.gossip.messages import Message, MessageType, Module
 from cluster.gossip.nodes import ClusterHealth
-from cluster.gossip.sockets import host_bytes
+from cluster.gossip.transport.sockets import host_bytes
+from cluster.gossip.wire.messages import Message, MessageType, Module
 from cluster.hosts import without_colons
 from cluster.machine import MACHINE
 from cluster.node.metrics.readiness import obstacle

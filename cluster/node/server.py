@@ -74,8 +74,8 @@ from cluster.sessions.transactions import WatchTable
 
 if TYPE_CHECKING:
     from cluster.failover.engine import ClusterEngine
-    from cluster.gossip.bus import ClusterBus
     from cluster.gossip.state import ClusterState
+    from cluster.gossip.transport.bus import ClusterBus
     from cluster.node.clients.migrate_connections import MigrateConnections
     from cluster.node.config.live import Config
     from cluster.node.durable.adapter import DurableMode

@@ -42,7 +42,9 @@ def lag(world: World) -> str:
 
 
 def pending_deletion(world: World) -> str:
-    """Return a master that still has to delete a key in a slot that it has lost (outdated_keys.py), or nothing."""
+    """Return a master that still has to delete a key in a slot that it has lost (gossip/ownership/stale_keys.py), or
+    nothing.
+    """
     for node in world.present:
         if node.in_cluster and node.state.myself.slot_count:
             for item in world.clients.items:

@@ -20,9 +20,9 @@ from typing import Final
 
 import attrs
 
-from cluster.gossip.messages import Message
 from cluster.gossip.nodes import ClusterHealth
-from cluster.gossip.wire import encode
+from cluster.gossip.wire.codec import encode
+from cluster.gossip.wire.messages import Message
 from cluster.simulation.large.world import LargeWorld
 from cluster.slots.hashing import SLOT_COUNT
 

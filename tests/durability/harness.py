@@ -26,9 +26,9 @@ from cluster.durability.identities import KEY_MESSAGE
 from cluster.durability.records import Kind, Note, decode_note, encode_note
 from cluster.durability.shard import MODULE_ID
 from cluster.gossip import outgoing
-from cluster.gossip.bus import ClusterBus
 from cluster.gossip.effects import Send
-from cluster.gossip.messages import Message, MessageType, Module
+from cluster.gossip.transport.bus import ClusterBus
+from cluster.gossip.wire.messages import Message, MessageType, Module
 from cluster.node.cluster_mode import ClusterAdapter
 from cluster.node.durable.adapter import DurableMode
 from cluster.simulation.clients.connection import Word

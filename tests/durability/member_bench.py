@@ -12,7 +12,7 @@ from cluster.durability.shard import Shard
 from cluster.durability.takeover import Takeover
 from cluster.failover import manual
 from cluster.gossip.effects import Effect, Send
-from cluster.gossip.messages import Module
+from cluster.gossip.wire.messages import Module
 from cluster.replication.state import Transfer
 from cluster.slots.ranges import SlotRange
 from tests.replication.fakes import World

@@ -7,7 +7,7 @@ import pytest
 from cluster.causes import CLUSTER_STOPPER
 from cluster.durability.records import Kind
 from cluster.gossip import outgoing
-from cluster.gossip.messages import EMPTY, Message, MessageFlags, MessageType
+from cluster.gossip.wire.messages import EMPTY, Message, MessageFlags, MessageType
 from cluster.simulation.machines.node import PORT, Node
 from cluster.simulation.world import World
 from tests.durability.harness import (

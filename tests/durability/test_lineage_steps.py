@@ -8,8 +8,8 @@ import pytest
 
 from cluster.durability.lineage import AHEAD_MS, POLL_MS, REMEDIES, Lineage, found, is_unused, with_past
 from cluster.durability.records import NOWHERE, Charter, Exile, Kind, Note, Position, Slots
-from cluster.gossip.messages import MessageType
 from cluster.gossip.nodes import Node
+from cluster.gossip.wire.messages import MessageType
 from cluster.slots.ranges import SlotRange
 from tests.durability.member_bench import (
     CHARTER,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.gossip.health import REJOIN_DELAY_MS_MAX, REJOIN_DELAY_MS_MIN
+from cluster.gossip.failure_detection.health import REJOIN_DELAY_MS_MAX, REJOIN_DELAY_MS_MIN
 from cluster.gossip.nodes import ClusterHealth
 from cluster.simulation.machines.node import Node
 from tests.durability.harness import TIMEOUT_MS, ShardHarness

@@ -7,7 +7,7 @@ import pytest
 from cluster.durability.held import HeldMessages, Publication
 from cluster.durability.records import Kind, Memory, Slots, format_charter, parse_charter
 from cluster.durability.shard import LEASE_MS, PROMISE_MS
-from cluster.gossip.messages import MessageType
+from cluster.gossip.wire.messages import MessageType
 from cluster.simulation.machines.node import DIR, Node
 from cluster.simulation.world import World
 from cluster.slots.ranges import SlotRange

@@ -9,8 +9,8 @@ import pytest
 from cluster.durability.records import Exile, Kind, Memory, Note, Position
 from cluster.durability.takeover import ASK_MS, HEARING_MS, RECONNECT_MS, STALL_MS
 from cluster.gossip.effects import OpenLink
-from cluster.gossip.messages import MessageType
 from cluster.gossip.nodes import NodeFlags
+from cluster.gossip.wire.messages import MessageType
 from tests.durability.member_bench import CHARTER, EARLIER, LATER, POSITION, TERM, MemberBench, note, notes
 from tests.support.engines import logged, node_id, of_kind, receivers
 

@@ -8,10 +8,10 @@ import attrs
 import pytest
 
 from cluster.failover.epochs import resolve_collision
-from cluster.gossip.messages import MessageType
 from cluster.gossip.nodes import Node as Peer
 from cluster.gossip.nodes import NodeFlags
 from cluster.gossip.outgoing import build_header
+from cluster.gossip.wire.messages import MessageType
 from cluster.simulation.machines.node import Node
 from cluster.simulation.machines.tool import contact
 from cluster.slots.ranges import SlotRange, slots_to_bitmap

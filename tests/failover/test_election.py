@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from cluster.gossip.effects import OpenLink, SaveConfig, Send, StopReplication
-from cluster.gossip.messages import EMPTY, Fail, MessageFlags, MessageType
 from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags
 from cluster.gossip.state import FOREVER_MS, CantFailover
+from cluster.gossip.wire.messages import EMPTY, Fail, MessageFlags, MessageType
 from cluster.settings import SavePoint
 from tests.support.engines import TIMEOUT_MS, EngineHarness, logged, of_kind, receivers, sent, third
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.gossip.messages import EMPTY, MessageType
 from cluster.gossip.nodes import NodeFlags
+from cluster.gossip.wire.messages import EMPTY, MessageType
 from tests.failover.test_election import DELAY_MS_MAX, DELAY_MS_MIN, Replica
 from tests.support.engines import TIMEOUT_MS, logged, receivers, sent
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.gossip.effects import SaveConfig
-from cluster.gossip.messages import MessageType
+from cluster.gossip.wire.messages import MessageType
 from cluster.simulation.world import World
 from tests.support.engines import EngineHarness, logged, node_id, of_kind
 from tests.support.simulated_clusters import given_strangers

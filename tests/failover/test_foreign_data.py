@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from cluster.failover.election import has_data_of_shard
 from cluster.gossip.effects import DropShardChannels, SaveConfig
-from cluster.gossip.messages import MessageFlags, MessageType
 from cluster.gossip.nodes import Node
+from cluster.gossip.wire.messages import MessageFlags, MessageType
 from tests.support.engines import EngineHarness, of_kind, sent
 
 

@@ -6,11 +6,11 @@ import attrs
 import pytest
 
 from cluster.failover.lent_role import Files
-from cluster.gossip import risks
+from cluster.gossip import persistence_levels
 from cluster.gossip.effects import SaveDroppedBackup, StartReplication, StopReplication
-from cluster.gossip.messages import Fail, MessageFlags, MessageType
 from cluster.gossip.nodes import ClusterHealth, Condition
 from cluster.gossip.outgoing import short_id
+from cluster.gossip.wire.messages import Fail, MessageFlags, MessageType
 from cluster.slots.hashing import SLOT_COUNT
 from tests.support.engines import MY_ID, TIMEOUT_MS, EngineHarness, logged, of_kind, sent
 
@@ -122,7 +122,7 @@ def test_with_a_successor_of_redis_the_time_decides(down_ms: int) -> None:
     bench = stopped()
     bench.now_ms += down_ms
 
-    assert takes_role_back(bench, BACKUP, lender=0, risk=risks.UNKNOWN) is (down_ms == TIMEOUT_MS)
+    assert takes_role_back(bench, BACKUP, lender=0, risk=persistence_levels.UNKNOWN) is (down_ms == TIMEOUT_MS)
 
 
 @pytest.mark.parametrize("end", ["fails", "returns"])

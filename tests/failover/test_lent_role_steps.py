@@ -6,12 +6,12 @@ import attrs
 import pytest
 
 from cluster.failover.lent_role import RETRY_MS, Files, LentRole
-from cluster.gossip import risks
+from cluster.gossip import persistence_levels
 from cluster.gossip.effects import SaveDroppedBackup, StartReplication
-from cluster.gossip.messages import MessageType
 from cluster.gossip.nodes import NO_CONDITION, ClusterHealth, Condition, Node
 from cluster.gossip.outgoing import short_id
 from cluster.gossip.state import NOTHING_TO_DO, Backup, Todo
+from cluster.gossip.wire.messages import MessageType
 from tests.support.engines import MY_ID, TIMEOUT_MS, logged, node_id, of_kind
 from tests.support.rule_bench import RuleBench
 
@@ -164,10 +164,10 @@ def test_the_lender_may_have_newer_data_than_a_successor_with_an_outdated_snapsh
 @pytest.mark.parametrize(
     ("loaded", "risk", "rivals"),
     [
-        (Files(is_leftover=True), risks.SAVES_NOTHING, "ab"),
+        (Files(is_leftover=True), persistence_levels.SAVES_NOTHING, "ab"),
         (Files(is_leftover=True, lacks_later_writes=True), 1, "ab"),
         (Files(is_leftover=True), 1, ""),
-        (Files(lacks_later_writes=True), risks.SAVES_NOTHING, ""),
+        (Files(lacks_later_writes=True), persistence_levels.SAVES_NOTHING, ""),
     ],
 )
 def test_each_replica_may_have_newer_data_than_a_leftover_that_the_master_does_not_keep_up(

@@ -6,12 +6,12 @@ import pytest
 
 from cluster.failover.lent_role import NO_FILES, Files
 from cluster.failover.lost_data_wait import FOLLOW_MS, HEARING_MS, RETRY_MS, LostDataWait
-from cluster.gossip import risks
+from cluster.gossip import persistence_levels
 from cluster.gossip.effects import RefuseReplicas
-from cluster.gossip.health import WRITABLE_DELAY_MS
-from cluster.gossip.messages import MessageType
+from cluster.gossip.failure_detection.health import WRITABLE_DELAY_MS
 from cluster.gossip.nodes import NO_CONDITION, Condition, Node, NodeFlags
 from cluster.gossip.state import Todo
+from cluster.gossip.wire.messages import MessageType
 from tests.support.engines import MY_ID, logged, of_kind, receivers, sent
 from tests.support.rule_bench import RuleBench
 
@@ -149,7 +149,7 @@ def test_a_replica_of_an_old_build_that_says_that_it_has_no_data_is_not_awaited(
     bench = Bench()
     bench.start()
     replica = bench.reports("r")
-    replica.risk, replica.has_no_data = risks.UNKNOWN, True
+    replica.risk, replica.has_no_data = persistence_levels.UNKNOWN, True
 
     assert not bench.waits()
 
@@ -161,7 +161,7 @@ def test_a_replica_that_refuses_the_commands_counts_as_empty_only_without_an_off
     bench = Bench()
     bench.start()
     replica = bench.reports("r", offset)
-    replica.risk = risks.UNKNOWN
+    replica.risk = persistence_levels.UNKNOWN
 
     bench.rule.note_answer(replica, has_keys=has_keys)
 

@@ -14,8 +14,8 @@ from cluster.gossip.effects import (
     StopReplication,
     UnpauseClients,
 )
-from cluster.gossip.messages import EMPTY, MessageFlags, MessageType
 from cluster.gossip.nodes import NodeFlags
+from cluster.gossip.wire.messages import EMPTY, MessageFlags, MessageType
 from tests.support.engines import TIMEOUT_MS, EngineHarness, logged, of_kind, receivers, sent, third
 
 NORMAL, FORCE, TAKEOVER = FailoverMode

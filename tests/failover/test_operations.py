@@ -15,11 +15,11 @@ from cluster.gossip.effects import (
     StartReplication,
     StopReplication,
 )
-from cluster.gossip.messages import MessageType
 from cluster.gossip.nodes import NodeFlags
-from cluster.gossip.nodes_conf import format_nodes_conf
-from cluster.gossip.nodes_conf_parser import parse
+from cluster.gossip.nodes_conf.parser import parse
+from cluster.gossip.nodes_conf.serializer import format_nodes_conf
 from cluster.gossip.state import ClusterState
+from cluster.gossip.wire.messages import MessageType
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import bitmap_to_slots
 from tests.support.engines import MY_ID, EngineHarness, logged, node_id, of_kind, receivers, sent

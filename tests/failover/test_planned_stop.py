@@ -8,10 +8,10 @@ import pytest
 
 from cluster.failover.operations import FailoverMode
 from cluster.failover.successor_search import ATTEMPT_MS, GRACE_MS, SuccessorSearch
-from cluster.gossip import risks
+from cluster.gossip import persistence_levels
 from cluster.gossip.effects import PauseClients
-from cluster.gossip.messages import EMPTY, MessageFlags, MessageType
 from cluster.gossip.nodes import Link, Node, NodeFlags
+from cluster.gossip.wire.messages import EMPTY, MessageFlags, MessageType
 from cluster.replication.replica import Announcement, Replica, ReplicaState
 from tests.support.costs import counted_calls
 from tests.support.engines import EngineHarness, of_kind, receivers, sent, third
@@ -61,12 +61,12 @@ def test_every_node_hears_that_a_node_stops_and_that_it_does_not() -> None:
 @pytest.mark.parametrize(
     ("appendonly", "saves", "replica_risk", "is_successor"),
     [
-        (False, False, risks.SAVES_NOTHING, True),
-        (False, True, risks.SAVES_NOTHING, False),
-        (False, True, risks.risk_of(False, "", [900]), True),
-        (True, False, risks.risk_of(False, "", [1]), False),
-        (True, False, risks.risk_of(True, "no", []), False),
-        (True, False, risks.risk_of(True, "everysec", []), True),
+        (False, False, persistence_levels.SAVES_NOTHING, True),
+        (False, True, persistence_levels.SAVES_NOTHING, False),
+        (False, True, persistence_levels.risk_of(False, "", [900]), True),
+        (True, False, persistence_levels.risk_of(False, "", [1]), False),
+        (True, False, persistence_levels.risk_of(True, "no", []), False),
+        (True, False, persistence_levels.risk_of(True, "everysec", []), True),
     ],
 )
 def test_a_successor_keeps_data_as_well(appendonly: bool, saves: bool, replica_risk: int, is_successor: bool) -> None:
@@ -84,7 +84,9 @@ def test_a_replica_whose_persistence_was_just_turned_off_ignores_the_order_and_r
     bench.settings.save = []
 
     assert not sent(bench.hear(bench.find("a"), MessageType.MFSTART), MessageType.MFSTART)
-    assert {message.header.risk for message in sent(bench.tick(), MessageType.PONG)} == {risks.SAVES_NOTHING}
+    assert {message.header.risk for message in sent(bench.tick(), MessageType.PONG)} == {
+        persistence_levels.SAVES_NOTHING
+    }
 
 
 def test_the_order_does_not_pause_writes_yet() -> None:

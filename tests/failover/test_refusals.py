@@ -9,9 +9,9 @@ import pytest
 
 from cluster.failover.refusals import PATIENCE_MS, SLOW_ELECTION_MS
 from cluster.gossip.effects import Effect
-from cluster.gossip.messages import EMPTY, Message, MessageType, Update
 from cluster.gossip.nodes import Node, NodeFlags
 from cluster.gossip.outgoing import PONG_TABLE_NODES_MIN
+from cluster.gossip.wire.messages import EMPTY, Message, MessageType, Update
 from cluster.slots.ranges import slots_to_bitmap
 from tests.failover.test_election import Replica
 from tests.failover.test_voting import Voter

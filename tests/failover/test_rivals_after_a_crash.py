@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from cluster.gossip import crashes
-from cluster.gossip.messages import Fail, MessageType
+from cluster.gossip.failure_detection import crashes
 from cluster.gossip.nodes import Condition, Node
+from cluster.gossip.wire.messages import Fail, MessageType
 from tests.support.engines import EngineHarness, sent, third
 
 

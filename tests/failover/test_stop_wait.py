@@ -17,8 +17,8 @@ from cluster.failover.stop_wait import (
     StopWait,
     limit_in_seconds,
 )
-from cluster.gossip.messages import MessageFlags, MessageType
 from cluster.gossip.nodes import ClusterHealth, Condition
+from cluster.gossip.wire.messages import MessageFlags, MessageType
 from cluster.settings import Settings
 from tests.support.engines import MY_ID, EngineHarness, logged, node_id, sent, third
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from cluster.gossip.effects import Effect, SaveConfig, Send
-from cluster.gossip.messages import EMPTY, Fail, MessageFlags, MessageType
 from cluster.gossip.nodes import ClusterHealth, NodeFlags
-from cluster.gossip.nodes_conf import format_nodes_conf
+from cluster.gossip.nodes_conf.serializer import format_nodes_conf
+from cluster.gossip.wire.messages import EMPTY, Fail, MessageFlags, MessageType
 from cluster.slots.ranges import slots_to_bitmap
 from tests.support.engines import TIMEOUT_MS, EngineHarness, logged, receivers, stranger, third
 

@@ -10,8 +10,8 @@ from cluster.failover import election
 from cluster.failover.lent_role import Files
 from cluster.failover.whole_stop import HELD_MS, REPEAT_MS, VALID_MS
 from cluster.gossip.effects import Effect, SaveConfig, Send
-from cluster.gossip.messages import MessageFlags, MessageType
 from cluster.gossip.nodes import Condition, NodeFlags
+from cluster.gossip.wire.messages import MessageFlags, MessageType
 from tests.support.engines import TIMEOUT_MS, EngineHarness, node_id, of_kind, sent, third
 
 LEFT = (Files("1", is_current=True), Files("2"))

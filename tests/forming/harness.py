@@ -15,8 +15,8 @@ from cluster.forming.engine import Forming
 from cluster.forming.survey import PATIENCE_MS, Survey
 from cluster.forming.upkeep import Upkeep
 from cluster.gossip.effects import Log, Send
-from cluster.gossip.messages import MessageType, Module
 from cluster.gossip.nodes import Link, Node
+from cluster.gossip.wire.messages import MessageType, Module
 from cluster.hosts import parse_member
 from tests.support.engines import START_MS, EngineHarness, node_id, stranger
 

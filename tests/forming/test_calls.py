@@ -6,7 +6,7 @@ import pytest
 
 from cluster.forming.calls import ANSWER_MS, CONNECT_MS, HURRIED_MS, Calls
 from cluster.gossip.effects import OpenLink
-from cluster.gossip.messages import MessageType
+from cluster.gossip.wire.messages import MessageType
 from tests.forming.harness import NodeHarness, empty
 from tests.support.engines import START_MS, of_kind, stranger
 

@@ -12,8 +12,8 @@ from cluster.forming.cards import Card, Stage
 from cluster.forming.engine import LOG_MS, REST_MS, SEARCH_MS, Forming
 from cluster.forming.spares import SPARE_MS
 from cluster.gossip.effects import RefuseReplicas
-from cluster.gossip.messages import MessageType, Module
 from cluster.gossip.nodes import NodeFlags
+from cluster.gossip.wire.messages import MessageType, Module
 from tests.forming.harness import ME, NodeHarness, empty, entry, ids, master, member, record_of, replica, silent
 from tests.support.engines import of_kind, sent, stranger
 

@@ -11,9 +11,9 @@ from cluster.forming.cards import Card, Stage
 from cluster.forming.upkeep import FORGOTTEN, HEARING_MS, TURN_MS, Upkeep
 from cluster.forming.waiting import LOST_MASTERS
 from cluster.gossip.effects import OpenLink
-from cluster.gossip.messages import MessageType
 from cluster.gossip.nodes import Condition, NodeFlags
 from cluster.gossip.state import Todo
+from cluster.gossip.wire.messages import MessageType
 from cluster.replication.replica import ReplicaState
 from tests.forming.harness import ME, NodeHarness, answer, empty, ids, member, survey_of
 from tests.support.engines import START_MS, of_kind, receivers, stranger

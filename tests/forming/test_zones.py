@@ -10,10 +10,10 @@ from cluster.causes import Cause, Motive
 from cluster.failover import manual
 from cluster.forming.cards import Stage
 from cluster.forming.zones import CHANCE_MS, HEARING_MS, READY_MS, REST_MS, RETRY_MS, TAKING_ROLE, EvenZones
-from cluster.gossip.messages import MessageType
 from cluster.gossip.nodes import ClusterHealth, NodeFlags
-from cluster.gossip.profiles import Profile
 from cluster.gossip.state import Todo
+from cluster.gossip.wire.messages import MessageType
+from cluster.gossip.wire.profiles import Profile
 from tests.forming.harness import NodeHarness
 from tests.support.engines import receivers
 

@@ -10,10 +10,10 @@ import attrs
 import hiredis
 
 from cluster.errors import BusError
-from cluster.gossip import messages as bus
-from cluster.gossip import wire
-from cluster.gossip.handshake import DEMAND, MAGIC, NONCE_BYTES, Handshake, Outcome
 from cluster.gossip.nodes import NodeFlags
+from cluster.gossip.transport.token_handshake import DEMAND, MAGIC, NONCE_BYTES, Handshake, Outcome
+from cluster.gossip.wire import codec
+from cluster.gossip.wire import messages as bus
 from cluster.resp.parser import BIG_BULK_BYTES, FastParser, ParserLimits, RequestParser
 from cluster.resp.replies import INCOMPLETE, InvalidReply, ReplyReader
 from tests.fuzz.target import MANY, Target, halves
@@ -152,11 +152,11 @@ def bus_target() -> Target:
         (kinds.MODULE, bus.Module(1, 2, b"abc")),
         (kinds.MFSTART, bus.EMPTY),
     ]
-    packets = [wire.encode(bus.Message(attrs.evolve(header, type=kind), body)) for kind, body in bodies]
+    packets = [codec.encode(bus.Message(attrs.evolve(header, type=kind), body)) for kind, body in bodies]
     follower = packets[-1]
 
     def outcome(chunks: Iterable[bytes]) -> tuple[list[object], bool]:
-        decoder = wire.FrameDecoder()
+        decoder = codec.FrameDecoder()
         items: list[object] = []
         try:
             for chunk in chunks:
@@ -171,8 +171,8 @@ def bus_target() -> Target:
         return data[: _SLOTS.start] + bitmap + data[_SLOTS.start :]
 
     def parse(data: bytes) -> object:
-        for item in wire.FrameDecoder().feed(packet_of(data, crc32(data))):
-            if isinstance(item, wire.Discarded):
+        for item in codec.FrameDecoder().feed(packet_of(data, crc32(data))):
+            if isinstance(item, codec.Discarded):
                 return min(item.type_number, 16), item.level
             return item.header.type, type(item.body)
         return None
@@ -187,7 +187,7 @@ def bus_target() -> Target:
         assert in_pieces == items
         for item in items:
             if isinstance(item, bus.Message) and not getattr(item.body, "unknown_extensions", ()):
-                again = wire.decode(wire.encode(item))
+                again = codec.decode(codec.encode(item))
                 assert isinstance(again, bus.Message)
                 assert _without_extension_flag(again) == _without_extension_flag(item)
 

@@ -10,7 +10,7 @@ from cluster.acl.access import AccessControl
 from cluster.acl.errors import DefinitionError
 from cluster.acl.file import parse_users, users_text
 from cluster.errors import ConfigError
-from cluster.gossip import nodes_conf, nodes_conf_parser
+from cluster.gossip.nodes_conf import parser, serializer
 from cluster.node.config import file as config_file
 from cluster.node.config.directives import BY_NAME, Directive
 from cluster.node.config.live import Config
@@ -29,18 +29,18 @@ from tests.fuzz.target import MANY, NOW_MS, Target
 
 def nodes_target() -> Target:
     def again(text: str) -> str:
-        return nodes_conf.format_nodes_conf(nodes_conf_parser.parse(text, NOW_MS).state)
+        return serializer.format_nodes_conf(parser.parse(text, NOW_MS).state)
 
     def parse(data: bytes) -> object:
-        parsed = nodes_conf_parser.parse(data.decode("latin-1"), NOW_MS)
+        parsed = parser.parse(data.decode("latin-1"), NOW_MS)
         return min(len(parsed.state.nodes), MANY), min(len(parsed.warnings), MANY)
 
     def compare(data: bytes) -> None:
         try:
-            parsed = nodes_conf_parser.parse(data.decode("latin-1"), NOW_MS)
+            parsed = parser.parse(data.decode("latin-1"), NOW_MS)
         except ConfigError:
             return
-        text = again(nodes_conf.format_nodes_conf(parsed.state))  # Unprintable names of peers are not written.
+        text = again(serializer.format_nodes_conf(parsed.state))  # Unprintable names of peers are not written.
         assert sorted(again(text).splitlines()) == sorted(text.splitlines())
 
     me, other, third = b"a" * 40, b"b" * 40, b"c" * 40

@@ -6,8 +6,8 @@ import pytest
 
 from cluster.gossip.effects import OpenLink, PublishLocal, SaveConfig, Send, StartReplication
 from cluster.gossip.links import open_link
-from cluster.gossip.messages import EMPTY, Fail, Message, MessageFlags, MessageType, Module, Publish
 from cluster.gossip.nodes import ClusterHealth, NodeFlags
+from cluster.gossip.wire.messages import EMPTY, Fail, Message, MessageFlags, MessageType, Module, Publish
 from tests.support.engines import MY_ID, EngineHarness, logged, node_id, of_kind, receivers, sent, stranger, third
 
 

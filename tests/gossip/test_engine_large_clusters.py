@@ -5,16 +5,16 @@ from __future__ import annotations
 import pytest
 
 from cluster.failover.slot_owners import SlotOwners
-from cluster.gossip.crashes import suspect_early
 from cluster.gossip.effects import Effect, OpenLink, SaveConfig, Send
 from cluster.gossip.engine import MOVES_SAVE_MS, NEWS_SAVE_MS
-from cluster.gossip.failure_detector import COLLECTING_MS
-from cluster.gossip.heartbeats import ALLOWANCE_SHARE, ALLOWANCES_PER_TIMEOUT
+from cluster.gossip.failure_detection.crashes import suspect_early
+from cluster.gossip.failure_detection.failure_detector import COLLECTING_MS
+from cluster.gossip.failure_detection.heartbeats import ALLOWANCE_SHARE, ALLOWANCES_PER_TIMEOUT
 from cluster.gossip.membership import start_handshake
-from cluster.gossip.messages import Gossip, MessageType
 from cluster.gossip.nodes import ClusterHealth, Condition, Node, NodeFlags
 from cluster.gossip.outgoing import LARGE_REPORT_TARGETS, PONG_TABLE_NODES_MIN, REPORT_TARGETS, broadcast_pong
-from cluster.gossip.pong_table import PongTimes
+from cluster.gossip.wire.messages import Gossip, MessageType
+from cluster.gossip.wire.pong_table import PongTimes
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import slots_to_bitmap
 from tests.support.engines import TIMEOUT_MS, EngineHarness, of_kind, receivers, sent

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from cluster.gossip.effects import OpenLink, StartReplication
-from cluster.gossip.messages import Gossip, MessageType
 from cluster.gossip.nodes import NodeFlags
+from cluster.gossip.wire.messages import Gossip, MessageType
 from tests.gossip.test_engine_large_clusters import digest_of, given_crowd, gossip_to
 from tests.support.engines import TIMEOUT_MS, EngineHarness, node_id, of_kind, sent
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from cluster.gossip.effects import CloseLink, OpenLink, SaveConfig, Send, StartReplication
-from cluster.gossip.messages import Gossip, GossipEntry, MessageType
 from cluster.gossip.nodes import NodeFlags
+from cluster.gossip.wire.messages import Gossip, GossipEntry, MessageType
 from tests.support.engines import (
     MY_ID,
     TIMEOUT_MS,

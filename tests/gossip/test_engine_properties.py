@@ -15,7 +15,12 @@ from cluster.errors import CommandError
 from cluster.failover.engine import ClusterEngine
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.effects import CloseLink, Effect, OpenLink, SaveConfig, Send, StartReplication, StopReplication
-from cluster.gossip.messages import (
+from cluster.gossip.nodes import Link, Node, NodeFlags
+from cluster.gossip.nodes_conf.parser import parse
+from cluster.gossip.nodes_conf.serializer import format_nodes_conf
+from cluster.gossip.state import ClusterState, new_state
+from cluster.gossip.wire.codec import decode, encode
+from cluster.gossip.wire.messages import (
     EMPTY,
     Body,
     Fail,
@@ -29,12 +34,7 @@ from cluster.gossip.messages import (
     Publish,
     Update,
 )
-from cluster.gossip.nodes import Link, Node, NodeFlags
-from cluster.gossip.nodes_conf import format_nodes_conf
-from cluster.gossip.nodes_conf_parser import parse
-from cluster.gossip.pong_table import PongTimes
-from cluster.gossip.state import ClusterState, new_state
-from cluster.gossip.wire import decode, encode
+from cluster.gossip.wire.pong_table import PongTimes
 from cluster.settings import Settings
 from cluster.simulation.judge.records import inconsistency
 from cluster.slots.hashing import SLOT_COUNT

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.gossip.messages import MessageType, Publish
 from cluster.gossip.nodes import Node, NodeFlags
-from tests.gossip.test_engine_slots import owners
+from cluster.gossip.wire.messages import MessageType, Publish
+from tests.gossip.ownership.test_slot_config import owners
 from tests.support.engines import EngineHarness, node_id
 
 

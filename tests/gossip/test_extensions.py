@@ -8,12 +8,12 @@ import pytest
 
 from cluster.dialects.table import DIALECTS
 from cluster.failover.operations import FailoverMode
-from cluster.gossip.messages import Gossip, Message, MessageType
 from cluster.gossip.nodes import Node, NodeFlags
-from cluster.gossip.nodes_conf import format_nodes_conf
-from cluster.gossip.nodes_conf_parser import parse
-from cluster.gossip.profiles import NO_PROFILE, Profile
-from cluster.gossip.wire import decode, encode
+from cluster.gossip.nodes_conf.parser import parse
+from cluster.gossip.nodes_conf.serializer import format_nodes_conf
+from cluster.gossip.wire.codec import decode, encode
+from cluster.gossip.wire.messages import Gossip, Message, MessageType
+from cluster.gossip.wire.profiles import NO_PROFILE, Profile
 from tests.support.engines import EngineHarness, logged, sent
 
 SHARD = "5" * 40

@@ -10,9 +10,9 @@ import pytest
 from cluster.errors import CommandError
 from cluster.gossip import invitations, links
 from cluster.gossip.effects import OpenLink, SaveConfig
-from cluster.gossip.messages import Gossip, MessageFlags, MessageType
 from cluster.gossip.nodes import Link, Node, NodeFlags
-from cluster.gossip.nodes_conf import persistent_fields
+from cluster.gossip.nodes_conf.serializer import persistent_fields
+from cluster.gossip.wire.messages import Gossip, MessageFlags, MessageType
 from tests.support.engines import MY_ID, TIMEOUT_MS, EngineHarness, node_id, of_kind, sent, stranger
 
 PEER = stranger("a")

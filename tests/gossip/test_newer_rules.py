@@ -8,8 +8,8 @@ from cluster.commands.management.cluster_reports import replicas_of
 from cluster.dialects.table import DIALECTS
 from cluster.failover.election import my_rank
 from cluster.gossip.effects import OpenLink
-from cluster.gossip.messages import MessageType
 from cluster.gossip.nodes import NodeFlags
+from cluster.gossip.wire.messages import MessageType
 from tests.support.engines import EngineHarness, node_id, of_kind, receivers, sent
 
 BOTH = pytest.mark.parametrize(("dialect", "is_valkey"), [("redis-7.0", False), ("valkey-9.1", True)])

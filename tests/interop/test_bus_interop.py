@@ -13,7 +13,9 @@ from typing import Self
 import attrs
 import pytest
 
-from cluster.gossip.messages import (
+from cluster.gossip.nodes import NodeFlags
+from cluster.gossip.wire.codec import Discarded, FrameDecoder, decode, encode
+from cluster.gossip.wire.messages import (
     EMPTY,
     Body,
     Fail,
@@ -26,8 +28,6 @@ from cluster.gossip.messages import (
     Publish,
     Update,
 )
-from cluster.gossip.nodes import NodeFlags
-from cluster.gossip.wire import Discarded, FrameDecoder, decode, encode
 from cluster.slots.hashing import key_slot
 from cluster.slots.ranges import slots_to_bitmap
 from tests.support.servers import RealRedis

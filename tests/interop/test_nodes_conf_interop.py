@@ -6,9 +6,9 @@ import pytest
 
 from cluster.errors import ConfigError
 from cluster.gossip.nodes import Node, NodeFlags
-from cluster.gossip.nodes_conf import describe_nodes, format_nodes_conf
-from cluster.gossip.nodes_conf_file import NodesConfFile
-from cluster.gossip.nodes_conf_parser import CORRUPTED, parse
+from cluster.gossip.nodes_conf.file import NodesConfFile
+from cluster.gossip.nodes_conf.parser import CORRUPTED, parse
+from cluster.gossip.nodes_conf.serializer import describe_nodes, format_nodes_conf
 from cluster.gossip.state import new_state
 from tests.support.clusters import nodes_seen_by
 from tests.support.servers import Kind, RealRedis, Server, StartFailure, make_server

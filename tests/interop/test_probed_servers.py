@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster import clock, system
-from cluster.gossip.probes import Probe
+from cluster.gossip.transport.probes import Probe
 from cluster.settings import Settings
 from tests.support.certificates import shared_certificates
 from tests.support.servers import OurNode, RealRedis, RealRedis8, RealValkey9, Server

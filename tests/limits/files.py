@@ -9,7 +9,7 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from cluster.errors import ConfigError, RdbError
-from cluster.gossip import nodes_conf_parser
+from cluster.gossip.nodes_conf import parser
 from cluster.native.rdb_strings import encode_length
 from cluster.node.config import file as config_file
 from cluster.persistence.aof_manifest import ManifestError, parse_manifest
@@ -79,7 +79,7 @@ ME = "a" * 40
 
 @raises("slot in `nodes.conf`", ConfigError)
 def _slot_in_nodes_conf() -> None:
-    nodes_conf_parser.parse(f"{ME} :0@0 myself,master - 0 0 0 connected 16384\n", 0)
+    parser.parse(f"{ME} :0@0 myself,master - 0 0 0 connected 16384\n", 0)
 
 
 @row("configuration file, standard input")

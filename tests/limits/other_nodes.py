@@ -14,10 +14,10 @@ import pytest
 
 from cluster.errors import BusError, CommandError, ConfigError
 from cluster.gossip.effects import CloseLink
-from cluster.gossip.entrance import Entrance
-from cluster.gossip.messages import EMPTY, Message, MessageFlags, MessageType
-from cluster.gossip.seal import Seal
-from cluster.gossip.wire import MAX_PACKET_BYTES, MAX_SHORT_PACKET_BYTES, Discarded, FrameDecoder, encode
+from cluster.gossip.transport.listener import Entrance
+from cluster.gossip.transport.message_auth import Seal
+from cluster.gossip.wire.codec import MAX_PACKET_BYTES, MAX_SHORT_PACKET_BYTES, Discarded, FrameDecoder, encode
+from cluster.gossip.wire.messages import EMPTY, Message, MessageFlags, MessageType
 from cluster.history import events, journal
 from cluster.node.monitoring import event_file
 from cluster.node.sentinel.connections import REPLY_BYTES_MAX as SENTINEL_REPLY_BYTES_MAX
@@ -55,7 +55,7 @@ breaks_the_link("any other packet of the cluster bus", packet(MessageType.PING, 
 def _packet_from_an_unknown_node() -> None:
     decoder = FrameDecoder()
     assert list(decoder.feed(packet(MessageType.PUBLISH, MAX_PACKET_BYTES))) == []
-    assert decoder.sender == PEER  # The bus compares it with the known nodes, see test_bus.py.
+    assert decoder.sender == PEER  # The bus compares it with the known nodes, see gossip/transport/test_bus.py.
 
 
 @row("connections to the bus that have not proven their token or certificate")

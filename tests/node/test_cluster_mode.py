@@ -11,7 +11,7 @@ import pytest
 from cluster import clock
 from cluster.errors import ConfigError
 from cluster.gossip.effects import EmptyDatabase, PauseClients, PublishLocal, UnpauseClients
-from cluster.gossip.messages import Publish
+from cluster.gossip.wire.messages import Publish
 from cluster.node.cluster_mode import ClusterAdapter, bind_listeners, bus_port
 from cluster.settings import Settings
 from tests.support.ports import lease_port

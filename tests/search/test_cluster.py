@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from cluster import clock
-from cluster.gossip.messages import MessageType
+from cluster.gossip.wire.messages import MessageType
 from cluster.search import pieces
 from cluster.search.cluster import collecting, messages, shard
 from cluster.search.cluster.messages import Question

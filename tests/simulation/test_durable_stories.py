@@ -7,7 +7,7 @@ import pytest
 from cluster.durability.election import REPEAT_MS
 from cluster.durability.records import Memory
 from cluster.durability.shard import PROMISE_MS
-from cluster.gossip.messages import MessageType
+from cluster.gossip.wire.messages import MessageType
 from cluster.simulation.clients.connection import Reply
 from cluster.simulation.machines.node import NODES_CONF
 from cluster.simulation.story import perform

@@ -7,11 +7,11 @@ from collections import Counter
 
 import pytest
 
-from cluster.gossip import health
-from cluster.gossip.messages import Gossip, Message, MessageType
+from cluster.gossip.failure_detection import health
 from cluster.gossip.nodes import ClusterHealth
 from cluster.gossip.outgoing import LARGE_REPORT_TARGETS, PONG_TABLE_NODES_MIN
-from cluster.gossip.wire import decode, encode
+from cluster.gossip.wire.codec import decode, encode
+from cluster.gossip.wire.messages import Gossip, Message, MessageType
 from cluster.simulation import scale
 from cluster.simulation.judge.records import inconsistency
 from cluster.simulation.large.node import ThinNode

@@ -13,17 +13,17 @@ import attrs
 import trio
 import trio.testing
 
-from cluster.gossip.bus import ClusterBus
 from cluster.gossip.effects import (
     Effect,
     LocalEffect,
     Log,
 )
-from cluster.gossip.messages import EMPTY, Header, Message, MessageType
 from cluster.gossip.nodes import Link, NodeFlags
-from cluster.gossip.nodes_conf_file import NodesConfFile
+from cluster.gossip.nodes_conf.file import NodesConfFile
 from cluster.gossip.state import ClusterState, new_state
-from cluster.gossip.wire import encode
+from cluster.gossip.transport.bus import ClusterBus
+from cluster.gossip.wire.codec import encode
+from cluster.gossip.wire.messages import EMPTY, Header, Message, MessageType
 from cluster.node.clients.poller import new_poller
 from cluster.settings import Settings
 from tests.support.waiting import PATIENCE

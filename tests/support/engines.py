@@ -10,11 +10,11 @@ import attrs
 
 from cluster.failover.engine import ClusterEngine
 from cluster.gossip.effects import CloseLink, Effect, Log, OpenLink, SaveConfig, Send
-from cluster.gossip.messages import EMPTY, Body, Gossip, GossipEntry, Header, Message, MessageType
 from cluster.gossip.nodes import ClusterHealth, Link, Node, NodeFlags
-from cluster.gossip.nodes_conf import format_nodes_conf
-from cluster.gossip.nodes_conf_parser import parse
+from cluster.gossip.nodes_conf.parser import parse
+from cluster.gossip.nodes_conf.serializer import format_nodes_conf
 from cluster.gossip.state import FOREVER_MS, ClusterState, new_state
+from cluster.gossip.wire.messages import EMPTY, Body, Gossip, GossipEntry, Header, Message, MessageType
 from cluster.settings import Settings
 from cluster.simulation.judge.records import inconsistency
 from cluster.slots.hashing import SLOT_COUNT

@@ -31,7 +31,7 @@ from cluster.commands.management.debug import subcommand
 from cluster.errors import CommandError
 from cluster.failover.operations import PORT_MAX, FailoverMode
 from cluster.gossip.nodes import BUS_PORT_INCREMENT
-from cluster.gossip.nodes_conf import describe_nodes, node_line
+from cluster.gossip.nodes_conf.serializer import describe_nodes, node_line
 from cluster.keyspace.strings import atoll
 from cluster.resp.encode import OK, array, bulk, bulk_array, integer, simple
 from cluster.sessions.arguments import parse_integer

@@ -1,7 +1,7 @@
 """Replies of CLUSTER INFO, SLOTS, SHARDS and LINKS, built from the cluster's state.
 
-Nothing here changes the state. The text of CLUSTER NODES is in cluster.gossip.nodes_conf, because nodes.conf has the
-same lines. Field names, their order and the nesting are those of Redis 7.0 (clusterReplyMultiBulkSlots,
+Nothing here changes the state. The text of CLUSTER NODES is in cluster.gossip.nodes_conf.serializer, because nodes.conf
+has the same lines. Field names, their order and the nesting are those of Redis 7.0 (clusterReplyMultiBulkSlots,
 clusterReplyShards, addReplyClusterLinksDescription and CLUSTER INFO in cluster.c).
 """
 
@@ -12,8 +12,8 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 from cluster.dialects.table import Dialect
-from cluster.gossip.messages import MESSAGE_NAMES, MessageType
 from cluster.gossip.nodes import ClusterHealth
+from cluster.gossip.wire.messages import MESSAGE_NAMES, MessageType
 from cluster.hosts import is_loopback
 from cluster.resp.encode import Encoder, array, bulk, integer
 from cluster.sessions.redirections import as_told_to, has_foreign_data, loopback_stand_in

@@ -22,7 +22,7 @@ from cluster.commands.management.cluster_shared import (
 from cluster.dialects.families import Family
 from cluster.errors import CommandError
 from cluster.failover.operations import ClusterOperations
-from cluster.gossip.checkpoint import Scope
+from cluster.gossip.nodes_conf.checkpoint import Scope
 from cluster.keyspace.strings import INT64_MAX
 from cluster.replication.replica import Replica, ReplicaState
 from cluster.replication.waits import AckWaiter

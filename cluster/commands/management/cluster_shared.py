@@ -15,8 +15,8 @@ from cluster.slots.ranges import ranges_to_bits
 
 if TYPE_CHECKING:
     from cluster.failover.operations import ClusterOperations
-    from cluster.gossip.checkpoint import Scope
     from cluster.gossip.effects import LocalEffect
+    from cluster.gossip.nodes_conf.checkpoint import Scope
     from cluster.gossip.state import ClusterState
 
 _INVALID_SLOT: Final = b"ERR Invalid or out of range slot"

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster import system
 from cluster.errors import ConfigError, reason_of
-from cluster.gossip import sockets
+from cluster.gossip.transport import sockets
 from cluster.machine import MACHINE
 from cluster.node.tls.context import contexts_for
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster import clock
 from cluster.errors import ConfigError
-from cluster.gossip import sockets
+from cluster.gossip.transport import sockets
 from cluster.node.clients.listening import METRICS_CONNECTIONS_MAX
 from cluster.node.clients.poller import READ, WRITE
 from cluster.node.metrics.answers import REQUEST_BYTES_MAX, answer

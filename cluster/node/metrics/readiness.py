@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster.gossip.failure_detector import is_answering
+from cluster.gossip.failure_detection.failure_detector import is_answering
 from cluster.replication.state import LinkState
 
 if TYPE_CHECKING:

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from cluster import clock
-from cluster.gossip.sockets import open_connection
+from cluster.gossip.transport.sockets import open_connection
 from cluster.machine import MACHINE
 from cluster.node.moves.byte_queue import ByteQueue
 from cluster.node.moves.libraries import ask_for_libraries, commands_for

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from cluster import clock
 from cluster.failover.disk_failover import DiskFailover
-from cluster.gossip import risks
+from cluster.gossip import persistence_levels
 from cluster.node.durable.disk_watch import UNWRITTEN_BYTES_MAX
 from cluster.node.durable.hooks import ShardHooks
 from cluster.node.replication.replica_orders import order_at_stop
@@ -74,7 +74,7 @@ class FailingDisk:
         server.log.warning(f"Writes are refused because the disk fails. Asking replica {replica.node_id} to take over.")
         if not isinstance(server.shard, FormerMaster):
             server.shard = FormerMaster(server)
-        if replica.risk == risks.UNKNOWN:  # Redis and Valkey take no such request on the bus.
+        if replica.risk == persistence_levels.UNKNOWN:  # Redis and Valkey take no such request on the bus.
             server.nursery.start_soon(order_at_stop, server, replica, server.engine.state.myself.risk)
         else:
             server.engine.planned_stop.order(replica, clock.monotonic_ms())

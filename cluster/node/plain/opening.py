@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock
-from cluster.gossip.sockets import begin_connection, host_bytes, prepare_connection
+from cluster.gossip.transport.sockets import begin_connection, host_bytes, prepare_connection
 from cluster.machine import MACHINE
 from cluster.node.clients.poller import READ, WRITE
 from cluster.node.plain.passed_on import ACCEPTED, NODE_OPTION, OPTION, REFUSED, WAIT

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster import errors
 from cluster.errors import CommandError
-from cluster.gossip.sockets import prepare_connection
+from cluster.gossip.transport.sockets import prepare_connection
 from cluster.node.clients.accepting import refusal_for_remote
 from cluster.resp.encode import simple
 from cluster.sessions.blocking import may_block

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster import clock
 from cluster.failover.successor_search import SuccessorSearch
-from cluster.gossip import risks
+from cluster.gossip import persistence_levels
 from cluster.node.replication.replica_orders import order_at_stop
 
 if TYPE_CHECKING:
@@ -52,7 +52,7 @@ class Handover:
         if chosen is None:
             return self._search.has_candidate
         server.log.notice(f"Perform auto failover to replica {chosen.node_id} on shutdown.")
-        if chosen.risk != risks.UNKNOWN or server.cluster.rules.is_durable:
+        if chosen.risk != persistence_levels.UNKNOWN or server.cluster.rules.is_durable:
             assert server.bus is not None
             server.engine.planned_stop.order(chosen, now_ms)
             server.bus.before_sleep()

@@ -21,7 +21,7 @@ import trio
 
 from cluster import clock
 from cluster.errors import reason_of
-from cluster.gossip.sockets import open_connection
+from cluster.gossip.transport.sockets import open_connection
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.machine import MACHINE
 from cluster.node.kept.full_sync import OldData

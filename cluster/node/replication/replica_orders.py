@@ -8,7 +8,7 @@ import trio
 
 from cluster import clock
 from cluster.errors import reason_of
-from cluster.gossip import risks
+from cluster.gossip import persistence_levels
 from cluster.node.replication.peer_commands import PeerConnection, Reply
 
 if TYPE_CHECKING:
@@ -21,9 +21,9 @@ _DIRECTIVES: Final = (b"appendonly", b"appendfsync", b"save")
 
 async def order_at_stop(server: Server, replica: Node, my_risk: int) -> bool:
     """Send CLUSTER FAILOVER. Return False without doing so if the replica may keep data less well than this master."""
-    if my_risk != risks.SAVES_NOTHING:
+    if my_risk != persistence_levels.SAVES_NOTHING:
         replies = [await _ask(server, replica, b"CONFIG", b"GET", name) for name in _DIRECTIVES]
-        if not risks.keeps_as_well(_risk_in(replies), my_risk):
+        if not persistence_levels.keeps_as_well(_risk_in(replies), my_risk):
             server.log.notice(f"Replica {replica.node_id} may keep the data less well than this master.")
             return False
     await _ask(server, replica, b"CLUSTER", b"FAILOVER")
@@ -48,8 +48,8 @@ def _risk_in(replies: list[Reply]) -> int:
     match replies:
         case [[_, bytes(appendonly)], [_, bytes(appendfsync)], [_, bytes(save)]]:
             seconds = [int(word) for word in save.split()[::2] if word.isdigit() and len(word) < 20]
-            return risks.risk_of(appendonly == b"yes", appendfsync.decode("latin-1"), seconds)
-    return risks.SAVES_NOTHING
+            return persistence_levels.risk_of(appendonly == b"yes", appendfsync.decode("latin-1"), seconds)
+    return persistence_levels.SAVES_NOTHING
 
 
 async def _ask(server: Server, replica: Node, *command: bytes) -> Reply:

@@ -16,7 +16,7 @@ from cluster.acl.checks import Reason
 from cluster.acl.passwords import is_salted
 from cluster.errors import CommandError
 from cluster.gossip import outgoing
-from cluster.gossip.messages import SHARING_MODULE_ID, Header, MessageType, Module
+from cluster.gossip.wire.messages import SHARING_MODULE_ID, Header, MessageType, Module
 from cluster.node.sharing.libraries import SharedLibraries
 from cluster.node.sharing.users import NODE_USER, SharedUsers, is_shared
 from cluster.resp.encode import OK, error

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
-from cluster.gossip.messages import SHARING_MODULE_ID, Message, MessageType, Module
+from cluster.gossip.wire.messages import SHARING_MODULE_ID, Message, MessageType, Module
 from cluster.machine import MACHINE
 from cluster.node.sharing import INDEXES_NAME, INDEXES_NUMBER
 

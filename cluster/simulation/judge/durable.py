@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from cluster.durability.lineage import is_unused
 from cluster.durability.records import Kind, Memory, decode_note
 from cluster.durability.shard import MODULE_ID
-from cluster.gossip.messages import Message, MessageType, Module
-from cluster.gossip.wire import decode
+from cluster.gossip.wire.codec import decode
+from cluster.gossip.wire.messages import Message, MessageType, Module
 from cluster.persistence.aof_adapter import AofState
 from cluster.simulation.clients.items import Item, Value, with_absence
 from cluster.simulation.judge.rule import Rule

@@ -16,8 +16,8 @@ import struct
 from collections import defaultdict
 from typing import TYPE_CHECKING, Final
 
-from cluster.gossip.messages import Header, Message, MessageFlags, MessageType
-from cluster.gossip.wire import decode
+from cluster.gossip.wire.codec import decode
+from cluster.gossip.wire.messages import Header, Message, MessageFlags, MessageType
 from cluster.simulation.judge.roles import CONTINUES, DROPS_DATA, HAS_COPY
 from cluster.simulation.judge.rule import Rule
 from cluster.simulation.machines.node import NODES_CONF, Node

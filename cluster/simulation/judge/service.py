@@ -2,7 +2,7 @@
 
 Warned      A master is *warned* while packets do not pass in both directions between it and a majority of masters,
             or while it reaches a node that knows its successor. It accepts writes for one and a half node timeouts at
-            most, whichever other nodes it reaches (gossip/own_answers.py).
+            most, whichever other nodes it reaches (gossip/failure_detection/quorum_check.py).
 Start       A master that has not heard a majority since its start accepts no write.
 Early       The others can replace a running master before the node timeout, if it refuses their connections or its
             machine is silent. Such a master stops when they replace it.

@@ -12,13 +12,13 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from cluster.failover.engine import ClusterEngine
-from cluster.gossip.bus import REST_TICK_MS, TICK_MS
 from cluster.gossip.effects import CloseLink, Effect, OpenLink, Send, is_routine
-from cluster.gossip.messages import Message
 from cluster.gossip.nodes import Link
-from cluster.gossip.nodes_conf import format_nodes_conf
-from cluster.gossip.nodes_conf_parser import parse
+from cluster.gossip.nodes_conf.parser import parse
+from cluster.gossip.nodes_conf.serializer import format_nodes_conf
 from cluster.gossip.state import ClusterState
+from cluster.gossip.transport.bus import REST_TICK_MS, TICK_MS
+from cluster.gossip.wire.messages import Message
 from cluster.simulation.system.host import UNIX_OFFSET_MS
 
 if TYPE_CHECKING:

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from cluster.gossip.handshake import GREETING_BYTES, MAGIC, PROOFS_BYTES
-from cluster.gossip.messages import MessageType
-from cluster.gossip.seal import LENGTH, MAC_BYTES
-from cluster.gossip.wire import FRAME_HEAD, FRAME_TYPE, HEADER_BYTES, SIGNATURE
+from cluster.gossip.transport.message_auth import LENGTH, MAC_BYTES
+from cluster.gossip.transport.token_handshake import GREETING_BYTES, MAGIC, PROOFS_BYTES
+from cluster.gossip.wire.codec import FRAME_HEAD, FRAME_TYPE, HEADER_BYTES, SIGNATURE
+from cluster.gossip.wire.messages import MessageType
 from cluster.simulation.machines.node import BUS_PORT, Node
 from cluster.simulation.machines.tool import Tool
 from cluster.simulation.system.network import Endpoint

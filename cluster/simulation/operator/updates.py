@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final
 
-from cluster.gossip import risks
+from cluster.gossip import persistence_levels
 from cluster.node.metrics.readiness import reason_to_wait
 from cluster.simulation.judge.sharing import PASSWORD
 from cluster.simulation.machines.node import CONFIG_PATH, Node
@@ -47,7 +47,7 @@ def expect_even_zones(world: World, _nodes: list[Node]) -> None:
         counts = Counter(node.settings.availability_zone for node in world.present if node.state.myself.slot_count)
         for node in world.present:
             gap = counts[node.master.settings.availability_zone] - counts[node.settings.availability_zone]
-            if gap > 1 and risks.keeps_as_well(node.state.myself.risk, node.master.state.myself.risk):
+            if gap > 1 and persistence_levels.keeps_as_well(node.state.myself.risk, node.master.state.myself.risk):
                 return f"{node} stays a replica, although the masters are in {dict(counts)}"
         return ""
 

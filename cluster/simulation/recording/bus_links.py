@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from cluster.durability import records, shard
 from cluster.forming import calls
-from cluster.gossip.handshake import MAGIC
-from cluster.gossip.messages import SHARING_MODULE_ID, Fail, Gossip, Header, Message, MessageType, Module, Update
 from cluster.gossip.nodes import NodeFlags
-from cluster.gossip.wire import SIGNATURE, decode
+from cluster.gossip.transport.token_handshake import MAGIC
+from cluster.gossip.wire.codec import SIGNATURE, decode
+from cluster.gossip.wire.messages import SHARING_MODULE_ID, Fail, Gossip, Header, Message, MessageType, Module, Update
 from cluster.simulation.machines.bus import Records, packets_in
 from cluster.simulation.recording.events import Event, Kind
 from cluster.simulation.recording.texts import joined

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.gossip.messages import MessageType
+from cluster.gossip.wire.messages import MessageType
 from cluster.simulation.machines.node import BUS_PORT, PORT, Node
 from cluster.simulation.steps.flow import Steps
 from cluster.simulation.system.network import Endpoint

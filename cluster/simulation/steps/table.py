@@ -11,7 +11,7 @@ import re
 from collections.abc import Collection, Sequence
 from typing import Final
 
-from cluster.gossip.messages import MessageType
+from cluster.gossip.wire.messages import MessageType
 from cluster.node.config.directives import BY_NAME
 from cluster.simulation.operator import (
     advice,

@@ -12,7 +12,7 @@ import trio
 import trio.testing
 
 from cluster.failover.engine import ClusterEngine
-from cluster.gossip.nodes_conf_parser import parse
+from cluster.gossip.nodes_conf.parser import parse
 from cluster.machine import MACHINE
 from cluster.node.clients.bus_input import BURST_NS
 from cluster.node.clients.reactor import READ_BYTES

@@ -9,8 +9,8 @@ import pytest
 
 from cluster.commands.management.cluster_reports import Reporter, topology
 from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags
-from cluster.gossip.profiles import Profile
 from cluster.gossip.state import ClusterState, new_state
+from cluster.gossip.wire.profiles import Profile
 from tests.support.sessions import BenchClient, ServerHarness
 
 SLOT = 3300  # Of the key b.

@@ -12,8 +12,8 @@ import pytest
 
 from cluster.admin.membership import data_checks
 from cluster.durability.taker_slots import TakerSlots
-from cluster.gossip import outdated_keys
 from cluster.gossip.effects import DeleteKeysInSlots
+from cluster.gossip.ownership import stale_keys
 from cluster.kept_files import State
 from cluster.simulation.machines.node import DIR, Node
 from cluster.simulation.machines.tool import contact
@@ -87,7 +87,7 @@ def test_a_taker_claims_slots_that_have_left_its_shard(monkeypatch: pytest.Monke
 
 def test_a_master_with_an_old_folder_wipes_its_shard(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
-        outdated_keys, "note_lost_slots", lambda ctx, _claimant, slots, **_: ctx.emit(DeleteKeysInSlots(tuple(slots)))
+        stale_keys, "note_lost_slots", lambda ctx, _claimant, slots, **_: ctx.emit(DeleteKeysInSlots(tuple(slots)))
     )
     scene = Scene.of_cluster("snapshot", masters=2, cluster_node_timeout=3000)
     world, (master, replica) = scene.world, scene.shard

@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from cluster.acl.passwords import hash_password
-from cluster.gossip.messages import MessageType
+from cluster.gossip.wire.messages import MessageType
 from cluster.simulation.clients.connection import Connection, Reply, Word
 from cluster.simulation.judge.sharing import USERS_FILE
 from cluster.simulation.machines.node import NODES_CONF, PLAIN_PORT, PORT, Node

@@ -12,7 +12,7 @@ import pytest
 
 from cluster import clock
 from cluster.durable_files import Replacement, sync_folder
-from cluster.gossip.sockets import listen_on
+from cluster.gossip.transport.sockets import listen_on
 from cluster.machine import MACHINE
 from cluster.simulation.system.failing_calls import Call, Outcome
 from cluster.simulation.system.host import Host

@@ -16,7 +16,7 @@ import trio
 
 from cluster import clock
 from cluster.durable_files import Replacement, sync_folder
-from cluster.gossip.sockets import listen_on, open_connection
+from cluster.gossip.transport.sockets import listen_on, open_connection
 from cluster.machine import MACHINE
 from cluster.machine.files import Files
 from cluster.machine.loop import Loop

@@ -88,7 +88,7 @@ MUTATIONS = [
     ),
     Mutation(
         "old-mark-counts",
-        "cluster/gossip/nodes_conf_parser.py",
+        "cluster/gossip/nodes_conf/parser.py",
         "        if flag is NodeFlags.MYSELF:\n",
         "        if flag is NodeFlags.FAIL:\n            node.fail_since_ms = self.now_ms\n"
         "        elif flag is NodeFlags.MYSELF:\n",
@@ -97,7 +97,7 @@ MUTATIONS = [
     ),
     Mutation(
         "serving-master-replaced",
-        "cluster/gossip/failure_detector.py",
+        "cluster/gossip/failure_detection/failure_detector.py",
         "    return not (is_back and node.health == ClusterHealth.OK and",
         "    return True or not (is_back and node.health == ClusterHealth.OK and",
         "a master that has returned is replaced while it serves",
@@ -122,7 +122,7 @@ MUTATIONS = [
     # Votes
     Mutation(
         "vote-before-disk",
-        "cluster/gossip/bus.py",
+        "cluster/gossip/transport/bus.py",
         "        is_saved = True\n",
         "        effects = [one for one in effects if not isinstance(one, Send) or self._send(one) or self._flush()]\n"
         "        is_saved = True\n",
@@ -189,7 +189,7 @@ MUTATIONS = [
     ),
     Mutation(
         "vote-not-saved",
-        "cluster/gossip/nodes_conf.py",
+        "cluster/gossip/nodes_conf/serializer.py",
         "lastVoteEpoch {state.last_vote_epoch}\\n",
         "lastVoteEpoch 0\\n",
         "a restart forgets the last vote",

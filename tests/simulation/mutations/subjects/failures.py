@@ -6,7 +6,7 @@ MUTATIONS = [
     # Failure detection and health
     Mutation(
         "fail-without-quorum",
-        "cluster/gossip/failure_detector.py",
+        "cluster/gossip/failure_detection/failure_detector.py",
         "    if reports < ctx.state.quorum:",
         "    if False:",
         "one node alone declares another one failed",
@@ -14,7 +14,7 @@ MUTATIONS = [
     ),
     Mutation(
         "sleeper-serves",
-        "cluster/gossip/health.py",
+        "cluster/gossip/failure_detection/health.py",
         "    if stalled_ms >= stall_limit_ms(ctx):",
         "    if False:",
         "a master that was stopped serves at once when it wakes, although it was replaced",
@@ -22,7 +22,7 @@ MUTATIONS = [
     ),
     Mutation(
         "minority-serves",
-        "cluster/gossip/health.py",
+        "cluster/gossip/failure_detection/health.py",
         "    in_majority = has_own_answers(ctx, voters) and len(voters) - unreachable >= state.quorum",
         "    in_majority = True",
         "a master without a majority goes on accepting writes",
@@ -30,23 +30,28 @@ MUTATIONS = [
     ),
     Mutation(
         "serves-on-the-word-of-others",
-        "cluster/gossip/own_answers.py",
+        "cluster/gossip/failure_detection/quorum_check.py",
         "        if not self._ring:",
         "        if True:",
         "gossip about the majority keeps a master serving that is cut off from it",
-        test="tests/gossip/test_own_answers.py::test_the_word_of_others_does_not_keep_a_master_serving",
+        test=(
+            "tests/gossip/failure_detection/test_quorum_check.py::"
+            "test_the_word_of_others_does_not_keep_a_master_serving"
+        ),
     ),
     Mutation(
         "unsolicited-pong-is-an-answer",
-        "cluster/gossip/reverse_pings.py",
+        "cluster/gossip/failure_detection/reverse_pings.py",
         "link.has_reverse_pong and link.delivers",
         "link.has_reverse_pong",
         "unsolicited PONGs keep a master serving in a one-way partition",
-        test="tests/gossip/test_reverse_pings.py::test_a_late_answer_counts_from_the_time_of_the_ping",
+        test=(
+            "tests/gossip/failure_detection/test_reverse_pings.py::test_a_late_answer_counts_from_the_time_of_the_ping"
+        ),
     ),
     Mutation(
         "rejoins-at-once",
-        "cluster/gossip/health.py",
+        "cluster/gossip/failure_detection/health.py",
         "        if is_master and not _may_rejoin(ctx, voters):",
         "        if False:",
         "a master that was cut off serves before it knows its successor",
@@ -54,7 +59,7 @@ MUTATIONS = [
     ),
     Mutation(
         "no-evidence-needed",
-        "cluster/gossip/health.py",
+        "cluster/gossip/failure_detection/health.py",
         "    if heard < ctx.state.quorum:",
         "    if False:",
         "a master that was restarted trusts the answers of fewer than a majority",
@@ -63,7 +68,7 @@ MUTATIONS = [
     # Crashes
     Mutation(
         "crash-is-not-noticed",
-        "cluster/gossip/crashes.py",
+        "cluster/gossip/failure_detection/crashes.py",
         "    if not timeout_ms or node.is_suspected or refused_ms < timeout_ms:",
         "    if True:",
         "a master that has crashed is missed for a node timeout",
@@ -71,7 +76,7 @@ MUTATIONS = [
     ),
     Mutation(
         "restart-is-a-crash",
-        "cluster/gossip/crashes.py",
+        "cluster/gossip/failure_detection/crashes.py",
         "    if not timeout_ms or node.is_suspected or refused_ms < timeout_ms:",
         "    if not timeout_ms or node.is_suspected:",
         "a master is replaced although it restarts within the crash timeout",
@@ -79,7 +84,7 @@ MUTATIONS = [
     ),
     Mutation(
         "refusals-add-up",
-        "cluster/gossip/crashes.py",
+        "cluster/gossip/failure_detection/crashes.py",
         "    node.refused_since_ms = 0\n",
         "",
         "refusals count although the port has accepted a connection since",
@@ -88,7 +93,7 @@ MUTATIONS = [
     ),
     Mutation(
         "firewall-is-a-crash",
-        "cluster/gossip/crashes.py",
+        "cluster/gossip/failure_detection/crashes.py",
         "    if not (node.has_hung_up and node.has_dropped_link and can_be_replaced(node)):",
         "    if not can_be_replaced(node):",
         "a master behind a firewall that rejects connections is replaced at once",
@@ -97,7 +102,7 @@ MUTATIONS = [
     ),
     Mutation(
         "crash-needs-no-replica",
-        "cluster/gossip/crashes.py",
+        "cluster/gossip/failure_detection/crashes.py",
         "    if not (node.has_hung_up and node.has_dropped_link and can_be_replaced(node)):",
         "    if not (node.has_hung_up and node.has_dropped_link):",
         "a master without replicas is marked as failing although it returns soon",
@@ -105,7 +110,7 @@ MUTATIONS = [
     ),
     Mutation(
         "refused-master-serves",
-        "cluster/gossip/health.py",
+        "cluster/gossip/failure_detection/health.py",
         "    if not timeout_ms or state.health is not ClusterHealth.OK or not state.myself.slot_count:",
         "    if True:",
         "a master that a majority refuses goes on accepting writes after it was replaced",
@@ -113,7 +118,7 @@ MUTATIONS = [
     ),
     Mutation(
         "refused-master-without-replicas-stops",
-        "cluster/gossip/health.py",
+        "cluster/gossip/failure_detection/health.py",
         "    if not state.myself.replicas:\n",
         "    if False:\n",
         "a master that no node can replace stops when the others crash",
@@ -121,7 +126,7 @@ MUTATIONS = [
     ),
     Mutation(
         "early-suspects-are-missing",
-        "cluster/gossip/health.py",
+        "cluster/gossip/failure_detection/health.py",
         "    return not is_down(ctx, node) and (not node.is_pfail or node.is_early_suspect)",
         "    return not is_down(ctx, node) and not node.is_pfail",
         "a master waits for the rejoin delay after others have crashed and returned",
@@ -129,7 +134,7 @@ MUTATIONS = [
     ),
     Mutation(
         "returned-master-is-not-covered",
-        "cluster/gossip/health.py",
+        "cluster/gossip/failure_detection/health.py",
         "    if any(is_down(ctx, node) for node in _doubtful_owners(ctx)):",
         "    if any(node.is_fail for node in _doubtful_owners(ctx)):",
         "the cluster is down although the failed master serves again",
@@ -137,7 +142,7 @@ MUTATIONS = [
     ),
     Mutation(
         "restarted-master-ignores-elections",
-        "cluster/gossip/health.py",
+        "cluster/gossip/failure_detection/health.py",
         " and has_asked and clock.saved_epoch == ctx.state.current_epoch",
         " and has_asked",
         "a master that was restarted serves before it knows its successor",
@@ -153,7 +158,7 @@ MUTATIONS = [
     ),
     Mutation(
         "old-fail-message-counts",
-        "cluster/gossip/failure_detector.py",
+        "cluster/gossip/failure_detection/failure_detector.py",
         "    is_back = is_answering(ctx, node) or node.data_received_ms > node.fail_since_ms",
         "    is_back = node.data_received_ms > node.fail_since_ms",
         "masters vote against one that has returned, because a replica that was stopped repeats an old FAIL message",

@@ -143,11 +143,11 @@ MUTATIONS = [
     ),
     Mutation(
         "move-splits-shard",
-        "cluster/gossip/slot_config.py",
+        "cluster/gossip/ownership/slot_config.py",
         "if master.slot_bits & ~state.moves.moving:",
         "if True:",
         "a former master does not follow a successor that has other slots",
-        test="tests/gossip/test_successor_by_shard_id.py"
+        test="tests/gossip/ownership/test_successor_by_shard_id.py"
         "::test_a_master_follows_its_successor_if_it_keeps_only_slots_of_a_whole_move",
     ),
     Mutation(

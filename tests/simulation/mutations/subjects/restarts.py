@@ -5,7 +5,7 @@ from tests.simulation.mutations.mutation import Mutation
 MUTATIONS = [
     Mutation(
         "stale-replica-in-step",
-        "cluster/gossip/crashes.py",
+        "cluster/gossip/failure_detection/crashes.py",
         "    is_old = master.crashed_ms - master.repl_offset_ms >= IN_STEP_MS\n    return (\n",
         "    is_old = master.crashed_ms - master.repl_offset_ms >= IN_STEP_MS\n    return True or (\n",
         "a replica whose link was down replaces a master that restarts",
@@ -14,18 +14,18 @@ MUTATIONS = [
     ),
     Mutation(
         "announced-stop-is-crash",
-        "cluster/gossip/crashes.py",
+        "cluster/gossip/failure_detection/crashes.py",
         "    if master.is_stopping:\n",
         "    if False:\n",
         "a master that stops without a successor is replaced after the crash timeout",
-        test="tests/gossip/test_engine_crashes.py::"
+        test="tests/gossip/failure_detection/test_crashes.py::"
         "test_only_a_replica_that_was_in_step_reports_it_and_requests_votes_before_the_node_timeout",
     ),
     Mutation(
         "crash-successor-saves-less",
-        "cluster/gossip/crashes.py",
-        "    if not risks.keeps_as_well(",
-        "    if False and not risks.keeps_as_well(",
+        "cluster/gossip/failure_detection/crashes.py",
+        "    if not persistence_levels.keeps_as_well(",
+        "    if False and not persistence_levels.keeps_as_well(",
         "a replica without persistence replaces a master that restarts",
         "restart-killed-pair",
     ),
@@ -39,7 +39,7 @@ MUTATIONS = [
     ),
     Mutation(
         "successor-saves-less",
-        "cluster/gossip/risks.py",
+        "cluster/gossip/persistence_levels.py",
         "    return master_risk == UNKNOWN or replica_risk <= master_risk",
         "    return True",
         "the role passes at a stop to a replica that saves less",
@@ -71,7 +71,7 @@ MUTATIONS = [
     ),
     Mutation(
         "empty-master-serves",
-        "cluster/gossip/health.py",
+        "cluster/gossip/failure_detection/health.py",
         "    has_right_data = not state.lacks_data and",
         "    has_right_data = True and",
         "a master that has lost its data accepts writes",
@@ -151,9 +151,9 @@ MUTATIONS = [
     ),
     Mutation(
         "old-folder-wipes-shard",
-        "cluster/gossip/slot_config.py",
-        "outdated_keys.note_lost_slots(ctx, claimant, slots_with_my_keys, had_slots=bool(held))",
-        "ctx.emit(outdated_keys.DeleteKeysInSlots(tuple(slots_with_my_keys)))",
+        "cluster/gossip/ownership/slot_config.py",
+        "stale_keys.note_lost_slots(ctx, claimant, slots_with_my_keys, had_slots=bool(held))",
+        "ctx.emit(stale_keys.DeleteKeysInSlots(tuple(slots_with_my_keys)))",
         "a master with a folder from before a move deletes the keys that its successor serves",
         test="tests/simulation/test_away_during_a_move.py"
         "::test_a_master_with_a_folder_from_before_the_move_keeps_its_other_keys",
@@ -161,7 +161,7 @@ MUTATIONS = [
     Mutation(
         "promotion-keeps-moved-keys",
         "cluster/failover/election.py",
-        "outdated_keys.note_promotion(ctx)",
+        "stale_keys.note_promotion(ctx)",
         "pass",
         "a replica that has missed a move brings the moved keys back",
         test="tests/simulation/test_away_during_a_move.py"

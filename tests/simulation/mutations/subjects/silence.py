@@ -21,7 +21,7 @@ MUTATIONS = [
     ),
     Mutation(
         "silence-without-majority",
-        "cluster/gossip/silence.py",
+        "cluster/gossip/failure_detection/unresponsive_hosts.py",
         "has_majority = answers * 2 > len(electors)",
         "has_majority = True",
         "a stalled switch replaces the master",
@@ -29,7 +29,7 @@ MUTATIONS = [
     ),
     Mutation(
         "silence-counts-own-stall",
-        "cluster/gossip/silence.py",
+        "cluster/gossip/failure_detection/unresponsive_hosts.py",
         "min(elapsed_ms, LOOK_MS_MAX)",
         "elapsed_ms",
         "the time in which an observer has not looked counts as silence",
@@ -38,7 +38,7 @@ MUTATIONS = [
     ),
     Mutation(
         "silence-waits-for-tcp",
-        "cluster/gossip/probes.py",
+        "cluster/gossip/transport/probes.py",
         "or now_ms - self._answered_ms >= DOUBT_MS ",
         "",
         "a master is replaced because TCP repeats a probe's byte late",
@@ -47,7 +47,7 @@ MUTATIONS = [
     ),
     Mutation(
         "silence-ordinary-master-serves-on",
-        "cluster/gossip/silence.py",
+        "cluster/gossip/failure_detection/unresponsive_hosts.py",
         "health.wait_for_majority(ctx)",
         "pass",
         "an ordinary master that was replaced early accepts writes until the node timeout",
@@ -55,7 +55,7 @@ MUTATIONS = [
     ),
     Mutation(
         "silence-stale-replica",
-        "cluster/gossip/silence.py",
+        "cluster/gossip/failure_detection/unresponsive_hosts.py",
         "master.unconfirmed_ms > timeout_ms(ctx) + AGREEMENT_MS",
         "False",
         "a replica that was cut off long before its master is elected early",

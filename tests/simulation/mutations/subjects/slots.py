@@ -5,7 +5,7 @@ from tests.simulation.mutations.mutation import Mutation
 MUTATIONS = [
     Mutation(
         "equal-epoch-takes-slots",
-        "cluster/gossip/slot_config.py",
+        "cluster/gossip/ownership/slot_config.py",
         "owner.config_epoch >= config_epoch:\n            continue",
         "owner.config_epoch > config_epoch:\n            continue",
         "`>` for `>=`: a claim with the same epoch takes a slot",
@@ -14,7 +14,7 @@ MUTATIONS = [
     ),
     Mutation(
         "old-claims-win",
-        "cluster/gossip/slot_config.py",
+        "cluster/gossip/ownership/slot_config.py",
         "        if owner is not None and not state.not_claimed >> slot & 1 and owner.config_epoch >= config_epoch:\n"
         "            continue\n",
         "",
@@ -23,7 +23,7 @@ MUTATIONS = [
     ),
     Mutation(
         "no-updates",
-        "cluster/gossip/slot_config.py",
+        "cluster/gossip/ownership/slot_config.py",
         "        send_update(ctx, sender, owner)\n",
         "",
         "nodes with outdated slots are not corrected",
@@ -31,7 +31,7 @@ MUTATIONS = [
     ),
     Mutation(
         "old-message-drops-claims",
-        "cluster/gossip/slot_config.py",
+        "cluster/gossip/ownership/slot_config.py",
         "    if config_epoch >= owner.config_epoch:  # Otherwise it is an old message.",
         "    if True:",
         "an old message makes slots free for any master",
@@ -73,7 +73,7 @@ MUTATIONS = [
     ),
     Mutation(
         "old-claim-takes-moved-slot",
-        "cluster/gossip/slot_config.py",
+        "cluster/gossip/ownership/slot_config.py",
         "if is_new_here and",
         "if False and",
         "a slot goes back to its former owner because of a message from before the move",
@@ -91,7 +91,7 @@ MUTATIONS = [
     ),
     Mutation(
         "slots-wait-for-the-successor",
-        "cluster/gossip/slot_config.py",
+        "cluster/gossip/ownership/slot_config.py",
         "            _hand_over_slots(ctx, node, master, header)",
         "            pass",
         "the slots of a replaced master have no owner until its successor is heard",
@@ -99,7 +99,7 @@ MUTATIONS = [
     ),
     Mutation(
         "import-ignores-the-successor",
-        "cluster/gossip/slot_config.py",
+        "cluster/gossip/ownership/slot_config.py",
         "        if owner is not None and not state.not_claimed >> slot & 1",
         "        if slot in state.importing:\n            continue\n"
         "        if owner is not None and not state.not_claimed >> slot & 1",

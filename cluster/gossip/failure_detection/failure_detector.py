@@ -1,0 +1,226 @@
+"""Failure detection: from "I cannot reach it" (PFAIL) to "we agree it is down" (FAIL), and back.
+
+Role        Marks a peer as PFAIL when it does not answer pings, and as FAIL when enough masters report it in their
+            gossip. Clears both flags when the peer answers again.
+Invariants  This module declares FAIL only while this node itself marks the peer as PFAIL and a quorum of masters
+            reports it. A FAIL message from a peer that found so has the same effect. A failure report expires after two
+            node timeouts. A delay of this process is never evidence against a peer: see forgive_own_lateness.
+Spec        Redis Cluster specification, "Failure detection"; Redis 7.0.15, markNodeAsFailingIfNeeded(),
+            clearNodeFailureIfNeeded(), clusterNodeAddFailureReport() and the last loop of clusterCron().
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.gossip.effects import LogLevel
+from cluster.gossip.engine_context import SAVE, SAVE_UPDATE, Context
+from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags, has_flag
+from cluster.gossip.outgoing import LARGE_REPORT_TARGETS, broadcast_fail, has_pong_table, ping_unless_pending
+from cluster.gossip.ownership.slot_config import save_news_of
+from cluster.gossip.state import Todo
+from cluster.gossip.wire.messages import Gossip
+
+REPORT_VALIDITY_FACTOR: Final = 2
+"""A failure report counts for this many node timeouts, because gossip takes several rounds to reach all nodes."""
+FAIL_UNDO_FACTOR: Final = 2
+"""A master that is back but does not serve stays FAIL for this many node timeouts, so that a failover can finish."""
+ANSWER_MS: Final = 500
+"""A node that owes an answer for less than this time counts as answering."""
+FAIL_REPEAT_MS: Final = 2000
+"""A master that is back and serves stays FAIL for this long. A replica that begins an election repeats the FAIL message
+within this time. It would otherwise count as a new failure."""
+COLLECTING_MS: Final = 1500
+"""The time after the crash timeout in which only the masters that collect the reports declare a crashed node FAIL."""
+
+
+def may_report(ctx: Context, node: Node) -> bool:
+    """Return whether the suspicions of ``node`` count for the quorum."""
+    return node.is_master and (node.slot_count > 0 or not ctx.settings.dialect.reporter_needs_slots)
+
+
+def add_failure_report(ctx: Context, about: Node, reporter: Node) -> bool:
+    """Note that ``reporter`` reports ``about`` as failing. Return False if it had already done so."""
+    is_new = reporter not in about.fail_reports
+    about.fail_reports[reporter] = ctx.now_ms
+    ctx.state.watch(about)
+    return is_new
+
+
+def remove_failure_report(about: Node, reporter: Node) -> bool:
+    """Note that ``reporter`` reaches ``about``. Return False if there was no failure report to remove."""
+    return about.fail_reports.pop(reporter, None) is not None
+
+
+def count_failure_reports(ctx: Context, node: Node) -> int:
+    """Return how many other masters have recently reported ``node`` as failing."""
+    if node.fail_reports:
+        oldest_ms = ctx.now_ms - REPORT_VALIDITY_FACTOR * ctx.node_timeout_ms
+        for reporter in [reporter for reporter, at_ms in node.fail_reports.items() if at_ms < oldest_ms]:
+            del node.fail_reports[reporter]
+    return len(node.fail_reports)
+
+
+def mark_failing_if_quorum(ctx: Context, node: Node) -> None:
+    """Turn PFAIL into FAIL and broadcast it, if a majority of masters (this node included) report the node."""
+    if not node.is_pfail or node.is_fail:
+        return
+    reports = count_failure_reports(ctx, node)
+    if node.is_early_suspect:
+        # Reports count for long, so some can be of an earlier crash. The others notice this one when this node does.
+        oldest_ms = (node.refused_since_ms or node.crashed_ms) - ctx.settings.cluster_crash_timeout
+        reports = sum(at_ms >= oldest_ms for at_ms in node.fail_reports.values())
+    reports += may_report(ctx, ctx.state.myself)
+    if reports < ctx.state.quorum:
+        return
+    if _leaves_verdict_to_others(ctx, node):
+        return
+    ctx.log(LogLevel.NOTICE, f"Marking node {ctx.named(node)} as failing (quorum reached).")
+    set_fail(ctx, node)
+    # A replica broadcasts FAIL too, because it has counted reports of masters.
+    broadcast_fail(ctx, node)
+
+
+def _leaves_verdict_to_others(ctx: Context, node: Node) -> bool:
+    """Return whether other masters of a large cluster collect the reports of this crash (outgoing.report_suspicions).
+
+    Under load, dozens of nodes count a majority before the first FAIL message arrives. Each would tell all nodes.
+    """
+    state = ctx.state
+    is_new = ctx.age_ms(node.refused_since_ms) < ctx.settings.cluster_crash_timeout + COLLECTING_MS
+    if not (is_new and node.is_early_suspect and has_pong_table(state)):
+        return False
+    before_me = [peer for peer in state.nodes.values() if peer.slot_count and peer.node_id < state.myself.node_id]
+    return sum(bool(peer.members) and is_answering(ctx, peer) for peer in before_me) >= LARGE_REPORT_TARGETS
+
+
+def known_failures(ctx: Context, gossip: Gossip) -> list[Node]:
+    """Return the nodes that a peer only suspects, and that are FAIL here. The answer to that peer reports them.
+
+    In a large cluster, only such a peer needs the reports. In all messages, they would slow down the elections.
+    """
+    suspects = [ctx.state.find(entry.node_id) for entry in gossip.entries if not has_flag(entry.flags, NodeFlags.FAIL)]
+    return [node for node in suspects if node is not None and node.is_fail]
+
+
+def ask_for_missed_verdict(ctx: Context, gossip: Gossip) -> None:
+    """Ping one more master if a peer names a node as FAIL that is only PFAIL here, after a node timeout of silence.
+
+    This node has then missed the FAIL message. In a large cluster, the usual pings of a replica reach too few masters
+    before their reports expire. Each answer leads to the next PING, so a slow cluster gets them slowly.
+    """
+    named = [ctx.state.find(entry.node_id) for entry in gossip.entries if has_flag(entry.flags, NodeFlags.FAIL)]
+    missed = next((node for node in named if node is not None and node.is_pfail and not node.is_early_suspect), None)
+    if missed is None:
+        return
+    masters = [node for node in ctx.state.nodes.values() if node.slot_count and node.members and node.link is not None]
+    if unasked := [node for node in masters if not node.ping_sent_ms and node not in missed.fail_reports]:
+        ping_unless_pending(ctx, ctx.rng.choice(unasked))
+
+
+def set_fail(ctx: Context, node: Node) -> None:
+    """Mark ``node`` as FAIL from now on."""
+    node.flags = (node.flags & ~NodeFlags.PFAIL) | NodeFlags.FAIL
+    node.fail_since_ms = ctx.now_ms
+    ctx.state.watch(node)
+    ctx.todo(Todo.UPDATE_STATE | Todo.HANDLE_FAILOVER if ctx.state.myself.master is node else Todo.UPDATE_STATE)
+    save_news_of(ctx, node, SAVE)
+
+
+def suspect(ctx: Context, node: Node) -> None:
+    """Mark ``node`` as PFAIL, as after a node timeout of silence. Its next answer clears that."""
+    if not node.is_suspected and not node.is_myself:
+        node.flags |= NodeFlags.PFAIL
+        node.was_suspected_early = False
+        ctx.state.watch(node)
+        ctx.todo(Todo.UPDATE_STATE)
+        save_news_of(ctx, node, SAVE)
+
+
+def forgive(ctx: Context, node: Node) -> None:
+    """Forget every sign that ``node`` is failing, and give it a node timeout for its next answer."""
+    node.fail_reports.clear()
+    node.answered_ms = ctx.now_ms
+    if node.ping_sent_ms:
+        node.ping_sent_ms = ctx.now_ms
+    if node.is_suspected:
+        node.flags &= ~(NodeFlags.PFAIL | NodeFlags.FAIL)
+        ctx.todo(SAVE_UPDATE)
+
+
+def clear_suspicion(ctx: Context, node: Node) -> None:
+    """Clear PFAIL of a node that answered a ping, and FAIL if that is allowed yet."""
+    if node.is_pfail:
+        node.flags &= ~NodeFlags.PFAIL
+        ctx.todo(SAVE_UPDATE)
+    elif node.is_fail:
+        _clear_fail_if_allowed(ctx, node)
+
+
+def is_down(ctx: Context, node: Node) -> bool:
+    """Return whether ``node`` is FAIL and may be replaced.
+
+    It stays FAIL for some time after its return. If it serves its slots again by then, it must not be replaced, because
+    the writes that it accepts would be lost. A FAIL message can also be old: a replica that was stopped repeats it.
+    """
+    if not node.is_fail:
+        return False
+    is_back = is_answering(ctx, node) or node.data_received_ms > node.fail_since_ms
+    return not (is_back and node.health == ClusterHealth.OK and ctx.age_ms(node.data_received_ms) < ctx.node_timeout_ms)
+
+
+def is_answering(ctx: Context, node: Node) -> bool:
+    """Return whether this node itself knows of no sign that ``node`` is failing."""
+    owes_no_answer = not node.ping_sent_ms or ctx.age_ms(node.ping_sent_ms) < ANSWER_MS
+    return node.link is not None and not node.is_absent and owes_no_answer
+
+
+def suspect_if_silent(ctx: Context, node: Node) -> bool:
+    """Mark ``node`` as PFAIL if its ping has been unanswered for a node timeout. Return True if that is new.
+
+    Any message since then clears the node, because a busy bus delays PONGs.
+    """
+    silent_ms = min(ctx.age_ms(node.ping_sent_ms), ctx.age_ms(node.data_received_ms))
+    if silent_ms <= ctx.node_timeout_ms or (node.is_suspected and not node.is_early_suspect):
+        return False
+    ctx.log(LogLevel.DEBUG, f"*** NODE {node.node_id} possibly failing")
+    ctx.state.pfail_nodes += not node.is_pfail
+    node.flags |= NodeFlags.PFAIL
+    node.was_suspected_early = False
+    if node.fail_reports or ctx.state.size == 1:  # The only master of a cluster never gets a report.
+        # Redis waits for the next report to count them; they are all here already.
+        mark_failing_if_quorum(ctx, node)
+    return True
+
+
+def clear_if_serving(ctx: Context, node: Node) -> None:
+    """Clear FAIL of a master that has returned and serves its slots again, after FAIL_REPEAT_MS."""
+    is_old = node.is_fail and ctx.age_ms(node.fail_since_ms) >= FAIL_REPEAT_MS
+    if is_old and node.is_master and not is_down(ctx, node):
+        _clear_fail(ctx, node, "master is reachable again and serves its slots.")
+
+
+def forgive_own_lateness(ctx: Context) -> None:
+    """Measure the time of unanswered pings from now on, because this process was blocked and could not read PONGs."""
+    for node in ctx.state.nodes.values():
+        if node.ping_sent_ms:
+            node.ping_sent_ms = ctx.now_ms
+        if node.refused_since_ms:
+            node.refused_since_ms = ctx.now_ms
+
+
+def _clear_fail_if_allowed(ctx: Context, node: Node) -> None:
+    if node.is_replica or not node.slot_count:
+        kind = "replica" if node.is_replica else "master without slots"
+        reason = f"{kind} is reachable again."
+    elif ctx.age_ms(node.fail_since_ms) > FAIL_UNDO_FACTOR * ctx.node_timeout_ms:
+        reason = "is reachable again and nobody is serving its slots after some time."
+    else:
+        return
+    _clear_fail(ctx, node, reason)
+
+
+def _clear_fail(ctx: Context, node: Node, reason: str) -> None:
+    ctx.log(LogLevel.NOTICE, f"Clear FAIL state for node {ctx.named(node)}: {reason}")
+    node.flags &= ~NodeFlags.FAIL
+    ctx.todo(SAVE_UPDATE)

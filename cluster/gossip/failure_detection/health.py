@@ -1,0 +1,264 @@
+"""``cluster_state``: whether this node may serve queries.
+
+Role        Evaluates coverage and majority, delays a master's return, and notices that this process was blocked.
+Invariants  A master leaves FAIL only when (1) it has been up for WRITABLE_DELAY_MS, (2) it has been in the majority for
+            the rejoin delay, and (3) after a restart or a long stall, a majority of masters answered a PING
+            sent since. It is in the majority only by answers to itself (quorum_check.py).
+            Only this module calls ClusterState.set_health.
+After a     A majority of masters elects a successor in a new epoch. So if a majority answers and no answer shows a new
+stall or    epoch, there was no election, and the master serves again after EVIDENCE_DELAY_MS. That delay covers two
+restart     successors that no new epoch reveals: one by CLUSTER FAILOVER TAKEOVER, and one whose epoch was in use
+            already, because it did not know the latest. If there is a new epoch, the master waits for the rejoin
+            delay, as after a partition, and after a restart also for WRITABLE_DELAY_MS.
+Refusals    Masters suspect a node that refuses their connections after ``cluster-crash-timeout`` (crashes.py). So a
+            master that a majority refuses stops serving after the same time, measured from the first refusal and before
+            every pass over the clients. Then it is in the same position as after a stall. A master without replicas
+            goes on, because no node can replace it.
+Durable     The other masters elect no master of a durable shard, so that master has the shortest rejoin delay. In that
+            time it hears of a successor by TAKEOVER, if a node that it reaches knows one. A claim to its slots brings
+            the whole delay back.
+Data        A node does not serve while it waits for a replica with its lost data, or for the votes to restore a backup.
+Source      Redis 7.0.15, clusterUpdateState(). Point (3) is a deliberate difference: Redis trusts old flags, from
+            nodes.conf or in a stopped process. So it can accept writes although it was replaced long ago.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.gossip.effects import LogLevel
+from cluster.gossip.engine_context import Context
+from cluster.gossip.failure_detection.failure_detector import forgive_own_lateness, is_down
+from cluster.gossip.failure_detection.quorum_check import has_fresh_answer, has_own_answers
+from cluster.gossip.links import close_link
+from cluster.gossip.nodes import ClusterHealth, Node
+from cluster.gossip.outgoing import broadcast_pong, has_pong_table, pong_replicas_of_my_shard
+from cluster.gossip.state import FOREVER_MS, Backup, Todo
+from cluster.slots.hashing import SLOT_COUNT
+
+REJOIN_DELAY_MS_MAX: Final = 5000
+REJOIN_DELAY_MS_MIN: Final = 500
+"""The rejoin delay is the node timeout within these bounds. It is far longer than the network's latency, so that a
+changed slot table arrives before the first write is accepted."""
+WRITABLE_DELAY_MS: Final = 2000
+STALL_MS_MIN: Final = 500
+"""A shorter stall is ignored even if the node timeout is shorter, because a command can take as long. So no election
+begins sooner after a master fell silent."""
+EVIDENCE_DELAY_MS: Final = REJOIN_DELAY_MS_MIN
+"""The wait after a majority has answered. A peer that sees outdated slots sends an UPDATE over its own link then."""
+
+
+def update_health(ctx: Context) -> None:
+    """Evaluate ``cluster_state`` again."""
+    state, clock = ctx.state, ctx.state.health_clock
+    state.todo &= ~Todo.UPDATE_STATE
+    is_master = state.myself.is_master
+    voters = _voters(ctx)
+    if not clock.first_evaluated_ms:
+        clock.first_evaluated_ms = ctx.now_ms
+        # Both delays protect slots that this node owned and that may have a new owner now. A node that starts without
+        # knowing any owner of slots cannot have had such slots.
+        clock.is_newborn, clock.may_be_suspected = not voters, bool(voters)
+    is_young = not clock.is_newborn and ctx.age_ms(clock.first_evaluated_ms) < WRITABLE_DELAY_MS
+    state.size = len(voters)
+    if is_master and state.health is ClusterHealth.FAIL and is_young and not _was_surely_not_replaced(ctx, voters):
+        return
+
+    unreachable = sum(node.is_master and not _is_reachable(ctx, node) for node in _doubtful_owners(ctx))
+    in_majority = has_own_answers(ctx, voters) and len(voters) - unreachable >= state.quorum
+    if not in_majority and (voters or not clock.is_newborn):
+        clock.among_minority_ms, clock.may_be_suspected = ctx.now_ms, True
+    has_right_data = not state.lacks_data and not state.is_held and state.backup is not Backup.SURE
+    clock.may_be_suspected |= not has_right_data or clock.evidence_since_ms != 0
+    health = ClusterHealth.OK if in_majority and has_right_data and _is_covered(ctx) else ClusterHealth.FAIL
+    if health is state.health:
+        return
+    if health is ClusterHealth.OK:
+        if is_master and not _may_rejoin(ctx, voters):
+            return
+        clock.evidence_since_ms = 0
+    _set_health(ctx, health)
+
+
+def trust_configuration(ctx: Context) -> None:
+    """Serve at once, without the delays that protect slots with a new owner. The caller knows that there are none."""
+    clock = ctx.state.health_clock
+    clock.first_evaluated_ms = clock.first_evaluated_ms or ctx.now_ms
+    clock.is_newborn = True
+    clock.evidence_since_ms = clock.among_minority_ms = clock.unanswered_since_ms = 0
+    clock.last_alive_ms = ctx.now_ms  # A stall before this moment does not matter either.
+    update_health(ctx)
+
+
+def stall_limit_ms(ctx: Context) -> int:
+    """Return how long this process may be blocked before its knowledge of the cluster counts as outdated."""
+    return max(ctx.node_timeout_ms, STALL_MS_MIN)
+
+
+def keep_alive(ctx: Context) -> None:
+    """Note that the process runs. After a stall of a node timeout, stop serving until a majority has answered.
+
+    No failover can happen during a shorter stall, because peers suspect a node only after a node timeout of silence.
+    """
+    clock = ctx.state.health_clock
+    stalled_ms = ctx.now_ms - clock.last_alive_ms
+    clock.last_alive_ms = ctx.now_ms
+    if stalled_ms >= stall_limit_ms(ctx):
+        _doubt_everything(ctx, stalled_ms)
+    elif ctx.now_ms >= clock.stop_ms:
+        stop_if_refused(ctx)
+
+
+def stop_if_refused(ctx: Context) -> None:
+    """Stop serving if a majority of masters has refused connections for the crash timeout, or plan that.
+
+    Called after each refusal and at the planned time.
+    """
+    state, clock = ctx.state, ctx.state.health_clock
+    clock.stop_ms = FOREVER_MS
+    timeout_ms = ctx.settings.cluster_crash_timeout
+    if not timeout_ms or state.health is not ClusterHealth.OK or not state.myself.slot_count:
+        return
+    if not state.myself.replicas:
+        return  # No node can replace this one.
+    dispensable = state.size - state.quorum
+    if len(state.watched) <= dispensable:
+        return  # A node that refuses connections is watched.
+    refused_ms = sorted(node.refused_since_ms for node in _voters(ctx) if node.refused_since_ms)
+    if len(refused_ms) <= dispensable:
+        return
+    if ctx.now_ms < refused_ms[dispensable] + timeout_ms:
+        clock.stop_ms = refused_ms[dispensable] + timeout_ms
+        return
+    ctx.log(
+        LogLevel.WARNING,
+        f"A majority of masters has refused connections for cluster-crash-timeout ({timeout_ms} ms). "
+        "Another node may serve this node's slots soon. Waiting for the answers of a majority of masters.",
+    )
+    wait_for_majority(ctx)
+
+
+def demand_evidence(ctx: Context) -> None:
+    """Count a master as reachable only after it has answered a PING that is sent from now on."""
+    clock = ctx.state.health_clock
+    clock.evidence_since_ms = ctx.now_ms
+    clock.evidence_complete_ms = 0
+    clock.stalled_epoch = -1
+    for node in ctx.state.nodes.values():
+        close_link(ctx, node.link)
+
+
+def doubt_saved_state(ctx: Context) -> None:
+    """Demand evidence after a start, because what nodes.conf says may be outdated."""
+    state = ctx.state
+    demand_evidence(ctx)
+    # If no node has the latest epoch, its election may go on, and may be about this node.
+    if state.current_epoch == max(node.config_epoch for node in state.nodes.values()):
+        state.health_clock.saved_epoch = state.current_epoch
+
+
+def has_heard_majority(ctx: Context) -> bool:
+    """Return whether a majority of masters is connected in both directions, so that their votes would arrive."""
+    voters = _voters(ctx)
+    heard = [node for node in voters if node.is_myself or (node.answered_link_created_ms and node.inbound_link)]
+    return len(heard) > len(voters) // 2
+
+
+def _doubt_everything(ctx: Context, stalled_ms: int) -> None:
+    state = ctx.state
+    forgive_own_lateness(ctx)
+    if not state.myself.is_master or not state.myself.slot_count or state.size <= 1:
+        return  # There is no other master that could have voted for a successor.
+    ctx.log(
+        LogLevel.WARNING,
+        f"This node was blocked for {stalled_ms} milliseconds, longer than cluster-node-timeout "
+        f"({ctx.node_timeout_ms}). Another node may serve its slots now. "
+        "Waiting for the answers of a majority of masters.",
+    )
+    wait_for_majority(ctx)
+
+
+def wait_for_majority(ctx: Context) -> None:
+    """Stop serving until a majority of masters has answered anew."""
+    demand_evidence(ctx)
+    ctx.state.health_clock.stalled_epoch = ctx.state.current_epoch
+    if ctx.state.health is not ClusterHealth.FAIL:
+        _set_health(ctx, ClusterHealth.FAIL)
+
+
+def note_rival_claim(ctx: Context) -> None:
+    """Note that another node claims slots under a greater epoch, which this master of a durable shard keeps."""
+    ctx.state.health_clock.outbid_ms = ctx.now_ms
+
+
+def _set_health(ctx: Context, health: ClusterHealth) -> None:
+    ctx.log(LogLevel.WARNING, f"Cluster state changed: {health.name.lower()}")
+    ctx.state.set_health(health)
+    if health is ClusterHealth.OK:
+        clock = ctx.state.health_clock
+        # A master that serves is not replaced and counts as reachable, even if marked as FAIL. So it tells all nodes.
+        # After the failover of another shard, all masters would do that at once, which a large cluster avoids.
+        is_for_all = clock.may_be_suspected or not has_pong_table(ctx.state)
+        clock.has_been_ok, clock.may_be_suspected = True, False
+        if ctx.state.myself.is_master:
+            (broadcast_pong if is_for_all else pong_replicas_of_my_shard)(ctx)
+
+
+def _voters(ctx: Context) -> list[Node]:
+    """Return the masters with slots, which make the majority."""
+    return [node for node in ctx.state.nodes.values() if node.slot_count and node.is_master]
+
+
+def _doubtful_owners(ctx: Context) -> list[Node]:
+    """Return the nodes with slots that can be PFAIL or FAIL. A settled node is neither."""
+    return [node for node in (ctx.state.myself, *ctx.state.watched) if node.slot_count]
+
+
+def _is_reachable(ctx: Context, node: Node) -> bool:
+    """Return whether a master counts for the majority. See stop_if_refused for masters that refuse connections."""
+    return not is_down(ctx, node) and (not node.is_pfail or node.is_early_suspect)
+
+
+def _is_covered(ctx: Context) -> bool:
+    """Return whether every slot has a working owner, or the settings do not require that."""
+    if not ctx.settings.cluster_require_full_coverage:
+        return True
+    if any(is_down(ctx, node) for node in _doubtful_owners(ctx)):
+        return False
+    return sum(node.slot_count for node in ctx.state.nodes.values()) == SLOT_COUNT
+
+
+def _may_rejoin(ctx: Context, voters: list[Node]) -> bool:
+    """Return whether this master has been in the majority for the rejoin delay, and has the evidence for it."""
+    clock = ctx.state.health_clock
+    rejoin_delay_ms = min(max(ctx.node_timeout_ms, REJOIN_DELAY_MS_MIN), REJOIN_DELAY_MS_MAX)
+    has_evidence = _has_evidence(ctx, voters)
+    if len(ctx.state.durable_members) > 1 and ctx.age_ms(clock.outbid_ms) >= rejoin_delay_ms:
+        rejoin_delay_ms = REJOIN_DELAY_MS_MIN
+    since_ms = clock.among_minority_ms
+    if clock.evidence_since_ms and 0 <= clock.stalled_epoch < ctx.state.current_epoch:
+        since_ms = max(since_ms, clock.evidence_since_ms)
+    return has_evidence and ctx.age_ms(since_ms) >= rejoin_delay_ms
+
+
+def _was_surely_not_replaced(ctx: Context, voters: list[Node]) -> bool:
+    """Return whether other masters have proved that there was no election since this node's last start."""
+    clock = ctx.state.health_clock
+    has_asked = clock.evidence_since_ms != 0 and len(voters) > 1
+    return _has_evidence(ctx, voters) and has_asked and clock.saved_epoch == ctx.state.current_epoch
+
+
+def _has_evidence(ctx: Context, voters: list[Node]) -> bool:
+    """Return whether a majority of masters has given a fresh answer, EVIDENCE_DELAY_MS ago or earlier.
+
+    Always True while no such evidence is demanded.
+    """
+    clock = ctx.state.health_clock
+    if not clock.evidence_since_ms:
+        return True
+    heard = sum(node.is_myself or has_fresh_answer(ctx, node) for node in voters)
+    if heard < ctx.state.quorum:
+        clock.evidence_complete_ms = 0
+        return False
+    clock.evidence_complete_ms = clock.evidence_complete_ms or ctx.now_ms
+    return ctx.age_ms(clock.evidence_complete_ms) >= EVIDENCE_DELAY_MS

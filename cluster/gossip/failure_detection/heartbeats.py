@@ -1,0 +1,349 @@
+"""The part of a tick that concerns the peers: the links, pings, suspicions and reports that are due.
+
+New nodes   For YOUNG_VIEW_MS after a node was added, the random ping goes out with every tick instead of once a second.
+            A node that becomes a replica sends a PONG to all nodes at once (outgoing.broadcast_pong). So every node
+            knows the new nodes and replicas within tenths of a second, and so do clients that ask any node.
+            Redis leaves both to the ping of each second.
+Large       A tick looks only at the nodes that are not settled, and at those of which no node has had a PONG lately.
+clusters    So its cost does not grow with the number of nodes. The random ping goes by turns: in each round all nodes
+            ping the one that is the same number of places behind them in the order of ids. So every node answers once a
+            round, and by wire/pong_table.py the others know that a few rounds later. With targets that each node
+            chooses for itself, some would wait for several seconds, and then all nodes would ping them at once.
+Late table  Under load the table comes late, and all nodes look silent at once. Pings to all of them would raise the
+            load and keep the table late. So a node pings only a few of them in a quarter of a node timeout, and the
+            table spreads their answers. The pings on which a failover depends have no limit: those between masters,
+            those within a shard, and those to a node that is reported as failing.
+Source      Redis 7.0.15, clusterCron().
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Iterator
+from typing import Final
+
+from cluster.gossip import invitations, links, membership, outgoing
+from cluster.gossip.effects import LogLevel
+from cluster.gossip.engine_context import Context
+from cluster.gossip.failure_detection import failure_detector
+from cluster.gossip.nodes import Link, Node, NodeFlags
+from cluster.gossip.state import FOREVER_MS
+from cluster.gossip.wire.messages import MessageType
+from cluster.housekeeping import attempt
+
+RANDOM_PING_MS: Final = 1000
+TICK_MS: Final = 100
+EARLY_MS: Final = 50
+"""Ticks are not exact to the millisecond. Work that is due so soon after a tick is done with it."""
+TICKS_PER_TIMEOUT: Final = 4
+"""The least number of ticks in a node timeout, so that the engine does not take its own rest for a stall."""
+EARLY_PING_SHARE: Final = 16
+"""Pings go out by this part of a node timeout before they are due. With many nodes, one is due all the time. So a tick
+sends all pings of the next moment, and the next tick can come later."""
+RETRY_SHARE: Final = 4
+RETRY_MS_MAX: Final = 1000
+"""After a failed attempt to connect, the next one waits for a quarter of the time since the node fell silent, and for
+RETRY_MS_MAX at most. Redis tries with every tick, so each node of a large cluster would call a dead one ten times a
+second. A node that returns sends a PING, and gets a connection at once."""
+MEMBER_RETRY_MS_MAX: Final = 200
+"""The same limit for the members of this node's durable shard, whose writes may wait for the link."""
+REPORTS_PER_TIMEOUT: Final = 8
+"""A suspicion that no majority has confirmed is reported to further masters, so often in a node timeout."""
+ALLOWANCE_SHARE: Final = 8
+ALLOWANCES_PER_TIMEOUT: Final = 4
+"""In a large cluster, the pings that can wait go to an eighth of the nodes at most, so often in a node timeout."""
+RANDOM_PING_CANDIDATES: Final = 5
+YOUNG_VIEW_MS: Final = 3000
+"""For so long after a node was added, the random ping goes out with every tick, so that a cluster forms sooner."""
+YOUNG_PENDING_MAX: Final = 4
+"""That ping is left out while more nodes than these owe an answer. Their answers bring the same news."""
+
+_URGENT: Final = int(NodeFlags.HANDSHAKE | NodeFlags.PFAIL)
+_NOT_JUDGED: Final = int(NodeFlags.MYSELF | NodeFlags.HANDSHAKE)
+
+
+class Heartbeats:
+    """The schedule of one node's pings and reports."""
+
+    def __init__(self, ctx: Context) -> None:
+        self.ctx = ctx
+        self._random_ping_ms = ctx.now_ms
+        """The time of the next random ping in a small cluster."""
+        self._round = 0
+        """The number of the last round in which this node sent its ping in a large cluster."""
+        self._started_ms = ctx.now_ms
+        self._newest_node_ms = 0
+        self._next_report_ms = 0
+        """The time at which suspicions are reported to the next group of masters; 0: all of them have the reports."""
+        self._report_group = 0
+        self._allowance = 0
+        """The number of pings that can wait and may still go out before ``_next_allowance_ms``."""
+        self._next_allowance_ms = 0
+
+    def tick(self, has_new_suspect: bool) -> bool:
+        """Do the work that is due. Return whether a node has become PFAIL, here or earlier in this tick."""
+        ctx, state = self.ctx, self.ctx.state
+        state.pfail_nodes = 0
+        nodes = self._nodes_to_see_to()
+        for node in nodes:
+            attempt(ctx.report_exception, self._tend_links, node)
+        self._ping_in_turn()
+        for node in nodes:
+            if attempt(ctx.report_exception, self._ping_or_suspect, node):
+                has_new_suspect = True
+        for node in nodes:
+            if node.is_settled:
+                state.watched.pop(node, None)
+        self._report_suspicions(is_new=has_new_suspect)
+        return has_new_suspect
+
+    def report_crash(self) -> None:
+        """Report a node that has become PFAIL between two ticks."""
+        state = self.ctx.state
+        if state.pfail_nodes > 1 and outgoing.has_pong_table(state):
+            # Many nodes can crash together, and each report names them all. The next tick sends one report.
+            self._report_group, self._next_report_ms = 0, self.ctx.now_ms
+        else:
+            self._report_suspicions(is_new=True)
+
+    def next_tick_ms(self) -> int:
+        """Return the time up to which ticks have nothing to do for the peers but the random ping."""
+        ctx, state = self.ctx, self.ctx.state
+        if self._has_young_view():
+            return ctx.now_ms
+        next_ms = ctx.now_ms + ctx.node_timeout_ms // TICKS_PER_TIMEOUT
+        if outgoing.has_pong_table(state):
+            next_ms = min(next_ms, (self._round + 1) * self._round_ms - state.unix_offset_ms + TICK_MS)
+        for node in state.watched:
+            next_ms = min(next_ms, self._next_look_ms(node))
+        for node in self._silent_nodes(next_ms - ctx.node_timeout_ms // 2):
+            if not node.ping_sent_ms:
+                allowed_ms = self._next_allowance_ms if not self._allowance and self._can_wait(node) else 0
+                next_ms = min(next_ms, max(self._last_pong_ms(node) + ctx.node_timeout_ms // 2, allowed_ms))
+        return next_ms
+
+    def _next_look_ms(self, node: Node) -> int:
+        """Return the time at which a tick has work for a node that is not settled."""
+        timeout_ms = self.ctx.node_timeout_ms
+        if int.__and__(node.flags, _URGENT) or (node.is_fail and not failure_detector.is_down(self.ctx, node)):
+            return self.ctx.now_ms
+        if node.is_myself:
+            return FOREVER_MS
+        silent_since_ms = max(node.ping_sent_ms, node.data_received_ms)
+        if not node.has_address and node.ping_sent_ms:
+            next_ms = FOREVER_MS
+        elif node.link is None:
+            next_ms = self._next_attempt_ms(node)
+        elif node.ping_sent_ms:
+            next_ms = max(silent_since_ms + timeout_ms // 2, node.link.created_ms + timeout_ms)
+        else:
+            return self._last_pong_ms(node) + timeout_ms // 2
+        return next_ms if node.is_suspected else min(next_ms, silent_since_ms + timeout_ms)
+
+    def _next_attempt_ms(self, node: Node) -> int:
+        """Return the time of the next attempt to connect to a node without a link."""
+        if not node.connecting_ms or not node.ping_sent_ms:
+            return node.connecting_ms
+        if node.refused_since_ms and outgoing.has_pong_table(self.ctx.state) and self._has_only_crashed(node):
+            return node.connecting_ms + self._pause_after_crash_ms(node)
+        if node.connecting_ms < node.refused_since_ms + self.ctx.settings.cluster_crash_timeout:
+            return node.connecting_ms  # Each tick tries, until it is clear whether the node has crashed.
+        longest_ms = MEMBER_RETRY_MS_MAX if node.node_id in self.ctx.state.durable_members else RETRY_MS_MAX
+        return node.connecting_ms + min((node.connecting_ms - node.ping_sent_ms) // RETRY_SHARE, longest_ms)
+
+    def _has_only_crashed(self, node: Node) -> bool:
+        """Return whether a node that refuses connections has hung up, and this node's service does not depend on it."""
+        state, clock = self.ctx.state, self.ctx.state.health_clock
+        may_be_cut_off = clock.stop_ms != FOREVER_MS or clock.may_be_suspected
+        return node.has_hung_up and not may_be_cut_off and node.shard_master is not state.myself.shard_master
+
+    def _pause_after_crash_ms(self, node: Node) -> int:
+        """Return the time between two attempts to connect to a crashed node of a large cluster.
+
+        All nodes call it, and an attempt costs more than a message. A master needs only the refusal at the end of the
+        crash timeout. A node that returns calls all others.
+        """
+        ctx = self.ctx
+        timeout_ms = ctx.settings.cluster_crash_timeout
+        if not (timeout_ms and ctx.state.myself.slot_count and node.slot_count) or node.is_suspected:
+            return max(ctx.node_timeout_ms, RETRY_MS_MAX)
+        left_ms = node.refused_since_ms + timeout_ms - node.connecting_ms
+        return min(left_ms if left_ms > 0 else timeout_ms, RETRY_MS_MAX)
+
+    def _has_young_view(self) -> bool:
+        """Return whether a node was added a moment ago. Nodes in nodes.conf do not count, because all know them."""
+        return self._newest_node_ms > self._started_ms and self.ctx.age_ms(self._newest_node_ms) < YOUNG_VIEW_MS
+
+    def _wants_news(self) -> bool:
+        return self._has_young_view() and len(self.ctx.state.watched) <= YOUNG_PENDING_MAX
+
+    def _nodes_to_see_to(self) -> list[Node]:
+        """Return the nodes that this tick must check."""
+        ctx, state = self.ctx, self.ctx.state
+        if ctx.settings.cluster_link_sendbuf_limit or state.manual.end_ms:
+            return list(state.nodes.values())
+        nodes = state.watched.copy()
+        can_wait = []
+        for node in self._silent_nodes(ctx.now_ms - self._ping_age_ms):
+            if node not in nodes and self._can_wait(node):
+                can_wait.append(node)
+            else:
+                nodes[node] = None
+        return [*nodes, *self._allowed(can_wait)] if can_wait else list(nodes)
+
+    def _can_wait(self, node: Node) -> bool:
+        """Return whether no failover depends on a PING to this settled node, in a large cluster."""
+        state, myself = self.ctx.state, self.ctx.state.myself
+        if not outgoing.has_pong_table(state) or (myself.slot_count and node.slot_count):
+            return False
+        return node.shard_master is not myself.shard_master
+
+    def _allowed(self, nodes: list[Node]) -> list[Node]:
+        """Return those of the silent nodes for which the allowance is enough: masters first, otherwise at random."""
+        ctx = self.ctx
+        if ctx.now_ms >= self._next_allowance_ms:
+            self._next_allowance_ms = ctx.now_ms + ctx.node_timeout_ms // ALLOWANCES_PER_TIMEOUT
+            self._allowance = len(ctx.state.nodes) // ALLOWANCE_SHARE
+        if 0 < self._allowance < len(nodes):
+            ctx.rng.shuffle(nodes)
+            nodes.sort(key=lambda node: not node.slot_count)
+        allowed = nodes[: self._allowance]
+        self._allowance -= len(allowed)
+        return allowed
+
+    @property
+    def _ping_age_ms(self) -> int:
+        """The age of a node's last PONG at which it gets a PING."""
+        age_ms = self.ctx.node_timeout_ms // 2 - self.ctx.node_timeout_ms // EARLY_PING_SHARE
+        interval_ms = self.ctx.settings.cluster_ping_interval
+        return min(age_ms, max(interval_ms, RANDOM_PING_MS)) if interval_ms else age_ms
+
+    def _silent_nodes(self, since_ms: int) -> Iterator[Node]:
+        """Yield the other nodes from which the table has no PONG since this time. Gossip entries may tell of one."""
+        state = self.ctx.state
+        for node_id in state.pongs.silent_since(state.to_unix_ms(since_ms)):
+            node = state.nodes[node_id]
+            if node is not state.myself:
+                yield node
+
+    def _last_pong_ms(self, node: Node) -> int:
+        """Return the time of the last PONG of ``node`` that counts: its own ones, if a peer reports it as failing."""
+        return node.pong_received_ms if node.fail_reports else self.ctx.state.last_pong_ms(node)
+
+    def _tend_links(self, node: Node) -> None:
+        """Close links with too large a send buffer, end a handshake that timed out, and connect if there is no link."""
+        ctx = self.ctx
+        self._newest_node_ms = max(self._newest_node_ms, node.created_ms)
+        self._close_if_over_limit(node.link)
+        self._close_if_over_limit(node.inbound_link)
+        if node.is_myself:
+            return
+        ctx.state.pfail_nodes += node.is_pfail
+        failure_detector.clear_if_serving(ctx, node)
+        if node.fail_reports:
+            failure_detector.count_failure_reports(ctx, node)  # This removes those that are too old.
+        if node.in_handshake and ctx.now_ms - node.created_ms > invitations.handshake_timeout_ms(ctx):
+            membership.delete_node(ctx, node)
+        elif not node.ip or not node.has_address:
+            node.ping_sent_ms = node.ping_sent_ms or ctx.now_ms  # It cannot be reached, so it is judged as silent.
+        elif node.link is None and ctx.now_ms >= self._next_attempt_ms(node):
+            links.open_link(ctx, node)
+
+    def _close_if_over_limit(self, link: Link | None) -> None:
+        limit_bytes = self.ctx.settings.cluster_link_sendbuf_limit
+        if link is None or not limit_bytes or link.send_buffer_allocated_bytes <= limit_bytes:
+            return
+        direction = "from" if link.inbound else "to"
+        node_id = link.node.node_id if link.node is not None else ""
+        self.ctx.log(
+            LogLevel.WARNING,
+            f"Freeing cluster link({direction} node {node_id}, used memory: {link.send_buffer_allocated_bytes}) "
+            "due to exceeding send buffer memory limit.",
+        )
+        links.close_link(self.ctx, link)
+        self.ctx.state.links_over_buffer_limit += 1
+
+    def _ping_in_turn(self) -> None:
+        """Ping a node once a second, in a large cluster once a round, and after a node was added with every tick."""
+        ctx, state = self.ctx, self.ctx.state
+        if not outgoing.has_pong_table(state):
+            is_due = ctx.now_ms + EARLY_MS >= self._random_ping_ms
+            if is_due:
+                self._random_ping_ms = ctx.now_ms + RANDOM_PING_MS
+            if is_due or self._wants_news():
+                self._ping_random_node()
+            return
+        number = state.to_unix_ms(ctx.now_ms) // self._round_ms
+        if number != self._round:
+            self._round = number
+            ids = state.pongs.members.ids
+            places = 1 + zlib.crc32(b"%d" % number) % max(len(ids) - 1, 1)  # All others can be in a handshake.
+            node = state.nodes[ids[(state.pongs.members.positions[state.myself.node_id] + places) % len(ids)]]
+            if node.link is not None and not node.ping_sent_ms:
+                outgoing.send_ping(ctx, node.link, MessageType.PING)
+                return
+        elif not self._wants_news():
+            return
+        self._ping_random_node()
+
+    @property
+    def _round_ms(self) -> int:
+        """The length of a round. A PONG is known to all nodes after log3(nodes) + 3 rounds, before a PING is due."""
+        rounds = len(self.ctx.state.nodes).bit_length() * 5 // 8 + 3
+        return max(min(self._ping_age_ms // rounds, RANDOM_PING_MS), 1)
+
+    def _ping_random_node(self) -> None:
+        """Ping the node with the oldest PONG among a few random ones."""
+        ctx = self.ctx
+        nodes = list(ctx.state.nodes.values())
+        quietest: Node | None = None
+        quietest_ms = 0
+        for node in ctx.rng.sample(nodes, min(len(nodes), RANDOM_PING_CANDIDATES)):
+            if node.link is None or node.ping_sent_ms or node.is_myself or node.in_handshake:
+                continue
+            pong_ms = ctx.state.last_pong_ms(node)
+            if quietest is None or pong_ms < quietest_ms:
+                quietest, quietest_ms = node, pong_ms
+        if quietest is not None and quietest.link is not None:
+            outgoing.send_ping(ctx, quietest.link, MessageType.PING)
+
+    def _ping_or_suspect(self, node: Node) -> bool:
+        """Ping a node at least twice per node timeout, and suspect it if it does not answer.
+
+        Return True if it has just become PFAIL.
+        """
+        ctx, state = self.ctx, self.ctx.state
+        if int.__and__(node.flags, _NOT_JUDGED):
+            return False
+        if node.ping_sent_ms:
+            # Only a PONG clears a suspicion. After a power failure, a peer may use just the other link.
+            heard_ms = 0 if node.is_suspected else node.data_received_ms
+            links.renew_if_silent(ctx, node, ctx.age_ms(max(node.ping_sent_ms, heard_ms)))
+        link = node.link
+        if link is not None and not node.ping_sent_ms and ctx.age_ms(self._last_pong_ms(node)) > self._ping_age_ms:
+            if node.connecting_ms == ctx.now_ms:
+                node.ping_sent_ms = ctx.now_ms  # The new link begins with a PING of its own (links.connected).
+            else:
+                outgoing.send_ping(ctx, link, MessageType.PING)
+        elif link is not None and state.manual.replica is node and state.manual.end_ms and state.myself.is_master:
+            # The replica waits for the offset at which this master paused, so send it with every tick.
+            outgoing.send_ping(ctx, link, MessageType.PING)
+        elif node.ping_sent_ms:
+            return failure_detector.suspect_if_silent(ctx, node)
+        return False
+
+    def _report_suspicions(self, *, is_new: bool) -> None:
+        """Report PFAIL nodes to other masters: at once if one is new, and to further ones while there is no majority.
+
+        Redis reports them with the next pings that are due.
+        """
+        ctx, state = self.ctx, self.ctx.state
+        if not state.myself.is_master or not state.myself.slot_count:
+            return
+        if is_new:
+            self._report_group = 0
+        elif not self._next_report_ms or ctx.now_ms < self._next_report_ms or not state.pfail_nodes:
+            return
+        has_more = outgoing.report_suspicions(ctx, self._report_group)
+        self._report_group += 1
+        self._next_report_ms = ctx.now_ms + ctx.node_timeout_ms // REPORTS_PER_TIMEOUT if has_more else 0

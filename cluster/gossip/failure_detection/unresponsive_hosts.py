@@ -1,0 +1,139 @@
+"""Silent machines: a node whose kernel does not answer is given up long before a node timeout has passed.
+
+Role        Chooses the nodes that the adapter probes (transport/probes.py), and measures their silence with each tick.
+Evidence    A node is *unreachable* if its kernel has answered nothing for ``cluster-silence-timeout``. It is *lost* if
+            this node has reached a majority in all that time. So no node is lost after a stall of the whole network,
+            at whose end the replicas can meet each other before their master.
+Durable     The members of a durable shard probe each other. cluster/durability reads the verdicts.
+Ordinary    The masters probe each other, and a replica probes its master. A lost master is treated like a crashed one
+            (crashes.py): it is PFAIL at once if a replica was in step. A master that cannot reach a majority of masters
+            stops serving. All this needs a positive setting, because the writes until then are lost.
+Invariants  A probe without a finding is neither silence nor an answer. Time in which this process has not looked is no
+            silence. A busy or stopped process is never unreachable, and neither is a node behind a proxy.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from cluster.gossip.effects import LogLevel
+from cluster.gossip.engine_context import Context
+from cluster.gossip.failure_detection import crashes, health
+from cluster.gossip.nodes import ClusterHealth, Node
+from cluster.gossip.state import Todo
+
+DURABLE_TIMEOUT_MS: Final = 1000
+TIMEOUT_MS_MIN: Final = 500
+"""TCP repeats a lost packet after 200 ms."""
+DOUBT_MS: Final = 250
+"""A kernel that has answered within this time counts for the majority."""
+LOOK_MS_MAX: Final = 250
+"""The time between two ticks counts up to this limit."""
+AGREEMENT_MS: Final = 1000
+"""A replica counts as in step only if the masters give its master up this soon after it. Otherwise that master may have
+served on without the replica."""
+EARLY_MS: Final = 50
+"""Ticks are not exact to the millisecond."""
+
+
+def timeout_ms(ctx: Context) -> int:
+    """Return the silence timeout of this node's shard; 0: off."""
+    setting = ctx.settings.cluster_silence_timeout
+    if setting < 0:
+        return DURABLE_TIMEOUT_MS if ctx.state.rules.is_durable else 0
+    return setting and max(setting, TIMEOUT_MS_MIN)
+
+
+def is_long(ctx: Context, silent_ms: int) -> bool:
+    """Return whether the silence timeout is on, and has passed after this time."""
+    return silent_ms > 0 and 0 < timeout_ms(ctx) <= silent_ms + EARLY_MS
+
+
+def is_lost(ctx: Context, node: Node) -> bool:
+    """Return whether ``node`` is unreachable, while a majority has answered."""
+    return is_long(ctx, node.silent_ms)
+
+
+def is_cut_off(ctx: Context) -> bool:
+    """Return whether so many members of this durable shard are unreachable that the others are no majority."""
+    members = ctx.hooks.electors()
+    return sum(node.is_unreachable for node in members) * 2 >= max(len(members), 1)
+
+
+def review(ctx: Context, elapsed_ms: int) -> bool:
+    """Count the findings of the probes, ``elapsed_ms`` after the previous tick. Return True if a master is newly PFAIL.
+
+    Also choose the nodes to probe. An unreachable node stays among them for a node timeout, whatever its role becomes.
+    """
+    state, step_ms = ctx.state, min(elapsed_ms, LOOK_MS_MAX)
+    if not state.probed and not timeout_ms(ctx):
+        return False
+    members, voters = ctx.hooks.electors() if timeout_ms(ctx) else [], _voters(ctx)
+    master = [state.myself.master] if state.myself.master is not None and timeout_ms(ctx) else []
+    kept = [node for node in state.probed if node.is_unreachable and node.unconfirmed_ms < ctx.node_timeout_ms]
+    wanted = dict.fromkeys(node for node in (*members, *voters, *master, *kept) if not node.is_myself)
+    for node in state.probed:
+        is_silent = node.kernel_answers is False and ctx.age_ms(node.data_received_ms) > elapsed_ms and node in wanted
+        _set_silence(ctx, node, node.unconfirmed_ms + step_ms if is_silent else 0)
+    state.probed = tuple(wanted)
+    _run_clocks(members, step_ms)
+    _run_clocks([node for node in voters if node.is_myself or node not in members], step_ms)
+    if not state.rules.is_durable:
+        _review_own_shard(ctx, voters, elapsed_ms)
+    lost = [node for node in voters if is_lost(ctx, node) and not node.rules.is_durable]
+    suspects = [node for node in lost if not node.is_suspected and crashes.can_be_replaced(node)]
+    for node in suspects:
+        crashes.suspect_early(ctx, node, "its machine is silent")
+    return bool(suspects)
+
+
+def _set_silence(ctx: Context, node: Node, unconfirmed_ms: int) -> None:
+    was_unreachable = node.is_unreachable
+    node.unconfirmed_ms, node.is_unreachable = unconfirmed_ms, is_long(ctx, unconfirmed_ms)
+    node.silent_ms = min(node.silent_ms, unconfirmed_ms)
+    if node.is_unreachable == was_unreachable or node.refused_since_ms or node in ctx.hooks.electors():
+        return
+    if node.is_unreachable:
+        node.crashed_ms = ctx.now_ms - unconfirmed_ms
+        crashes.report_if_in_step(ctx, node)
+    else:
+        crashes.note_sign_of_life(ctx, node)
+        crashes.withdraw_report(ctx, node)
+
+
+def _run_clocks(electors: Sequence[Node], step_ms: int) -> None:
+    """Let the silence of these nodes grow if a majority of them answers. Otherwise it begins anew."""
+    answers = sum(
+        node.is_myself or (node.kernel_answers is not None and node.unconfirmed_ms < DOUBT_MS) for node in electors
+    )
+    has_majority = answers * 2 > len(electors)
+    for node in electors:
+        node.silent_ms = node.silent_ms + step_ms if has_majority and node.unconfirmed_ms else 0
+
+
+def _review_own_shard(ctx: Context, voters: Sequence[Node], elapsed_ms: int) -> None:
+    """Apply the rules for the master and the replicas of an ordinary shard."""
+    state, master = ctx.state, ctx.state.myself.master
+    if master is not None and not master.is_fail and master.unconfirmed_ms > timeout_ms(ctx) + AGREEMENT_MS:
+        crashes.withdraw_report(ctx, master)
+    if not voters or not state.myself.replicas:
+        return
+    if is_long(ctx, elapsed_ms):
+        ctx.todo(Todo.ANNOUNCE)  # This machine may have been frozen. If it has a successor, the answers name that.
+    if state.health is ClusterHealth.OK and sum(node.is_unreachable for node in voters) >= state.quorum:
+        ctx.log(
+            LogLevel.WARNING,
+            f"The machines of a majority of masters are silent for cluster-silence-timeout ({timeout_ms(ctx)} ms). "
+            "Another node may serve this node's slots soon. Waiting for the answers of a majority of masters.",
+        )
+        health.wait_for_majority(ctx)
+
+
+def _voters(ctx: Context) -> list[Node]:
+    """Return the masters with slots, if this node is one of them and watches ordinary shards for silence."""
+    if ctx.settings.cluster_silence_timeout <= 0 or not ctx.state.myself.slot_count:
+        return []
+    voters = [node for node in ctx.state.nodes.values() if node.is_master and node.slot_count]
+    has_ordinary = not all((ctx.state if node.is_myself else node).rules.is_durable for node in voters)
+    return voters if has_ordinary else []

@@ -1,0 +1,255 @@
+"""Reading the text of nodes.conf (Redis 7.0.15: clusterLoadConfig). serializer.py describes its lines.
+
+Redis reads numbers with ``atoi`` and panics on some mistakes. Here a number is read the same way, with a warning if it
+has other characters than digits. Other mistakes are refused with the one message that Redis has for them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from typing import Any, Final
+
+import attrs
+
+from cluster.errors import ConfigError
+from cluster.gossip.nodes import BUS_PORT_INCREMENT, NO_FLAGS, Node, NodeFlags
+from cluster.gossip.nodes_conf.serializer import FLAG_NAMES, NO_FLAGS_NAME
+from cluster.gossip.state import ClusterState
+from cluster.gossip.wire.profiles import Profile, is_word
+from cluster.keyspace.strings import atoll
+from cluster.slots.hashing import SLOT_COUNT
+from cluster.slots.ranges import (
+    Direction,
+    OpenSlot,
+    SlotRangeError,
+    bits_to_slots,
+    is_node_id,
+    parse_piece,
+    parse_range,
+    ranges_to_bits,
+)
+
+CORRUPTED: Final = "Unrecoverable error: corrupted cluster config file."
+_FLAG_BY_NAME: Final = {name: flag for flag, name in FLAG_NAMES} | {
+    NO_FLAGS_NAME: NO_FLAGS,
+    "primary": NodeFlags.MASTER,
+    "replica": NodeFlags.SLAVE,
+}
+_FIELDS_BEFORE_SLOTS: Final = 8
+_STOP_RECORD: Final = re.compile(r"[0-9]{1,19}(,[0-9a-f]+)+")
+_UINT64_MAX: Final = 2**64 - 1
+
+
+@attrs.frozen
+class LoadedConfig:
+    """The state read from a nodes.conf, and warnings for the log."""
+
+    state: ClusterState
+    warnings: tuple[str, ...] = ()
+
+
+def parse(text: str, now_ms: int) -> LoadedConfig:
+    """Read the content of a nodes.conf. Raises ConfigError if it is damaged.
+
+    ``now_ms`` (monotonic) replaces the times of pings, pongs and failures, which belong to another clock.
+    """
+    reader = _Reader(now_ms)
+    for number, line in enumerate(text.split("\n"), start=1):
+        try:
+            reader.read_line(line)
+        except (SlotRangeError, _Damage) as damage:
+            raise ConfigError(f"{CORRUPTED} (line {number}: {damage})") from damage
+    return reader.finish()
+
+
+class _Damage(Exception):
+    """A mistake for which a line is refused."""
+
+
+@attrs.define
+class _Reader:
+    """Reader of the lines of a nodes.conf. It assigns masters and slots at the end, because lines name later nodes."""
+
+    now_ms: int
+    nodes: dict[str, Node] = attrs.field(factory=dict)
+    myself: Node | None = None
+    masters: list[tuple[Node, Node]] = attrs.field(factory=list)
+    """(replica, master), in the order read."""
+    slots: list[tuple[Node, list[str]]] = attrs.field(factory=list)
+    shard_id: str = ""
+    variables: dict[str, Any] = attrs.field(factory=dict)
+    """The fields of ClusterState that the lines ``vars`` name."""
+    warnings: list[str] = attrs.field(factory=list)
+    free_slots: int = (1 << SLOT_COUNT) - 1
+    """A bit for each slot that no line has claimed yet."""
+
+    def read_line(self, line: str) -> None:
+        words = line.partition("\0")[0].split()  # A crash may leave blocks of NULs.
+        if not words:
+            return  # Written by hand, or left by a save that was interrupted before it shortened the file.
+        if words[0].lower() == "vars":
+            self._read_variables(words[1:])
+        else:
+            self._read_node(words)
+
+    def _read_variables(self, words: list[str]) -> None:
+        if len(words) % 2:
+            raise _Damage("a variable without a value")
+        for name, value in zip(words[::2], words[1::2], strict=True):
+            if name.lower() == "currentepoch":
+                self.variables["current_epoch"] = self._number(value, _UINT64_MAX)
+            elif name.lower() == "lastvoteepoch":
+                self.variables["last_vote_epoch"] = self._number(value, _UINT64_MAX)
+            elif name.lower() == "shardid" and is_node_id(value):
+                self.shard_id = value
+            elif name.lower() == "durableshard":
+                self.variables["durable_record"] = value
+            elif name.lower() == "members":
+                self.variables["members_record"] = value
+            elif name.lower() == "lender" and is_node_id(value):
+                self.variables["lender_id"] = value
+            elif name.lower() == "laststop" and _STOP_RECORD.fullmatch(value):
+                self.variables["stop_record"] = value
+            elif name.lower() == "instepfiles":
+                self.variables["in_step_files"] = tuple(value.split(","))
+            elif name.lower() == "stoppedreplicas":
+                self.variables["stopped_replicas"] = tuple(value.split(","))
+            elif name.lower() == "invited":
+                self.variables["invited"] = tuple(value.split(","))
+            elif name.lower() == "foreigndata":
+                self.variables["has_foreign_data"] = value == "1"
+            elif name.lower() == "foreignmaster":
+                self.variables["has_foreign_master"] = value == "1"
+            elif name.lower() == "grantedmoves":
+                self.variables["grants"] = value
+            elif name.lower() == "outdatedslots":
+                self.variables["outdated_slots"] = ranges_to_bits(map(parse_range, value.split(",")))
+            elif name.lower() == "movedslots":
+                self.variables["departed"] = ranges_to_bits(map(parse_range, value.split(",")))
+            else:
+                self.warnings.append(f"Skipping unknown cluster config variable '{name}'")
+
+    def _read_node(self, words: list[str]) -> None:
+        if len(words) < _FIELDS_BEFORE_SLOTS:
+            raise _Damage(f"{len(words)} fields instead of at least {_FIELDS_BEFORE_SLOTS}")
+        node_id, address, flags, master_id, ping, pong, epoch = words[:7]
+        node = self._node(node_id)
+        self._read_address(node, address)
+        for name in flags.split(","):
+            self._read_flag(node, name.lower())
+        if not master_id.startswith("-"):
+            master = self._node(master_id)
+            if master is node:
+                self.warnings.append(f"Node {node_id} is listed as its own replica: its master is not known")
+            else:
+                self.masters.append((node, master))
+        node.ping_sent_ms = self.now_ms if _leading_number(ping) else 0
+        node.pong_received_ms = self.now_ms if _leading_number(pong) else 0
+        node.config_epoch = self._number(epoch, _UINT64_MAX)
+        if node.is_replica and not master_id.startswith("-"):
+            node.config_epoch = 0  # The line shows the epoch of its master.
+        # Checked here already, so that an error can name the line. finish() reads the slots again.
+        self.slots.append((node, [piece for piece in words[_FIELDS_BEFORE_SLOTS:] if self._is_sound(piece)]))
+
+    def _is_sound(self, piece: str) -> bool:
+        """Return whether a slot or a range can be read.
+
+        Some mistakes make Redis assign other slots than the text names. Such a piece is skipped with a warning.
+        """
+        try:
+            parse_piece(piece)
+        except SlotRangeError:
+            ends = [_leading_number(end) for end in piece.split("-", 1)]
+            if piece.startswith("[") or not all(0 <= slot < SLOT_COUNT for slot in ends):
+                raise
+            self.warnings.append(f"Skipping '{piece}' in the cluster config file: not a slot or a range of slots")
+            return False
+        return True
+
+    def _number(self, text: str, maximum: int) -> int:
+        """Return the number that ``text`` begins with, and add a warning if other characters follow."""
+        if text.isascii() and text.isdecimal() and len(text) <= 20 and (value := int(text)) <= maximum:
+            return value
+        value = _leading_number(text)
+        if text.isdecimal() or not 0 <= value <= maximum:
+            raise _Damage(f"not a number from 0 to {maximum}: {text!r}")
+        self.warnings.append(f"Reading '{text}' in the cluster config file as the number {value}")
+        return value
+
+    def _node(self, node_id: str) -> Node:
+        if not is_node_id(node_id):
+            raise _Damage(f"not a node id: {node_id!r}")
+        node = self.nodes.get(node_id)
+        if node is None:
+            node = self.nodes[node_id] = Node(node_id, NO_FLAGS, created_ms=self.now_ms)
+        return node
+
+    def _read_address(self, node: Node, address: str) -> None:
+        endpoint, _, names = address.partition(",")
+        node.hostname, *fields = names.split(",")
+        for name, _, value in (field.partition("=") for field in fields):
+            self._read_newer_field(node, name.replace("-", "_"), value)
+        node.ip, colon, ports = endpoint.rpartition(":")
+        if not colon:
+            raise _Damage(f"an address without a port: {address!r}")
+        port, at, bus_port = ports.partition("@")
+        node.port = self._number(port, 65535)
+        # Redis before 4.0 does not write the bus port.
+        node.bus_port = self._number(bus_port, 65535) if at else node.port + BUS_PORT_INCREMENT
+
+    def _read_newer_field(self, node: Node, name: str, value: str) -> None:
+        """Read a field after the hostname. Unknown ones are skipped."""
+        if name == "shard_id" and is_node_id(value):
+            node.own_shard_id = value
+        elif name in ("tcp_port", "tls_port"):
+            node.plain_port = self._number(value, 65535)
+        elif name in Profile._fields and is_word(value):
+            change: dict[str, Any] = {name: self._number(value, 65535) if name.endswith("_port") else value}
+            node.profile = node.profile._replace(**change)
+
+    def _read_flag(self, node: Node, name: str) -> None:
+        flag = _FLAG_BY_NAME.get(name)
+        if flag is None:
+            raise _Damage(f"unknown flag {name!r}")
+        node.flags |= flag
+        if flag is NodeFlags.MYSELF:
+            if self.myself is not None:
+                raise _Damage("a second node is marked as myself")
+            self.myself = node
+
+    def finish(self) -> LoadedConfig:
+        """Build the state from all lines."""
+        if self.myself is None:
+            raise ConfigError(f"{CORRUPTED} (no node is marked as myself)")
+        state = ClusterState(myself=self.myself, nodes=self.nodes, **self.variables)
+        for replica, master in self.masters:
+            state.set_replica_of(replica, master)
+        for node, pieces in self.slots:
+            self._assign(state, node, pieces)
+        if self.shard_id:
+            (self.myself.master or self.myself).own_shard_id = self.shard_id
+        state.current_epoch = state.max_epoch()  # A file that was edited by hand can name a smaller one.
+        return LoadedConfig(state, tuple(self.warnings))
+
+    def _assign(self, state: ClusterState, node: Node, pieces: Iterable[str]) -> None:
+        for piece in map(parse_piece, pieces):
+            if isinstance(piece, OpenSlot):
+                peer = self._node(piece.node_id)
+                if piece.direction is Direction.MIGRATING:
+                    state.set_migrating(piece.slot, peer)
+                else:
+                    state.set_importing(piece.slot, peer)
+                continue
+            claimed = (1 << piece.end + 1) - (1 << piece.start)
+            gained = claimed & self.free_slots  # If two lines claim a slot, the first one gets it.
+            self.free_slots ^= gained
+            if gained == claimed:
+                state.assign_free_range(piece.start, piece.end, node)
+            else:
+                for slot in bits_to_slots(gained):
+                    state.assign_slot(slot, node)
+
+
+def _leading_number(text: str) -> int:
+    return atoll(text.encode("ascii", "replace"))

@@ -1,0 +1,125 @@
+"""The times at which a node writes and syncs nodes.conf. The bus (transport/bus.py) calls this for the engine.
+
+Invariants  * A node survives a failing disk. Changes stay in memory, and are saved later.
+            * A state that the file holds already is not written again, unless a client asks for that.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING, Final
+
+from cluster import clock
+from cluster.gossip.effects import LogLevel
+from cluster.gossip.nodes_conf.serializer import format_nodes_conf, persistent_fields
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from cluster.gossip.nodes_conf.file import NodesConfFile
+    from cluster.gossip.state import ClusterState
+    from cluster.gossip.transport.actions import NodeActions
+    from cluster.settings import Settings
+
+SYNC_MS: Final = 1000
+"""A save without fsync is on disk after this time at the latest. A failed save is tried again after the same time."""
+
+
+class StateSaver:
+    """The writer of one node's nodes.conf. It knows which state the file holds, and which is surely on disk."""
+
+    def __init__(self, state: ClusterState, settings: Settings, file: NodesConfFile, actions: NodeActions) -> None:
+        """Take over a locked ``file``. ``close`` unlocks it."""
+        self._state = state
+        self._settings = settings
+        self._file = file
+        self._actions = actions
+        self._written: object = None
+        """The persistent fields that nodes.conf holds; None: not known."""
+        self._durable: object = None
+        """The persistent fields that are surely on disk; None: not known."""
+        self._written_record = self.synced_record = ""
+        """``durable_record`` of the state in nodes.conf, and on disk."""
+        self._last_sync_ms = 0
+        self.has_failed = False
+        """True if the last attempt to save failed."""
+        self._failed_ms = 0
+        """The time of the last failed attempt."""
+        self.on_save: Callable[[], None] | None = None
+        """Called when the state may have changed in a way that nodes.conf shows, even if it cannot be saved."""
+
+    @property
+    def has_work(self) -> bool:
+        """True while ``sync_if_due`` has a save to sync or to repeat."""
+        return self.has_failed or self._written is not self._durable
+
+    def save(self, *, fsync: bool) -> None:
+        """Write the state as it is now. Raises OSError."""
+        self._write(persistent_fields(self._state, self._settings), fsync=fsync)
+
+    def save_news(self, *, fsync: bool) -> None:
+        """Save the state, unless the file holds it already. Raises OSError."""
+        if self.on_save is not None:
+            self.on_save()
+        # The same change often arrives twice, by command and by gossip, and all clients wait during an fsync.
+        content = persistent_fields(self._state, self._settings)
+        if content != (self._durable if fsync else self._written):
+            self._write(content, fsync=fsync)
+
+    def save_or_go_on(self, *, fsync: bool) -> bool:
+        """Save the state. Return False if that failed; it is tried again within a second."""
+        if self.has_failed and not fsync and clock.monotonic_ms() - self._failed_ms < SYNC_MS:
+            return False
+        try:
+            self.save_news(fsync=fsync)
+        except OSError as error:
+            self.note_failure(error)
+            return False
+        return True
+
+    def sync_if_due(self, now_ms: int) -> None:
+        """Sync a save that was made without fsync, or repeat one that failed."""
+        if self.has_failed:
+            if now_ms - self._failed_ms >= SYNC_MS:
+                self.save_or_go_on(fsync=True)
+            return
+        if not self.has_work or now_ms - self._last_sync_ms < SYNC_MS:
+            return
+        try:
+            self._file.sync()
+        except OSError as error:
+            self.note_failure(error)
+        else:
+            self._note_synced()
+
+    def note_failure(self, error: OSError) -> None:
+        """Remember that a save has failed, so that it is repeated. Log the first failure of a series."""
+        self._written = self._durable = None
+        self._failed_ms = clock.monotonic_ms()
+        if not self.has_failed:
+            self.has_failed = True
+            self._actions.log(
+                LogLevel.WARNING,
+                f"Can't update cluster config file: {os.strerror(error.errno or 0)}. Until that is possible, this node "
+                "takes no part in elections and refuses clients' changes to the cluster.",
+            )
+
+    def close(self) -> None:
+        """Unlock nodes.conf."""
+        self._file.close()
+
+    def _write(self, content: tuple[object, ...], *, fsync: bool) -> None:
+        self._written = self._durable = None  # Not known if writing fails.
+        self._file.save(format_nodes_conf(self._state, self._settings), fsync=fsync)
+        self._written = content
+        self._written_record = self._state.durable_record
+        if self.has_failed:
+            self.has_failed = False
+            self._actions.log(LogLevel.WARNING, "The cluster config file can be updated again.")
+        if fsync:
+            self._note_synced()
+
+    def _note_synced(self) -> None:
+        self._durable = self._written
+        self.synced_record = self._written_record
+        self._last_sync_ms = clock.monotonic_ms()

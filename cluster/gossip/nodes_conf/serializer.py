@@ -1,0 +1,206 @@
+"""The text of nodes.conf, the last known state of the cluster. CLUSTER NODES replies with the same lines.
+
+Invariants  Redis 7.0 and this server read each other's files.
+Source      Redis 7.0.15, cluster.c: clusterSaveConfig, clusterGenNodeDescription.
+Units       Ping and pong times in lines are Unix milliseconds; in the state they are monotonic.
+
+A line: ``<id> <ip>:<port>@<bus port>[,<hostname>] <flags> <master id or -> <ping sent> <pong received> <config epoch>
+<link state> <slot or range> … [<slot>->-<id>] [<slot>-<-<id>]``; and one line ``vars currentEpoch 6 lastVoteEpoch 0``.
+Newer servers add fields such as ``,shard-id=<id>`` after the hostname. All are read, but only those of the dialect are
+written, because each server refuses others. Redis 7.0 has none; there the variable ``shardId`` holds this node's shard.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable
+from typing import Final
+
+from cluster.gossip.nodes import Node, NodeFlags
+from cluster.gossip.state import ClusterState
+from cluster.gossip.wire.profiles import NO_PROFILE, Profile, is_word
+from cluster.settings import Settings
+from cluster.slots.ranges import (
+    Direction,
+    bits_to_ranges,
+)
+from cluster.slots.routing import client_port
+
+FLAG_NAMES: Final = (
+    (NodeFlags.MYSELF, "myself"),
+    (NodeFlags.MASTER, "master"),
+    (NodeFlags.SLAVE, "slave"),
+    (NodeFlags.PFAIL, "fail?"),
+    (NodeFlags.FAIL, "fail"),
+    (NodeFlags.HANDSHAKE, "handshake"),
+    (NodeFlags.NOADDR, "noaddr"),
+    (NodeFlags.NOFAILOVER, "nofailover"),
+)
+NO_FLAGS_NAME: Final = "noflags"
+_SAVED_FLAGS: Final = sum(flag for flag, _ in FLAG_NAMES)
+_flags_texts: Final[dict[NodeFlags, str]] = {}
+"""The texts of flags formatted so far. There are few combinations, and each save needs them for every node."""
+
+
+def format_flags(flags: NodeFlags) -> str:
+    """Return the names of the flags, as in ``myself,master``; ``noflags`` if no named flag is set."""
+    text = _flags_texts.get(flags)
+    if text is None:
+        text = ",".join([name for flag, name in FLAG_NAMES if flag & flags]) or NO_FLAGS_NAME
+        _flags_texts[flags] = text
+    return text
+
+
+def node_line(
+    state: ClusterState, node: Node, *, uses_second_port: bool = False, more: str = "", shows_open: bool = True
+) -> str:
+    """Return one line of CLUSTER NODES, without its line end. ``more`` follows the hostname."""
+    hostname = _printable(node.hostname) + more
+    fields = [
+        node.node_id,
+        f"{_printable(node.ip)}:{client_port(node, uses_second_port=uses_second_port)}@{node.bus_port}"
+        + (f",{hostname}" if hostname else ""),
+        format_flags(node.flags),
+        node.master.node_id if node.master is not None else "-",
+        str(state.to_unix_ms(node.ping_sent_ms)),
+        str(state.to_unix_ms(state.last_pong_ms(node))),
+        str(_shown_epoch(node)),
+        "connected" if node.link is not None or node.is_myself else "disconnected",
+    ]
+    if node.slot_count:
+        fields.append(_slots_text(node))
+    if node.is_myself and shows_open:
+        fields.extend(_open_slots(state))
+    return " ".join(fields)
+
+
+def _shown_epoch(node: Node) -> int:
+    """Return the config epoch that a node's line names: that of its master, if the node is a replica."""
+    return node.master.config_epoch if node.master is not None and node.is_replica else node.config_epoch
+
+
+def _slots_text(node: Node) -> str:
+    """Return the slots as in ``0-5460 5462``. The text is kept until they change, because each save needs it."""
+    if node.slots_text is None:
+        edges = sorted(node.slot_edges)
+        ranges = zip(edges[::2], edges[1::2], strict=True)
+        node.slots_text = " ".join([f"{first}-{end - 1}" if end - first > 1 else str(first) for first, end in ranges])
+    return node.slots_text
+
+
+def _open_slots(state: ClusterState) -> list[str]:
+    """Return the slots that this node migrates or imports, ascending, in the form of :class:`OpenSlot`.
+
+    A slot that is both counts as migrating. In a resharding each save needs many of them.
+    """
+    if not state.importing and not state.migrating:
+        return []
+    to, from_ = Direction.MIGRATING.value, Direction.IMPORTING.value
+    texts = {slot: f"[{slot}{from_}{node.node_id}]" for slot, node in state.importing.items()}
+    texts |= {slot: f"[{slot}{to}{node.node_id}]" for slot, node in state.migrating.items()}
+    return [texts[slot] for slot in sorted(texts)]
+
+
+def describe_nodes(
+    state: ClusterState,
+    *,
+    uses_second_port: bool = False,
+    as_told: Callable[[Node], Node] = lambda node: node,
+    shows_open: bool = True,
+) -> str:
+    """Return the text of CLUSTER NODES. ``as_told`` returns a node with the addresses for the client."""
+    nodes = map(as_told, state.nodes.values())
+    lines = [node_line(state, node, uses_second_port=uses_second_port, shows_open=shows_open) for node in nodes]
+    return "".join([f"{line}\n" for line in lines])
+
+
+def format_nodes_conf(state: ClusterState, settings: Settings | None = None) -> str:
+    """Return the content of nodes.conf: the nodes, except those in handshake, and the epochs."""
+    nodes = [node for node in state.nodes.values() if not node.in_handshake]
+    lines = [f"{node_line(state, node, more=_newer_fields(node, settings))}\n" for node in nodes]
+    epochs = f"vars currentEpoch {state.current_epoch} lastVoteEpoch {state.last_vote_epoch}\n"
+    if state.durable_record:
+        epochs = f"vars durableShard {state.durable_record}\n{epochs}"
+    if state.members_record:
+        epochs = f"vars members {state.members_record}\n{epochs}"
+    if state.lender_id:
+        stop = f" lastStop {state.stop_record}" if state.stop_record else ""
+        epochs = f"vars lender {state.lender_id}{stop}\n{epochs}"
+    for name, words in (("inStepFiles", state.in_step_files), ("stoppedReplicas", state.stopped_replicas)):
+        if words:
+            epochs = f"vars {name} {','.join(words)}\n{epochs}"
+    if state.invited:
+        epochs = f"vars invited {','.join(state.invited)}\n{epochs}"
+    if state.has_foreign_data:
+        epochs = f"vars foreignData 1\n{epochs}"
+    if state.departed:
+        epochs = f"vars movedSlots {','.join(map(str, bits_to_ranges(state.departed)))}\n{epochs}"
+    if state.outdated_slots:
+        epochs = f"vars outdatedSlots {','.join(map(str, bits_to_ranges(state.outdated_slots)))}\n{epochs}"
+    if state.has_foreign_master and state.myself.is_replica:
+        epochs = f"vars foreignMaster 1\n{epochs}"
+    if state.grants:
+        epochs = f"vars grantedMoves {state.grants}\n{epochs}"
+    return "".join(lines) + _shard_variable(state, settings) + epochs
+
+
+def _newer_fields(node: Node, settings: Settings | None) -> str:
+    """Return the fields after the hostname, each with its comma."""
+    if settings is None or not settings.dialect.saves_node_name:
+        return ""
+    names = Profile._fields if settings.dialect.saves_whole_profile else ("nodename",)
+    text = f",{'tcp' if settings.tls_cluster else 'tls'}-port={node.plain_port}"
+    if node.profile != NO_PROFILE:
+        values = {name.replace("_", "-"): str(getattr(node.profile, name) or "") for name in names}
+        text += "".join(f",{name}={value}" for name, value in values.items() if _printable(value) and is_word(value))
+    return f"{text},shard-id={node.shard_id}"
+
+
+def _shard_variable(state: ClusterState, settings: Settings | None) -> str:
+    """Return the line with the id of this node's shard; nothing if the id follows from the other lines."""
+    head = state.myself.master or state.myself
+    if state.myself.shard_id == head.node_id[::-1] or _newer_fields(head, settings):
+        return ""
+    return f"vars shardId {state.myself.shard_id}\n"
+
+
+def persistent_fields(state: ClusterState, settings: Settings | None = None) -> tuple[object, ...]:
+    """Return all fields of nodes.conf that a restart uses. If they are unchanged, no save is needed.
+
+    The times of pings and the states of links are not among them.
+    """
+    nodes = tuple(
+        (
+            node.node_id,
+            node.ip,
+            node.port,
+            node.bus_port,
+            node.hostname,
+            _newer_fields(node, settings),
+            int(node.flags) & _SAVED_FLAGS,
+            node.master.node_id if node.master is not None else "",
+            _shown_epoch(node),
+            _slots_text(node),
+        )
+        for node in state.nodes.values()
+        if not node.in_handshake
+    )
+    moving_slots = tuple(
+        tuple((slot, peer.node_id) for slot, peer in table.items()) for table in (state.migrating, state.importing)
+    )
+    records = (state.durable_record, state.lender_id, state.stop_record, state.has_foreign_data, state.invited)
+    whole_stop = (state.in_step_files, state.stopped_replicas)
+    moves = (state.departed, state.grants, state.outdated_slots, state.has_foreign_master)
+    epochs = (state.current_epoch, state.last_vote_epoch)
+    return nodes, moving_slots, state.myself.shard_id, epochs, moves, state.members_record, records, whole_stop
+
+
+@functools.lru_cache(maxsize=4096)  # Each save needs the addresses of all nodes.
+def _printable(text: str) -> str:
+    """Return ``text``, or nothing if it would change the fields of a line.
+
+    Addresses and hostnames come from peers and are unchecked.
+    """
+    if text.isascii() and text.isprintable() and not any(mark in text for mark in " ,@\"'\\"):
+        return text
+    return ""

@@ -1,0 +1,76 @@
+"""The facts about moves that the rules for claims need. ARCHITECTURE.md says which record of an owner wins.
+
+Old claims  A message from before a move can claim a slot for its former owner, even under the greater epoch. After a
+            node timeout, every node has had a newer ping of that owner, and sends no UPDATE with the old claim.
+Units       Monotonic milliseconds. Sets of slots are numbers with one bit for each slot.
+"""
+
+from __future__ import annotations
+
+from itertools import takewhile
+from operator import itemgetter
+from typing import Final
+
+import attrs
+
+from cluster.gossip.nodes import Node
+from cluster.slots.hashing import SLOT_COUNT
+
+ALL_SLOTS: Final = (1 << SLOT_COUNT) - 1
+
+
+@attrs.define(eq=False)
+class MoveMemory:
+    """The open whole moves of this node's shard as its ledger has them, and its latest moves. Nothing is saved."""
+
+    moving: int = 0
+    """The slots of all open whole moves, in either direction."""
+    leaving: int = 0
+    """The moving slots that this shard has granted."""
+    granted: int = 0
+    """The leaving slots that are not yet released. The charter of a durable shard keeps them."""
+    imported: dict[int, tuple[Node, int]] = attrs.field(factory=dict)
+    """The slots that were moved to this node lately, each with its former owner and the time, in order of time."""
+    given: int = 0
+    """The slots that this shard has given away in a whole move, until another master claims them."""
+    undeleted: int = 0
+    """The slots whose outdated keys this master still has. stale_keys.py writes this and the next four fields."""
+    undeleted_since_ms: int = 0
+    unconfirmed: int = ALL_SLOTS
+    """The slots that can have left the shard at a point of the stream that this replica has not reached."""
+    master_report: tuple[int, int] | None = None
+    """An offset of this replica's master, and the slots that the master has claimed at that offset or later."""
+    restored: int = 0
+    """The slots that had left the shard before this lender started with a backup that has keys in them."""
+    _given_epoch: int = 0
+    _given_until_ms: int = 0
+
+    def note_given(self, slots: int, epoch: int, not_claimed: int, now_ms: int, timeout_ms: int) -> None:
+        """Remember for two node timeouts that this shard's master has given these slots away under ``epoch``."""
+        earlier = self.given & not_claimed if now_ms < self._given_until_ms else 0
+        self.given, self._given_epoch = earlier | slots, max(self._given_epoch if earlier else 0, epoch)
+        self._given_until_ms = now_ms + 2 * timeout_ms
+
+    def given_since(self, epoch: int, now_ms: int) -> int:
+        """Return the slots that this shard's master has given away since a claim under ``epoch``."""
+        return self.given if epoch <= self._given_epoch and now_ms < self._given_until_ms else 0
+
+    def note_imported(self, slots: list[int], source: Node, now_ms: int, timeout_ms: int) -> None:
+        """Remember for a node timeout that these slots have come from ``source``."""
+        imported = self.imported
+        if len(slots) > 1 and now_ms - max(map(itemgetter(1), imported.values()), default=0) >= timeout_ms:
+            imported.clear()  # Writes wait meanwhile, and an earlier move has left thousands of entries.
+        for slot in list(takewhile(lambda one: not self.is_newly_imported(one, now_ms, timeout_ms), imported)):
+            del imported[slot]
+        imported.update(dict.fromkeys(slots, (source, now_ms)))
+
+    def is_newly_imported(self, slot: int, now_ms: int, timeout_ms: int) -> bool:
+        """Return whether another shard's claim to ``slot`` counts as one from before its move to this node."""
+        _, moved_ms = self.imported.get(slot, (None, 0))
+        return moved_ms != 0 and now_ms - moved_ms < timeout_ms
+
+    def note_failover(self, master: Node) -> None:
+        """Forget the imports from or to a master that a replica replaces, because the successor's claims are new."""
+        for slot, (source, _) in list(self.imported.items()):
+            if master is source or master.is_myself:
+                del self.imported[slot]

@@ -1,0 +1,207 @@
+"""The keys of slots that left an ordinary shard while this node was away: when the node deletes them.
+
+Role        A node that was down, cut off or restored misses the deletions of a move. If it keeps the keys, they return
+            with their slot. Redis deletes them only on a master that loses the slot and stays a master.
+Masters     A master that loses slots to another shard deletes their keys at once. Slots that it loses to its successor
+            have not moved. It keeps those keys, because it is about to follow that node, or to take its role back.
+Replicas    A replica deletes nothing, because its master's stream does. If it is promoted before it has that part of
+            the stream, it deletes the keys itself. A replica of Redis does not, because it knows of no imports.
+Record      nodes.conf names these slots until they return, so a start from an older snapshot deletes the keys again.
+Backups     A backup keeps its keys of slots that had left before the start, because the operator may restore their new
+            owner too. These slots are marked as importing, as in Redis. slots/old_files.py decides for whole moves.
+Invariants  Keys wait while no working master claims their slot, because they may be the only copy. Keys of a slot that
+            this node imports, or that is in an open whole move, are not deleted here.
+Units       Monotonic milliseconds. Sets of slots are numbers with one bit for each slot.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from cluster.gossip import persistence_levels
+from cluster.gossip.effects import DeleteKeysInSlots, LogLevel
+from cluster.gossip.engine_context import SAVE, Context
+from cluster.gossip.nodes import ClusterHealth, Node
+from cluster.gossip.ownership.recent_migrations import ALL_SLOTS
+from cluster.gossip.state import Backup, Todo
+from cluster.gossip.wire.messages import Header
+from cluster.slots.ranges import bits_to_slots
+
+
+def register(ctx: Context) -> None:
+    """Add this module's part of gossip's steps to the context."""
+    ctx.hooks.on_config.append(lambda sender, header: _on_config(ctx, sender, header))
+    ctx.hooks.on_tick.append(lambda: _delete_due_keys(ctx))
+    ctx.hooks.on_todo.append(lambda _todo: _forget_returned_slots(ctx))
+
+
+# -- masters ----------------------------------------------------------------------------------------
+
+
+def note_lost_slots(ctx: Context, claimant: Node, slots: list[int], *, had_slots: bool) -> None:
+    """Delete this master's keys of the slots that ``claimant`` has won, unless that node may be its successor.
+
+    ``had_slots``: the claimant was known as a master with slots before this claim.
+    """
+    _record(ctx, _bits(slots))
+    if _may_be_successor(ctx, claimant, had_slots=had_slots):
+        ctx.todo(Todo.ANNOUNCE)  # Peers answer with the owners of the slots that this master still claims.
+    else:
+        _delete(ctx, _bits(slots))
+
+
+def _may_be_successor(ctx: Context, claimant: Node, *, had_slots: bool) -> bool:
+    """Return whether ``claimant`` may have replaced this master, which still claims slots that have moved away.
+
+    An old nodes.conf can lack the successor, and the id of its shard is known only after its first claim.
+    """
+    state = ctx.state
+    return claimant.shard_id == state.myself.shard_id or (state.backup is not Backup.NONE and not had_slots)
+
+
+def note_start(ctx: Context, populated: Iterable[int], *, is_backup: bool) -> None:
+    """Find the loaded keys that this master had deleted, or was about to delete, before its start.
+
+    ``is_backup``: an operator has put the files in place, perhaps to get these very keys back.
+    """
+    state = ctx.state
+    if state.outdated_slots and not state.rules.is_durable and not is_backup:
+        _forget_returned_slots(ctx)
+        state.moves.undeleted, state.moves.undeleted_since_ms = state.outdated_slots & _bits(populated), ctx.now_ms
+
+
+def mark_as_importing(ctx: Context, slot: int, owner: Node) -> None:
+    """Open a slot of ``owner`` in which this master has loaded keys, so that ``check`` and ``fix`` find them."""
+    text = f"I have keys for slot {slot}, but the slot is assigned to another node. Setting it to importing state."
+    ctx.log(LogLevel.WARNING, text)
+    ctx.state.set_importing(slot, owner)
+
+
+def delete_before_order(ctx: Context, slots: Iterable[int]) -> None:
+    """Delete waiting keys now, because an operator's order can bring their slots back to this master."""
+    if ctx.state.moves.undeleted:
+        _delete(ctx, ctx.state.moves.undeleted & _bits(slots) & _served_elsewhere(ctx, by_my_shard=True))
+
+
+def has_deleted_keys_of(ctx: Context, master: Node) -> bool:
+    """Return whether this node has deleted keys of slots that ``master`` serves. Its copy is incomplete then."""
+    return bool(ctx.state.outdated_slots & ~ctx.state.moves.undeleted & master.slot_bits)
+
+
+def forget(ctx: Context) -> None:
+    """Drop the record, because this node is about to follow a new master, or leaves its cluster."""
+    if ctx.state.myself.is_master:
+        ctx.state.moves.unconfirmed, ctx.state.has_foreign_master = ALL_SLOTS, False
+    ctx.state.outdated_slots = ctx.state.moves.undeleted = 0
+    ctx.state.moves.master_report = None
+
+
+def _delete_due_keys(ctx: Context) -> None:
+    state = ctx.state
+    if not state.moves.undeleted or state.backup is not Backup.NONE or state.rules.is_durable:
+        return
+    # Within a node timeout, a master hears of every slot that it has lost. If it still serves, it stays a master.
+    stays_master = state.health is ClusterHealth.OK and ctx.age_ms(state.moves.undeleted_since_ms) > ctx.node_timeout_ms
+    _forget_returned_slots(ctx)
+    _delete(ctx, state.moves.undeleted & _served_elsewhere(ctx, by_my_shard=stays_master) & ~state.moves.moving)
+
+
+def _served_elsewhere(ctx: Context, *, by_my_shard: bool) -> int:
+    """Return the slots that other working masters claim. ``by_my_shard``: a second master of this shard counts too."""
+    state, slots = ctx.state, 0
+    for node in state.nodes.values():
+        is_working = node.is_master and node.repl_offset_ms and not node.is_suspected and not node.is_myself
+        if is_working and (by_my_shard or node.shard_id != state.myself.shard_id):
+            slots |= node.slot_bits
+    return slots & ~state.not_claimed
+
+
+def _record(ctx: Context, slots: int) -> None:
+    state = ctx.state
+    state.outdated_slots |= slots
+    state.moves.undeleted |= slots
+    state.moves.undeleted_since_ms = ctx.now_ms
+    ctx.todo(SAVE)
+
+
+def _delete(ctx: Context, slots: int) -> None:
+    if slots:
+        ctx.state.moves.undeleted &= ~slots
+        ctx.emit(DeleteKeysInSlots(tuple(bits_to_slots(slots))))
+
+
+def _forget_returned_slots(ctx: Context) -> None:
+    """Take the slots that this master serves or imports out of the record. Their keys are current."""
+    state = ctx.state
+    if state.outdated_slots and (returned := state.outdated_slots & (state.myself.slot_bits | _bits(state.importing))):
+        state.outdated_slots &= ~returned
+        state.moves.undeleted &= ~returned
+        ctx.todo(SAVE)
+
+
+# -- replicas ---------------------------------------------------------------------------------------
+
+
+def note_backup(ctx: Context) -> None:
+    """Note the slots outside this shard in which a lender has keys, if it has just started with a backup."""
+    state, master = ctx.state, ctx.state.myself.master
+    if state.backup is Backup.SURE and master is not None:
+        state.moves.restored = _bits(ctx.facts.populated_slots()) & ~master.slot_bits
+
+
+def note_promotion(ctx: Context) -> None:
+    """Delete this new master's keys of the slots that left the shard after the last write that it has received.
+
+    Its other keys in foreign slots stay, because its master had them too. A master of Redis does not tell its replicas
+    which slots it imports, so after such a master all of them stay: they can be the only copy.
+    """
+    state, moves = ctx.state, ctx.state.moves
+    _confirm_report(ctx)
+    foreign = ~(state.myself.slot_bits | moves.moving | _bits(state.importing))
+    restored = moves.restored if state.backup is Backup.SURE else 0
+    for slot in bits_to_slots(restored & foreign & ~state.departed):
+        if (owner := state.owners[slot]) is not None and ctx.facts.keys_in_slot(slot):
+            mark_as_importing(ctx, slot, owner)
+    departed = moves.unconfirmed & foreign & ~restored
+    had_foreign_master, state.has_foreign_master = state.has_foreign_master, False
+    if not departed or had_foreign_master or ctx.facts.is_database_empty():
+        return
+    if slots := _bits(filter(ctx.facts.keys_in_slot, bits_to_slots(departed))):
+        _record(ctx, slots)
+        _delete(ctx, slots & _served_elsewhere(ctx, by_my_shard=False))
+
+
+def _on_config(ctx: Context, sender: Node, header: Header) -> None:
+    if sender is ctx.state.myself.master and header.master_id is None:
+        _note_kind_of_master(ctx, is_foreign=header.risk == persistence_levels.UNKNOWN)
+        _note_report(ctx, header)
+    _delete_due_keys(ctx)
+
+
+def _note_kind_of_master(ctx: Context, *, is_foreign: bool) -> None:
+    """Save whether the master is no Hashslot, because this replica can restart and be promoted without hearing it."""
+    if ctx.state.has_foreign_master != is_foreign:
+        ctx.state.has_foreign_master = is_foreign
+        ctx.todo(SAVE)
+
+
+def _note_report(ctx: Context, header: Header) -> None:
+    """Note the slots that this replica's master claims, and the offset at which it had deleted the keys of others."""
+    moves, claimed = ctx.state.moves, int.from_bytes(header.slots, "little")
+    _confirm_report(ctx)
+    moves.unconfirmed |= claimed
+    if moves.master_report is not None:
+        offset, slots = moves.master_report
+        moves.master_report = (offset, slots | claimed)
+    elif ctx.facts.is_in_sync():  # Otherwise the two offsets can be of different histories.
+        moves.master_report = (header.repl_offset, claimed)
+
+
+def _confirm_report(ctx: Context) -> None:
+    moves = ctx.state.moves
+    if moves.master_report is not None and ctx.facts.replication_offset() >= moves.master_report[0]:
+        moves.unconfirmed, moves.master_report = moves.master_report[1], None
+
+
+def _bits(slots: Iterable[int]) -> int:
+    return sum(1 << slot for slot in set(slots))

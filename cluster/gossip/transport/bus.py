@@ -1,0 +1,584 @@
+"""The cluster bus: links and ticks around the engine. nodes_conf/saver.py writes nodes.conf for it.
+
+Invariants  * State is on disk before it is sent: the bus effects of a batch start after its SaveConfig. Effects are
+              performed synchronously, fsync included (as in Redis), so that no other batch can come between them.
+            * While the disk fails, votes and requests for votes are not sent, and a client's order is undone.
+            * One task reads all links, through one poller. The messages of one wake-up are one batch of inputs.
+            * A link has one socket, and at most one write per batch. Bytes that the kernel does not take are sent
+              later, in order. Invalid bytes or a broken socket close the link, and never end the node.
+            * With a cluster token, the engine gets no link and no byte before the proof (listener.py, dialer.py).
+            * Every link that the engine knows ends with exactly one of: CloseLink, link_failed, link_closed.
+Source      Redis 7.0.15, cluster.c: clusterInit, clusterAcceptHandler, clusterReadHandler, clusterWriteHandler,
+            clusterLinkConnectHandler, and the 100 ms of clusterCron.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import operator
+import os
+import socket
+from collections.abc import Callable, Iterable, Sequence
+from typing import TYPE_CHECKING, Final, Protocol, TypeVar
+
+import trio
+
+from cluster import clock
+from cluster.errors import BusError, ConfigError, reason_of
+from cluster.gossip.effects import (
+    NEEDS_DISK,
+    CloseLink,
+    Effect,
+    LocalEffect,
+    LogLevel,
+    OpenLink,
+    SaveConfig,
+    Send,
+    is_routine,
+)
+from cluster.gossip.nodes import Link, Node
+from cluster.gossip.nodes_conf.checkpoint import Checkpoint, Scope
+from cluster.gossip.nodes_conf.file import NodesConfFile
+from cluster.gossip.nodes_conf.saver import StateSaver
+from cluster.gossip.state import ClusterState, Todo
+from cluster.gossip.transport.actions import NodeActions
+from cluster.gossip.transport.auth_failures import PEER_DEMANDS
+from cluster.gossip.transport.connection import READ_BYTES, Connection
+from cluster.gossip.transport.dialer import Dialer
+from cluster.gossip.transport.listener import Arrival, Encryption, Entrance
+from cluster.gossip.transport.probes import BUS_HEAD, READ_PAUSE_SECONDS, Probes
+from cluster.gossip.transport.token_handshake import DEMANDING, MAGIC
+from cluster.gossip.wire.codec import MAX_SHORT_PACKET_BYTES, Discarded, encode
+from cluster.gossip.wire.messages import Message, Publish
+from cluster.housekeeping import attempt, next_beat
+from cluster.machine import MACHINE
+from cluster.settings import Settings, bus_tokens
+
+if TYPE_CHECKING:
+    from cluster.node.clients.poller import Poller
+
+TICK_MS: Final = 100
+REST_TICK_MS: Final = 1000
+"""The time between ticks while the cluster is healthy and nothing changes. It saves an idle node most of its work."""
+LINKS_PER_BATCH: Final = 256
+
+_READABLE: Final = 1
+"""The mask READ of a Poller."""
+_NOT_SAVING: Final = ~(Todo.SAVE_CONFIG | Todo.FSYNC_CONFIG)
+_Outcome = TypeVar("_Outcome")
+
+
+class BusEngine(Protocol):
+    """The interface of cluster.failover.engine.ClusterEngine, which this package may not import."""
+
+    @property
+    def state(self) -> ClusterState: ...
+    def link_accepted(self, peer_ip: str, local_ip: str, now_ms: int) -> Link: ...
+    def link_connected(self, link: Link, peer_ip: str, local_ip: str, now_ms: int) -> list[LocalEffect]: ...
+    def link_failed(self, link: Link, reason: str, now_ms: int, *, is_refused: bool = False) -> list[LocalEffect]: ...
+    def link_closed(self, link: Link, now_ms: int, *, in_order: bool = False) -> list[LocalEffect]: ...
+    def on_message(self, link: Link, message: Message, now_ms: int) -> list[LocalEffect]: ...
+    def keep_alive(self, now_ms: int) -> list[LocalEffect]: ...
+    def tick(self, now_ms: int, unix_ms: int) -> list[LocalEffect]: ...
+    def next_tick_ms(self) -> int: ...
+    def before_sleep(self, now_ms: int) -> list[Effect]: ...
+    def verify_config_with_data(self, now_ms: int) -> list[LocalEffect]: ...
+    def checkpoint(self, scope: Scope | None = None) -> Checkpoint: ...
+
+
+class ClusterBus:
+    """The running bus of one node. Start ``run`` in the node's nursery; it waits for ``data_loaded``."""
+
+    def __init__(
+        self,
+        engine: BusEngine,
+        settings: Settings,
+        nodes_conf: NodesConfFile,
+        actions: NodeActions,
+        listeners: Sequence[socket.socket],
+        poller: Poller,
+        encrypt: Encryption | None = None,
+    ) -> None:
+        """Take over a locked ``nodes_conf`` and ``listeners``, and an empty ``poller``. ``close`` closes them.
+
+        ``encrypt`` is needed if ``tls-cluster`` can be on.
+        """
+        self._engine = engine
+        self._settings = settings
+        self.saver: Final = StateSaver(engine.state, settings, nodes_conf, actions)
+        self._actions = actions
+        self._entrance = Entrance(engine.state, settings, actions, listeners, encrypt, self._admit)
+        self._dialer = Dialer(settings, encrypt, self._entrance.refuse)
+        self._tokens = bus_tokens(settings)
+        """The tokens with which the present links were opened."""
+        self._probes = Probes(settings)
+        self._connections: dict[int, Connection] = {}
+        self._to_write: dict[int, Connection] = {}
+        self._poller = poller
+        self._polled: dict[int, Connection] = {}
+        """The connections in the poller, by descriptor."""
+        self._nursery: trio.Nursery | None = None
+        self._loaded = trio.Event()
+        self.has_started = False
+        """True after ``data_loaded``."""
+        self._tick_wait: trio.CancelScope | None = None
+        """The scope in which the task of the ticks waits for the next one; None if that comes soon."""
+        self.refused_ports: frozenset[int] = frozenset()
+        """The bus ports to which connections fail, as behind a firewall (DEBUG FAULT)."""
+        self.around_input: Callable[[Callable[[], bool]], object] = operator.call
+        """Calls the function that reads a batch. The node can then send the batch's output for clients at once."""
+        self._has_read_publication = False
+        self.on_input: Callable[[], None] | None = None
+        """Called after messages were processed."""
+
+    # -- the node's side ------------------------------------------------------------------------------------------
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Take part in the cluster until cancelled."""
+        async with trio.open_nursery() as nursery:
+            self._nursery = nursery
+            task_status.started()
+            # UPDATE messages can delete keys, so accept no peer before the data is loaded.
+            try:
+                await self._loaded.wait()
+                self._entrance.open(nursery)
+                nursery.start_soon(self._read_forever)
+                await self._tick_forever()
+            finally:
+                self._nursery = None
+
+    def data_loaded(self) -> None:
+        """Compare the slot table with the loaded keys, then start the bus."""
+        self.perform(self._engine.verify_config_with_data(clock.monotonic_ms()))
+        self.before_sleep()
+        self._loaded.set()
+        self.has_started = True
+
+    def keep_alive(self, now_ms: int) -> None:
+        """Let the engine notice a stall of the process. Call this before clients are served."""
+        effects = self._engine.keep_alive(now_ms)
+        if effects:
+            self._actions.perform(effects)
+
+    def perform(self, effects: Iterable[LocalEffect]) -> None:
+        """Perform the local effects of an input now. Call ``before_sleep`` before any reply leaves."""
+        self._actions.perform(effects)
+        self.tick_soon()
+
+    def before_sleep(self) -> None:
+        """Finish a batch of inputs: save the state if needed, then send the queued messages."""
+        effects = self._engine.before_sleep(clock.monotonic_ms())
+        is_saved = True
+        for effect in effects:
+            if not is_routine(effect):
+                self.tick_soon()
+            match effect:
+                case Send():
+                    if is_saved or effect.message.header.type not in NEEDS_DISK:
+                        self._send(effect)
+                case SaveConfig(fsync):
+                    is_saved = self.saver.save_or_go_on(fsync=fsync)
+                case OpenLink(link, host, port):
+                    self._open(link, host, port)
+                case CloseLink(link):
+                    self._close(link)
+                case _:
+                    self._actions.perform((effect,))
+        if self._to_write:
+            self._flush()
+
+    def carry_out(self, order: Callable[[], _Outcome], scope: Scope | None = None) -> _Outcome:
+        """Execute a client's order in the engine, and save the result before any other effect.
+
+        Raises OSError if it cannot be saved. The order is undone then, and also if it raises an error itself.
+        """
+        checkpoint = self._engine.checkpoint(scope)
+        try:
+            outcome = order()
+        except Exception:
+            checkpoint.restore()  # An order for several slots may have changed some of them.
+            raise
+        todo = self._engine.state.todo
+        if Todo.SAVE_CONFIG in todo:
+            try:
+                self.saver.save_news(fsync=Todo.FSYNC_CONFIG in todo)
+            except OSError as error:
+                checkpoint.restore()
+                self.saver.note_failure(error)
+                raise
+            self._engine.state.todo &= _NOT_SAVING
+        return outcome
+
+    def save_config(self, *, fsync: bool) -> None:
+        """Write nodes.conf as the state is now. Raises OSError."""
+        self.saver.save(fsync=fsync)
+
+    @property
+    def cannot_save(self) -> bool:
+        """True if the last attempt to save nodes.conf failed."""
+        return self.saver.has_failed
+
+    def has_synced_durable_record(self) -> bool:
+        """Return whether term, vote and charter of the durable shard are on disk."""
+        return self.saver.synced_record == self._engine.state.durable_record
+
+    def tokens_changed(self) -> None:
+        """Open all links anew, with the tokens of the settings. Raises ConfigError if that would cut off a node.
+
+        New links also show each peer which tokens this node has now, so that the peer can make the same check.
+        """
+        tokens = bus_tokens(self._settings)
+        if tokens == self._tokens:
+            return
+        # Only the link of the node that has changed last is sure to know all shared tokens, so both links count.
+        shared: dict[Node, list[bytes]] = {}
+        for connection in self._connections.values():
+            if connection.sock is not None and connection.link.node is not None:
+                shared.setdefault(connection.link.node, []).extend(connection.shared)
+        for node, admitted in shared.items():
+            if not node.is_suspected and set(tokens).isdisjoint(admitted):
+                raise ConfigError(
+                    f"that would cut off the node {node.ip}:{node.port}. First give all nodes both values, as in "
+                    'cluster-token "NEW OLD", where none stands for no token. Then give them NEW alone'
+                )
+        self._tokens = tokens
+        self._entrance.drop_arrivals()
+        for connection in list(self._connections.values()):
+            self._end(connection.link)
+
+    def token_info(self) -> str:
+        """Return the lines of CLUSTER INFO about the token."""
+        return "".join(f"{line}\r\n" for line in self._entrance.refusals.info_lines(self._tokens, clock.monotonic_ms()))
+
+    def connection_count(self) -> int:
+        """Return the number of descriptors that maxclients counts for the bus: two links for each other node."""
+        return 2 * (len(self._engine.state.nodes) - 1)
+
+    def close(self) -> None:
+        """Close every socket and unlock nodes.conf. ``run`` must have been cancelled."""
+        self._entrance.close()
+        for connection in list(self._connections.values()):
+            self._close(connection.link)
+        self._poller.close()
+        self._probes.close()
+        self.saver.close()
+
+    # -- effects --------------------------------------------------------------------------------------------------
+
+    def _open(self, link: Link, host: str, port: int) -> None:
+        if self._nursery is None:
+            return  # The node is shutting down.
+        connection = self._connections[link.link_id] = Connection(link)
+        self._nursery.start_soon(self._connect, connection, host, port)
+
+    def _send(self, order: Send) -> None:
+        packets, sizes, kind = b"", self._engine.state.bytes_sent, order.message.header.type
+        for link in order.links:
+            connection = self._connections.get(link.link_id)
+            if connection is not None:
+                packets = packets or encode(order.message)
+                connection.queue(packets)
+                sizes[kind] = sizes.get(kind, 0) + len(packets)
+                self._to_write[link.link_id] = connection
+
+    def _close(self, link: Link) -> None:
+        """Close the socket of a link, and end the tasks that wait for it."""
+        connection = self._connections.pop(link.link_id, None)
+        if connection is None:
+            return
+        self._to_write.pop(link.link_id, None)
+        self._stop_reading(connection)
+        sock, connection.sock = connection.sock, None
+        if sock is not None:
+            with contextlib.suppress(RuntimeError):  # If trio has ended, no task waits for the socket.
+                MACHINE.loop.notify_closing(sock)
+            sock.close()
+        connection.scope.cancel()
+
+    def _end(self, link: Link, *, in_order: bool = False) -> None:
+        """Close a link that the engine has not closed, and tell the engine."""
+        self._close(link)
+        self.perform(self._engine.link_closed(link, clock.monotonic_ms(), in_order=in_order))
+
+    # -- writing --------------------------------------------------------------------------------------------------
+
+    def _flush(self) -> None:
+        """Write the queued messages, with one write for each link."""
+        connections, self._to_write = self._to_write, {}
+        for connection in connections.values():
+            if connection.sock is not None:  # Also while a task waits for room: busy clients delay that task.
+                self._write(connection)
+            connection.note_buffer()
+
+    def _write(self, connection: Connection) -> None:
+        """Write all queued bytes. If the kernel does not take all, a task waits until the socket is writable."""
+        assert connection.sock is not None
+        try:
+            while connection.unsent or connection.refill():
+                sent = connection.sock.send(connection.unsent)
+                connection.unsent = connection.unsent[sent:]
+                if connection.waits_for_room and connection.has_drained(sent):
+                    # Not the present time: the peer may have made this room just before a partition, seconds ago.
+                    connection.link.drained_ms = connection.full_ms
+        except BlockingIOError:
+            connection.full_ms = clock.monotonic_ms()
+        except OSError as error:
+            connection.drop_queue()
+            self._log_io_error("writing to", error)
+            # This makes the reader notice the broken socket too, and report it to the engine.
+            with contextlib.suppress(OSError):
+                connection.sock.shutdown(socket.SHUT_RDWR)
+            return
+        if connection.unsent and not connection.waits_for_room and self._nursery is not None:
+            connection.waits_for_room, connection.taken_bytes = True, 0
+            self._nursery.start_soon(self._write_when_possible, connection)
+
+    async def _write_when_possible(self, connection: Connection) -> None:
+        sock = connection.sock
+        with contextlib.suppress(trio.ClosedResourceError):
+            if sock is not None:
+                await MACHINE.loop.wait_writable(sock)
+        connection.waits_for_room = False
+        if connection.sock is not None:
+            connection.link.drained_ms = clock.monotonic_ms()
+            self._write(connection)
+            connection.note_buffer()
+
+    # -- reading --------------------------------------------------------------------------------------------------
+
+    async def _read_forever(self) -> None:
+        poller_fd = self._poller.fileno()
+        while True:
+            await MACHINE.loop.wait_readable(poller_fd)
+            self.around_input(self._read_batch)
+
+    def _read_batch(self) -> bool:
+        """Read once from each link that has bytes or has ended. Return whether a publication has arrived."""
+        self._has_read_publication = False
+        for fd, _events in self._poller.poll(0, LINKS_PER_BATCH):
+            connection = self._polled.get(fd)
+            if connection is not None and connection.link.is_open:  # An earlier message of the batch can close it.
+                self._read(connection)
+        self._finish_batch()
+        return self._has_read_publication
+
+    def _read(self, connection: Connection) -> None:
+        assert connection.sock is not None
+        link = connection.link
+        try:
+            chunk = connection.sock.recv(READ_BYTES)
+        except BlockingIOError:
+            return
+        except OSError as error:
+            self._log_io_error("reading from", error)
+            self._end(link)
+            return
+        if len(chunk) > READ_BYTES // 2:
+            self._has_read_publication = True  # Probably a part of a large one, whose rest follows.
+        if not chunk:
+            self._actions.log(LogLevel.DEBUG, "I/O error reading from node link: connection closed")
+            self._end(link, in_order=True)
+        elif not self._receive(connection, chunk):
+            self._end(link)
+        elif link.node is None and connection.decoder.begins_with(BUS_HEAD) and self._nursery is not None:
+            self._stop_reading(connection)
+            self._nursery.start_soon(self._read_probe_later, connection)
+
+    async def _read_probe_later(self, connection: Connection) -> None:
+        await trio.sleep(READ_PAUSE_SECONDS)
+        self._start_reading(connection)
+
+    def _start_reading(self, connection: Connection, early: bytes = b"") -> None:
+        """Add the socket to the poller, unless it is closed. ``early``: the bytes that came with the handshake."""
+        if connection.sock is None:
+            return
+        fd = connection.sock.fileno()
+        try:
+            self._poller.register(fd, _READABLE)
+        except OSError as error:
+            self._log_io_error("reading from", error)
+            self._end(connection.link)
+            self.before_sleep()
+            return
+        connection.fd, self._polled[fd] = fd, connection
+        if early:
+            if not self._receive(connection, early):
+                self._end(connection.link)
+            self._finish_batch()
+
+    def _stop_reading(self, connection: Connection) -> None:
+        """Take a socket out of the poller. Closing does not do that while a forked process has the socket too."""
+        if self._polled.pop(connection.fd, None) is not None:
+            with contextlib.suppress(OSError):
+                self._poller.unregister(connection.fd)
+        connection.fd = -1
+
+    def _finish_batch(self) -> None:
+        self.before_sleep()
+        if self.on_input is not None:
+            self.on_input()
+
+    def _receive(self, connection: Connection, chunk: bytes) -> bool:
+        """Pass the messages of one read to the engine. Return False if the link must be closed."""
+        link, decoder, seal = connection.link, connection.decoder, connection.seal
+        now_ms = clock.monotonic_ms()
+        self.keep_alive(now_ms)
+        try:
+            decoder.add(chunk if seal is None else seal.unwrap(chunk))
+            # If the engine closes the link because of a message, the rest is ignored.
+            while link.is_open and (item := decoder.take()) is not None:
+                if isinstance(item, Discarded):
+                    self._discard(item)
+                    continue
+                sizes, kind = self._engine.state.bytes_received, item.header.type
+                sizes[kind] = sizes.get(kind, 0) + decoder.packet_bytes
+                if isinstance(item.body, Publish):
+                    self._has_read_publication = True
+                try:
+                    effects = self._engine.on_message(link, item, now_ms)
+                except Exception:
+                    self._actions.report_exception()
+                    continue
+                if effects:
+                    self._actions.perform(effects)
+            if decoder.buffered_bytes > MAX_SHORT_PACKET_BYTES and decoder.sender not in self._engine.state.nodes:
+                # The engine would ignore the message, whose rest may take a gigabyte of memory.
+                raise BusError("Received a long message from an unknown node in the Cluster bus.")
+        except BusError as error:
+            if decoder.begins_with(DEMANDING):
+                port = None if link.inbound or link.node is None else link.node.bus_port
+                self._entrance.refuse(link.peer_ip, port, PEER_DEMANDS)
+            elif not decoder.begins_with(MAGIC):  # The peer of another greeting connects again, without a token.
+                self._actions.log(LogLevel.WARNING, str(error))
+            return False
+        return True
+
+    def pump(self) -> None:
+        """Process messages that have arrived, without waiting. Called while a script blocks the event loop.
+
+        Ticks and the end of a link are left to the tasks.
+        """
+        if self._nursery is None or not self._loaded.is_set():
+            return
+        self._engine.state.is_in_command = True
+        try:
+            self._read_all_links()
+        finally:
+            self._engine.state.is_in_command = False
+
+    def _read_all_links(self) -> None:
+        self._entrance.pump()
+        ready = self._poller.poll(0, LINKS_PER_BATCH)
+        for fd, _events in ready:
+            connection = self._polled.get(fd)
+            if connection is None or connection.sock is None:
+                continue
+            try:
+                chunk = connection.sock.recv(READ_BYTES)
+            except OSError:
+                continue
+            if chunk and not self._receive(connection, chunk):
+                self._end(connection.link)
+        if ready:
+            self._finish_batch()
+
+    def _discard(self, item: Discarded) -> None:
+        self._actions.log(item.level, item.text)
+        if item.is_countable:
+            self._engine.state.messages_received[item.type_number] += 1
+
+    def _log_io_error(self, doing: str, error: OSError) -> None:
+        self._actions.log(LogLevel.DEBUG, f"I/O error {doing} node link: {reason_of(error)}")
+
+    # -- links come up --------------------------------------------------------------------------------------------
+
+    def _admit(self, arrival: Arrival) -> None:
+        if self._nursery is None:  # The node is shutting down.
+            arrival.sock.close()
+            return
+        link = self._engine.link_accepted(arrival.peer_ip, arrival.local_ip, clock.monotonic_ms())
+        connection = self._connections[link.link_id] = Connection(link, arrival.sock)
+        self._start_reading(connection, connection.adopt(arrival.handshake))
+
+    async def _connect(self, connection: Connection, host: str, port: int) -> None:
+        link = connection.link
+        with connection.scope:
+            try:
+                if port in self.refused_ports:
+                    raise OSError(errno.EHOSTUNREACH, os.strerror(errno.EHOSTUNREACH))
+                is_urgent = self._engine.state.rules.is_durable  # Replies wait for the links of such a shard.
+                sock, handshake = await self._dialer.dial(connection, host, port, is_urgent=is_urgent)
+                connection.sock, early = sock, connection.adopt(handshake)
+                peer_ip, local_ip = str(sock.getpeername()[0]), str(sock.getsockname()[0])
+            except OSError as error:
+                reason = error.strerror or str(error)
+                if link.link_id in self._connections:
+                    self._close(link)
+                    is_refused = error.errno == errno.ECONNREFUSED
+                    self.perform(self._engine.link_failed(link, reason, clock.monotonic_ms(), is_refused=is_refused))
+                    self.before_sleep()
+                return
+            if link.link_id not in self._connections:  # The engine closed the link while it was connecting.
+                sock.close()
+                return
+            self.perform(self._engine.link_connected(link, peer_ip, local_ip, clock.monotonic_ms()))
+            self._to_write[link.link_id] = connection  # Messages were queued while it was connecting.
+            self.before_sleep()
+            self._start_reading(connection, early)
+
+    # -- time -----------------------------------------------------------------------------------------------------
+
+    async def _tick_forever(self) -> None:
+        while True:
+            attempt(self._actions.report_exception, self._tick)
+            # Ticks that were missed while the process was blocked are not repeated. The engine gets the time and
+            # notices the gap.
+            now_s = trio.current_time()
+            next_s = next_beat(now_s, TICK_MS)
+            rest_ms = 0 if self.saver.has_work else self._engine.next_tick_ms() - clock.monotonic_ms()
+            if rest_ms > TICK_MS:
+                next_s = min(next_beat(now_s, REST_TICK_MS), next_s + rest_ms // TICK_MS * TICK_MS / 1000)
+            with trio.CancelScope(deadline=next_s) as self._tick_wait:
+                await trio.sleep_forever()
+
+    def tick_soon(self) -> None:
+        """Let the next tick come within TICK_MS, because there is work for it."""
+        if self._tick_wait is not None:
+            self._tick_wait.deadline = min(self._tick_wait.deadline, next_beat(trio.current_time(), TICK_MS))
+            self._tick_wait = None
+
+    def _close_stalled_links(self) -> None:
+        """Close the links whose bytes do not arrive. A new link works as soon as a partition ends."""
+        for connection in list(self._connections.values()):
+            link, sock = connection.link, connection.sock or connection.proving
+            if sock is not None and not link.inbound and MACHINE.network.is_retransmitting(sock):
+                self._end(link)
+
+    def _note_deliveries(self) -> None:
+        """Tell the engine which unanswered PINGs have reached the kernel of their peer."""
+        network = MACHINE.network
+        for node in self._engine.state.watched:
+            link = node.link
+            if node.ping_sent_ms and link is not None and (connection := self._connections.get(link.link_id)):
+                sock = connection.sock
+                link.delivers = sock is not None and network.tells_confirmations and not network.is_retransmitting(sock)
+            link = node.inbound_link
+            if link is not None and link.reverse_ping_ms and (connection := self._connections.get(link.link_id)):
+                sock = connection.sock
+                if sock is not None and not link.send_buffer_bytes and not network.has_unconfirmed_bytes(sock):
+                    link.delivers = True
+
+    def _tick(self) -> None:
+        if self._engine.state.rules.is_durable:
+            self._close_stalled_links()
+        for connection in self._connections.values():
+            if connection.chunks or connection.unsent or connection.link.send_buffer_bytes:
+                connection.note_buffer()
+        self._note_deliveries()
+        now_ms = clock.monotonic_ms()
+        self._probes.look(self._engine.state.probed, self.refused_ports, now_ms)
+        for effect in self._engine.tick(now_ms, clock.system_unix_ms()):
+            attempt(self._actions.report_exception, self._actions.perform, (effect,))
+        self.before_sleep()
+        self.saver.sync_if_due(now_ms)

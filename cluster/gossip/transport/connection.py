@@ -1,0 +1,118 @@
+"""The adapter's side of one link of the cluster bus (bus.py)."""
+
+from __future__ import annotations
+
+import socket
+from typing import Final
+
+import trio
+
+from cluster.gossip.nodes import Link
+from cluster.gossip.transport.message_auth import RECORD_BYTES_MAX, Seal
+from cluster.gossip.transport.token_handshake import Handshake
+from cluster.gossip.wire.codec import FrameDecoder
+from cluster.settings import NO_TOKEN
+
+READ_BYTES: Final = 64 * 1024
+DRAINED_BYTES: Final = 256 * 1024
+"""A full socket takes this much only if the peer reads. It can take a little even in a network partition."""
+_NOTHING: Final = memoryview(b"")
+
+
+class Connection:
+    """The socket of one link, with the bytes that are still to be sent."""
+
+    __slots__ = (
+        "chunks",
+        "chunks_bytes",
+        "decoder",
+        "fd",
+        "full_ms",
+        "link",
+        "proving",
+        "scope",
+        "seal",
+        "shared",
+        "sock",
+        "taken_bytes",
+        "unsealed",
+        "unsent",
+        "waits_for_room",
+    )
+
+    def __init__(self, link: Link, sock: socket.socket | None = None) -> None:
+        self.link = link
+        self.sock = sock
+        """None while connecting, and after closing."""
+        self.fd = -1
+        """The descriptor in the bus's poller; -1 while the socket is not read."""
+        self.proving: socket.socket | None = None
+        """The socket of an outbound link during the handshake of the token."""
+        self.seal: Seal | None = None
+        self.shared = [NO_TOKEN]
+        """The tokens that both ends are known to admit."""
+        self.scope = trio.CancelScope()
+        """The scope of the task that connects."""
+        self.decoder = FrameDecoder()
+        self.chunks: list[bytes] = []
+        """Packets queued since the last write."""
+        self.chunks_bytes = 0
+        """Their total size. Adding it up in each flush would take quadratic time while the peer does not read."""
+        self.unsealed = _NOTHING
+        """Bytes that did not fit into the last record. They are sent before ``chunks``."""
+        self.unsent = _NOTHING
+        """Bytes that the kernel did not take. They are sent first."""
+        self.waits_for_room = False
+        self.full_ms = 0
+        """The last time at which the socket was found full."""
+        self.taken_bytes = 0
+        """The bytes that the full socket has taken since the last sign that the peer reads."""
+
+    def queue(self, packets: bytes) -> None:
+        """Queue packets for the next write."""
+        self.chunks.append(packets)
+        self.chunks_bytes += len(packets)
+
+    def has_drained(self, sent_bytes: int) -> bool:
+        """Count a write to the full socket; return whether it shows that the peer reads."""
+        self.taken_bytes += sent_bytes
+        if self.taken_bytes < DRAINED_BYTES:
+            return False
+        self.taken_bytes = 0
+        return True
+
+    def adopt(self, handshake: Handshake | None) -> bytes:
+        """Take over the result of a handshake. Return the bytes that have arrived after it."""
+        if handshake is None:
+            return b""
+        if handshake.seal is not None:
+            self.seal, self.shared = handshake.seal, handshake.shared
+        return handshake.rest
+
+    def refill(self) -> bool:
+        """Move the next queued bytes into the empty ``unsent``. Return False if there are none."""
+        data = self.unsealed
+        if not data:
+            if not self.chunks:
+                return False
+            data = memoryview(b"".join(self.chunks))
+            self.chunks.clear()
+            self.chunks_bytes = 0
+        if self.seal is None:
+            self.unsent = data
+        else:  # One record at a time, so that a large message does not hold up the node.
+            self.unsent = memoryview(self.seal.wrap(data[:RECORD_BYTES_MAX]))
+            self.unsealed = data[RECORD_BYTES_MAX:] or _NOTHING
+        return True
+
+    def drop_queue(self) -> None:
+        self.unsent = self.unsealed = _NOTHING
+        self.chunks.clear()
+        self.chunks_bytes = 0
+
+    def note_buffer(self) -> None:
+        """Update the size of the send buffer, for CLUSTER LINKS and cluster-link-sendbuf-limit."""
+        link = self.link
+        link.send_buffer_bytes = len(self.unsent) + len(self.unsealed) + self.chunks_bytes
+        link.send_buffer_allocated_bytes = link.send_buffer_bytes
+        link.has_write_handler = self.waits_for_room or bool(self.chunks)

@@ -1,0 +1,72 @@
+"""The way from a bus address to a socket that can carry a link: TCP, then TLS, then the proof of the token."""
+
+from __future__ import annotations
+
+import errno
+import os
+import socket
+from collections.abc import Callable
+
+import trio
+
+from cluster.gossip.transport import auth_failures
+from cluster.gossip.transport.connection import Connection
+from cluster.gossip.transport.listener import HANDSHAKE_SECONDS, Encryption, advance, new_handshake, send_whole
+from cluster.gossip.transport.sockets import open_connection
+from cluster.gossip.transport.token_handshake import Handshake, Outcome
+from cluster.machine import MACHINE
+from cluster.settings import Settings
+
+
+class Dialer:
+    """The connecting side of the bus."""
+
+    def __init__(self, settings: Settings, encrypt: Encryption | None, refuse: Callable[[str, int, str], None]) -> None:
+        self._settings = settings
+        self._encrypt = encrypt
+        self._refuse = refuse
+
+    async def dial(
+        self, connection: Connection, host: str, port: int, *, is_urgent: bool
+    ) -> tuple[socket.socket, Handshake | None]:
+        """Return the socket, and the handshake if the link has proven a token. Raises OSError.
+
+        A peer without a token closes the connection, but so does a process that ends. A second attempt tells them
+        apart. It has no handshake if this node admits links without a token.
+        """
+        cause, is_tokenless = auth_failures.PEER_HAS_NONE, False
+        for _ in range(2):
+            sock = await open_connection(host, port, self._settings.bind_source_addr, is_urgent=is_urgent)
+            connection.link.is_accepted = True
+            if self._settings.tls_cluster:
+                assert self._encrypt is not None
+                sock = await self._encrypt(sock, is_server=False)
+            handshake = None if is_tokenless else new_handshake(self._settings, is_caller=True)
+            if handshake is None or await _prove(connection, sock, handshake):
+                return sock, handshake
+            if handshake.outcome is Outcome.OTHER_TOKEN and not handshake.shared:
+                cause = auth_failures.OTHER_TOKEN
+                break
+            is_tokenless = handshake.admits_none
+        self._refuse(host, port, cause)
+        raise OSError(errno.EACCES, cause)  # Not ECONNREFUSED, which is a sign of a crash.
+
+
+async def _prove(connection: Connection, sock: socket.socket, handshake: Handshake) -> bool:
+    """Perform the handshake. Close the socket unless it succeeds. Raises OSError if the peer stays silent."""
+    connection.proving = sock
+    try:
+        with trio.fail_after(HANDSHAKE_SECONDS):
+            send_whole(sock, handshake.greeting)
+            while handshake.outcome is Outcome.OPEN:
+                await MACHINE.loop.wait_readable(sock)
+                advance(sock, handshake)
+    except trio.TooSlowError:
+        raise OSError(errno.ETIMEDOUT, os.strerror(errno.ETIMEDOUT)) from None
+    except ConnectionError:
+        return False
+    finally:
+        connection.proving = None
+        if handshake.outcome is not Outcome.PROVEN:
+            sock.close()
+    return handshake.outcome is Outcome.PROVEN

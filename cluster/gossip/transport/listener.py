@@ -1,0 +1,246 @@
+"""The entrance of the cluster bus: it accepts connections, and keeps them from the engine until they are proven.
+
+Role        Without TLS and token, a connection is admitted at once. Otherwise it waits here as an Arrival, until the
+            handshakes of TLS and of the token (token_handshake.py) have ended.
+Invariants  An arrival costs a descriptor and a few bytes for at most HANDSHAKE_SECONDS. If too many wait, the address
+            with the most of them loses its oldest. So strangers cannot keep a member out by holding connections.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import socket
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final, Protocol
+
+import trio
+
+from cluster import clock
+from cluster.errors import reason_of
+from cluster.gossip.effects import LogLevel
+from cluster.gossip.state import ClusterState
+from cluster.gossip.transport import auth_failures
+from cluster.gossip.transport.actions import NodeActions
+from cluster.gossip.transport.connection import READ_BYTES
+from cluster.gossip.transport.probes import BUS_HEAD
+from cluster.gossip.transport.sockets import OUT_OF_DESCRIPTORS, prepare_connection
+from cluster.gossip.transport.token_handshake import DEMAND, NONCE_BYTES, Handshake, Outcome
+from cluster.machine import MACHINE
+from cluster.settings import NO_TOKEN, Settings, bus_tokens
+
+ACCEPTS_PER_WAKE_UP: Final = 1000
+ACCEPT_RETRY_SECONDS: Final = 0.1
+"""The time that a listener waits if the process has no descriptor left for another connection."""
+ARRIVALS_MAX: Final = 256
+"""The most connections that wait for their proof, besides a link and a probe for each known node."""
+HANDSHAKE_SECONDS: Final = 10
+
+
+class Encryption(Protocol):
+    """The function that performs a TLS handshake on a connected socket, for ``tls-cluster``."""
+
+    def __call__(self, sock: socket.socket, *, is_server: bool) -> Awaitable[socket.socket]:
+        """Take over ``sock``; return the non-blocking socket to use instead. Raises OSError."""
+
+
+def new_handshake(settings: Settings, *, is_caller: bool) -> Handshake | None:
+    """Return a handshake with a fresh nonce, or None if the node has no token."""
+    tokens = bus_tokens(settings)
+    if tokens == (NO_TOKEN,):
+        return None
+    return Handshake(tokens, MACHINE.process.random_bytes(NONCE_BYTES), is_caller=is_caller)
+
+
+def send_whole(sock: socket.socket, data: bytes) -> None:
+    """Send a step of a handshake, which fits into every socket's buffer. Raises OSError."""
+    if data and sock.send(data) < len(data):
+        raise OSError(errno.ENOBUFS, os.strerror(errno.ENOBUFS))
+
+
+def advance(sock: socket.socket, handshake: Handshake) -> None:
+    """Give the handshake what has arrived, and send its answer. Raises OSError, also at the end of the stream."""
+    try:
+        chunk = sock.recv(READ_BYTES)
+    except BlockingIOError:
+        return
+    if not chunk:
+        raise OSError(errno.ECONNRESET, os.strerror(errno.ECONNRESET))
+    send_whole(sock, handshake.feed(chunk))
+
+
+class Arrival:
+    """An accepted connection that is no link yet."""
+
+    def __init__(self, sock: socket.socket, peer_ip: str, local_ip: str, handshake: Handshake | None) -> None:
+        self.sock, self.peer_ip, self.local_ip, self.handshake = sock, peer_ip, local_ip, handshake
+        self.scope = trio.CancelScope()
+        self.is_read = False
+        """False during the handshake of TLS, and for a probe, whose bytes only the kernel has to confirm."""
+
+
+class Entrance:
+    """The listeners of the bus, and the connections that wait for their proof."""
+
+    def __init__(
+        self,
+        state: ClusterState,
+        settings: Settings,
+        actions: NodeActions,
+        listeners: Sequence[socket.socket],
+        encrypt: Encryption | None,
+        admit: Callable[[Arrival], None],
+    ) -> None:
+        """``admit`` takes over the socket of a connection that may become a link."""
+        self._state, self._settings, self._actions = state, settings, actions
+        self._listeners = list(listeners)
+        self._encrypt = encrypt
+        self._admit = admit
+        self._nursery: trio.Nursery | None = None
+        self._waiting: dict[str, list[Arrival]] = {}
+        """The arrivals by the peer's address, the oldest first."""
+        self.refusals = auth_failures.Refusals()
+
+    def open(self, nursery: trio.Nursery) -> None:
+        self._nursery = nursery
+        for listener in self._listeners:
+            nursery.start_soon(self._accept_forever, listener)
+
+    def pump(self) -> None:
+        """Accept connections and continue their proofs, without waiting."""
+        for listener in self._listeners:
+            self._accept_ready(listener)
+        for arrival in self._arrivals():
+            if arrival.is_read:
+                self._read(arrival)
+
+    def drop_arrivals(self) -> None:
+        for arrival in self._arrivals():
+            self._drop(arrival)
+
+    def close(self) -> None:
+        """Close every socket. The tasks must have been cancelled."""
+        for sock in (*self._listeners, *(arrival.sock for arrival in self._arrivals())):
+            sock.close()
+
+    def refuse(self, host: str, port: int | None, cause: str) -> None:
+        """Count and log a link that failed for its token. ``port`` is None if the peer has connected."""
+        self._actions.perform(self.refusals.note(host, port, cause, clock.monotonic_ms()))
+
+    # -- accepting ------------------------------------------------------------------------------------------------
+
+    async def _accept_forever(self, listener: socket.socket) -> None:
+        while True:
+            await MACHINE.loop.wait_readable(listener)
+            if self._accept_ready(listener) in OUT_OF_DESCRIPTORS:
+                await trio.sleep(ACCEPT_RETRY_SECONDS)
+
+    def _accept_ready(self, listener: socket.socket) -> int | None:
+        """Accept the waiting connections. Return the number of the error that stopped this, if there was one."""
+        for _ in range(ACCEPTS_PER_WAKE_UP):
+            try:
+                sock, address = listener.accept()
+            except BlockingIOError:
+                break
+            except OSError as error:
+                reason = os.strerror(error.errno or 0)
+                self._actions.log(LogLevel.VERBOSE, f"Error accepting cluster node: {reason}")
+                return error.errno
+            self._accepted(sock, str(address[0]), int(address[1]))
+        return None
+
+    def _accepted(self, sock: socket.socket, peer_ip: str, peer_port: int) -> None:
+        self._actions.log(LogLevel.VERBOSE, f"Accepting cluster node connection from {peer_ip}:{peer_port}")
+        try:
+            prepare_connection(sock, keepalive_seconds=self._settings.cluster_node_timeout // 1000 * 2)
+            local_ip = str(sock.getsockname()[0])
+        except OSError:  # The peer has closed the connection already.
+            sock.close()
+            return
+        arrival = Arrival(sock, peer_ip, local_ip, new_handshake(self._settings, is_caller=False))
+        if arrival.handshake is None and not self._settings.tls_cluster:
+            self._admit(arrival)
+            return
+        if sum(map(len, self._waiting.values())) >= ARRIVALS_MAX + 2 * len(self._state.nodes):
+            self._drop(max(self._waiting.values(), key=len)[0])
+        self._waiting.setdefault(peer_ip, []).append(arrival)
+        arrival.is_read = not self._settings.tls_cluster
+        assert self._nursery is not None
+        self._nursery.start_soon(self._await_proof, arrival, self._settings.tls_cluster)
+
+    # -- proving --------------------------------------------------------------------------------------------------
+
+    async def _await_proof(self, arrival: Arrival, uses_tls: bool) -> None:
+        with trio.move_on_after(HANDSHAKE_SECONDS), arrival.scope:
+            if uses_tls and self._is_waiting(arrival):
+                await self._await_tls(arrival)
+            while self._is_waiting(arrival):
+                await (MACHINE.loop.wait_readable(arrival.sock) if arrival.is_read else trio.sleep_forever())
+                if arrival.is_read:
+                    self._read(arrival)
+        if self._is_waiting(arrival):
+            self._fail(arrival, os.strerror(errno.ETIMEDOUT))
+
+    async def _await_tls(self, arrival: Arrival) -> None:
+        assert self._encrypt is not None
+        try:
+            arrival.sock = await self._encrypt(arrival.sock, is_server=True)
+        except OSError as error:
+            self._fail(arrival, reason_of(error))
+            return
+        if not self._is_waiting(arrival):
+            arrival.sock.close()
+        elif arrival.handshake is None:
+            self._leave(arrival)
+            self._admit(arrival)
+        else:
+            arrival.is_read = True
+
+    def _read(self, arrival: Arrival) -> None:
+        handshake = arrival.handshake
+        assert handshake is not None
+        try:
+            advance(arrival.sock, handshake)
+        except OSError as error:
+            self._fail(arrival, reason_of(error))
+            return
+        if handshake.outcome is Outcome.OPEN:
+            return
+        if handshake.outcome is Outcome.OTHER_TOKEN:
+            if not handshake.shared:  # Otherwise the peer connects again, without a token.
+                self.refuse(arrival.peer_ip, None, auth_failures.OTHER_TOKEN)
+            self._drop(arrival)
+        elif handshake.outcome is Outcome.PROVEN or handshake.admits_none:
+            self._leave(arrival)
+            self._admit(arrival)
+        elif handshake.rest.startswith(BUS_HEAD):
+            arrival.is_read = False
+        else:
+            self.refuse(arrival.peer_ip, None, auth_failures.PEER_HAS_NONE)
+            with contextlib.suppress(OSError):
+                arrival.sock.send(DEMAND)
+            self._drop(arrival)
+
+    def _fail(self, arrival: Arrival, reason: str) -> None:
+        self._actions.log(LogLevel.VERBOSE, f"Error accepting cluster node connection: {reason}")
+        self._drop(arrival)
+
+    def _arrivals(self) -> list[Arrival]:
+        return [arrival for arrivals in self._waiting.values() for arrival in arrivals]
+
+    def _is_waiting(self, arrival: Arrival) -> bool:
+        return arrival in self._waiting.get(arrival.peer_ip, ())
+
+    def _leave(self, arrival: Arrival) -> None:
+        """End the wait of an arrival. Its task does not touch the socket again."""
+        arrival.is_read = False
+        arrival.scope.cancel()
+        if self._is_waiting(arrival):
+            self._waiting[arrival.peer_ip].remove(arrival)
+            if not self._waiting[arrival.peer_ip]:
+                del self._waiting[arrival.peer_ip]
+
+    def _drop(self, arrival: Arrival) -> None:
+        self._leave(arrival)
+        arrival.sock.close()

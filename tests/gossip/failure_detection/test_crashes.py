@@ -1,0 +1,439 @@
+"""Crashes: refused connections make PFAIL without a node timeout, and stop a master that a majority refuses."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+import pytest
+
+from cluster.gossip import persistence_levels
+from cluster.gossip.effects import Effect, OpenLink
+from cluster.gossip.nodes import ClusterHealth, Condition, Node, NodeFlags
+from cluster.gossip.wire.messages import Fail, Gossip, MessageFlags, MessageType
+from tests.support.engines import EngineHarness, logged, of_kind, receivers, sent, third
+
+NODE_TIMEOUT_MS = 15_000
+CRASH_TIMEOUT_MS = 500
+OK, FAIL = ClusterHealth.OK, ClusterHealth.FAIL
+FAILING = NodeFlags.MASTER | NodeFlags.PFAIL
+
+
+class Cluster:
+    """Three masters with a replica each, seen by the first one. All nodes are connected in both directions."""
+
+    def __init__(self, **settings: object) -> None:
+        self.bench = EngineHarness(slots=third(0), epoch=1, cluster_node_timeout=NODE_TIMEOUT_MS, **settings)
+        self.a = self.bench.peer("a", slots=third(1), epoch=2)
+        self.b = self.bench.peer("b", slots=third(2), epoch=3)
+        self.replicas = [
+            self.bench.peer(letter, of=master)
+            for letter, master in zip("rst", (self.bench.myself, self.a, self.b), strict=True)
+        ]
+        self.dead: list[Node] = []
+        for node in self.others:
+            self.bench.hear(node, MessageType.PING)
+        self.bench.be_ok()
+
+    @property
+    def others(self) -> list[Node]:
+        return [self.a, self.b, *self.replicas]
+
+    def crash(
+        self, *nodes: Node, hangs_up: bool = True, drops_link: bool = True, is_in_step: bool = True
+    ) -> list[Effect]:
+        """End processes. Their kernels close the connections, and refuse new ones from now on."""
+        effects: list[Effect] = []
+        self.dead += nodes
+        for node in nodes:
+            assert node.link is not None and node.inbound_link is not None
+            for replica in node.replicas if is_in_step else ():
+                self.bench.hear(replica, MessageType.PONG, condition=Condition.WAS_IN_STEP)
+            if hangs_up:
+                effects += self.bench.do(
+                    self.bench.engine.link_closed(node.inbound_link, self.bench.now_ms, in_order=True)
+                )
+            if drops_link:
+                effects += self.bench.do(self.bench.engine.link_closed(node.link, self.bench.now_ms))
+            else:
+                self.bench.engine.kill_links(node.node_id, outbound=True, inbound=False)
+        return self.refuse(effects)
+
+    def refuse(self, effects: Sequence[Effect]) -> list[Effect]:
+        """Refuse the connections to dead nodes."""
+        news = list(effects)
+        for opened in of_kind(effects, OpenLink):
+            if opened.link.node in self.dead:
+                engine, now_ms = self.bench.engine, self.bench.now_ms
+                news += self.bench.do(engine.link_failed(opened.link, "Connection refused", now_ms, is_refused=True))
+        return news
+
+    def run(self, duration_ms: int) -> list[Effect]:
+        """Tick every 100 ms. Living nodes answer."""
+        living = [node for node in self.others if node not in self.dead]
+        effects: list[Effect] = []
+        for _ in range(duration_ms // 100):
+            effects += self.refuse(self.bench.ticks(100, answering=living))
+        return effects
+
+    def until(self, condition: Callable[[], bool], limit_ms: int) -> int:
+        """Run until ``condition`` is true. Return the milliseconds."""
+        began_ms = self.bench.now_ms
+        while not condition():
+            assert self.bench.now_ms - began_ms < limit_ms
+            self.run(100)
+        return self.bench.now_ms - began_ms
+
+
+# -- suspicion --------------------------------------------------------------------------------------
+
+
+def test_a_master_whose_port_refuses_is_suspected_and_reported_after_the_crash_timeout() -> None:
+    cluster = Cluster()
+    cluster.crash(cluster.a)
+    cluster.run(400)
+    assert not cluster.a.is_suspected
+
+    effects = cluster.run(100)
+
+    assert cluster.a.is_pfail
+    (report,) = sent(effects, MessageType.PONG)
+    assert receivers(effects, MessageType.PONG) == {cluster.b}
+    assert isinstance(report.body, Gossip)
+    (flags,) = [entry.flags for entry in report.body.entries if entry.node_id == cluster.a.node_id]
+    assert NodeFlags.PFAIL in flags
+
+
+def test_a_majority_makes_fail_of_it() -> None:
+    cluster = Cluster()
+    cluster.crash(cluster.a)
+    cluster.run(500)
+
+    effects = cluster.bench.report(cluster.b, cluster.a, FAILING)
+
+    assert cluster.a.is_fail
+    assert sent(effects, MessageType.FAIL)[0].body == Fail(cluster.a.node_id)
+
+
+def test_without_a_replica_that_was_in_step_the_node_timeout_holds() -> None:
+    cluster = Cluster()
+    cluster.crash(cluster.a, is_in_step=False)
+
+    assert cluster.until(lambda: cluster.a.is_pfail, 2 * NODE_TIMEOUT_MS) >= NODE_TIMEOUT_MS
+
+
+@pytest.mark.parametrize("feeds_all", [False, True])
+def test_an_early_fail_reaches_redis_only_as_a_replica_that_its_master_has_reported_as_in_step(feeds_all: bool) -> None:
+    cluster = Cluster()
+    of_redis = cluster.replicas[1]
+    cluster.b.risk = of_redis.risk = persistence_levels.UNKNOWN
+    if feeds_all:
+        cluster.bench.hear(cluster.a, MessageType.PONG, condition=Condition.FEEDS_ALL)
+    cluster.crash(cluster.a, is_in_step=not feeds_all)
+    cluster.run(500)
+
+    told = receivers(cluster.bench.report(cluster.b, cluster.a, FAILING), MessageType.FAIL)
+
+    assert told == {cluster.replicas[0], cluster.replicas[2]} | ({of_redis} if feeds_all else set())
+
+
+@pytest.mark.parametrize("end", ["silence", "appendonly", "stop"])
+def test_a_master_reports_for_a_replica_of_redis(end: str) -> None:
+    cluster = Cluster()
+    bench = cluster.bench
+    cluster.replicas[0].risk, bench.data.acknowledgements_ms = persistence_levels.UNKNOWN, (bench.now_ms,)
+    assert Condition.FEEDS_ALL in sent(cluster.run(100), MessageType.PONG)[0].header.condition
+
+    bench.settings.appendonly = end == "appendonly"
+    if end == "stop":
+        bench.engine.planned_stop.announce(bench.now_ms, is_stopping=True)
+
+    assert not sent(cluster.run(1500 if end == "silence" else 100), MessageType.PONG)[0].header.condition
+
+
+def test_a_replaced_master_does_not_announce_the_end_of_its_reports() -> None:
+    cluster = Cluster()
+    bench, heir = cluster.bench, cluster.replicas[0]
+    heir.risk, bench.data.acknowledgements_ms = persistence_levels.UNKNOWN, (bench.now_ms,)
+    cluster.run(100)
+    bench.hear(heir, MessageType.PONG, master_id=None, flags=NodeFlags.MASTER, slots=third(0), config_epoch=9)
+
+    assert bench.myself.master is heir
+    assert not sent(cluster.run(100), MessageType.PONG)
+
+
+@pytest.mark.parametrize("flaw", ["", "link was down", "link hangs", "behind", "saves less", "stop"])
+def test_only_a_replica_that_was_in_step_reports_it_and_requests_votes_before_the_node_timeout(flaw: str) -> None:
+    cluster = Cluster()
+    bench, master = cluster.bench, cluster.a
+    bench.state.hand_over_slots(bench.myself, cluster.replicas[0])
+    bench.replicate(master)  # Its sibling has not reported that it was in step, so it delays nothing.
+    bench.hear(master, MessageType.PING, repl_offset=100, risk=1 if flaw == "saves less" else master.risk)
+    cluster.run(300)
+    mflags = MessageFlags.STOPPING if flaw == "stop" else MessageFlags(0)
+    bench.hear(master, MessageType.PING, repl_offset=200, mflags=mflags)  # The stream can arrive after this message.
+    bench.data.offset = 99 if flaw == "behind" else 100
+    bench.data.link_lost_ms = {"link was down": bench.now_ms - 300, "link hangs": 0}.get(flaw, bench.now_ms)
+    bench.data.is_link_up, bench.data.is_synchronised = False, True
+
+    effects = cluster.crash(master, is_in_step=False) + cluster.run(500)
+    reports = [message for message in sent(effects, MessageType.PONG) if message.header.condition]
+    bench.hear(cluster.b, MessageType.FAIL, Fail(master.node_id))
+    waited_ms = cluster.until(lambda: bench.state.election.is_requested, 2 * NODE_TIMEOUT_MS)
+
+    assert bool(reports) is not bool(flaw)
+    assert waited_ms >= NODE_TIMEOUT_MS - CRASH_TIMEOUT_MS if flaw else waited_ms == 0
+
+
+@pytest.mark.slow
+def test_a_replica_takes_its_report_back_when_it_hears_of_the_stop_after_a_refusal() -> None:
+    cluster = Cluster()
+    bench, master = cluster.bench, cluster.a
+    bench.state.hand_over_slots(bench.myself, cluster.replicas[0])
+    bench.replicate(master)
+    bench.data.link_lost_ms, bench.data.is_link_up, bench.data.is_synchronised = bench.now_ms, False, True
+    effects = cluster.crash(master, hangs_up=False, is_in_step=False) + cluster.run(100)
+    assert Condition.WAS_IN_STEP in sent(effects, MessageType.PONG)[-1].header.condition
+
+    effects = bench.hear(master, MessageType.PONG, mflags=MessageFlags.STOPPING) + cluster.run(500)
+    bench.hear(cluster.b, MessageType.FAIL, Fail(master.node_id))
+    waited_ms = cluster.until(lambda: bench.state.election.is_requested, 2 * NODE_TIMEOUT_MS)
+
+    assert Condition.WAS_IN_STEP not in sent(effects, MessageType.PONG)[-1].header.condition
+    assert waited_ms >= NODE_TIMEOUT_MS - 2 * CRASH_TIMEOUT_MS
+
+
+def test_a_report_of_an_earlier_crash_does_not_count() -> None:
+    cluster = Cluster()
+    cluster.bench.report(cluster.b, cluster.a, FAILING)
+    cluster.run(2000)
+
+    cluster.crash(cluster.a)
+    cluster.run(1000)
+
+    assert cluster.a.is_pfail
+
+
+@pytest.mark.parametrize("timeout_ms", [0, 3000])
+def test_the_timeout_is_configurable_and_0_turns_it_off(timeout_ms: int) -> None:
+    cluster = Cluster(cluster_crash_timeout=timeout_ms)
+    cluster.crash(cluster.a)
+
+    took_ms = cluster.until(lambda: cluster.a.is_pfail, 2 * NODE_TIMEOUT_MS)
+
+    assert (timeout_ms or NODE_TIMEOUT_MS) <= took_ms <= (timeout_ms or NODE_TIMEOUT_MS) + 100
+
+
+@pytest.mark.parametrize("signs", [{"hangs_up": False}, {"drops_link": False}])
+def test_a_firewall_that_refuses_connections_to_a_living_master_is_no_crash(signs: dict[str, bool]) -> None:
+    """A firewall closes no connection in order, and the master closes only a silent one."""
+    cluster = Cluster()
+
+    cluster.crash(cluster.a, **signs)
+    cluster.run(NODE_TIMEOUT_MS - 1000)
+
+    assert not cluster.a.is_suspected
+
+
+def test_a_refused_master_that_still_sends_messages_is_alive() -> None:
+    cluster = Cluster()
+    cluster.crash(cluster.a)
+
+    for _ in range(10):
+        cluster.run(300)
+        cluster.bench.hear(cluster.a, MessageType.PING)
+
+    assert not cluster.a.is_suspected
+
+
+def test_a_node_that_was_never_connected_is_not_suspected() -> None:
+    """In a cluster that starts, some nodes come later than others."""
+    cluster = Cluster()
+    cluster.bench.restart()
+    cluster.a = cluster.bench.find("a")
+    cluster.b = cluster.bench.find("b")
+    cluster.replicas = [cluster.bench.find(letter) for letter in "rst"]
+    cluster.dead = [cluster.a]
+
+    cluster.run(NODE_TIMEOUT_MS - 1000)
+
+    assert not cluster.a.is_suspected
+
+
+@pytest.mark.parametrize("replica_flags", [NodeFlags.FAIL, NodeFlags.NOFAILOVER])
+def test_a_master_that_no_replica_can_replace_has_the_node_timeout(replica_flags: NodeFlags) -> None:
+    cluster = Cluster()
+    cluster.replicas[1].flags |= replica_flags
+    cluster.dead.append(cluster.replicas[1])  # Otherwise its answers would clear the flag.
+    cluster.crash(cluster.a)
+
+    cluster.run(NODE_TIMEOUT_MS - 1000)
+
+    assert not cluster.a.is_suspected
+
+
+def test_a_master_that_has_crashed_with_its_replica_has_the_node_timeout() -> None:
+    """Both may be containers of a machine that restarts them."""
+    cluster = Cluster()
+    cluster.crash(cluster.a, cluster.replicas[1])
+
+    cluster.run(NODE_TIMEOUT_MS - 1000)
+
+    assert not cluster.a.is_suspected
+
+
+def test_a_replica_has_the_node_timeout() -> None:
+    """Otherwise a replica of another shard would migrate to its master before it has restarted."""
+    cluster = Cluster()
+    cluster.crash(cluster.replicas[1])
+
+    cluster.run(NODE_TIMEOUT_MS - 1000)
+
+    assert not cluster.replicas[1].is_suspected
+
+
+# -- and back ---------------------------------------------------------------------------------------
+
+
+def test_a_suspicion_is_taken_back_when_the_port_accepts_again() -> None:
+    """The process may load its data first. Silence counts as usual then."""
+    cluster = Cluster()
+    cluster.crash(cluster.a)
+    cluster.run(600)
+    assert cluster.a.is_pfail
+
+    cluster.dead.clear()
+    while not (opened := of_kind(cluster.bench.tick(), OpenLink)):
+        pass
+    cluster.bench.do(cluster.bench.engine.link_connected(opened[0].link, "", "", cluster.bench.now_ms))
+
+    assert not cluster.a.is_suspected
+    cluster.run(1000)
+
+
+def test_a_restart_that_is_faster_than_the_timeout_changes_nothing() -> None:
+    cluster = Cluster()
+    for _ in range(5):
+        cluster.crash(cluster.a)
+        cluster.run(400)
+        cluster.dead.clear()
+        cluster.run(300)
+        cluster.bench.hear(cluster.a, MessageType.PING)
+
+        assert not cluster.a.is_suspected
+        assert cluster.bench.state.health is OK
+
+
+def test_silence_makes_an_ordinary_suspicion_of_an_early_one() -> None:
+    cluster = Cluster()
+    cluster.crash(cluster.a)
+    cluster.run(1000)
+    assert cluster.a.is_early_suspect
+
+    cluster.run(NODE_TIMEOUT_MS)
+
+    assert cluster.a.is_pfail and not cluster.a.is_early_suspect
+    assert cluster.bench.state.pfail_nodes == 1
+
+
+@pytest.mark.parametrize(("state", "clears"), [(OK, True), (FAIL, False)])
+def test_fail_ends_soon_after_the_master_serves_again(state: ClusterHealth, clears: bool) -> None:
+    """Redis keeps it for two node timeouts, and the cluster is down so long."""
+    cluster = Cluster()
+    cluster.crash(cluster.a)
+    cluster.run(500)
+    cluster.bench.report(cluster.b, cluster.a, FAILING)
+    cluster.run(500)
+    assert cluster.bench.state.health is FAIL
+
+    cluster.bench.hear(cluster.a, MessageType.PING, state=state)
+    cluster.dead.clear()
+    effects = cluster.run(2000) if clears else cluster.bench.ticks(2000, answering=[cluster.b, *cluster.replicas])
+
+    assert cluster.a.is_fail is not clears
+    text = f"Clear FAIL state for node {cluster.a.node_id}: master is reachable again and serves its slots."
+    assert (text in logged(effects)) is clears
+    assert (cluster.bench.state.health is OK) is clears
+
+
+# -- a master that a majority refuses -----------------------------------------------------------------
+
+
+def test_it_stops_serving_after_exactly_the_crash_timeout() -> None:
+    cluster = Cluster()
+    refused_ms = cluster.bench.now_ms
+    cluster.crash(cluster.a, cluster.b, hangs_up=False)
+    cluster.run(400)
+
+    cluster.bench.engine.keep_alive(refused_ms + CRASH_TIMEOUT_MS - 1)
+    assert cluster.bench.state.health is OK
+    effects = cluster.bench.engine.keep_alive(refused_ms + CRASH_TIMEOUT_MS)
+
+    assert cluster.bench.state.health is FAIL
+    assert any("A majority of masters has refused connections" in line for line in logged(effects))
+
+
+def test_it_serves_again_when_a_majority_has_answered() -> None:
+    cluster = Cluster()
+    cluster.crash(cluster.a, cluster.b)
+    cluster.run(2000)
+    assert cluster.bench.state.health is FAIL
+
+    cluster.dead.clear()
+    took_ms = cluster.until(lambda: cluster.bench.state.health is OK, 2000)
+
+    assert 500 <= took_ms <= 1100
+
+
+@pytest.mark.parametrize("has_replica", [True, False])
+def test_it_goes_on_if_the_refusals_end_or_no_node_can_replace_it(has_replica: bool) -> None:
+    cluster = Cluster()
+    if not has_replica:
+        cluster.bench.state.remove_replica(cluster.replicas[0])
+    cluster.crash(cluster.a, cluster.b)
+    cluster.run(300 if has_replica else 5000)
+    cluster.dead.clear()
+
+    cluster.run(2000)
+
+    assert cluster.bench.state.health is OK
+    assert not any("Cluster state changed" in line for line in logged(cluster.bench.effects))
+
+
+def test_one_that_refuses_is_no_majority() -> None:
+    cluster = Cluster(cluster_require_full_coverage=False)
+    cluster.crash(cluster.a)
+
+    cluster.run(5000)
+
+    assert cluster.bench.state.health is OK
+
+
+# -- a master that returns ----------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("new_epochs", "delay_ms"), [(0, 500), (1, 2000)])
+def test_a_restarted_master_serves_as_soon_as_it_knows_that_there_was_no_election(
+    new_epochs: int, delay_ms: int
+) -> None:
+    cluster = Cluster()
+    epoch = cluster.bench.state.current_epoch
+    cluster.bench.restart()
+    a = cluster.bench.find("a")
+    cluster.bench.hear(a, MessageType.PING, current_epoch=epoch + new_epochs)
+
+    took_ms = 0
+    while cluster.bench.state.health is FAIL:
+        cluster.bench.ticks(100, answering=[a])
+        took_ms += 100
+
+    assert delay_ms <= took_ms <= delay_ms + 200
+
+
+def test_it_waits_if_an_election_may_go_on_in_its_saved_epoch() -> None:
+    cluster = Cluster()
+    cluster.bench.state.current_epoch += 1  # A request for votes has arrived, and no winner.
+    cluster.bench.restart()
+
+    cluster.bench.ticks(1900, answering=[cluster.bench.find("a"), cluster.bench.find("b")])
+
+    assert cluster.bench.state.health is FAIL

@@ -1,0 +1,139 @@
+"""A master whose own connections fail passes its quorum check over the connections of its peers."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import pytest
+
+from cluster.gossip import links
+from cluster.gossip.effects import Effect, OpenLink, Send
+from cluster.gossip.failure_detection import failure_detector, health
+from cluster.gossip.failure_detection.reverse_pings import BACKLOG_MS
+from cluster.gossip.nodes import ClusterHealth, Link
+from cluster.gossip.wire.messages import MessageType
+from tests.support.engines import EngineHarness, logged, of_kind, third
+
+TIMEOUT_MS = 4000
+BOUND_MS = TIMEOUT_MS * 3 // 2
+
+
+def pinged_inbound_links(effects: Sequence[Effect]) -> list[Link]:
+    pings = [send for send in of_kind(effects, Send) if send.message.type is MessageType.PING]
+    return [link for send in pings for link in send.links if link.inbound]
+
+
+class Firewalled:
+    """One of three masters. Nothing answers on its outbound links."""
+
+    def __init__(self, **settings: int) -> None:
+        self.bench = bench = EngineHarness(slots=third(0), epoch=1, cluster_node_timeout=TIMEOUT_MS, **settings)
+        self.ctx = bench.engine.context
+        self.peers = [bench.peer("a", slots=third(1), epoch=2), bench.peer("b", slots=third(2), epoch=3)]
+        bench.peer("r", of=bench.myself)
+        bench.be_ok()
+        for peer in self.peers:
+            bench.hear(peer, MessageType.PING)
+
+    @property
+    def serves(self) -> bool:
+        return self.bench.state.health is ClusterHealth.OK
+
+    @property
+    def has_stopped(self) -> bool:
+        return "Cluster state changed: fail" in logged(self.bench.effects)
+
+    def run(self, duration_ms: int, *, pong: bool = True, ack: bool = True, refuse: bool = False) -> None:
+        bench = self.bench
+        for _ in range(duration_ms // 100):
+            effects = bench.tick()
+            for link in pinged_inbound_links(effects):
+                assert link.node is not None
+                link.delivers |= ack
+                bench.hear(link.node, MessageType.PONG if pong else MessageType.PING)
+            for opened in of_kind(effects, OpenLink) if refuse else ():
+                bench.do(bench.engine.link_failed(opened.link, "refused", bench.now_ms, is_refused=True))
+
+
+@pytest.mark.parametrize("refuse", [False, True])
+def test_the_master_serves_without_a_pause(refuse: bool) -> None:
+    master = Firewalled()
+
+    master.run(5 * TIMEOUT_MS, refuse=refuse)
+
+    assert not master.has_stopped
+
+
+def test_blocked_probes_do_not_stop_the_master() -> None:
+    master = Firewalled(cluster_silence_timeout=500)
+    for peer in master.peers:
+        peer.kernel_answers = False
+
+    master.run(2 * TIMEOUT_MS)
+
+    assert not master.has_stopped
+
+
+@pytest.mark.parametrize("missing", ["pong", "ack"])
+@pytest.mark.parametrize("healthy_ms", [0, 3000, 6000, 7000])
+def test_the_bound_holds_unless_both_the_pong_and_the_acknowledgement_arrive(missing: str, healthy_ms: int) -> None:
+    master = Firewalled()
+    master.run(healthy_ms)
+
+    master.run(BOUND_MS, **{missing: False})
+
+    assert not master.serves
+
+
+def test_a_late_answer_counts_from_the_time_of_the_ping() -> None:
+    master = Firewalled()
+    while not (pinged := pinged_inbound_links(master.bench.tick())):
+        assert master.serves
+    master.bench.ticks(1000)
+    for link in pinged:
+        link.delivers = link.has_reverse_pong = True
+
+    master.run(BOUND_MS - 1000, ack=False)
+
+    assert not master.serves
+
+
+def test_a_stopped_master_serves_again_although_it_has_suspected_its_peers() -> None:
+    master = Firewalled()
+    master.run(BOUND_MS, ack=False)
+    for peer in master.peers:
+        failure_detector.suspect(master.ctx, peer)
+
+    master.run(2 * TIMEOUT_MS)
+
+    assert master.serves
+
+
+@pytest.mark.parametrize("answers", [False, True])
+def test_after_a_stall_only_new_pings_count(answers: bool) -> None:
+    master = Firewalled()
+    master.run(TIMEOUT_MS)
+    health.wait_for_majority(master.ctx)
+    assert not pinged_inbound_links(master.bench.tick(BACKLOG_MS - 1))
+
+    master.run(1000, pong=answers)
+
+    assert master.serves is answers
+
+
+def test_the_outbound_links_are_still_renewed() -> None:
+    master = Firewalled()
+    master.run(2 * TIMEOUT_MS)
+    stuck = [peer.link for peer in master.peers]
+
+    master.run(2 * TIMEOUT_MS)
+
+    assert all(link is not None and not link.is_open for link in stuck)
+
+
+def test_a_master_with_a_majority_of_working_links_sends_none() -> None:
+    master = Firewalled()
+    working, blocked = master.peers
+    links.close_link(master.ctx, blocked.link)
+
+    assert not pinged_inbound_links(master.bench.ticks(3 * TIMEOUT_MS, answering=[working]))

@@ -1,0 +1,99 @@
+"""Undoing an order that could not be saved."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+from cluster.failover.operations import ClusterOperations, FailoverMode
+from cluster.gossip.nodes_conf.checkpoint import Scope
+from cluster.gossip.nodes_conf.serializer import format_nodes_conf
+from cluster.simulation.judge.records import inconsistency
+from tests.support.costs import allocated_bytes
+from tests.support.engines import EngineHarness, node_id
+
+ORDERS: dict[str, Callable[[ClusterOperations, int], object]] = {
+    "addslots": lambda operations, now_ms: operations.add_slots([(5, 9)], now_ms),
+    "delslots": lambda operations, now_ms: operations.delete_slots([(0, 3)], now_ms),
+    "flushslots": lambda operations, now_ms: operations.flush_slots(now_ms),
+    "migrating": lambda operations, now_ms: operations.set_slot_migrating(1, node_id("a"), now_ms),
+    "importing": lambda operations, now_ms: operations.set_slot_importing(100, node_id("a"), now_ms),
+    "node": lambda operations, now_ms: operations.set_slot_node(1, node_id("a"), now_ms),
+    "stable": lambda operations, now_ms: operations.set_slot_stable(101, now_ms),
+    "forget": lambda operations, now_ms: operations.forget(node_id("b"), now_ms),
+    "bumpepoch": lambda operations, now_ms: operations.bump_epoch(now_ms),
+    "reset": lambda operations, now_ms: operations.reset(True, now_ms),
+}
+ORDERS_TO_REPLICAS: dict[str, Callable[[ClusterOperations, int], object]] = {
+    "replicate": lambda operations, now_ms: operations.replicate(node_id("c"), now_ms),
+    "takeover": lambda operations, now_ms: operations.failover(FailoverMode.TAKEOVER, now_ms),
+    "reset": lambda operations, now_ms: operations.reset(False, now_ms),
+}
+
+
+@pytest.mark.parametrize("name", [*ORDERS, *(f"{name} (replica)" for name in ORDERS_TO_REPLICAS)])
+def test_an_order_that_is_taken_back_never_was(name: str) -> None:
+    is_replica = name.endswith("(replica)")
+    bench = EngineHarness(slots=[] if is_replica else range(5), epoch=1)
+    peer = bench.peer("a", slots=range(100, 200), epoch=2)
+    bench.peer("b", of=peer)
+    bench.peer("c", slots=[300], epoch=3)
+    if is_replica:
+        bench.replicate(peer)
+    else:
+        bench.do(bench.engine.operations.set_slot_importing(101, peer.node_id, bench.now_ms))
+    state = bench.state
+    before = (format_nodes_conf(state), repr(state), [repr(node) for node in state.nodes.values()])
+    containers = (state.owners, state.nodes, state.importing, peer.replicas, state.myself.slots)
+    links = [node.link for node in state.nodes.values()]
+    checkpoint = bench.engine.checkpoint()
+
+    order = ORDERS_TO_REPLICAS[name.split(maxsplit=1)[0]] if is_replica else ORDERS[name]
+    order(bench.engine.operations, bench.now_ms)
+    assert (format_nodes_conf(state), repr(state)) != before[:2]
+    checkpoint.restore()
+
+    assert (format_nodes_conf(state), repr(state), [repr(node) for node in state.nodes.values()]) == before
+    assert [node.link for node in state.nodes.values()] == links
+    assert all(link is None or link.is_open for link in links)
+    now = (state.owners, state.nodes, state.importing, peer.replicas, state.myself.slots)
+    assert all(one is other for one, other in zip(containers, now, strict=True))
+    assert inconsistency(state) is None
+    assert bench.engine.before_sleep(bench.now_ms) == []
+
+
+def test_a_checkpoint_for_one_slot_does_not_grow_with_the_slots_that_were_moved_before() -> None:
+    bench = EngineHarness(slots=range(1, 5000), epoch=1)
+    state, peer = bench.state, bench.peer("a", slots=[0, 5000], epoch=2)
+    state.moves.imported.update(dict.fromkeys(range(1, 5000), (peer, bench.now_ms)))
+    bench.do(bench.engine.operations.set_slot_importing(0, peer.node_id, bench.now_ms))
+    before = (format_nodes_conf(state), list(state.moves.imported.items()))
+    scope = Scope([state.myself, peer], [0])
+
+    assert allocated_bytes([lambda: bench.engine.checkpoint(scope)]) < 30_000
+    checkpoint = bench.engine.checkpoint(scope)
+    bench.engine.operations.set_slot_node(0, state.myself.node_id, bench.now_ms)
+    checkpoint.restore()
+
+    assert (format_nodes_conf(state), list(state.moves.imported.items())) == before
+
+
+@pytest.mark.parametrize(("slot", "new_owner"), [(0, "myself"), (1, "a"), (4999, "a"), (5000, "c"), (9000, "c")])
+def test_a_checkpoint_for_one_slot_restores_it_without_a_look_at_all_slots(slot: int, new_owner: str) -> None:
+    """As Valkey, a master with replicas tries out every CLUSTER SETSLOT, and takes it back."""
+    bench = EngineHarness(slots=range(1, 5000), epoch=1)
+    state, peer = bench.state, bench.peer("a", slots=[0, 5000], epoch=2)
+    bench.peer("c", slots=[5001], epoch=3)
+    state.moves.imported.update({1: (peer, bench.now_ms - 1), 2: (peer, bench.now_ms)})
+    bench.do(bench.engine.operations.set_slot_importing(0, peer.node_id, bench.now_ms))
+    target = state.myself if new_owner == "myself" else state.nodes[node_id(new_owner)]
+    before = (format_nodes_conf(state), list(state.moves.imported.items()), state.owners.copy())
+    checkpoint = bench.engine.checkpoint(Scope({state.myself, target, state.owners[slot] or target}, [slot]))
+
+    bench.engine.operations.set_slot_node(slot, target.node_id, bench.now_ms)
+    assert state.owners[slot] is target is not before[2][slot]
+    assert allocated_bytes([checkpoint.restore]) < 30_000
+
+    assert (format_nodes_conf(state), list(state.moves.imported.items()), state.owners) == before
+    assert inconsistency(state) is None

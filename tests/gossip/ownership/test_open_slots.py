@@ -1,0 +1,93 @@
+"""Open slots, when the master at one end changes or gives up the slot."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.gossip.nodes import Extensions, NodeFlags
+from cluster.gossip.ownership import open_slots
+from cluster.gossip.wire.messages import MessageType
+from cluster.gossip.wire.profiles import Profile
+from tests.support.engines import EngineHarness, logged, node_id, receivers
+
+AS_MASTER = {"master_id": None, "flags": NodeFlags.MASTER, "config_epoch": 9, "current_epoch": 9}
+
+
+def shards(dialect: str = "valkey-9.1", **settings: object) -> EngineHarness:
+    """Return this node with the slots 0 and 1, and a master "a" with 2 and 3, whose replica is "b"."""
+    node = EngineHarness(slots=[0, 1], epoch=1, compatible_with=dialect, **settings)
+    node.peer("b", of=node.peer("a", slots=[2, 3], epoch=2))
+    return node
+
+
+@pytest.mark.parametrize("dialect", ["valkey-9.1", "redis-7.0"])
+def test_the_source_follows_a_failover_of_the_target(dialect: str) -> None:
+    node = shards(dialect)
+    node.do(node.engine.operations.set_slot_migrating(0, node_id("a"), node.now_ms))
+
+    node.hear(node.find("b"), MessageType.PONG, **AS_MASTER)
+
+    assert node.state.migrating == {0: node.find("b")}
+
+
+@pytest.mark.parametrize(("successor", "slots"), [(Extensions.VALKEY, [0, 2]), (Extensions.REDIS_7, [])])
+def test_a_replaced_master_keeps_the_open_slots_unless_redis_succeeds(successor: Extensions, slots: list[int]) -> None:
+    node = shards("redis-7.0")
+    heir = node.peer("c", of=node.myself)
+    heir.reads = successor
+    node.do(node.engine.operations.set_slot_migrating(0, node_id("a"), node.now_ms))
+    node.do(node.engine.operations.set_slot_importing(2, node_id("a"), node.now_ms))
+
+    node.hear(heir, MessageType.PONG, **AS_MASTER)
+
+    assert node.myself.is_replica
+    assert [*node.state.migrating, *node.state.importing] == slots
+
+
+def test_the_target_takes_a_released_slot_only_after_the_source_has_confirmed_that() -> None:
+    node = shards()
+    source = node.find("a")
+    source.ping_sent_ms = node.now_ms
+    node.do(node.engine.operations.set_slot_importing(2, node_id("a"), node.now_ms))
+    node.now_ms += 5
+
+    node.hear(source, MessageType.PONG, slots=[3])
+    assert receivers(node.answer(source, slots=[3]), MessageType.PING) == {source}
+    assert node.state.owners[2] is source  # Both messages can be older than the import.
+
+    assert receivers(node.answer(source, slots=[3]), MessageType.PONG) == {source, node.find("b")}
+    assert node.myself.owns(2) and not node.state.importing
+    assert node.myself.config_epoch > source.config_epoch
+
+
+def test_a_replica_takes_the_open_slots_of_a_snapshot_and_skips_what_it_cannot_use() -> None:
+    node = shards()
+    node.state.set_importing(5, node.find("a"))
+    text = f"2<{node_id('a')},0>{node_id('a')},"
+
+    node.engine.operations.follow_snapshot(f"{text}1>{node_id('x')},16384<{node_id('a')},7", node.now_ms)
+
+    assert open_slots.encode(node.state) == text
+
+
+def test_a_replica_sends_readers_to_the_target_until_it_hears_of_the_new_owner() -> None:
+    node = EngineHarness()
+    node.replicate(node.peer("c", slots=[0, 1], epoch=1))
+    target = node.peer("a", slots=[2], epoch=2)
+
+    node.do(node.engine.operations.follow_set_slot([0], b"node", target, node.now_ms))
+    assert node.state.migrating == {0: target}
+
+    node.hear(target, MessageType.PONG, slots=[0, 2])
+    assert not node.state.migrating
+
+
+def test_a_master_logs_the_loss_of_its_last_slot_with_the_name_of_the_heir() -> None:
+    node = shards(cluster_allow_replica_migration=False)
+    heir = node.find("a")
+    heir.profile = Profile("berlin")
+
+    lines = logged(node.hear(heir, MessageType.PONG, slots=range(4)))
+
+    text = f"My last slot was migrated to node {heir.node_id} (berlin) in shard {heir.shard_id}."
+    assert f"{text} I am now an empty primary." in lines

@@ -1,0 +1,77 @@
+"""A failover that only the id of the shard proves, such as in a shard that has no slots yet."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.gossip.nodes import Node, NodeFlags
+from cluster.gossip.wire.messages import Fail, Gossip, MessageType
+from cluster.slots.ranges import BITMAP_BYTES
+from tests.support.engines import EngineHarness, sent
+
+
+def promote(node: EngineHarness, replica: Node, shard_id: str, epoch: int = 9, **fields: object) -> None:
+    flags = NodeFlags.MASTER | NodeFlags.EXTENSIONS_SUPPORTED
+    changes = {"master_id": None, "flags": flags, "config_epoch": epoch, "current_epoch": 9}
+    node.hear(replica, MessageType.PONG, Gossip(shard_id=shard_id), **changes, **fields)
+
+
+@pytest.mark.parametrize("move", ["key by key", "whole", "none"])
+def test_a_master_without_slots_is_replaced_only_during_a_move(move: str) -> None:
+    node = EngineHarness()
+    source, master = node.peer("a", slots=range(16384), epoch=1), node.peer("b", epoch=2)
+    node.replicate(master)
+    node.state.set_importing(0, source if move == "key by key" else None)
+    node.state.moves.moving = int(move == "whole")
+    node.hear(source, MessageType.FAIL, Fail(master.node_id))
+
+    requests = sent(node.ticks(1500, answering=[source]), MessageType.FAILOVER_AUTH_REQUEST)
+
+    assert bool(requests) == (move != "none")
+
+
+@pytest.mark.parametrize("role", ["old master", "other replica"])
+def test_the_shard_follows_the_successor(role: str) -> None:
+    node = EngineHarness(epoch=2)
+    source, master = node.peer("a", slots=[0], epoch=1), node.myself
+    if role == "other replica":
+        node.replicate(master := node.peer("b", epoch=2))
+    node.state.set_importing(0, source)
+    heir = node.peer("c", of=master)
+
+    promote(node, heir, master.shard_id)
+
+    assert node.myself.master is heir
+    assert node.state.importing == {0: source} and not node.state.has_foreign_data
+
+
+@pytest.mark.parametrize(("shard_id", "epoch"), [("", 9), ("f" * 40, 9), (None, 1)], ids=["reset", "left", "stale"])
+def test_a_replica_that_was_not_elected_is_no_successor(shard_id: str | None, epoch: int) -> None:
+    node = EngineHarness(epoch=2)
+
+    promote(node, node.peer("c", of=node.myself), node.myself.shard_id if shard_id is None else shard_id, epoch)
+
+    assert node.myself.is_master
+
+
+def test_the_source_sends_clients_to_the_successor() -> None:
+    node = EngineHarness(slots=[0], epoch=1)
+    target = node.peer("b", epoch=2)
+    heir = node.peer("c", of=target)
+    node.state.set_migrating(0, target)
+
+    promote(node, heir, target.shard_id)
+
+    assert node.state.migrating == {0: heir}
+
+
+@pytest.mark.parametrize("is_moving", [True, False])
+def test_a_master_follows_its_successor_if_it_keeps_only_slots_of_a_whole_move(is_moving: bool) -> None:
+    node = EngineHarness(slots=[0, 1], epoch=2)
+    node.state.moves.moving = int(is_moving)
+    heir = node.peer("c", of=node.myself)
+    slots = (0b10).to_bytes(BITMAP_BYTES, "little")
+
+    promote(node, heir, node.myself.shard_id, slots=slots)
+
+    assert node.myself.master is (heir if is_moving else None)

@@ -1,0 +1,113 @@
+"""Tests of the addresses that a node with ``cluster-members`` takes from calls and from gossip."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.gossip import membership
+from cluster.gossip.address_verification import PAUSE_MS
+from cluster.gossip.effects import Effect, OpenLink, Send
+from cluster.gossip.nodes import Link, Node, NodeFlags
+from cluster.gossip.wire.messages import Gossip, MessageType
+from tests.support.engines import EngineHarness, of_kind, stranger
+
+MINE, OTHER = "10.0.0.9", "10.7.7.7"
+
+
+@pytest.fixture
+def bench() -> EngineHarness:
+    bench = EngineHarness(cluster_members=("a:1", "m:1"))
+    bench.myself.ip = MINE
+    return bench
+
+
+def call(bench: EngineHarness, node: Node, source: str, kind: MessageType = MessageType.PING) -> list[Effect]:
+    bench.now_ms += 1
+    link = bench.engine.link_accepted(source, MINE, bench.now_ms)
+    return bench.do(bench.engine.on_message(link, bench.message(node, kind), bench.now_ms))
+
+
+def answer_at(bench: EngineHarness, link: Link, host: str, node: Node) -> None:
+    bench.do(bench.engine.link_connected(link, host, MINE, bench.now_ms))
+    bench.do(bench.engine.on_message(link, bench.message(node, MessageType.PONG), bench.now_ms))
+
+
+@pytest.mark.parametrize(("answerer", "answers_at_home", "moves"), [("a", 0, True), ("a", 1, False), ("b", 0, False)])
+def test_a_node_moves_only_if_it_answers_at_its_source_alone(
+    bench: EngineHarness, answerer: str, answers_at_home: int, moves: bool
+) -> None:
+    node, other = bench.peer("a"), bench.peer("b")
+    effects = call(bench, node, OTHER)
+    (trial,) = of_kind(effects, OpenLink)
+    assert (trial.host, node.ip) == (OTHER, stranger("a").ip)
+    assert [one.message.header.sender for one in of_kind(effects, Send) if trial.link in one.links] == [""]
+
+    if answers_at_home:
+        bench.answer(node)
+    answer_at(bench, trial.link, OTHER, bench.find(answerer))
+
+    assert (node.ip, other.ip) == (OTHER if moves else stranger("a").ip, stranger("b").ip)
+    assert not trial.link.is_open
+
+
+def test_a_link_causes_one_trial_while_its_node_answers(bench: EngineHarness) -> None:
+    node = bench.peer("a")
+    (trial,) = of_kind(call(bench, node, OTHER), OpenLink)
+    bench.answer(node)
+    answer_at(bench, trial.link, OTHER, stranger("z"))
+    bench.now_ms += PAUSE_MS
+
+    assert not of_kind(bench.hear(node, MessageType.PING), OpenLink)
+    assert of_kind(call(bench, node, OTHER), OpenLink)
+
+
+def test_the_address_of_a_sidecar_gets_no_trial_but_new_ports_count(bench: EngineHarness) -> None:
+    node = bench.peer("a")
+
+    assert not of_kind(call(bench, node, "127.0.0.6"), OpenLink)
+    bench.hear(node, MessageType.PING, port=7000)
+
+    assert (node.ip, node.port) == (stranger("a").ip, 7000)
+
+
+def test_an_announced_address_needs_no_trial(bench: EngineHarness) -> None:
+    node = bench.peer("a")
+
+    bench.hear(node, MessageType.PING, my_ip=OTHER)
+
+    assert node.ip == OTHER
+
+
+@pytest.mark.parametrize(("sender_ip", "counts"), [(OTHER, False), (MINE, True), ("127.0.0.1", True)])
+def test_loopback_in_gossip_counts_only_from_this_machine(bench: EngineHarness, sender_ip: str, counts: bool) -> None:
+    sender, silent, unknown = bench.peer("a"), bench.peer("b"), stranger("z")
+    sender.ip = sender_ip
+    silent.flags |= NodeFlags.PFAIL
+    entries = tuple(bench.entry(node, NodeFlags.MASTER, ip="127.0.1.1") for node in (silent, unknown))
+
+    bench.hear(sender, MessageType.PING, Gossip(entries))
+
+    assert (silent.ip == "127.0.1.1", unknown.node_id in bench.state.nodes) == (counts, counts)
+
+
+@pytest.mark.parametrize(("answerer", "known"), [("y", 2), ("z", 1)])
+def test_only_the_sender_of_a_meet_completes_its_handshake(bench: EngineHarness, answerer: str, known: int) -> None:
+    call(bench, stranger("y"), OTHER, MessageType.MEET)
+    (order,) = of_kind(bench.tick(), OpenLink)
+
+    answer_at(bench, order.link, OTHER, stranger(answerer))
+
+    assert len(bench.state.nodes) == known
+
+
+@pytest.mark.parametrize(("source", "is_unconfirmed"), [(OTHER, True), (stranger("a").ip, False)])
+def test_a_call_from_elsewhere_does_not_confirm_the_address_of_a_master(
+    bench: EngineHarness, source: str, is_unconfirmed: bool
+) -> None:
+    master = bench.peer("a", slots=[1])
+    bench.replicate(master)
+    bench.data.slots_with_keys = {1}
+
+    call(bench, master, source)
+
+    assert membership.is_master_unconfirmed(bench.engine.context) == is_unconfirmed

@@ -1,0 +1,27 @@
+"""The order of the kinds of persistence."""
+
+from __future__ import annotations
+
+from cluster.gossip import persistence_levels
+from cluster.settings import SavePoint, Settings
+
+
+def test_better_persistence_has_a_smaller_risk() -> None:
+    best_first = [
+        Settings(appendonly=True, appendfsync="always"),
+        Settings(appendonly=True, shutdown_on_sigterm=("nosave",)),
+        Settings(appendonly=True, appendfsync="no"),
+        Settings(save=[SavePoint(0, 1)]),
+        Settings(save=[SavePoint(3600, 1), SavePoint(60, 10000)]),
+        Settings(save=[SavePoint(900, 1)]),
+        Settings(save=[], shutdown_on_sigterm=("save",)),
+        Settings(save=[]),
+    ]
+    found = [persistence_levels.my_risk(settings) for settings in best_first]
+
+    assert found == sorted(set(found))
+    assert found[0] > persistence_levels.UNKNOWN
+    assert persistence_levels.my_risk(Settings(save=[SavePoint(10**9, 1)])) < persistence_levels.SAVES_NOTHING
+    assert persistence_levels.my_risk(Settings(shutdown_on_sigterm=("nosave",))) > persistence_levels.my_risk(
+        Settings()
+    )

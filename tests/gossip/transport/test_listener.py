@@ -1,0 +1,93 @@
+"""The bus with a cluster token, on real sockets."""
+
+from __future__ import annotations
+
+import socket
+from pathlib import Path
+
+import pytest
+import trio
+
+from cluster.gossip.effects import OpenLink, Send
+from cluster.gossip.transport import listener
+from cluster.gossip.transport.probes import BUS_HEAD
+from cluster.gossip.transport.token_handshake import DEMAND, GREETING_BYTES, NONCE_BYTES, Handshake
+from cluster.gossip.wire.messages import MessageType, Publish
+from cluster.settings import Settings
+from tests.support.cluster_bus import HELLO, HELLO_BYTES, in_trio, is_quiet, message, receive, running, until
+
+TOKEN = b"a" * 16
+
+
+def with_token() -> Settings:
+    return Settings(cluster_token=(TOKEN,))
+
+
+@in_trio
+async def test_a_packet_without_a_proof_does_not_reach_the_engine(tmp_path: Path) -> None:
+    async with running(tmp_path, with_token()) as bench:
+        with bench.peer() as peer:
+            peer.send(HELLO_BYTES)
+            assert await receive(peer, 1000) == DEMAND
+        assert bench.engine.inputs == [("verified",)]
+        assert bench.actions.logged("from 127.0.0.1: it proves no cluster-token")
+
+
+@in_trio
+async def test_a_probe_and_a_silent_peer_are_closed_in_time_and_are_no_refusals(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(listener, "HANDSHAKE_SECONDS", 0.1)
+    async with running(tmp_path, with_token()) as bench:
+        with bench.peer() as probe, bench.peer() as silent:
+            probe.send(BUS_HEAD)
+            assert [await receive(probe, 1), await receive(silent, 1)] == [b"", b""]
+        assert "cluster_token_refusals:0" in bench.bus.token_info()
+        assert not bench.engine.links
+
+
+@in_trio
+async def test_a_member_proves_its_token_while_a_script_runs(tmp_path: Path) -> None:
+    async with running(tmp_path, with_token()) as bench:
+        await until(lambda: bench.engine.ticks)
+        handshake = Handshake([TOKEN], bytes(NONCE_BYTES), is_caller=True)
+        with bench.peer() as peer:
+            peer.send(handshake.greeting)
+            while handshake.seal is None:  # No task runs, because nothing is awaited.
+                bench.bus.pump()
+                if not is_quiet(peer):
+                    peer.send(handshake.feed(peer.recv(1000)))
+            peer.send(handshake.seal.wrap(HELLO_BYTES))
+            while not bench.engine.of("message"):
+                bench.bus.pump()
+            peer.send(handshake.seal.wrap(HELLO_BYTES))
+            await until(lambda: len(bench.engine.of("message")) == 2)
+
+
+@in_trio
+async def test_a_large_message_takes_many_records_and_keeps_its_place(tmp_path: Path) -> None:
+    large = message(MessageType.PUBLISH, Publish(b"channel", bytes(range(256)) * 20_000))
+    async with running(tmp_path, with_token()) as bench:
+        link = bench.engine.outbound()
+        bench.say(OpenLink(link, "127.0.0.1", bench.port), Send((link,), large))
+        await until(lambda: bench.engine.of("connected"))
+        bench.say(Send((link,), HELLO))
+        await until(lambda: len(bench.engine.of("message")) == 2)
+        assert [entry[2] for entry in bench.engine.of("message")] == [large, HELLO]
+
+
+@in_trio
+async def test_a_listener_without_the_token_gets_no_message_and_does_not_look_crashed(tmp_path: Path) -> None:
+    async with running(tmp_path, with_token()) as bench:
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            link = bench.engine.outbound()
+            bench.say(OpenLink(link, *listener.getsockname()), Send((link,), HELLO))
+            await trio.lowlevel.wait_readable(listener)
+            with listener.accept()[0] as peer:
+                other = Handshake([b"b" * 16], bytes(NONCE_BYTES), is_caller=False)
+                peer.send(other.feed(await receive(peer, GREETING_BYTES)))
+                peer.send(other.feed(await receive(peer, 64)))
+                assert await receive(peer, 1) == b""
+        await until(lambda: bench.engine.of("failed"))
+        assert not bench.engine.of("connected") + bench.engine.of("refused")
+        assert bench.actions.logged("it has another cluster-token")

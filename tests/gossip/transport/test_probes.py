@@ -1,0 +1,116 @@
+"""Probes against the real kernel: peers that do not read, do not accept, refuse, or drop all packets."""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import errno
+import itertools
+import socket
+import struct
+from collections.abc import Iterator
+from typing import NoReturn
+
+import pytest
+
+from cluster import system
+from cluster.gossip.transport import probes
+from cluster.gossip.transport.probes import Probe
+from cluster.gossip.wire.codec import FrameDecoder
+from cluster.machine.network import Network
+from cluster.settings import Settings
+from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.skipif(not system.IS_LINUX, reason="only Linux tells which bytes are confirmed")
+
+SO_ATTACH_FILTER, SO_DETACH_FILTER = 26, 27
+
+
+class Peer:
+    """A listener with the shortest accept queue, and a probe of it whose clock gains 100 ms with each look."""
+
+    def __init__(self, stack: contextlib.ExitStack) -> None:
+        self._stack = stack
+        self.listener = stack.enter_context(socket.create_server(("127.0.0.1", 0), backlog=0))
+        self.probe = Probe("127.0.0.1", self.listener.getsockname()[1], Settings())
+        stack.callback(self.probe.close)
+        self._times_ms = itertools.count(1000, 100)
+
+    def look(self) -> bool | None:
+        return self.probe.look(next(self._times_ms))
+
+    def await_answers(self, count: int = 1) -> None:
+        for _ in range(count):
+            eventually(self.look)
+
+    def accept(self) -> socket.socket:
+        return self._stack.enter_context(self.listener.accept()[0])
+
+
+@pytest.fixture
+def peer() -> Iterator[Peer]:
+    with contextlib.ExitStack() as stack:
+        yield Peer(stack)
+
+
+def drop_packets(sock: socket.socket) -> None:
+    """Give a socket the filter ``return 0``. Its kernel then ignores all packets for it."""
+    program = ctypes.create_string_buffer(struct.pack("HBBI", 6, 0, 0, 0))
+    sock.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HP", 1, ctypes.addressof(program)))
+
+
+def test_a_process_that_neither_accepts_nor_reads_is_not_silent(peer: Peer) -> None:
+    peer.await_answers()
+    drop_packets(peer.listener)  # As with a full accept queue, no further connection is made.
+
+    peer.await_answers(20)
+
+
+def test_a_port_that_refuses_is_not_silent(peer: Peer) -> None:
+    peer.await_answers()
+    peer.listener.close()
+
+    peer.await_answers(5)
+
+
+def test_a_machine_that_drops_packets_is_silent_until_a_new_connection_reaches_it(peer: Peer) -> None:
+    peer.await_answers()
+    drop_packets(peer.accept())
+    drop_packets(peer.listener)
+    peer.look()  # The previous byte may have been confirmed.
+
+    assert [peer.look() for _ in range(20)] == [False] * 20
+
+    peer.listener.setsockopt(socket.SOL_SOCKET, SO_DETACH_FILTER, 0)
+    peer.await_answers()
+
+
+def test_a_probe_has_no_finding_before_its_first_answer(peer: Peer) -> None:
+    drop_packets(peer.listener)
+
+    assert [peer.look() for _ in range(20)] == [None] * 20
+
+
+def test_a_lack_of_descriptors_is_no_silence(peer: Peer, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(_self: Network, _family: int) -> NoReturn:
+        raise OSError(errno.EMFILE, "Too many open files")
+
+    peer.await_answers()
+    monkeypatch.setattr(Network, "socket", fail)
+    peer.accept().close()
+
+    eventually(lambda: peer.look() is None)
+
+
+def test_a_connection_is_replaced_before_its_packet_is_complete(peer: Peer, monkeypatch: pytest.MonkeyPatch) -> None:
+    decoder = FrameDecoder()
+    assert not list(decoder.feed(probes.BUS_HEAD.ljust(probes.BYTES_MAX, b"\0")))
+    monkeypatch.setattr(probes, "BYTES_MAX", 2 * len(probes.BUS_HEAD) + 4)
+    peer.await_answers()
+    first = peer.accept()
+
+    peer.await_answers(8)
+
+    first.settimeout(10)
+    received = first.makefile("rb").read()
+    assert received == probes.BUS_HEAD.ljust(len(received), b"\0") and len(received) <= probes.BYTES_MAX

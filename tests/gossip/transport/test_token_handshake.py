@@ -1,0 +1,110 @@
+"""The proof of the cluster token, the records after it, and the log of refusals."""
+
+from __future__ import annotations
+
+import os
+
+import pytest
+
+from cluster.errors import BusError
+from cluster.gossip.transport.auth_failures import LINES_MAX, LOG_PERIOD_MS, OTHER_TOKEN, RECENT_MS, Refusals
+from cluster.gossip.transport.message_auth import Seal
+from cluster.gossip.transport.token_handshake import NONCE_BYTES, Handshake, Outcome
+from cluster.settings import NO_TOKEN
+
+A, B, C = b"a" * 16, b"b" * 16, b"c" * 16
+
+
+def end(*tokens: bytes, is_caller: bool) -> Handshake:
+    return Handshake(tokens, os.urandom(NONCE_BYTES), is_caller=is_caller)
+
+
+def shake(caller: Handshake, listener: Handshake) -> list[bytes]:
+    """Pass the four steps byte by byte, and return them."""
+    steps = [caller.greeting]
+    for receiver in (listener, caller, listener, caller):
+        steps.append(b"".join(receiver.feed(bytes([byte])) for byte in steps[-1]))
+    return steps[:4]
+
+
+def seals() -> tuple[Seal, Seal]:
+    caller, listener = end(A, is_caller=True), end(A, is_caller=False)
+    shake(caller, listener)
+    assert caller.seal is not None
+    assert listener.seal is not None
+    return caller.seal, listener.seal
+
+
+@pytest.mark.parametrize(
+    ("mine", "theirs"),
+    [([A], [A]), ([A], [B]), ([B, A], [A]), ([A], [B, A]), ([A, B], [B, A]), ([A, B], [C]), ([A, NO_TOKEN], [A])]
+    + [([A, NO_TOKEN], [other, NO_TOKEN]) for other in (A, B)],
+)
+def test_both_ends_find_the_tokens_that_they_share(mine: list[bytes], theirs: list[bytes]) -> None:
+    caller, listener = end(*mine, is_caller=True), end(*theirs, is_caller=False)
+    sent = b"".join(shake(caller, listener))
+    shared = set(mine) & set(theirs)
+
+    assert set(caller.shared) == set(listener.shared) == shared
+    assert caller.outcome is listener.outcome is (Outcome.PROVEN if shared - {NO_TOKEN} else Outcome.OTHER_TOKEN)
+    assert not any(token in sent for token in (A, B, C))
+    if caller.seal and listener.seal:
+        assert listener.seal.unwrap(caller.seal.wrap(b"ping")) == b"ping"
+        assert caller.seal.unwrap(listener.seal.wrap(b"pong")) == b"pong"
+
+
+def test_a_caller_without_the_token_gets_nothing_that_depends_on_it() -> None:
+    listener = end(A, is_caller=False)
+    steps = shake(end(B, is_caller=True), listener)
+
+    assert steps[1] + steps[3] == listener.greeting + bytes(64)
+
+
+def test_a_recorded_handshake_opens_no_other_link() -> None:
+    steps = shake(end(A, is_caller=True), end(A, is_caller=False))
+    caller, listener = end(A, is_caller=True), end(A, is_caller=False)
+    listener.feed(steps[0] + steps[2])
+    caller.feed(steps[1] + steps[3])
+
+    assert caller.outcome is listener.outcome is Outcome.OTHER_TOKEN
+
+
+def test_a_caller_does_not_take_its_own_proof() -> None:
+    caller = end(A, is_caller=True)
+    caller.feed(caller.feed(caller.greeting))
+
+    assert (caller.outcome, caller.seal) == (Outcome.OTHER_TOKEN, None)
+
+
+@pytest.mark.parametrize("fault", ["repeated", "reordered", "reflected", "changed", "of another link"])
+def test_a_record_counts_only_in_its_place(fault: str) -> None:
+    mine, theirs = seals()
+    first, second = mine.wrap(b"one"), mine.wrap(b"two")
+    stream = {
+        "repeated": first + first,
+        "reordered": second + first,
+        "reflected": theirs.wrap(b"one"),
+        "changed": first.replace(b"one", b"won"),
+        "of another link": seals()[0].wrap(b"one"),
+    }[fault]
+
+    with pytest.raises(BusError):
+        theirs.unwrap(stream)
+
+
+def test_no_byte_of_a_record_is_returned_before_its_end() -> None:
+    mine, theirs = seals()
+    record = mine.wrap(b"one")
+
+    assert [theirs.unwrap(record[:-1]), theirs.unwrap(record[-1:] + mine.wrap(b"two"))] == [b"", b"onetwo"]
+
+
+def test_refusals_are_all_counted_and_seldom_logged() -> None:
+    refusals = Refusals()
+    assert list(refusals.info_lines([NO_TOKEN], 1)) == []
+    assert [len(refusals.note("10.0.0.1", 17000, OTHER_TOKEN, 1)) for _ in range(3)] == [1, 0, 0]
+    assert sum(len(refusals.note(f"10.0.1.{host}", None, OTHER_TOKEN, 1)) for host in range(50)) == LINES_MAX - 1
+    lines = ["cluster_token:required", "cluster_token_refusals:53", "cluster_token_refused_by:10.0.0.1/17000"]
+    assert list(refusals.info_lines([A], 1)) == lines
+    assert list(refusals.info_lines([A], 1 + RECENT_MS))[-1] == "cluster_token_refused_by:"
+    assert refusals.note("10.0.0.1", 17000, OTHER_TOKEN, 1 + LOG_PERIOD_MS)
