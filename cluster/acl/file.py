@@ -14,8 +14,8 @@ from cluster.acl.describe import describe_user
 from cluster.acl.errors import DefinitionError, RuleError, UnknownCommandError
 from cluster.acl.selectors import c_string, has_blanks
 from cluster.acl.users import User, merge_selectors
+from cluster.files.text_files import normalized_text
 from cluster.resp.quoting import quote
-from cluster.text_files import normalized_text
 
 _REFUSED: Final = b"WARNING: ACL errors detected, no change to the previously active ACL rules was performed"
 

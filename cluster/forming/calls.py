@@ -21,7 +21,7 @@ from cluster.gossip.effects import OpenLink
 from cluster.gossip.engine_context import Context
 from cluster.gossip.nodes import Link
 from cluster.gossip.wire.messages import Header, MessageType, Module
-from cluster.hosts import Member, parse_member
+from cluster.net.hosts import Member, parse_member
 
 MODULE_ID: Final = int.from_bytes(b"HashForm")
 QUESTION: Final = 0

@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 import attrs
 
 from cluster.gossip.membership import is_host
-from cluster.hosts import parse_member
+from cluster.net.hosts import parse_member
 from cluster.slots.ranges import SlotRangeError, bits_to_ranges, is_node_id, parse_range, ranges_to_bits
 
 GONE_MAX: Final = 64

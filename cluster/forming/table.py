@@ -11,7 +11,7 @@ from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.failure_detection.failure_detector import is_answering
 from cluster.gossip.nodes import Node, NodeFlags
 from cluster.gossip.ownership import slot_config
-from cluster.hosts import is_loopback
+from cluster.net.hosts import is_loopback
 
 
 def is_heard(ctx: Context, node: Node) -> bool:

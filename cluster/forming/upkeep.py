@@ -24,7 +24,7 @@ from cluster.gossip.failure_detection import health
 from cluster.gossip.nodes import Link, Node, NodeFlags
 from cluster.gossip.ownership import slot_config
 from cluster.gossip.wire.messages import Header
-from cluster.hosts import is_loopback
+from cluster.net.hosts import is_loopback
 from cluster.replication.replica import ReplicaState
 
 HEARING_MS: Final = 200

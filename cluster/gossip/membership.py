@@ -33,7 +33,7 @@ from cluster.gossip.nodes import Link, Node, NodeFlags, new_node_id
 from cluster.gossip.state import Backup
 from cluster.gossip.wire.messages import Gossip, GossipEntry, Header
 from cluster.gossip.wire.pong_table import FUTURE_TOLERANCE_MS
-from cluster.hosts import is_loopback
+from cluster.net.hosts import is_loopback
 from cluster.slots.ranges import bitmap_to_slots, is_node_id
 
 HOST_LENGTH_MAX: Final = 45

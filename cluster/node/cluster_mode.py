@@ -26,7 +26,6 @@ from cluster.gossip.nodes_conf.file import NodesConfFile
 from cluster.gossip.state import new_state
 from cluster.gossip.transport.bus import ClusterBus
 from cluster.gossip.transport.sockets import listen_everywhere
-from cluster.kept_files import Reason
 from cluster.keyspace.effects import Housekeeping
 from cluster.machine import MACHINE
 from cluster.node.clients.poller import new_poller
@@ -40,6 +39,7 @@ from cluster.node.replication.replaced_data import save_replaced_data
 from cluster.node.replication.replica_orders import order_if_it_has_keys
 from cluster.node.sharing.start import prepare_sharing
 from cluster.node.tls.context import encrypt_link
+from cluster.recovery.safety_snapshots import Reason
 from cluster.replication.effects import UnblockClients
 from cluster.replication.facts import ReplicationFacts
 from cluster.slots.hashing import SLOT_COUNT

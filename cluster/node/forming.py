@@ -20,8 +20,8 @@ from cluster.gossip.effects import LogLevel
 from cluster.gossip.nodes import ClusterHealth
 from cluster.gossip.transport.sockets import host_bytes
 from cluster.gossip.wire.messages import Message, MessageType, Module
-from cluster.hosts import without_colons
 from cluster.machine import MACHINE
+from cluster.net.hosts import without_colons
 from cluster.node.metrics.readiness import obstacle
 
 if TYPE_CHECKING:

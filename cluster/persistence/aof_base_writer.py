@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import hiredis
 
-from cluster.durable_files import Replacement
+from cluster.files.atomic_files import Replacement
 from cluster.keyspace.database import Database
 from cluster.keyspace.expiring_hashes import ExpiringHash
 from cluster.keyspace.hashes import HashValue

@@ -14,8 +14,8 @@ import errno
 import os
 from collections.abc import Callable
 
-from cluster.durable_files import Replacement, sync_folder
 from cluster.errors import ConfigError
+from cluster.files.atomic_files import Replacement, sync_folder
 from cluster.machine import MACHINE
 from cluster.persistence.aof_manifest import (
     Manifest,

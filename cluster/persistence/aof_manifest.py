@@ -19,10 +19,10 @@ from typing import Final
 import attrs
 
 from cluster.errors import HashslotError
+from cluster.files.text_files import normalized_text
 from cluster.keyspace.strings import atoll
 from cluster.resp.parser import split_inline
 from cluster.resp.quoting import needs_quotes, quote
-from cluster.text_files import normalized_text
 
 LINE_BYTES_MAX: Final = 1024
 _TRIMMED: Final = b" \t\r\n"

@@ -20,7 +20,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock
-from cluster.durable_files import remove_quietly
+from cluster.files.atomic_files import remove_quietly
 from cluster.keyspace.keyspace import Keyspace
 from cluster.machine import MACHINE
 from cluster.persistence.aof_adapter import AofAdapter, AofState

@@ -21,7 +21,7 @@ import attrs
 
 from cluster import clock
 from cluster.dialects.families import Family
-from cluster.durable_files import write_all
+from cluster.files.atomic_files import write_all
 from cluster.keyspace.eviction import saved_use
 from cluster.keyspace.keyspace import Keyspace
 from cluster.machine import MACHINE

@@ -22,8 +22,8 @@ import attrs
 import cluster
 from cluster import clock
 from cluster.dialects.families import Family
-from cluster.durable_files import Replacement, Step, remove_quietly
 from cluster.errors import RdbError
+from cluster.files.atomic_files import Replacement, Step, remove_quietly
 from cluster.keyspace.database import Database
 from cluster.keyspace.field_expiry import has_expiring_fields
 from cluster.keyspace.keyspace import Keyspace

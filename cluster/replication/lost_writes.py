@@ -16,10 +16,10 @@ from typing import Final
 
 import attrs
 
+from cluster.recovery.touched_keys import MESSAGES, Command, Key, ReplacedDatabases, touched_keys
 from cluster.replication.stream_notes import StreamNotes
 from cluster.replication.unit_encoding import encode_command
 from cluster.resp.replies import INCOMPLETE, InvalidReply, ReplyReader
-from cluster.touched_keys import MESSAGES, Command, Key, ReplacedDatabases, touched_keys
 
 _NO_WRITES: Final = frozenset({b"MULTI", b"EXEC"})
 _COMMAND_STARTS: Final = b"\r\n*"

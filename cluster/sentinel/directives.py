@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from cluster.errors import ConfigError
-from cluster.hosts import is_announceable
+from cluster.net.hosts import is_announceable
 from cluster.resp.quoting import quote
 from cluster.sentinel import instances
 from cluster.sentinel.context import AddressError, Context

@@ -16,9 +16,9 @@ from typing import Final
 import attrs
 
 from cluster.errors import CommandError
-from cluster.hosts import is_announceable
 from cluster.keyspace.glob import matches
 from cluster.keyspace.strings import parse_int64
+from cluster.net.hosts import is_announceable
 from cluster.sentinel import election, failover, instances
 from cluster.sentinel.context import AddressError, Context
 from cluster.sentinel.directives import is_executable

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import attrs
 
 from cluster.gossip.wire.profiles import NO_PROFILE
-from cluster.hosts import is_loopback, is_outer_address, names_a_machine
+from cluster.net.hosts import is_loopback, is_outer_address, names_a_machine
 from cluster.replication.replica import peer_ip
 from cluster.slots.hashing import key_slot
 from cluster.slots.routing import Ask, EndpointType, Moved, Refusal, refusal_text

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from pathlib import Path
 
-from cluster.kept_files import State, from_description
+from cluster.recovery.safety_snapshots import State, from_description
 from tests.support.clusters import ClusterFixture, key_slot
 from tests.support.servers import OurNode, Server, hashslot_cli
 from tests.support.waiting import eventually

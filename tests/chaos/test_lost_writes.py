@@ -15,8 +15,8 @@ import pytest
 from cluster.admin.address import Address
 from cluster.admin.connection import Argument, Connection
 from cluster.admin.recovery.lost_writes import list_lost_writes
-from cluster.lost_writes_file import PREFIX, parse
 from cluster.node.replication import lost_writes
+from cluster.recovery.lost_writes_file import PREFIX, parse
 from cluster.replication.lost_writes import LostStream
 from hashslot import Cluster
 from tests.admin.cluster_model import ModelCluster

@@ -17,7 +17,7 @@ from cluster.forming.upkeep import Upkeep
 from cluster.gossip.effects import Log, Send
 from cluster.gossip.nodes import Link, Node
 from cluster.gossip.wire.messages import MessageType, Module
-from cluster.hosts import parse_member
+from cluster.net.hosts import parse_member
 from tests.support.engines import START_MS, EngineHarness, node_id, stranger
 
 ME = "m"

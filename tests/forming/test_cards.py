@@ -7,7 +7,7 @@ import json
 import pytest
 
 from cluster.forming.cards import Card, Record, Row, Stage, decode_card, encode_card, parse_record
-from cluster.hosts import parse_member
+from cluster.net.hosts import parse_member
 
 ID, OTHER = "a" * 40, "b" * 40
 CARD = Card(ID, Stage.MEMBER, "[::1]:7000@9", gone=(OTHER,), rows=(Row(ID, "a:1", slots=0b1110101, ip="::1", port=7),))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.errors import CommandError
-from cluster.kept_files import State
+from cluster.recovery.safety_snapshots import State
 from cluster.simulation.clients.connection import Reply, Word
 from cluster.simulation.machines.tool import contact
 from cluster.simulation.story import perform

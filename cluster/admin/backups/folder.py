@@ -14,7 +14,7 @@ from typing import Self
 
 from cluster.admin.backups.manifest import File
 from cluster.admin.errors import Refused
-from cluster.durable_files import sync_folder
+from cluster.files.atomic_files import sync_folder
 from cluster.machine import MACHINE
 
 

@@ -21,7 +21,7 @@ from cluster.admin.backups.rotation import Backup, Verdict, judge
 from cluster.admin.console import Console
 from cluster.admin.errors import Refused
 from cluster.clock import unix_ms
-from cluster.durable_files import sync_folder
+from cluster.files.atomic_files import sync_folder
 from cluster.machine import MACHINE
 
 _LOCK_NAME: Final = ".backup.lock"

@@ -20,8 +20,8 @@ from cluster.admin.nodes.tokens import demands_token
 from cluster.admin.nodes.versions import release
 from cluster.admin.nodes.view import ClusterNode, ClusterView, read_nodes
 from cluster.admin.slots.open_moves import moves_of, slots_in
-from cluster.certificates import end_unix_s
 from cluster.clock import unix_ms
+from cluster.net.certificates import end_unix_s
 
 _LOOPBACK = ("::1", "localhost")
 

@@ -24,12 +24,12 @@ from cluster.admin.loading.held_files import HeldFiles
 from cluster.admin.nodes.indexes import Indexes, by_name
 from cluster.admin.nodes.node_table import ALL_SLOTS, slots_text
 from cluster.errors import RdbError
-from cluster.kept_files import AOF_SUFFIX, NAME
 from cluster.machine import MACHINE
 from cluster.persistence.dump_payload import verify
 from cluster.persistence.function_payload import dump_libraries, restore_libraries
 from cluster.persistence.rdb_entries import Entry, EntryParser
 from cluster.persistence.snapshot import LEDGER_FIELD, index_commands
+from cluster.recovery.safety_snapshots import AOF_SUFFIX, NAME
 from cluster.slots.hashing import SLOT_COUNT, key_slot
 from cluster.slots.ledger import Phase, parse_entry
 from cluster.slots.ranges import bits_to_slots

@@ -10,7 +10,7 @@ from cluster.admin.cli_context import Context
 from cluster.admin.connection import info_field
 from cluster.admin.errors import Refused
 from cluster.admin.nodes.view import ClusterNode
-from cluster.hosts import without_colons
+from cluster.net.hosts import without_colons
 
 
 def demands_token(cluster_info: str) -> bool:

@@ -29,8 +29,8 @@ from cluster.admin.nodes.node_config import shell_line
 from cluster.admin.printable import printable_name
 from cluster.admin.recovery.kept_search import Listing, find_here
 from cluster.clock import unix_ms
-from cluster.kept_files import State
-from cluster.lost_writes_file import quote
+from cluster.recovery.lost_writes_file import quote
+from cluster.recovery.safety_snapshots import State
 
 _LISTED_KEYS: Final = 100
 """The most keys of each kind in ``--json`` and on a terminal. A pipe gets all."""

@@ -1,4 +1,4 @@
-"""The kept files (cluster/kept_files.py) that the nodes list, and which of them are on this machine."""
+"""The kept files (cluster/recovery/safety_snapshots.py) that the nodes list, and which of them are on this machine."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ import attrs
 from cluster.admin.address import Address
 from cluster.admin.connection import Link, call_text
 from cluster.admin.nodes.node_config import read_setting
-from cluster.kept_files import AOF_SUFFIX, NAME, KeptFile, State, listed_in
 from cluster.machine import MACHINE
+from cluster.recovery.safety_snapshots import AOF_SUFFIX, NAME, KeptFile, State, listed_in
 
 
 @attrs.frozen

@@ -11,9 +11,9 @@ from typing import Final
 
 import attrs
 
-from cluster.lost_writes_file import INCOMPLETE, LostWritesFile
+from cluster.recovery.lost_writes_file import INCOMPLETE, LostWritesFile
+from cluster.recovery.touched_keys import Command, Key, ReplacedDatabases, touched_keys
 from cluster.slots.hashing import key_slot
-from cluster.touched_keys import Command, Key, ReplacedDatabases, touched_keys
 
 CHANGED: Final = "a key has changed since"
 _UNKNOWN: Final = "the new master could not say whether a key has changed"

@@ -1,7 +1,7 @@
 """lost-writes: list the writes that were lost in failovers, and write those back whose keys have not changed since.
 
-Role        The servers save these writes in files (cluster/lost_writes_file.py). This command reads the files that are
-            on this machine, or that the user names, and asks the present masters about the keys.
+Role        The servers save these writes in files (cluster/recovery/lost_writes_file.py). This command reads the files
+            that are on this machine, or that the user names, and asks the present masters about the keys.
             The command also takes the files in which nodes keep keys that they erase (kept_review.py).
 Invariants  In doubt, a write is listed with the reason, and not written. lost_write_groups.py finds the reasons in the
             file, and successor.py those at the master.
@@ -31,10 +31,10 @@ from cluster.admin.recovery.kept_search import has_keys, list_kept_files
 from cluster.admin.recovery.lost_write_groups import CHANGED, Group, doubt_about_file, group_writes
 from cluster.admin.recovery.successor import Successor, Unproven, digests_of, names_of_keys, replica_fields
 from cluster.clock import unix_ms
-from cluster.lost_writes_file import PREFIX, LostKey, LostWritesFile, parse, quote
 from cluster.machine import MACHINE
+from cluster.recovery.lost_writes_file import PREFIX, LostKey, LostWritesFile, parse, quote
+from cluster.recovery.touched_keys import Key
 from cluster.slots.hashing import key_slot
-from cluster.touched_keys import Key
 
 _WRITTEN_BACK = re.compile(r"(\d{1,18}) writes were written back at ")
 _LISTED_KEYS = 100

@@ -28,8 +28,8 @@ from cluster.admin.connection import (
 )
 from cluster.admin.errors import AdminError, UnexpectedReply
 from cluster.admin.recovery.lost_write_groups import CHANGED, Group
-from cluster.lost_writes_file import History, digest_of
-from cluster.touched_keys import MESSAGES, Command, Key, ReplacedDatabases, touched_keys
+from cluster.recovery.lost_writes_file import History, digest_of
+from cluster.recovery.touched_keys import MESSAGES, Command, Key, ReplacedDatabases, touched_keys
 
 _BATCH: Final = 500
 _SIGN_OF_LIFE_MS: Final = 1000

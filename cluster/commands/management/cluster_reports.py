@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 from cluster.dialects.table import Dialect
 from cluster.gossip.nodes import ClusterHealth
 from cluster.gossip.wire.messages import MESSAGE_NAMES, MessageType
-from cluster.hosts import is_loopback
+from cluster.net.hosts import is_loopback
 from cluster.resp.encode import Encoder, array, bulk, integer
 from cluster.sessions.redirections import as_told_to, has_foreign_data, loopback_stand_in
 from cluster.sessions.session import Session

@@ -17,11 +17,11 @@ import os
 import weakref
 from typing import Final
 
-from cluster.durable_files import may_write_in_place, remove_quietly, sync_folder, write_all, write_in_place
 from cluster.errors import ConfigError
+from cluster.files.atomic_files import may_write_in_place, remove_quietly, sync_folder, write_all, write_in_place
+from cluster.files.text_files import normalized_text
 from cluster.gossip.nodes_conf.parser import LoadedConfig, parse
 from cluster.machine import MACHINE
-from cluster.text_files import normalized_text
 
 BLOCK_BYTES: Final = 4096
 """The size that a disk writes in one step. Content within one block is never half old and half new."""

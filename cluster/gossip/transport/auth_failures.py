@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from cluster.gossip.effects import Log, LogLevel
-from cluster.hosts import without_colons
+from cluster.net.hosts import without_colons
 from cluster.settings import NO_TOKEN
 
 OTHER_TOKEN: Final = "it has another cluster-token"

@@ -16,8 +16,8 @@ from cluster.acl.file import configuration_line, parse_users, users_text
 from cluster.acl.log import LogEntry
 from cluster.acl.selectors import c_string, has_blanks
 from cluster.acl.users import User, merge_selectors
-from cluster.durable_files import Replacement, Step
 from cluster.errors import CommandError, ConfigError
+from cluster.files.atomic_files import Replacement, Step
 from cluster.machine import MACHINE
 from cluster.node.config.hidden_passwords import shown_rule
 from cluster.resp.encode import OK

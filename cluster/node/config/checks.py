@@ -9,7 +9,7 @@ from typing import Final
 
 from cluster.errors import ConfigError
 from cluster.gossip.wire.profiles import is_word
-from cluster.hosts import is_announceable
+from cluster.net.hosts import is_announceable
 from cluster.node.config.value_types import Text
 from cluster.node.process.proc_title import expand_title
 from cluster.settings import Settings

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from cluster.errors import ConfigError
-from cluster.hosts import MEMBERS_MAX, parse_member
+from cluster.net.hosts import MEMBERS_MAX, parse_member
 from cluster.node.config.value_types import (
     Kind,
     RewriteLine,

@@ -18,11 +18,11 @@ import attrs
 
 from cluster.dialects.table import DIALECTS, REDIS_7_0, Dialect
 from cluster.errors import ConfigError
+from cluster.files.text_files import normalized_text
 from cluster.machine import MACHINE
 from cluster.node.config.hidden_passwords import shown_line
 from cluster.resp.parser import split_inline
 from cluster.settings import decode_text
-from cluster.text_files import normalized_text
 
 FILE_BYTES_MAX: Final = 64 << 20
 """The greatest size of a file, and of standard input. So an ``include`` of a device that never ends is refused."""

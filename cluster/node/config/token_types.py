@@ -9,12 +9,12 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from cluster.errors import ConfigError, reason_of
+from cluster.files.text_files import normalized_text
 from cluster.machine import MACHINE
 from cluster.node.config.hidden_passwords import HIDDEN
 from cluster.node.config.value_types import Kind, RewriteLine, c_text
 from cluster.resp.quoting import quote
 from cluster.settings import NO_TOKEN, TOKENS_MAX, Settings, TokenFile, decode_text, encode_text
-from cluster.text_files import normalized_text
 
 TOKEN_BYTES_MIN: Final = 16
 """A recorded proof lets a stranger try tokens on its own machines, so a short token protects nothing."""

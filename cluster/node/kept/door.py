@@ -20,9 +20,8 @@ from typing import TYPE_CHECKING, Final
 import attrs
 
 from cluster import clock
-from cluster.durable_files import Replacement, sync_folder
 from cluster.errors import reason_of
-from cluster.kept_files import AOF_SUFFIX, SNAPSHOT_SUFFIX, KeptFile, Reason, State
+from cluster.files.atomic_files import Replacement, sync_folder
 from cluster.machine import MACHINE
 from cluster.node.kept import folder
 from cluster.node.kept.evidence import Evidence, Weight
@@ -31,6 +30,7 @@ from cluster.node.kept.former_master import FormerMaster
 from cluster.node.kept.origins import Origins
 from cluster.node.kept.room import Room
 from cluster.node.kept.writing import Writing
+from cluster.recovery.safety_snapshots import AOF_SUFFIX, SNAPSHOT_SUFFIX, KeptFile, Reason, State
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

@@ -16,10 +16,10 @@ import trio
 
 from cluster import clock
 from cluster.errors import RdbError, reason_of
-from cluster.kept_files import INFO_FIELD, SNAPSHOT_SUFFIX, KeptFile, State
 from cluster.machine import MACHINE
 from cluster.node.kept import folder
 from cluster.node.kept.comparison import Comparison, Finding, Key, NotNow, has_present_data
+from cluster.recovery.safety_snapshots import INFO_FIELD, SNAPSHOT_SUFFIX, KeptFile, State
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

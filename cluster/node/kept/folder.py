@@ -17,10 +17,10 @@ from typing import Final
 
 import attrs
 
-from cluster.durable_files import remove_quietly
-from cluster.kept_files import NAME, KeptFile, State, from_description
-from cluster.lost_writes_file import PREFIX
+from cluster.files.atomic_files import remove_quietly
 from cluster.machine import MACHINE
+from cluster.recovery.lost_writes_file import PREFIX
+from cluster.recovery.safety_snapshots import NAME, KeptFile, State, from_description
 
 FILES_MAX: Final = 10
 QUIET_FILES_MAX: Final = 2

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from cluster.kept_files import Reason
 from cluster.node.kept.evidence import Evidence
 from cluster.node.kept.origins import origin_of_snapshot
 from cluster.node.replication.peer_commands import PeerConnection
 from cluster.persistence.snapshot import BOOKMARK_FIELD, ORIGIN_FIELD
 from cluster.persistence.snapshot_head import parse_head
+from cluster.recovery.safety_snapshots import Reason
 from cluster.replication.lost_writes import has_writes
 from cluster.replication.origin import Origin, Relation, Span, parse_origin, relate, with_ancestor
 

@@ -20,8 +20,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import attrs
 
 from cluster import clock
-from cluster.durable_files import Replacement
 from cluster.errors import RdbError, reason_of
+from cluster.files.atomic_files import Replacement
 from cluster.keyspace.digest import EMPTY_DIGEST
 from cluster.keyspace.keyspace import Keyspace
 from cluster.keyspace.values import mix_value

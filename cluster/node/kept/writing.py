@@ -9,8 +9,8 @@ import attrs
 import trio
 
 from cluster import clock
-from cluster.durable_files import Replacement
 from cluster.errors import reason_of
+from cluster.files.atomic_files import Replacement
 from cluster.node.kept.folder import PART
 from cluster.persistence.child import ChildKind, ChildReporter, ParentGone, fork_child
 from cluster.persistence.snapshot import SyncingFile, write_snapshot

@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING, Final
 
 from cluster import __version__
 from cluster.causes import Cause
-from cluster.kept_files import State
 from cluster.node.metrics.exporter import labelled_replicas
 from cluster.node.metrics.page import Page, labels
 from cluster.node.metrics.readiness import reason_to_wait
+from cluster.recovery.safety_snapshots import State
 from cluster.slots.ledger import ENDS
 
 if TYPE_CHECKING:

@@ -19,7 +19,7 @@ from collections.abc import Callable
 from typing import Final, NoReturn
 
 from cluster import REDIS_VERSION, clock
-from cluster.durable_files import write_all
+from cluster.files.atomic_files import write_all
 from cluster.machine import MACHINE
 from cluster.node.monitoring.log_wording import reworded_line
 from cluster.settings import Settings, decode_text, encode_text

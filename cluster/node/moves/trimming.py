@@ -12,10 +12,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock
-from cluster.kept_files import Reason
 from cluster.keyspace.database import Database
 from cluster.keyspace.effects import Housekeeping
 from cluster.node.kept.evidence import Evidence
+from cluster.recovery.safety_snapshots import Reason
 from cluster.slots.ranges import bits_to_slots
 
 if TYPE_CHECKING:

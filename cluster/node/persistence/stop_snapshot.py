@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from cluster.causes import CLUSTER_STOPPER
-from cluster.durable_files import remove_quietly
+from cluster.files.atomic_files import remove_quietly
 from cluster.machine import MACHINE
 
 if TYPE_CHECKING:

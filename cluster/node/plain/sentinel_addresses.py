@@ -13,7 +13,7 @@ import trio
 
 from cluster import clock
 from cluster.gossip.nodes import Node
-from cluster.hosts import is_loopback
+from cluster.net.hosts import is_loopback
 from cluster.node.replication.peer_commands import PeerConnection, Reply
 from cluster.replication.replica import peer_ip
 from cluster.sessions.redirections import loopback_stand_in

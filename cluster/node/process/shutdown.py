@@ -18,9 +18,9 @@ import attrs
 
 from cluster import clock
 from cluster.causes import CLUSTER_STOPPER, Cause, Motive
-from cluster.durable_files import remove_quietly
 from cluster.errors import CommandError
 from cluster.failover.stop_wait import LISTENING, StopWait, limit_in_seconds
+from cluster.files.atomic_files import remove_quietly
 from cluster.machine import MACHINE
 from cluster.node.process.handover import Handover
 from cluster.node.process.running_queries import RunningQueries

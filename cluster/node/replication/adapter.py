@@ -16,7 +16,7 @@ import attrs
 
 from cluster import clock
 from cluster.dialects.families import Family
-from cluster.durable_files import remove_quietly
+from cluster.files.atomic_files import remove_quietly
 from cluster.gossip.ownership import open_slots
 from cluster.node.replication.master_link import ReplicaLink
 from cluster.node.replication.replaced_data import save_replaced_data

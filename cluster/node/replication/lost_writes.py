@@ -1,8 +1,8 @@
 """The account of lost writes: what this server accepted as a master, and what its new master does not have.
 
 Steps       Ask the new master where the histories part, and which keys have changed there since. Then write the file
-            (cluster/lost_writes_file.py) and log a summary. All this runs beside the synchronisation, which waits for
-            it at most DELAY_MS.
+            (cluster/recovery/lost_writes_file.py) and log a summary. All this runs beside the synchronisation, which
+            waits for it at most DELAY_MS.
 Limits      A file has at most FILE_BYTES_MAX, and a server keeps at most FILES_MAX of them. Servers can share a folder,
             so the names have the port. A full disk costs the file, and is logged.
 Off         With ``save-lost-writes no``, the writes are only counted and logged.
@@ -21,12 +21,22 @@ import attrs
 import trio
 
 from cluster import clock
-from cluster.durable_files import remove_quietly
 from cluster.errors import reason_of
-from cluster.lost_writes_file import INCOMPLETE, PREFIX, History, LostKey, command_line, digest_of, end_line, quote
+from cluster.files.atomic_files import remove_quietly
 from cluster.machine import MACHINE
 from cluster.node.execution.threads import in_thread
 from cluster.node.replication.peer_commands import PeerConnection
+from cluster.recovery.lost_writes_file import (
+    INCOMPLETE,
+    PREFIX,
+    History,
+    LostKey,
+    command_line,
+    digest_of,
+    end_line,
+    quote,
+)
+from cluster.recovery.touched_keys import Command, Key
 from cluster.replication.link import HandshakeOptions
 from cluster.replication.lost_writes import (
     LostStream,
@@ -37,7 +47,6 @@ from cluster.replication.lost_writes import (
     parting_offset,
 )
 from cluster.sessions.key_positions import keys_of
-from cluster.touched_keys import Command, Key
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

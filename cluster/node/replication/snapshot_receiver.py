@@ -23,8 +23,8 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 import trio
 
 from cluster import clock
-from cluster.durable_files import remove_quietly, sync_folder
 from cluster.errors import RdbError
+from cluster.files.atomic_files import remove_quietly, sync_folder
 from cluster.keyspace.keyspace import Keyspace
 from cluster.machine import MACHINE
 from cluster.node.execution.threads import in_thread

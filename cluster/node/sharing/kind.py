@@ -7,8 +7,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, ClassVar
 
-from cluster.durable_files import Replacement
 from cluster.errors import CommandError, ConfigError, reason_of
+from cluster.files.atomic_files import Replacement
 from cluster.machine import MACHINE
 from cluster.sharing.engine import SharingEngine
 from cluster.sharing.notes import Note, decode_file, encode_file

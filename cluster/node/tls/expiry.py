@@ -7,8 +7,8 @@ import re
 import stat
 from typing import Final
 
-from cluster.certificates import end_unix_s
 from cluster.machine import MACHINE
+from cluster.net.certificates import end_unix_s
 
 _FILE_BYTES_MAX: Final = 1 << 20
 _PEM: Final = re.compile(rb"-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----([^-]*)-----END")

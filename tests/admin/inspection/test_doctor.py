@@ -14,7 +14,7 @@ from cluster.admin.inspection.doctor import examine, examine_installation, run_d
 from cluster.admin.inspection.doctor_facts import Facts, Finding, Severity, gather
 from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.view import load_view
-from cluster.kept_files import KeptFile, Reason, State
+from cluster.recovery.safety_snapshots import KeptFile, Reason, State
 from tests.admin.cluster_model import ModelCluster, ModelNode
 from tests.admin.people import person_at
 

@@ -14,9 +14,9 @@ from cluster.admin.address import Address
 from cluster.admin.errors import Refused
 from cluster.admin.recovery import lost_writes
 from cluster.admin.recovery.kept_search import Listing, find_here
-from cluster.kept_files import KeptFile, Reason, State
 from cluster.native.rdb_strings import encode_string
 from cluster.persistence.snapshot import LEDGER_FIELD
+from cluster.recovery.safety_snapshots import KeptFile, Reason, State
 from cluster.slots.ledger import Entry, Peer, Phase, format_entry
 from tests.support.clusters import ClusterFixture, key_slot
 from tests.support.every_type import FAR_MS, LIBRARIES, run

@@ -7,7 +7,7 @@ import hashlib
 import pytest
 
 from cluster.admin.recovery.lost_write_groups import Group, doubt_about_file, group_writes
-from cluster.lost_writes_file import end_line, parse
+from cluster.recovery.lost_writes_file import end_line, parse
 
 HISTORY = b"# history aaaa 101 bbbb 0\n"
 WRITES = b'# key 0 "a" 1 unchanged 5a\n"SET" "a" "1"\n'

@@ -5,8 +5,8 @@ from __future__ import annotations
 import io
 from collections.abc import Callable
 
-from cluster.kept_files import KeptFile, State, listed_in
 from cluster.persistence.rdb_entries import EntryParser
+from cluster.recovery.safety_snapshots import KeptFile, State, listed_in
 from cluster.simulation.machines.node import DIR, Configuration, Node
 from cluster.simulation.world import World
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.kept_files import KeptFile, Reason, State
 from cluster.node.kept import folder
 from cluster.node.kept.folder import MARGIN_BYTES, remove
+from cluster.recovery.safety_snapshots import KeptFile, Reason, State
 from cluster.simulation.machines.node import DIR, PORT, Node
 from cluster.simulation.machines.tool import contact
 from tests.node.kept.scenes import FILES, FULL_SYNC, SLOT, Scene, kept_by, keys_in, logged, names

@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from cluster.kept_files import KeptFile, Reason, State
 from cluster.node.kept.folder import (
     AGE_S_MAX,
     FILES_MAX,
@@ -20,6 +19,7 @@ from cluster.node.kept.folder import (
     surplus,
 )
 from cluster.node.kept.room import next_file_bytes
+from cluster.recovery.safety_snapshots import KeptFile, Reason, State
 
 NOW_S = 1_800_000_000
 PLENTY = 1 << 40

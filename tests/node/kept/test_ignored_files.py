@@ -11,7 +11,6 @@ from typing import Any
 import attrs
 import pytest
 
-from cluster import kept_files
 from cluster.node.kept import ignored_files
 from cluster.node.kept.ignored_files import (
     NOTE_SUFFIX,
@@ -23,6 +22,7 @@ from cluster.node.kept.ignored_files import (
     evidence_for_aof,
     evidence_for_snapshot,
 )
+from cluster.recovery import safety_snapshots
 from cluster.simulation.machines.node import DIR, Node
 from cluster.simulation.world import World
 from tests.durability.harness import ShardHarness
@@ -71,7 +71,7 @@ class Story:
         """Return the suffixes of the kept files that contain a word."""
         files = self.node.disk.files(DIR)
         names = {path.removeprefix(DIR).split("/")[1] for path, content in files.items() if word in content}
-        return [name[-3:] for name in sorted(names) if kept_files.NAME.fullmatch(name)]
+        return [name[-3:] for name in sorted(names) if safety_snapshots.NAME.fullmatch(name)]
 
 
 @functools.cache

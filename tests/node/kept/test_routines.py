@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.kept_files import State
 from cluster.node.kept.origins import RECORD_SUFFIX
+from cluster.recovery.safety_snapshots import State
 from cluster.simulation.machines.node import DIR, PORT
 from cluster.simulation.machines.tool import contact
 from tests.node.kept.scenes import FILES, FULL_SYNC, SLOT, Scene, logged

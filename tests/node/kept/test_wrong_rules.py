@@ -14,7 +14,7 @@ from cluster.admin.membership import data_checks
 from cluster.durability.taker_slots import TakerSlots
 from cluster.gossip.effects import DeleteKeysInSlots
 from cluster.gossip.ownership import stale_keys
-from cluster.kept_files import State
+from cluster.recovery.safety_snapshots import State
 from cluster.simulation.machines.node import DIR, Node
 from cluster.simulation.machines.tool import contact
 from cluster.simulation.story import perform

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from cluster import clock
-from cluster.durable_files import Replacement, sync_folder
+from cluster.files.atomic_files import Replacement, sync_folder
 from cluster.gossip.transport.sockets import listen_on
 from cluster.machine import MACHINE
 from cluster.simulation.system.failing_calls import Call, Outcome

@@ -15,7 +15,7 @@ import pytest
 import trio
 
 from cluster import clock
-from cluster.durable_files import Replacement, sync_folder
+from cluster.files.atomic_files import Replacement, sync_folder
 from cluster.gossip.transport.sockets import listen_on, open_connection
 from cluster.machine import MACHINE
 from cluster.machine.files import Files

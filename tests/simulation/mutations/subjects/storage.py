@@ -225,7 +225,7 @@ MUTATIONS = [
     ),
     Mutation(
         "file-not-synced",
-        "cluster/durable_files.py",
+        "cluster/files/atomic_files.py",
         "        MACHINE.files.fsync(file.fileno())\n",
         "",
         "a base, a manifest or a snapshot gets its name before its content is on disk",
@@ -234,7 +234,7 @@ MUTATIONS = [
     ),
     Mutation(
         "folder-not-synced",
-        "cluster/durable_files.py",
+        "cluster/files/atomic_files.py",
         "        sync_folder(os.path.dirname(self._path))\n",
         "",
         "a power cut brings back the former manifest or snapshot",

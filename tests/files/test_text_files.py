@@ -9,13 +9,13 @@ import pytest
 
 from cluster.acl.access import AccessControl
 from cluster.acl.file import parse_users
+from cluster.files.text_files import normalized_text
 from cluster.gossip.nodes_conf.file import NodesConfFile
 from cluster.node.config import file as config_file
 from cluster.persistence.aof_manifest import parse_manifest
 from cluster.sessions.key_positions import key_positions_or_none
 from cluster.sessions.registry import read_records
 from cluster.settings import Settings
-from cluster.text_files import normalized_text
 
 WAYS = {
     "utf-8": lambda text: codecs.BOM_UTF8 + text.encode(),

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.durable_files import Replacement, Step, _may_give, sync_folder
+from cluster.files.atomic_files import Replacement, Step, _may_give, sync_folder
 from cluster.keyspace.keyspace import Keyspace
 from cluster.persistence.snapshot import SnapshotOptions, save_file
 from tests.support.disk_faults import fail, is_folder

@@ -16,7 +16,7 @@ from typing import Final
 
 import attrs
 
-from cluster.lost_writes_file import PREFIX
+from cluster.recovery.lost_writes_file import PREFIX
 
 SNAPSHOT_SUFFIX: Final = ".rdb"
 AOF_SUFFIX: Final = ".aof"

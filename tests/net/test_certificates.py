@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.certificates import end_unix_s
+from cluster.net.certificates import end_unix_s
 from tests.support.certificates import shared_certificates
 
 

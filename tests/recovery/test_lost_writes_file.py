@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.lost_writes_file import LostKey, LostWritesFile, command_line, digest_of, parse
+from cluster.recovery.lost_writes_file import LostKey, LostWritesFile, command_line, digest_of, parse
 
 WORDS = st.lists(st.binary(max_size=20), min_size=1, max_size=5)
 

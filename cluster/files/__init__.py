@@ -1,0 +1,1 @@
+"""File helpers: atomic replacement, and decoding of text files that users edit."""

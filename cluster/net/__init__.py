@@ -1,0 +1,1 @@
+"""Parsers for host names and X.509 certificates."""
