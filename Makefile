@@ -173,7 +173,7 @@ mutations: $(VENV)/.development  ## the simulator's regression suite: it must fi
 	nice $(BIN)/python -m tests.simulation.mutations --minutes $(MINUTES) $(addprefix --only ,$(ONLY)) \
 		$(addprefix --jobs ,$(filter-out auto,$(JOBS)))
 
-conditions: $(VENV)/.testing  ## negate or drop each condition of the rules about data, and list what their direct tests miss; ONLY=forming
+conditions: $(VENV)/.testing  ## negate or drop each condition of the rules about data, and list what their direct tests miss; ONLY=bootstrap
 	nice $(BIN)/python -m tests.conditions $(ONLY)
 
 chaos: $(VENV)/.development redis  ## real clusters while masters are killed, stopped and cut off, and an operator's routines; MINUTES=10 for each kind

@@ -17,7 +17,7 @@ import pytest
 from tests.laptop.imitation import LINUX_FOLDERS, LINUX_FUNCTIONS, LINUX_ONLY
 
 PACKAGE = Path(__file__).resolve().parents[1] / "cluster"
-ENGINES = ("durability", "failover", "forming", "gossip", "replication", "sentinel", "sharing", "slots")
+ENGINES = ("bootstrap", "durability", "failover", "gossip", "replication", "sentinel", "sharing", "slots")
 SHELLS = (
     "gossip/transport/actions.py",  # The interface for performing effects.
     "gossip/transport/bus.py",

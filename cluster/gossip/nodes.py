@@ -192,7 +192,7 @@ class Node:
     waits_to_stop: bool = False
     """True while it serves on after SIGTERM, or stops with all others (failover/stop_wait.py)."""
     claims_role: bool = False
-    """True while this replica takes its master's role to even the zones, or is about to (forming/zones.py)."""
+    """True while this replica takes its master's role to even the zones, or is about to (bootstrap/zones.py)."""
     risk: int = 0
     """The number for what its persistence can lose (persistence_levels.py); 0 if it names none, as Redis."""
     condition: Condition = NO_CONDITION

@@ -243,9 +243,9 @@ class ClusterState:
     durable_record: str = ""
     """The state of cluster.durability, as one word for nodes.conf."""
     members_record: str = ""
-    """The state of cluster.forming, as one word for nodes.conf."""
+    """The state of cluster.bootstrap, as one word for nodes.conf."""
     is_held: bool = False
-    """True while this node must not serve, because it is new in its cluster or was replaced (cluster.forming)."""
+    """True while this node must not serve, because it is new in its cluster or was replaced (cluster.bootstrap)."""
     health_clock: HealthClock = field(factory=HealthClock)
     forgotten: dict[str, int] = field(factory=dict)
     """Node ids that gossip may not add again, each with the time at which that ends (monotonic ms)."""

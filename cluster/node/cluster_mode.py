@@ -229,7 +229,7 @@ async def start_cluster(server: Server, nursery: trio.Nursery) -> None:
     server.bus = ClusterBus(engine, settings, nodes_conf, host, listeners, poller, partial(encrypt_link, server))
     server.bus.around_input = partial(server.reactor.bus_input.read, poller.fileno())
     if settings.cluster_members:
-        from cluster.node.forming import FormingAdapter  # noqa: PLC0415  # Other nodes need none of it.
+        from cluster.node.bootstrap import FormingAdapter  # noqa: PLC0415  # Other nodes need none of it.
 
         server.forming = FormingAdapter(server, host.durable.engine)
     if loaded is None:

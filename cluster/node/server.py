@@ -76,10 +76,10 @@ if TYPE_CHECKING:
     from cluster.failover.engine import ClusterEngine
     from cluster.gossip.state import ClusterState
     from cluster.gossip.transport.bus import ClusterBus
+    from cluster.node.bootstrap import FormingAdapter
     from cluster.node.clients.migrate_connections import MigrateConnections
     from cluster.node.config.live import Config
     from cluster.node.durable.adapter import DurableMode
-    from cluster.node.forming import FormingAdapter
     from cluster.node.metrics.port import MetricsPort
     from cluster.node.monitoring.event_log import EventLog
     from cluster.node.monitoring.log import Log

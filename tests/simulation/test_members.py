@@ -9,7 +9,7 @@ import pytest
 from cluster.causes import CLUSTER_STOPPER
 from cluster.errors import CommandError
 from cluster.net.hosts import without_colons
-from cluster.node.forming import LOOKUPS_MAX
+from cluster.node.bootstrap import LOOKUPS_MAX
 from cluster.node.metrics.own import _add_shard
 from cluster.node.metrics.page import Page
 from cluster.node.metrics.readiness import reason_to_wait

@@ -11,7 +11,7 @@ from __future__ import annotations
 import itertools
 from typing import TYPE_CHECKING, Final
 
-from cluster.forming.cards import Stage
+from cluster.bootstrap.node_info import Stage
 from cluster.simulation.judge.rule import Rule
 from cluster.simulation.machines.node import NODES_CONF, Node
 

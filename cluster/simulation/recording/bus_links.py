@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from cluster.bootstrap import discovery
 from cluster.durability import records, shard
-from cluster.forming import calls
 from cluster.gossip.nodes import NodeFlags
 from cluster.gossip.transport.token_handshake import MAGIC
 from cluster.gossip.wire.codec import SIGNATURE, decode
@@ -22,7 +22,7 @@ from cluster.slots.ranges import bitmap_to_ranges
 if TYPE_CHECKING:
     from cluster.simulation.recording.recorder import Recording
 
-_MODULES: Final = {SHARING_MODULE_ID: "shared records", calls.MODULE_ID: "forming"}
+_MODULES: Final = {SHARING_MODULE_ID: "shared records", discovery.MODULE_ID: "forming"}
 _MEANINGS: Final = {
     MessageType.MEET: "The sender asks the receiver to join its cluster.",
     MessageType.FAIL: "A majority of masters has reported that node as failed.",

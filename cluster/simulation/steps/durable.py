@@ -6,8 +6,8 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Final
 
+from cluster.bootstrap.node_info import Stage
 from cluster.durability.commits import format_ack
-from cluster.forming.cards import Stage
 from cluster.simulation.clients.connection import Reply
 from cluster.simulation.machines.node import DIR, PORT, Node
 from cluster.simulation.steps.flow import Steps, Wait

@@ -5,7 +5,7 @@ from tests.simulation.mutations.mutation import Mutation
 MUTATIONS = [
     Mutation(
         "founder-waits-for-nobody",
-        "cluster/forming/places.py",
+        "cluster/bootstrap/assignments.py",
         "    if gaps := survey.gaps():  # A silent",
         "    if gaps := survey.gaps() * (len(survey.answers) < max(count - 1, 3)):  # A silent",
         "the first member founds a cluster without those that start later",
@@ -13,7 +13,7 @@ MUTATIONS = [
     ),
     Mutation(
         "heir-takes-slots-of-replica",
-        "cluster/forming/heirs.py",
+        "cluster/bootstrap/replacements.py",
         "    for row in shard.survivors:\n",
         "    for row in shard.survivors[:0]:\n",
         "an empty master takes its slots again, and wipes its replica",
@@ -21,15 +21,15 @@ MUTATIONS = [
     ),
     Mutation(
         "empty-member-founds-alone",
-        "cluster/forming/engine.py",
-        "return places.find_place(survey, me, replicas)",
-        'return Place(Stage.MEMBER, (places.Row(me.node_id, is_master=True, slots=2**16384 - 1),), 1, "no")',
+        "cluster/bootstrap/engine.py",
+        "return assignments.find_place(survey, me, replicas)",
+        'return Place(Stage.MEMBER, (assignments.Row(me.node_id, is_master=True, slots=2**16384 - 1),), 1, "no")',
         "an empty node founds a second cluster",
         "members-healing",
     ),
     Mutation(
         "heir-trusts-made-up-shard",
-        "cluster/forming/places.py",
+        "cluster/bootstrap/assignments.py",
         "    return source._replace(rows=tuple(rows))",
         "    return source",
         "the second heir of a shard becomes a master without slots",
@@ -37,7 +37,7 @@ MUTATIONS = [
     ),
     Mutation(
         "address-stays-old",
-        "cluster/forming/upkeep.py",
+        "cluster/bootstrap/reconciler.py",
         "self._seek(node, link, header, card)",
         "pass",
         "a cluster stays down on new addresses",

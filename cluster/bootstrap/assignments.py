@@ -1,0 +1,172 @@
+"""The place of an empty node: in a new cluster, as the heir of its former self, or as a newcomer.
+
+Role        Each rule returns a Place, or raises MustWait. None changes anything.
+            replacements.py and scale_out.py choose the node's own row. This module adds that row to a member's table.
+"""
+
+from __future__ import annotations
+
+import random
+from typing import Final, NamedTuple
+
+from cluster import placement
+from cluster.bootstrap.discovery_view import Survey
+from cluster.bootstrap.node_info import MODES, Card, Row, Stage
+from cluster.bootstrap.replacements import is_durable, row_of_heir
+from cluster.bootstrap.scale_out import row_of_newcomer
+from cluster.bootstrap.waiting import MustWait
+from cluster.durability.bootstrap import least_mode
+
+_UNFIT: Final = {
+    Stage.OCCUPIED: "has keys or slots, and is in no cluster. Empty its directory, if you do not need them",
+    Stage.REMOVED: "was reset. Empty its directory",
+    Stage.REPLACED: "was replaced in a cluster. Empty its directory",
+}
+
+
+class Place(NamedTuple):
+    """The cluster that a node enters."""
+
+    stage: Stage
+    rows: tuple[Row, ...]
+    """All nodes, including the one that enters."""
+    epoch: int
+    mode: str
+    gone: tuple[str, ...] = ()
+    former_ids: tuple[str, ...] = ()
+    """The nodes that it replaces."""
+    lost_master_id: str = ""
+    """The node whose slots it takes without their data."""
+
+
+# -- a new cluster --------------------------------------------------------------------------------
+
+
+def require_fit_founders(survey: Survey, me: Card, replicas: int) -> None:
+    """Raise MustWait unless the members can found a cluster now."""
+    count = len(survey.contacts)
+    masters = placement.master_count(count, replicas)
+    if masters < placement.MINIMUM_MASTERS and least_mode(count, replicas) == "no":
+        # Neither the masters nor the nodes of a shard could elect a successor.
+        raise MustWait(
+            f"{count} members with cluster-replicas {replicas} make no cluster. It needs {placement.MINIMUM_MASTERS} "
+            "masters, or one master with 2 replicas"
+        )
+    for entry, answer in survey.answers.items():
+        if answer.card.stage is not Stage.EMPTY:  # As a replica, it would lose its data.
+            raise MustWait(f"{entry} {_UNFIT.get(answer.card.stage, 'is in a cluster that has another list')}")
+        if answer.card.terms != me.terms:  # Another list could have another founder.
+            raise MustWait(
+                f"{entry} has other values of cluster-members or cluster-replicas, or another number of databases"
+            )
+    if gaps := survey.gaps():  # A silent member may be in a cluster that has data.
+        raise MustWait(gaps)
+
+
+def found(survey: Survey, replicas: int, mode: str) -> Place:
+    """Return the cluster that ``redis-cluster-cli create`` makes of the members."""
+    nodes = [survey.as_new_node(answer.card.node_id) for answer in survey.answers.values()]
+    plan = placement.plan_creation(nodes, replicas, random.Random(0))
+    rows = []
+    for epoch, (entry, node) in enumerate(zip(survey.answers, nodes, strict=True), start=1):
+        if share := plan.share_of(node):
+            slots = (2 << share.last) - (1 << share.first)
+            rows.append(Row(node.node_id, entry, is_master=True, epoch=epoch, slots=slots))
+        else:
+            master = plan.master_of(node)
+            assert master is not None
+            rows.append(Row(node.node_id, entry, master_id=master.node_id))
+    mode = least_mode(len(rows), replicas) if mode == "no" else mode
+    return Place(Stage.FOUNDING, tuple(rows), len(rows), mode)
+
+
+# -- a cluster that exists ------------------------------------------------------------------------
+
+
+def find_place(survey: Survey, me: Card, replicas: int) -> Place:
+    """Return the place of this empty node in the cluster that some members are in. Raises MustWait."""
+    source = newest_table(survey)
+    _require_sound_founding(survey, source, me)
+    gone = tuple(dict.fromkeys((*source.gone, *sorted(survey.gone))))
+    if source.knows(me.node_id):  # The founder has given this node its place.
+        return Place(Stage.FOUNDING, source.rows, source.epoch, source.mode, gone)
+
+    heirs = survey.heirs(source.rows)
+    formers = [row for row in source.rows if heirs.get(row.node_id) == me.node_id]
+    if formers:
+        mine = row_of_heir(survey, source, me, formers[-1], heirs)
+        if mine.is_master:
+            _require_no_other_heir(survey, source, mine)
+    else:
+        mine = row_of_newcomer(survey, source, me, replicas, heirs)
+
+    former_ids = tuple(row.node_id for row in formers)
+    lost_master_id = next((row.node_id for row in source.rows if row.slots & mine.slots), "")
+    gone += former_ids
+    if lost_master_id and lost_master_id not in former_ids:
+        gone += (lost_master_id,)  # It leaves the table with its slots, although another node is its heir.
+    mode = _mode_of_shard(survey, source, mine, is_heir=bool(formers))
+    rows = _table_with(mine, source, gone)
+    return Place(Stage.JOINING, rows, max(source.epoch, mine.epoch), mode, gone, former_ids, lost_master_id)
+
+
+def newest_table(survey: Survey) -> Card:
+    """Return the card whose table this node takes. Raises MustWait if the list leads into two clusters."""
+    members = survey.members()
+    # The greater epoch has seen more failovers. A node that still joins, or knows fewer nodes, may have missed some.
+    source = max(members, key=lambda card: (card.epoch, card.stage is Stage.MEMBER, len(card.rows)))
+    for card in members:
+        if not set(card.known) & set(source.known):
+            raise MustWait(f"{card.entry} and {source.entry} are in different clusters")
+    # The first pings of a new master lack the id of its shard, so a table may have a made-up one. Its own row is right.
+    told = {node_id[::-1]: row.shard_id for node_id, row in _own_rows(survey).items()}
+    rows = (row._replace(shard_id=told.get(row.shard_id, row.shard_id)) for row in source.rows)
+    return source._replace(rows=tuple(rows))
+
+
+def _own_rows(survey: Survey) -> dict[str, Row]:
+    """Return the row that each member has for itself, by its id."""
+    return {row.node_id: row for card in survey.members() for row in card.rows if row.node_id == card.node_id}
+
+
+def _require_no_other_heir(survey: Survey, source: Card, mine: Row) -> None:
+    """Wait while another heir may have become the master of this node's shard. The shard would fall into two."""
+    own_rows, lost = _own_rows(survey), {*survey.gone, *survey.heirs(source.rows)}
+    for row in source.rows:
+        card = survey.cards.get(row.node_id)
+        has_just_joined = card is not None and card.stage is Stage.EMPTY
+        # If the shard has had slots, their new master has a made-up id for it in this table.
+        may_have_my_slots = not mine.slots and bool(row.slots) and row.shard_id == row.node_id[::-1]
+        can_tell = row.entry in survey.contacts and row.node_id not in lost
+        if has_just_joined or (may_have_my_slots and can_tell and row.node_id not in own_rows):
+            raise MustWait(f"waiting for {row.entry or row.node_id} to name its shard, which may be mine")
+
+
+def _require_sound_founding(survey: Survey, source: Card, me: Card) -> None:
+    """Stay out of a founding that may begin anew. Its table would outlive it in this node, as a second cluster."""
+    if not all(card.is_void for card in survey.members()):
+        return  # A member has got too far, so the founding stands.
+    if gaps := survey.gaps():
+        raise MustWait(gaps)
+    is_complete = all(row.node_id in survey.cards for row in source.rows)
+    if not (is_complete and source.knows(me.node_id)):
+        raise MustWait("a member has lost its disk during the founding, which begins anew")
+
+
+def _table_with(mine: Row, source: Card, gone: tuple[str, ...]) -> tuple[Row, ...]:
+    """Return the table of ``source`` as it is when this node has entered."""
+    # A replaced node stays while it has slots, or they would have no owner.
+    rows = [row for row in source.rows if row.node_id not in gone or row.slots & ~mine.slots]
+    if mine.is_master:
+        rows = [row._replace(master_id=mine.node_id) if row.shard_id == mine.shard_id else row for row in rows]
+    return (*rows, mine)
+
+
+def _mode_of_shard(survey: Survey, source: Card, mine: Row, *, is_heir: bool) -> str:
+    """Return the value of ``durable-writes`` that this node must give its shard."""
+    if not mine.is_master:
+        return "no"  # A replica gets the value from its master.
+    if is_heir and not is_durable(source, mine.shard_id):
+        return "no"  # An ordinary shard stays one, also beside durable shards.
+    # The shard is new, or has lost its value with its disks. It promises no less than any other shard.
+    return max((card.mode for card in survey.members()), key=MODES.index)

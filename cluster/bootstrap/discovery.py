@@ -1,0 +1,179 @@
+"""Calls: a node looks up an entry of its list, connects to the bus port there, and the two exchange their cards.
+
+Role        Finds out which node is behind each entry now. A call has a link of its own, which belongs to no node.
+Invariants  An entry has one call at a time, so its answers arrive in order. The header of a card names no sender. So
+            gossip takes nothing from it, and the other links between the two nodes stay as they are.
+            Redis, Valkey and nodes without a list ignore a card.
+Units       Monotonic milliseconds.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+import attrs
+
+from cluster.bootstrap.node_info import Card, encode_card
+from cluster.gossip import links, membership, outgoing
+from cluster.gossip.effects import OpenLink
+from cluster.gossip.engine_context import Context
+from cluster.gossip.nodes import Link
+from cluster.gossip.wire.messages import Header, MessageType, Module
+from cluster.net.hosts import Member, parse_member
+
+MODULE_ID: Final = int.from_bytes(b"HashForm")
+QUESTION: Final = 0
+ANSWER: Final = 1
+
+HURRIED_MS: Final = 200
+"""The time between two calls of an entry while this node waits for the cluster."""
+MS_PER_MEMBER: Final = 25
+"""A long list takes this time for each entry instead, so a node makes at most 40 calls in a second."""
+CONNECT_MS: Final = 2000
+ANSWER_MS: Final = 5000
+
+
+class Answer(NamedTuple):
+    """The card from an entry."""
+
+    card: Card
+    host: str
+    """The address that was called."""
+    address: tuple[str, int, int, int]
+    """The address and the three ports that the node announces."""
+    asked_ms: int
+    answered_ms: int
+    since_ms: int
+    """The time since which this node has answered all calls of the entry."""
+
+
+@attrs.define
+class Contact:
+    """The state of one entry."""
+
+    member: Member
+    addresses: tuple[str, ...] = ()
+    is_name: bool = True
+    problem: str = "its name has no address yet"
+    """The reason for which it has no answer."""
+    answer: Answer | None = None
+    link: Link | None = None
+    called_ms: int = 0
+    looked_up_ms: int = 0
+    failures: int = 0
+    """The number of failed calls. It chooses among several addresses."""
+
+
+class Calls:
+    """The calls of one node."""
+
+    def __init__(self, ctx: Context) -> None:
+        self._ctx = ctx
+        self.contacts: dict[str, Contact] = {}
+        """The entries in the order of the list."""
+        self.lookups: list[str] = []
+        """The names that the adapter must look up. It empties the list, and calls :meth:`note_addresses`."""
+
+    @property
+    def hurried_ms(self) -> int:
+        return max(HURRIED_MS, MS_PER_MEMBER * len(self.contacts))
+
+    def answers(self) -> dict[str, Answer]:
+        """Return the recent answers, by entry."""
+        oldest_ms = self._ctx.now_ms - ANSWER_MS - self.hurried_ms
+        found = ((entry, contact.answer) for entry, contact in self.contacts.items())
+        return {entry: answer for entry, answer in found if answer is not None and answer.answered_ms >= oldest_ms}
+
+    def follow_settings(self) -> None:
+        """Take over the list, which CONFIG SET can change."""
+        entries = self._ctx.settings.cluster_members
+        if tuple(self.contacts) != entries:
+            for contact in self.contacts.values():
+                links.close_link(self._ctx, contact.link)
+            self.contacts = {entry: _new_contact(parse_member(entry)) for entry in entries}
+
+    def advance(self, pause_ms: Callable[[str], int], card: Callable[[], Card]) -> None:
+        """End the calls that have failed, and call each entry whose pause is over."""
+        ctx = self._ctx
+        for entry, contact in self.contacts.items():
+            if contact.link is not None:
+                self._check(contact, contact.link)
+            least_ms = pause_ms(entry)
+            if contact.is_name and ctx.age_ms(contact.looked_up_ms) >= least_ms:
+                contact.looked_up_ms = ctx.now_ms
+                self.lookups.append(contact.member.host)
+            if contact.link is None and contact.addresses and ctx.age_ms(contact.called_ms) >= least_ms:
+                contact.link, contact.called_ms = links.new_link(ctx, None), ctx.now_ms
+                contact.link.inbound = False
+                address = contact.addresses[contact.failures % len(contact.addresses)]
+                ctx.bus_effects.append(OpenLink(contact.link, address, contact.member.bus_port))
+                self.send(contact.link, QUESTION, card())
+
+    def _check(self, contact: Contact, link: Link) -> None:
+        if link.is_open and self._ctx.age_ms(contact.called_ms) < (ANSWER_MS if link.peer_ip else CONNECT_MS):
+            return
+        if link.is_accepted:
+            contact.problem = "it does not answer: it loads its data, has no list, or has another token or TLS setting"
+        else:
+            contact.problem = f"its bus port {contact.member.bus_port} accepts no connection"
+        links.close_link(self._ctx, link)
+        contact.link = contact.answer = None
+        contact.failures += 1
+
+    def send(self, link: Link, kind: int, card: Card) -> None:
+        header = attrs.evolve(outgoing.build_header(self._ctx, MessageType.MODULE), sender="")
+        outgoing.send(self._ctx, (link,), header, Module(MODULE_ID, kind, encode_card(card)))
+
+    def note_answer(self, link: Link, header: Header, card: Card) -> bool:
+        """End the call on ``link``. Return False if there is none."""
+        contact = next((contact for contact in self.contacts.values() if contact.link is link), None)
+        if contact is None:
+            return False
+        now_ms, last = self._ctx.now_ms, contact.answer
+        since_ms = last.since_ms if last is not None and last.card.node_id == card.node_id else now_ms
+        address = (membership.sender_address(link, header), header.port, header.plain_port, header.bus_port)
+        contact.answer = Answer(card, link.peer_ip, address, contact.called_ms, now_ms, since_ms)
+        contact.link, contact.problem = None, "its answer is due"
+        links.close_link(self._ctx, link)
+        return True
+
+    def note_addresses(self, name: str, addresses: tuple[str, ...]) -> None:
+        """Store the outcome of a lookup. New addresses are called with the next tick."""
+        for contact in self.contacts.values():
+            if contact.member.host == name and set(addresses) != set(contact.addresses):
+                if not set(addresses) & set(contact.addresses):
+                    self._drop(contact)
+                contact.addresses, contact.failures = addresses, 0
+                contact.problem = "its answer is due" if addresses else "its name has no address"
+
+    def call_soon(self, entry: str) -> None:
+        """Look up and call an entry without the rest of a long pause."""
+        contact = self.contacts.get(entry)
+        if contact is not None and self._ctx.age_ms(contact.called_ms) >= self.hurried_ms:
+            contact.called_ms = contact.looked_up_ms = 0
+
+    def call_all(self) -> None:
+        """Call all entries without a pause, because this node has news."""
+        for contact in self.contacts.values():
+            if contact.link is None:
+                contact.called_ms = 0
+
+    def drop_all(self) -> None:
+        """Forget all answers, also those that are on their way."""
+        for contact in self.contacts.values():
+            self._drop(contact)
+
+    def _drop(self, contact: Contact) -> None:
+        links.close_link(self._ctx, contact.link)
+        contact.link = contact.answer = None
+        contact.called_ms = 0
+
+
+def _new_contact(member: Member) -> Contact:
+    try:
+        ipaddress.ip_address(member.host)
+    except ValueError:
+        return Contact(member)
+    return Contact(member, (member.host,), is_name=False, problem="its answer is due")

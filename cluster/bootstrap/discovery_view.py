@@ -1,0 +1,103 @@
+"""The conclusions from the answers of all entries: who is missing, and which empty node is whose heir.
+
+Heirs       A node has lost its disk if it is silent, and an empty node answers at its entry. But a name can give an old
+            address for a while, and another member can have that address now. The empty node's real entry then has no
+            answer of its own. So the conclusion waits for PATIENCE_MS, unless every entry is accounted for.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from cluster.bootstrap.discovery import Calls
+from cluster.bootstrap.node_info import IN_CLUSTER, Card, Row, Stage
+from cluster.placement import NewNode
+
+PATIENCE_MS: Final = 30_000
+"""The time for which Kubernetes lets resolvers keep an address."""
+CHECK_MS: Final = 1500
+"""The call of an empty node makes each member ping the others. After this time, it hears only those that run."""
+NAMED_MAX: Final = 3
+"""The most entries that a reason names."""
+
+
+def name_some(names: Sequence[str]) -> str:
+    """Return the first names, and the number of the others."""
+    return ", ".join(names[:NAMED_MAX]) + f" and {len(names) - NAMED_MAX} more" * (len(names) > NAMED_MAX)
+
+
+class Survey:
+    """The answers that one node has at one moment."""
+
+    def __init__(self, calls: Calls, now_ms: int) -> None:
+        self.contacts = calls.contacts
+        self.answers = calls.answers()
+        self.cards: dict[str, Card] = {answer.card.node_id: answer.card for answer in self.answers.values()}
+        """The cards by node id."""
+        self.gone = {node_id for card in self.cards.values() for node_id in card.gone}
+        self._now_ms = now_ms
+
+    def members(self) -> list[Card]:
+        """Return the cards of the nodes that are in a cluster, and are themselves in this node's list."""
+        cards = [card for card in self.cards.values() if card.node_id not in self.gone]
+        return [card for card in cards if card.stage in IN_CLUSTER and card.entry in self.contacts]
+
+    def entries_of(self, node_id: str) -> list[str]:
+        return [entry for entry, answer in self.answers.items() if answer.card.node_id == node_id]
+
+    def as_new_node(self, node_id: str, ip: str = "") -> NewNode:
+        """Return a node as the rules of placement take it. Only a node that answers has a zone."""
+        answer = next((answer for answer in self.answers.values() if answer.card.node_id == node_id), None)
+        return NewNode(node_id, ip) if answer is None else NewNode(node_id, answer.host, answer.card.zone)
+
+    def gaps(self, rows: Sequence[Row] = ()) -> str:
+        """Return why not every entry has a node of its own, or nothing. A node that the cluster hears counts too."""
+        empty = [answer for answer in self.answers.values() if answer.card.stage is Stage.EMPTY]
+        # The cluster still hears a machine that has just lost its power. So its word counts only after CHECK_MS.
+        is_checked = all(self._now_ms - answer.since_ms >= CHECK_MS for answer in empty)
+        heard = {row.entry for row in rows if row.is_heard and is_checked}
+        silent = [entry for entry in self.contacts if entry not in self.answers and entry not in heard]
+        if silent:
+            return f"waiting for {name_some([f'{entry} ({self.contacts[entry].problem})' for entry in silent])}"
+        if len(self.cards) < len(self.answers):
+            entries = max(map(self.entries_of, self.cards), key=len)
+            return f"{entries[0]} and {entries[1]} lead to the same node"
+        return ""
+
+    def are_void(self, node_ids: Sequence[str]) -> bool:
+        """Return whether these nodes have all answered as void, in calls that began after the last loss of a disk."""
+        answers = self.answers.values()
+        lost_ms = max((answer.since_ms for answer in answers if answer.card.stage is Stage.EMPTY), default=0)
+        void = {answer.card.node_id for answer in answers if answer.card.is_void and answer.asked_ms >= lost_ms}
+        return void.issuperset(node_ids)
+
+    def missing(self, rows: Sequence[Row]) -> list[Row]:
+        """Return the nodes of the list that answer nowhere."""
+        silent = [row for row in rows if not row.is_heard and row.node_id not in self.cards]
+        return [row for row in silent if row.entry in self.contacts]
+
+    def empty_nodes(self, rows: Sequence[Row]) -> dict[str, str]:
+        """Return the ids of the empty nodes that the cluster does not know, by their sorted entries."""
+        known = {row.node_id for row in rows}
+        cards = sorted((entry, answer.card) for entry, answer in self.answers.items())
+        return {entry: card.node_id for entry, card in cards if card.stage is Stage.EMPTY and card.node_id not in known}
+
+    def heirs(self, rows: Sequence[Row]) -> dict[str, str]:
+        """Return the id of the heir for the id of each node that has lost its disk."""
+        empty, is_sure = self.empty_nodes(rows), not self.gaps(rows)
+        missing = [row for row in self.missing(rows) if row.node_id not in self.gone]
+        # The usual case: an empty node answers at the entry of a missing one.
+        heirs = {
+            row.node_id: empty[row.entry]
+            for row in missing
+            if row.entry in empty and (is_sure or self._now_ms - self.answers[row.entry].since_ms >= PATIENCE_MS)
+        }
+        if not is_sure:
+            return heirs
+        # In a list of addresses, the entries change hands when the addresses do. A known node then answers at the entry
+        # of a missing one. Each node sorts both sides, so all of them form the same pairs.
+        taken = {entry for row in rows for entry in self.entries_of(row.node_id)}
+        displaced = sorted(row.node_id for row in missing if row.entry in taken)
+        spare = [node_id for node_id in empty.values() if node_id not in heirs.values()]
+        return heirs | dict(zip(displaced, spare, strict=False))

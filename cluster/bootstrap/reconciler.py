@@ -1,0 +1,322 @@
+"""The work of a node that is in a cluster: it begins to serve, follows addresses, and makes room for heirs.
+
+Invariants  A replaced node is forgotten only when it has no slots, and its durable shard can do without it.
+            A replica whose master has lost its disk is elected as usual, only without the wait for the node timeout.
+Units       Monotonic milliseconds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from cluster.bootstrap import table
+from cluster.bootstrap.discovery_view import Survey
+from cluster.bootstrap.node_info import IN_CLUSTER, Card, Record, Stage
+from cluster.bootstrap.waiting import LOST_MASTERS
+from cluster.causes import Cause
+from cluster.durability.bootstrap import OwnShard
+from cluster.failover import election
+from cluster.gossip import address_verification, links, membership, outgoing
+from cluster.gossip.effects import LogLevel
+from cluster.gossip.engine_context import SAVE, SAVE_UPDATE, SAVE_UPDATE_FSYNC, Context
+from cluster.gossip.failure_detection import health
+from cluster.gossip.nodes import Link, Node, NodeFlags
+from cluster.gossip.ownership import slot_config
+from cluster.gossip.wire.messages import Header
+from cluster.net.hosts import is_loopback
+from cluster.replication.replica import ReplicaState
+
+HEARING_MS: Final = 200
+"""The time in which the replicas of a lost master report their offsets."""
+TURN_MS: Final = 1000
+"""The time that each of them has for its election, before the next one tries."""
+SEEKING_MS: Final = 5000
+"""The time between two trials for a node that answers at a loopback address."""
+FORGOTTEN: Final = "the other members have removed this node. Empty its directory to let it join again"
+
+
+def _local_ips(connections: Iterable[Link | None]) -> list[str]:
+    return [link.local_ip for link in connections if link is not None and link.local_ip]
+
+
+def _without_loopback(ips: list[str]) -> list[str]:
+    return [ip for ip in ips if not is_loopback(ip)]
+
+
+class Upkeep:
+    """The part of one node in keeping its cluster together."""
+
+    def __init__(self, ctx: Context, own: OwnShard, record: Record) -> None:
+        self._ctx = ctx
+        self._own = own
+        self.record = record
+        self.has_vacancy = False
+        """True while a node of the list is silent, and an empty one answers."""
+        self._orphaned_ms = self._forced_ms = self._settled_ms = 0
+        self._hold()
+
+    def save(self) -> None:
+        """Let the next ``before_sleep`` save the record, if it has changed."""
+        self._hold()
+        state, word = self._ctx.state, str(self.record)
+        if word != state.members_record:
+            state.members_record = word
+            self._ctx.todo(SAVE_UPDATE_FSYNC)
+
+    def _hold(self) -> None:
+        """Keep the cluster down for clients. A durable shard can only begin on a master that serves."""
+        stage, state = self.record.stage, self._ctx.state
+        is_held = stage is Stage.REPLACED or (stage is not Stage.MEMBER and not self._own.must_begin)
+        stream = self._own.shard.replication.state
+        stream.is_founding, stream.is_replaced = stage is Stage.FOUNDING, stage is Stage.REPLACED
+        if is_held != state.is_held:
+            state.is_held = is_held
+            self._ctx.todo(SAVE_UPDATE)
+
+    def heard_entries(self) -> set[str]:
+        """Return the entries whose nodes all answer on the bus."""
+        heard: dict[str, bool] = {}
+        for node_id, entry in self.record.entries.items():
+            node = self._ctx.state.find(node_id)
+            heard[entry] = heard.get(entry, True) and node is not None and table.is_heard(self._ctx, node)
+        return {entry for entry, is_heard in heard.items() if is_heard}
+
+    # -- cards --------------------------------------------------------------------------------------
+
+    def on_card(self, link: Link, header: Header, card: Card) -> None:
+        """Use the card of another node, from a question or from an answer."""
+        if self._ctx.state.myself.node_id in card.gone:
+            self.record.stage = Stage.REPLACED
+            self.save()
+        elif card.stage is Stage.EMPTY:
+            self._on_empty_node(card.node_id, (membership.sender_address(link, header), header.bus_port))
+        elif self._is_of_my_cluster(card):
+            self._on_peer(link, header, card)
+
+    def _is_of_my_cluster(self, card: Card) -> bool:
+        """Return whether a card counts. A replaced node has an outdated view, and a foreign node another one."""
+        is_replaced = card.node_id in self.record.gone
+        return card.stage in IN_CLUSTER and not is_replaced and card.knows(self._ctx.state.myself.node_id)
+
+    def _on_peer(self, link: Link, header: Header, card: Card) -> None:
+        ctx, state, record = self._ctx, self._ctx.state, self.record
+        gone = [node_id for node_id in card.gone if node_id in state.nodes and node_id not in record.gone]
+        node = state.find(card.node_id)
+        if node is None:
+            # Only a newcomer or an heir adds itself. Any other unknown node may be one that an operator has removed.
+            is_new = card.stage is Stage.JOINING or bool(gone)
+            if not is_new or membership.is_forgotten(ctx, card.node_id):
+                return
+            node = Node(card.node_id, NodeFlags.NOADDR, created_ms=ctx.now_ms)
+            state.add_node(node)
+        record.gone += gone
+        # For an entry of this node's list, its own calls are the better evidence (_note_entries).
+        if card.entry and (card.entry not in ctx.settings.cluster_members or node.node_id not in record.entries):
+            record.entries[node.node_id] = card.entry
+        if not table.is_heard(ctx, node):
+            self._seek(node, link, header, card)
+
+    def _seek(self, node: Node, link: Link, header: Header, card: Card) -> None:
+        """Find the address of a silent peer. If a proxy hides it and the list lacks it, only its card has that."""
+        ctx = self._ctx
+        is_hidden = card.ip not in ("", membership.sender_address(link, header)) and not is_loopback(card.ip)
+        if is_hidden and card.entry not in ctx.settings.cluster_members:
+            address_verification.begin(ctx, node, card.ip, header.bus_port, link.created_ms)
+        elif membership.update_address(ctx, node, link, header):
+            links.open_link(ctx, node)
+            ctx.todo(SAVE)
+
+    def _on_empty_node(self, node_id: str, address: tuple[str, int]) -> None:
+        """Find out which nodes are silent: a machine that has lost its power closes no link."""
+        ctx = self._ctx
+        for node in filter(None, map(ctx.state.find, self.record.entries)):
+            if (node.ip, node.bus_port) == address and node.node_id != node_id and not table.is_heard(ctx, node):
+                membership.lose_address(ctx, node)  # The empty node has that address now.
+                links.close_link(ctx, node.link)
+                ctx.todo(SAVE)
+            elif ctx.age_ms(node.data_received_ms) >= HEARING_MS:
+                outgoing.ping_unless_pending(ctx, node)
+
+    # -- time ---------------------------------------------------------------------------------------
+
+    def advance(self, survey: Survey) -> str:
+        """Do the work of a tick. Return the cause for which this node or the cluster waits, or nothing."""
+        self._note_entries(survey)
+        self._learn_my_address()
+        self._try_my_address_for_neighbours()
+        self._set_mode()
+        reasons = (self._take_over(survey), self._forget_replaced(), self._settle(survey), self._misfit(survey))
+        return next(filter(None, reasons), "")
+
+    def _note_entries(self, survey: Survey) -> None:
+        ctx, record = self._ctx, self.record
+        for node_id in survey.cards:
+            found = {entry: survey.answers[entry].asked_ms for entry in survey.entries_of(node_id)}
+            if record.entries.get(node_id) not in found:
+                record.entries[node_id] = max(found, key=found.__getitem__)
+        record.entries = {node_id: entry for node_id, entry in record.entries.items() if node_id in ctx.state.nodes}
+        record.shards = {node_id: table.shard_of(ctx, record, ctx.state.nodes[node_id]) for node_id in record.entries}
+
+    def _learn_my_address(self) -> None:
+        """Take the address at which the others reach this node, or else its source. After a move, no MEET tells it.
+
+        With ``bind``, this node may not listen at its source. Behind a sidecar, the others reach it at loopback.
+        """
+        ctx, myself = self._ctx, self._ctx.state.myself
+        heard = [node for node in ctx.state.nodes.values() if table.is_heard(ctx, node)]
+        reached, sources = _local_ips(node.inbound_link for node in heard), _local_ips(node.link for node in heard)
+        used = _without_loopback(reached) or _without_loopback(sources) or reached or sources
+        if used and myself.ip not in used and not ctx.settings.cluster_announce_ip:
+            myself.ip = used[0]
+            ctx.state.routing_version += 1
+            ctx.log(LogLevel.WARNING, f"IP address for this node updated to {myself.ip}")
+            ctx.todo(SAVE)
+
+    def _try_my_address_for_neighbours(self) -> None:
+        """Seek the nodes of this machine at its outer address. On Debian, a machine's own name leads to loopback."""
+        ctx, my_ip = self._ctx, self._ctx.state.myself.ip
+        if my_ip and not is_loopback(my_ip):
+            for node in ctx.state.nodes.values():
+                if is_loopback(node.ip) and table.is_heard(ctx, node):
+                    address_verification.begin(ctx, node, my_ip, node.bus_port, ctx.now_ms - SEEKING_MS)
+
+    def _set_mode(self) -> None:
+        shard, record = self._own.shard, self.record
+        if shard.is_active and record.stage is Stage.MEMBER:
+            record.mode = "no"
+        elif record.mode != "no" and shard.wanted_mode == "no" and self._ctx.state.myself.is_master:
+            shard.want_mode(record.mode)
+
+    def _misfit(self, survey: Survey) -> str:
+        """Return the way in which the list does not fit this cluster, or nothing."""
+        state, entries = self._ctx.state, set(survey.contacts)
+        for entry, answer in survey.answers.items():
+            card = answer.card
+            if card.stage is Stage.MEMBER and not any(map(card.knows, state.nodes)):
+                return f"{entry} is in another cluster"
+        my_id = state.myself.node_id
+        # A card from before this node has joined cannot know it.
+        recent = {answer.card.node_id for answer in survey.answers.values() if answer.asked_ms >= self._settled_ms}
+        peers = [card for card in survey.members() if card.node_id in (recent & state.nodes.keys()) - {my_id}]
+        if peers and not any(card.knows(my_id) for card in peers):
+            return FORGOTTEN
+        is_unlisted = self.record.entries.get(my_id) not in entries and entries <= self.heard_entries()
+        return "no entry of cluster-members leads to this node" if is_unlisted else ""
+
+    # -- the beginning ------------------------------------------------------------------------------
+
+    def _settle(self, survey: Survey) -> str:
+        """Let a new node serve when that is safe."""
+        ctx, record, myself = self._ctx, self.record, self._ctx.state.myself
+        if record.stage not in (Stage.FOUNDING, Stage.JOINING):
+            return ""
+        peers = [node for node in ctx.state.nodes.values() if not node.is_myself and not node.in_handshake]
+        serves = any(card.stage is Stage.MEMBER and card.knows(myself.node_id) for card in survey.cards.values())
+        if (
+            record.stage is Stage.JOINING or serves
+        ):  # A running cluster may have silent nodes. At least one must connect.
+            peers = [node for node in peers if table.is_heard(ctx, node)] or peers
+        lacking = [node for node in peers if node.inbound_link is None]
+        copies = self._lacking_copies() if record.stage is Stage.FOUNDING else ""
+        if lacking:
+            return f"waiting for {record.entries.get(lacking[0].node_id, lacking[0].node_id)} to connect"
+        if not copies:
+            record.stage, self._settled_ms = Stage.MEMBER, ctx.now_ms
+            ctx.log(LogLevel.NOTICE, "Cluster members: this node has its place in the cluster.")
+        return copies
+
+    def _lacking_copies(self) -> str:
+        ctx, shard, myself = self._ctx, self._own.shard, self._ctx.state.myself
+        replicas = [node for node in (myself.master or myself).replicas if node.node_id not in self.record.gone]
+        if self.record.mode != "no" or shard.is_active:
+            is_done = len(self._own.voters) > len(replicas) or not replicas
+        elif myself.is_replica:
+            is_done = ctx.facts.is_in_sync()
+        else:
+            needed = sum(not node.is_suspected for node in replicas)
+            is_done = sum(link.state is ReplicaState.ONLINE for link in shard.replication.feed.replicas) >= needed
+        return "" if is_done else "waiting for the first copy to each replica of my shard. Passwords need masterauth"
+
+    @property
+    def is_void(self) -> bool:
+        """True in a founding, while this node has no key and its shard cannot elect a master by itself."""
+        myself = self._ctx.state.myself
+        is_complete = len(self._own.voters) > len((myself.master or myself).replicas)
+        return self.record.stage is Stage.FOUNDING and not is_complete and self._ctx.facts.is_database_empty()
+
+    def must_begin_anew(self, survey: Survey) -> bool:
+        """Return whether a node of the founding is lost, and all others are void."""
+        if not self.is_void or survey.gaps():
+            return False
+        is_broken = any(node_id not in survey.cards for node_id in self.record.entries)
+        return is_broken and survey.are_void([card.node_id for card in survey.members()])
+
+    # -- lost disks ---------------------------------------------------------------------------------
+
+    def _take_over(self, survey: Survey) -> str:
+        """Replace this replica's master, if that has lost its disk."""
+        ctx, master = self._ctx, self._ctx.state.myself.master
+        has_empty = any(card.stage is Stage.EMPTY for card in survey.cards.values())
+        rows = table.describe(ctx, self.record) if has_empty else ()
+        self.has_vacancy = bool(survey.missing(rows))
+        if master is None:
+            return ""
+        master.has_lost_disk = master.node_id in survey.heirs(rows)
+        if not master.has_lost_disk or not master.slot_count:  # Without slots, the heir becomes the master.
+            self._orphaned_ms = 0
+            return ""
+        if ctx.state.rules.is_durable:  # A durable shard holds its own election.
+            if self.is_void and survey.are_void([node.node_id for node in master.replicas]):
+                self._own.give_up()  # The shard has never served. The heir begins it anew.
+            return ""
+        if master.rules.is_durable:
+            return ""  # This replica is no member yet, so it may lack acknowledged writes.
+        if not election.has_data_of_shard(ctx):
+            return ""  # Another replica may have a complete copy.
+        if not health.has_heard_majority(ctx):
+            return LOST_MASTERS  # The votes could not arrive.
+        self._stand_for_election(master)
+        return ""
+
+    def _stand_for_election(self, master: Node) -> None:
+        """Begin an election in this replica's turn. Those that may fail over go first, then those with more data."""
+        ctx, myself = self._ctx, self._ctx.state.myself
+        if not self._orphaned_ms:
+            self._orphaned_ms = ctx.now_ms
+            outgoing.pong_replicas_of_my_shard(ctx)
+        mine = (myself.is_nofailover, -ctx.facts.replication_offset(), myself.node_id)
+        rivals = [node for node in master.replicas if not node.is_myself and table.is_heard(ctx, node)]
+        rank = sum((node.is_nofailover, -node.repl_offset, node.node_id) < mine for node in rivals)
+        is_due = ctx.age_ms(self._orphaned_ms) >= HEARING_MS + rank * TURN_MS
+        if is_due and ctx.age_ms(self._forced_ms) >= (len(rivals) + 2) * TURN_MS:
+            self._forced_ms = ctx.now_ms - ctx.rng.randrange(TURN_MS)  # Elections of several shards spoil each other.
+            ctx.log(LogLevel.WARNING, "Cluster members: my master has lost its disk. Replacing it.")
+            election.force(ctx, Cause.EMPTY_MASTER)
+
+    def _forget_replaced(self) -> str:
+        """Forget the replaced nodes that the cluster can do without. Return the objection of a durable shard."""
+        ctx, myself = self._ctx, self._ctx.state.myself
+        reason = ""
+        for node in filter(None, map(ctx.state.find, self.record.gone)):
+            if node is myself.master and not node.slot_count:
+                self._follow_heir(node)
+            if node.slot_count or node is myself.master or node is myself:
+                continue  # Slots must keep an owner, and a replica its master, until a successor has taken over.
+            if objection := ctx.hooks.objection_to_removal(node):
+                reason = objection.removeprefix("ERR ")
+                continue
+            ctx.log(LogLevel.WARNING, f"Cluster members: forgetting node {node.node_id}, which an empty node replaces.")
+            membership.forget(ctx, node.node_id, ctx.settings.cluster_blacklist_ttl)
+            membership.delete_node(ctx, node)
+            ctx.todo(SAVE_UPDATE_FSYNC)
+        return reason
+
+    def _follow_heir(self, master: Node) -> None:
+        """Leave a replaced master without slots for the new master of its shard."""
+        ctx = self._ctx
+        heads = [node for node in ctx.state.nodes.values() if node.is_master and node.shard_id == master.shard_id]
+        heir = next((node for node in heads if node.node_id not in self.record.gone), None)
+        # A master without slots may be empty. A replica with keys does not copy it.
+        if heir is not None and (heir.slot_count or ctx.facts.is_database_empty()):
+            slot_config.follow_successor(ctx, heir, is_successor=True)

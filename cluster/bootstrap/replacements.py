@@ -1,0 +1,121 @@
+"""The place of an heir: an empty node at the entry of a node that has lost its disk.
+
+Role        An heir stays in the shard of its former self. It follows the shard's master, or it becomes the master.
+Danger      A master without data gives its replicas an empty copy. So the heir becomes the master only if no other node
+            can have the shard's keys. In each doubt it waits: an operator can end a wait, but cannot undo a copy.
+Invariants  An heir takes slots only if no replica can have their data. In an ordinary shard, a majority of the masters
+            must work too. In a durable shard, the survivors must show that the shard has never served.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from cluster.bootstrap.discovery_view import Survey
+from cluster.bootstrap.node_info import Card, Row, Stage
+from cluster.bootstrap.waiting import LOST_MASTERS, LOST_MEMBERS, MustWait
+
+_IF_STUCK: Final = "If it cannot, send it CLUSTER FAILOVER TAKEOVER, or remove it with redis-cluster-cli del-node"
+
+
+class _Shard:
+    """The shard of the heir's former self, in the table of ``source``."""
+
+    def __init__(self, survey: Survey, source: Card, former: Row, heirs: Mapping[str, str]) -> None:
+        self.lost = {*heirs, *survey.gone}
+        """The ids of the nodes that have lost their disks, whether or not an heir has replaced them yet."""
+        self.rows = [row for row in source.rows if row.shard_id == former.shard_id]
+        # A table can show two masters after a failover. The slots tell the real one, or else the disk, or the epoch.
+        self.master = max(
+            self.rows, key=lambda row: (bool(row.slots), row.is_master, row.node_id not in self.lost, row.epoch)
+        )
+        self.survivors = [row for row in self.rows if row.node_id not in self.lost]
+        self.cards = [survey.cards[row.node_id] for row in self.survivors if row.node_id in survey.cards]
+        """The cards of the survivors that answer."""
+        self.is_durable = is_durable(source, former.shard_id)
+
+    @property
+    def has_lost_master(self) -> bool:
+        return self.master.node_id in self.lost
+
+
+def is_durable(source: Card, shard_id: str) -> bool:
+    """Return whether a shard is durable, in the view of ``source``."""
+    rows = [row for row in source.rows if row.shard_id == shard_id]
+    # A source that has restarted does not know the kind of a silent node. It assumes its own for a shard with replicas.
+    is_assumed = source.mode != "no" and len(rows) > 1
+    return is_assumed or any(row.elects for row in rows)
+
+
+def row_of_heir(survey: Survey, source: Card, me: Card, former: Row, heirs: Mapping[str, str]) -> Row:
+    """Return the row with which this node replaces ``former``. Raises MustWait."""
+    shard = _Shard(survey, source, former, heirs)
+    master = shard.master
+    if _has_lost_most_members(shard):
+        raise MustWait(LOST_MEMBERS)
+    if not shard.has_lost_master:
+        return _as_replica(me, master)
+
+    # The master has lost its disk. Each of the following cases keeps the heir from taking its place.
+    if master.slots and not shard.is_durable and not _hears_most_masters(source):
+        # This side may be the minority of a partition, while the majority has given the slots to another node.
+        raise MustWait(LOST_MASTERS)
+    for row in shard.survivors:
+        if _may_succeed(survey.cards.get(row.node_id), shard):
+            raise MustWait(f"waiting for {row.entry or row.node_id} to take over from my former self. {_IF_STUCK}")
+    if master.slots and shard.is_durable and not _has_never_served(shard):
+        # A durable shard has promised to keep its writes. Only an operator may give them up.
+        raise MustWait(LOST_MEMBERS)
+    if _first_heir(shard, heirs) != me.node_id:
+        raise MustWait(f"waiting for the heir of the master of my shard, {master.entry}")
+    return Row(me.node_id, me.entry, master.shard_id, is_master=True, epoch=source.epoch + 1, slots=master.slots)
+
+
+def _as_replica(me: Card, master: Row) -> Row:
+    """Follow a master that works. The table may lack the master, or a failover may soon replace a silent one."""
+    if not (master.is_master and master.is_heard):
+        raise MustWait(f"waiting for the master of my shard, {master.entry or master.node_id}")
+    return Row(me.node_id, me.entry, master.shard_id, master_id=master.node_id)
+
+
+def _has_lost_most_members(shard: _Shard) -> bool:
+    """Return whether a durable shard can neither elect a master nor admit a member, so that it needs TAKEOVER."""
+    # The master changes the members. While it has its disk, the card of a replica may be outdated.
+    cards = [card for card in shard.cards if shard.has_lost_master or card.node_id == shard.master.node_id]
+    return any(_lacks_majority(card, shard.lost) for card in cards)
+
+
+def _lacks_majority(card: Card, lost: set[str]) -> bool:
+    if card.is_void:
+        return False  # The shard has never served, and can begin anew.
+    if len(card.voters) <= 2:
+        return False  # An ordinary shard has no voters. In a shard of two, the master alone replaces its replica.
+    return 2 * len([node_id for node_id in card.voters if node_id not in lost]) <= len(card.voters)
+
+
+def _hears_most_masters(source: Card) -> bool:
+    masters = [row for row in source.rows if row.slots]
+    return 2 * sum(row.is_heard for row in masters) > len(masters)
+
+
+def _may_succeed(card: Card | None, shard: _Shard) -> bool:
+    """Return whether a survivor with this card has a better claim to the shard than an empty node."""
+    if card is None:
+        return True  # It is away, and may have all keys. At its return it would copy the empty master.
+    if card.has_keys:
+        return True  # Even a part of the keys is more than none.
+    if card.voters:
+        return True  # It is a member of a durable shard, which elects its master by itself.
+    # Its copy has no key yet, but is complete or under way. The masters elect it, and two claims would compete.
+    return card.has_data and bool(shard.master.slots) and not shard.is_durable
+
+
+def _has_never_served(shard: _Shard) -> bool:
+    """Return whether the survivors show that a durable shard has acknowledged no write. That takes at least one."""
+    return bool(shard.cards) and all(card.is_void or card.stage is Stage.EMPTY for card in shard.cards)
+
+
+def _first_heir(shard: _Shard, heirs: Mapping[str, str]) -> str:
+    """Return the one heir that becomes the master: that of the master, or else the one with the least id."""
+    return heirs.get(shard.master.node_id) or min(heirs[row.node_id] for row in shard.rows if row.node_id in heirs)

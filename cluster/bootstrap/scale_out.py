@@ -1,0 +1,70 @@
+"""The place of a newcomer: an empty node of a longer list, which replaces no node.
+
+Role        A newcomer becomes a replica in a shard that lacks one. It founds a shard without slots only if the other
+            newcomers suffice to complete all shards, including the new one.
+Invariants  A node is a newcomer only if it cannot be an heir.
+            Newcomers go one at a time, in the order of their entries. So each sees the shards of those before it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from cluster import placement
+from cluster.bootstrap.discovery_view import Survey
+from cluster.bootstrap.node_info import Card, Row, Stage
+from cluster.bootstrap.waiting import MustWait
+
+
+def row_of_newcomer(survey: Survey, source: Card, me: Card, replicas: int, heirs: Mapping[str, str]) -> Row:
+    """Return the row with which this node enlarges the cluster. Raises MustWait."""
+    rows = [row for row in source.rows if row.node_id not in survey.gone]
+    _require_that_i_am_no_heir(survey, rows, me, heirs)
+    if before := _entries_before_mine(survey, rows, me, heirs):
+        raise MustWait(f"waiting for {before[0]} to join first")
+
+    short = [shard for shard in _shards(rows) if len(shard) <= replicas]
+    vacancies = sum(replicas + 1 - len(shard) for shard in short)
+    newcomers = len(survey.empty_nodes(rows))
+    if newcomers - vacancies > replicas:  # The newcomers suffice for all vacancies, and for a whole shard besides.
+        shard_id = me.node_id[::-1]  # As Node.shard_id derives it.
+        return Row(me.node_id, me.entry, shard_id, is_master=True, epoch=source.epoch + 1)
+    # The vacancies of a silent master stay reserved, but it can give no copy now.
+    working = [shard for shard in short if shard[0].is_heard]
+    if not working:
+        raise MustWait(f"a new shard needs {replicas + 1} new members, and the list has {newcomers}")
+    nodes = [[survey.as_new_node(row.node_id, row.ip) for row in shard] for shard in working]
+    master = working[placement.choose_master(survey.as_new_node(me.node_id), nodes)][0]
+    return Row(me.node_id, me.entry, master.shard_id, master_id=master.node_id)
+
+
+def _require_that_i_am_no_heir(survey: Survey, rows: Sequence[Row], me: Card, heirs: Mapping[str, str]) -> None:
+    """Wait while this node may still prove to be an heir. As a newcomer, it would leave that shard a node short."""
+    if gaps := survey.gaps(rows):
+        raise MustWait(gaps)  # A name may be outdated, so the silent entry may be this node's.
+    for row in rows:
+        if row.entry == me.entry and row.node_id not in survey.cards:  # Its link may outlive its machine for a moment.
+            raise MustWait(f"node {row.node_id} has my entry {me.entry}, and still answers the cluster")
+    for row in survey.missing(rows):
+        if row.node_id not in heirs:
+            raise MustWait(
+                f"node {row.node_id} answers at no entry. Start it, or remove it with redis-cluster-cli del-node"
+            )
+
+
+def _entries_before_mine(survey: Survey, rows: Sequence[Row], me: Card, heirs: Mapping[str, str]) -> list[str]:
+    """Return the entries of the nodes whose places the table must show before this node can count the vacancies."""
+    empty = survey.empty_nodes(rows)
+    earlier = [entry for entry, node_id in empty.items() if node_id in heirs.values() or entry < me.entry]
+    placed = {row.node_id for row in rows if row.is_master or row.master_id}
+    joining = [card.entry for card in survey.members() if card.stage is not Stage.MEMBER or card.node_id not in placed]
+    # The cluster already knows such a node, so its answer is outdated, and its row may lack its shard.
+    known = [survey.cards[row.node_id] for row in rows if row.node_id in survey.cards]
+    just_joined = [card.entry for card in known if card.stage is Stage.EMPTY]
+    return earlier + joining + just_joined
+
+
+def _shards(rows: Sequence[Row]) -> list[list[Row]]:
+    """Return the rows of each shard, its master first. A silent master without slots was replaced, and has no shard."""
+    masters = [row for row in rows if row.is_master and (row.slots or row.is_heard)]
+    return [[one, *(row for row in rows if row.shard_id == one.shard_id and row is not one)] for one in masters]

@@ -1,0 +1,85 @@
+"""Between rows and the cluster state: a member describes its table of nodes, and an empty node takes one over."""
+
+from __future__ import annotations
+
+from cluster.bootstrap.assignments import Place
+from cluster.bootstrap.discovery_view import Survey
+from cluster.bootstrap.node_info import Record, Row
+from cluster.causes import Cause, Loss, Motive, Promotion
+from cluster.gossip import promotions
+from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
+from cluster.gossip.failure_detection.failure_detector import is_answering
+from cluster.gossip.nodes import Node, NodeFlags
+from cluster.gossip.ownership import slot_config
+from cluster.net.hosts import is_loopback
+
+
+def is_heard(ctx: Context, node: Node) -> bool:
+    """Return whether a node has answered on the present link to it, and owes no answer for long."""
+    link = node.link
+    has_answered = link is not None and node.answered_link_created_ms == link.created_ms
+    return node.is_myself or (has_answered and is_answering(ctx, node))
+
+
+def shard_of(ctx: Context, record: Record, node: Node) -> str:
+    """Return the id of a node's shard. After a restart, only the record has that of a silent master."""
+    head = node.master or node
+    is_known = head.own_shard_id or head is ctx.state.myself.shard_master
+    return head.shard_id if is_known else record.shards.get(head.node_id) or head.shard_id
+
+
+def describe(ctx: Context, record: Record) -> tuple[Row, ...]:
+    """Return this node's table."""
+    return tuple(
+        Row(
+            node.node_id,
+            record.entries.get(node.node_id, ""),
+            shard_of(ctx, record, node),
+            node.is_master,
+            "" if node.master is None else node.master.node_id,
+            node.config_epoch,
+            node.slot_bits,
+            is_heard(ctx, node),
+            (ctx.state if node.is_myself else node).rules.is_durable,
+            node.ip,
+            node.port,
+            node.plain_port,
+            node.bus_port,
+        )
+        for node in ctx.state.nodes.values()
+        if not node.in_handshake
+    )
+
+
+def enter(ctx: Context, place: Place, survey: Survey) -> None:
+    """Give this empty node the table of its cluster. One save stores all of it, so a crash leaves no part."""
+    state, myself = ctx.state, ctx.state.myself
+    addresses = {answer.card.node_id: answer.address for answer in survey.answers.values()}
+    is_one_machine = all(is_loopback(address[0]) for address in addresses.values())
+    for row in place.rows:
+        node = state.find(row.node_id)
+        if node is None:
+            node = Node(row.node_id, NodeFlags.MASTER, created_ms=ctx.now_ms)
+            ip = row.ip if is_one_machine or not is_loopback(row.ip) else ""  # The row may be another machine's.
+            address = addresses.get(row.node_id, (ip, row.port, row.plain_port, row.bus_port))
+            node.ip, node.port, node.plain_port, node.bus_port = address
+            node.set_flag(NodeFlags.NOADDR, not node.ip)
+            state.add_node(node)
+        if row.is_master:
+            node.config_epoch, node.own_shard_id = row.epoch, row.shard_id
+            state.assign_slots(row.slots, node)
+        elif node is not myself:
+            state.turn_into_replica(node)
+    for row in place.rows:
+        node, master = state.nodes[row.node_id], state.find(row.master_id)
+        if row.is_master or master is None or master is node:
+            continue
+        if node is myself:
+            slot_config.set_my_master(ctx, master)
+        else:
+            state.set_replica_of(node, master)
+    state.current_epoch = max(state.max_epoch(), place.epoch)
+    if place.lost_master_id:
+        motive = Motive(Cause.EMPTY_MASTER)
+        promotions.keep(ctx, Promotion(ctx.now_ms, motive, place.lost_master_id, (), None, Loss.INCOMPLETE_COPY, 0))
+    ctx.todo(SAVE_UPDATE_FSYNC)

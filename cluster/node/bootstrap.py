@@ -1,0 +1,121 @@
+"""Connects the forming engine (cluster/bootstrap/) with the bus, the resolver, the log and CLUSTER INFO.
+
+Lookups     Each runs in a thread that the node does not wait for at its stop. A name has one lookup at a time, and at
+            most LOOKUPS_MAX run together. So a resolver that hangs costs a fixed number of threads.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from cluster.bootstrap.discovery import MODULE_ID
+from cluster.bootstrap.engine import LOG_MS, Forming
+from cluster.bootstrap.node_info import Stage
+from cluster.bootstrap.zones import EvenZones
+from cluster.durability.bootstrap import OwnShard
+from cluster.gossip.effects import LogLevel
+from cluster.gossip.nodes import ClusterHealth
+from cluster.gossip.transport.sockets import host_bytes
+from cluster.gossip.wire.messages import Message, MessageType, Module
+from cluster.machine import MACHINE
+from cluster.net.hosts import without_colons
+from cluster.node.metrics.readiness import obstacle
+
+if TYPE_CHECKING:
+    from cluster.durability.engine import Durability
+    from cluster.gossip.nodes import Link, Node
+    from cluster.node.server import Server
+
+LOOKUPS_MAX: Final = 16
+
+
+class FormingAdapter:
+    """``server.forming`` of a node with ``cluster-members``."""
+
+    def __init__(self, server: Server, durability: Durability) -> None:
+        """Raises ConfigError if the record in nodes.conf is damaged."""
+        assert server.engine is not None and server.bus is not None
+        self._server, self._bus, self._ctx = server, server.bus, server.engine.context
+        self.engine = Forming(self._ctx, server.engine.operations, OwnShard(durability))
+        self.zones = EvenZones(self._ctx, lambda: server.search is not None and server.search.progress.lacks_keys)
+        self._asked: set[str] = set()
+        self._logged, self._calm_ms = "", self._ctx.now_ms
+        """The last trouble in the log, and the last time at which there was none, or the log got one."""
+        self._threads = trio.Semaphore(LOOKUPS_MAX)
+        self._on_other_module = self._ctx.handlers[MessageType.MODULE]
+        self._ctx.handlers[MessageType.MODULE] = self._on_module
+        self._ctx.hooks.on_tick.append(self.tick)
+        server.replication.state.address_of_member = self._address_of
+
+    def reason_to_wait(self) -> str | None:
+        """Return why this node is no member, or None."""
+        return None if self.engine.stage is Stage.MEMBER else self.engine.reason or "this node is in no cluster"
+
+    def trouble(self) -> str:
+        """Return why this member is not ready or does not serve, or nothing."""
+        engine = self.engine
+        if engine.stage is not Stage.MEMBER or engine.is_spare:
+            return ""
+        own = obstacle(self._server)
+        if own is None and self._ctx.state.health is ClusterHealth.OK:
+            return ""
+        return "; ".join(filter(None, (own or "the cluster is down", engine.reason, engine.cause_of_outage())))
+
+    def _log_trouble(self) -> None:
+        """Log a trouble that has lasted for LOG_MS. The engine logs its own reasons, if it runs."""
+        ctx, trouble = self._ctx, self.engine.reason if self._bus.cannot_save else self.trouble()
+        if not trouble:
+            self._logged, self._calm_ms = "", ctx.now_ms
+        elif trouble != self._logged and ctx.age_ms(self._calm_ms) >= LOG_MS:
+            self._logged, self._calm_ms = trouble, ctx.now_ms
+            ctx.log(LogLevel.WARNING, f"Cluster members: {trouble}.")
+
+    def info(self) -> str:
+        """Return the lines for CLUSTER INFO."""
+        engine = self.engine
+        fields = {"state": engine.stage.value, "entry": engine.entry, "waits": self.trouble() or engine.reason}
+        return "".join(f"cluster_members_{name}:{without_colons(value)}\r\n" for name, value in fields.items())
+
+    def tick(self) -> None:
+        """Run the engine, and begin the lookups that it wants."""
+        self._log_trouble()
+        if self._bus.cannot_save:
+            self.engine.reason = "this node cannot save its nodes.conf"
+            return
+        self.engine.tick()
+        self.zones.tick(self.engine.stage)
+        replication = self._server.replication
+        if replication.state.is_replaced and replication.state.link_up:
+            replication.link_lost()  # The link has begun before a card has named this node as replaced.
+        for replica in replication.feed.replicas:
+            replica.member_ip = (self._address_of(replica.announced.node_id) or ("", 0))[0]
+        names, self.engine.calls.lookups = self.engine.calls.lookups, []
+        for name in names:
+            if name not in self._asked:
+                self._asked.add(name)
+                self._server.nursery.start_soon(self._look_up, name)
+
+    def _address_of(self, node_id: str) -> tuple[str, int] | None:
+        node = self._ctx.state.find(node_id)
+        return None if node is None else (node.ip, node.port)
+
+    def _on_module(self, link: Link, sender: Node | None, message: Message) -> None:
+        assert isinstance(message.body, Module)
+        if message.body.module_id != MODULE_ID:
+            self._on_other_module(link, sender, message)
+        elif not self._bus.cannot_save:  # A card must not promise what a restart would lose.
+            self.engine.on_card(link, message.header, message.body)
+
+    async def _look_up(self, name: str) -> None:
+        network, found = MACHINE.network, []
+        async with self._threads:
+            with contextlib.suppress(OSError, RuntimeError):  # The second: the system has no thread left.
+                found = await MACHINE.loop.in_thread(
+                    lambda: network.getaddrinfo(host_bytes(name), None), abandon_on_cancel=True
+                )
+        self._asked.remove(name)
+        self.engine.calls.note_addresses(name, tuple(dict.fromkeys(str(info[4][0]) for info in found)))
+        self._bus.tick_soon()

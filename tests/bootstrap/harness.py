@@ -1,0 +1,152 @@
+"""Cards, rows and surveys for the rules of forming, and one forming engine whose peers the test plays.
+
+A node is a letter. Its id is forty times that letter, and its entry is ``a:1``. The node under test is ME.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from types import SimpleNamespace
+from typing import Any
+
+from cluster.bootstrap.discovery import ANSWER, MODULE_ID, QUESTION, Answer, Calls, Contact
+from cluster.bootstrap.discovery_view import PATIENCE_MS, Survey
+from cluster.bootstrap.engine import Forming
+from cluster.bootstrap.node_info import SHORT_ID_LENGTH, Card, Record, Row, Stage, decode_card, encode_card
+from cluster.bootstrap.reconciler import Upkeep
+from cluster.gossip.effects import Log, Send
+from cluster.gossip.nodes import Link, Node
+from cluster.gossip.wire.messages import MessageType, Module
+from cluster.net.hosts import parse_member
+from tests.support.engines import START_MS, EngineHarness, node_id, stranger
+
+ME = "m"
+
+
+def entry(letter: str) -> str:
+    return f"{letter}:1"
+
+
+def ids(letters: str) -> tuple[str, ...]:
+    return tuple(map(node_id, letters))
+
+
+def master(letter: str, slots: int = 0, **fields: Any) -> Row:
+    """Return the row of a master that the cluster hears. Its shard has its id."""
+    return Row(node_id(letter), entry(letter), node_id(letter), True, slots=slots, is_heard=True)._replace(**fields)
+
+
+def replica(letter: str, of: str, **fields: Any) -> Row:
+    return Row(node_id(letter), entry(letter), node_id(of), master_id=node_id(of), is_heard=True)._replace(**fields)
+
+
+def silent(row: Row) -> Row:
+    return row._replace(is_heard=False)
+
+
+def member(letter: str, rows: Iterable[Row] = (), *, knows: str = "", **fields: Any) -> Card:
+    """Return the card of a member that knows itself, the nodes of its table, and those in ``knows``."""
+    rows = tuple(rows)
+    known = tuple(name[:SHORT_ID_LENGTH] for name in (*ids(letter + knows), *(row.node_id for row in rows)))
+    return Card(node_id(letter), Stage.MEMBER, entry(letter), known=known, rows=rows)._replace(**fields)
+
+
+def empty(letter: str, at: str = "", **fields: Any) -> Card:
+    """Return the card of an empty node, by default at the entry of its own letter."""
+    return Card(node_id(letter), Stage.EMPTY, entry(at or letter))._replace(**fields)
+
+
+def answer(card: Card, now_ms: int = START_MS, age_ms: int = PATIENCE_MS) -> Answer:
+    return Answer(card, "10.0.0.1", ("10.0.0.1", 1, 0, 10001), now_ms, now_ms, now_ms - age_ms)
+
+
+def survey_of(*cards: Card | Answer, away: str = "", age_ms: int = PATIENCE_MS) -> Survey:
+    """Return a survey in which each card has answered at its entry for ``age_ms``, and no node at those of ``away``."""
+    answers = [one if isinstance(one, Answer) else answer(one, age_ms=age_ms) for one in cards]
+    by_entry = {one.card.entry: one for one in answers}
+    contacts = {name: Contact(parse_member(name), problem="silent") for name in (*by_entry, *map(entry, away))}
+    calls: Any = SimpleNamespace(contacts=contacts, answers=lambda: by_entry)
+    return Survey(calls, START_MS)
+
+
+class FakeShard:
+    """A stand-in for OwnShard and its shard, whose fields a test sets."""
+
+    def __init__(self) -> None:
+        self.shard = self
+        self.voters: tuple[str, ...] = ()
+        self.must_begin = self.is_active = self.is_loading = self.has_given_up = False
+        self.wanted_mode = "no"
+        self.charter = SimpleNamespace(mode="on-request")
+        self.replication = SimpleNamespace(state=SimpleNamespace(is_founding=False), feed=SimpleNamespace(replicas=[]))
+
+    def want_mode(self, mode: str) -> None:
+        self.wanted_mode = mode
+
+    def give_up(self) -> None:
+        self.has_given_up = True
+
+
+class NodeHarness(EngineHarness):
+    """The node ME, whose list has the entries of ``members``."""
+
+    def __init__(self, members: str = "abm", **settings: Any) -> None:
+        super().__init__(cluster_members=tuple(map(entry, members)), **{"cluster_replicas": 0} | settings)
+        self.ctx = self.engine.context
+        self.own: Any = FakeShard()
+
+    def wait(self, duration_ms: int) -> None:
+        self.ctx.now_ms = self.now_ms = self.now_ms + duration_ms
+
+    def heard(self, letter: str, **fields: Any) -> Node:
+        """Add a node that has answered, and has connected to this one."""
+        node = self.peer(letter, **fields)
+        node.answered_link_created_ms = self.link_to(node).created_ms
+        node.inbound_link = self.link_from(node.ip)
+        return node
+
+    def link_from(self, ip: str) -> Link:
+        return Link(1, inbound=True, node=None, created_ms=self.now_ms, peer_ip=ip)
+
+    def upkeep(self, letters: str = "", stage: Stage = Stage.MEMBER, **fields: Any) -> Upkeep:
+        """Return the upkeep of this node, whose record has the entries of ``letters``."""
+        return Upkeep(self.ctx, self.own, record_of(letters, stage, **fields))
+
+    def calls(self) -> Calls:
+        calls = Calls(self.ctx)
+        calls.follow_settings()
+        return calls
+
+    def logs(self) -> list[str]:
+        """Return the lines of the log since the last call."""
+        return [effect.text for effect in self.ctx.take_local() if isinstance(effect, Log)]
+
+    def sent_cards(self) -> list[Card]:
+        """Return the cards that this node has sent since the last call."""
+        bodies = [effect.message.body for effect in self.ctx.take_bus() if isinstance(effect, Send)]
+        return [decode_card(body.payload) for body in bodies if isinstance(body, Module)]
+
+    def start(self, record: Record | None = None) -> Forming:
+        """Start the forming engine, with this record in nodes.conf."""
+        self.state.members_record = "" if record is None else str(record)
+        self.forming = Forming(self.ctx, self.engine.operations, self.own)
+        self.forming.calls.follow_settings()
+        return self.forming
+
+    def has_answers(self, *cards: Card) -> None:
+        """Let these cards be the answers to calls that began now."""
+        for card in cards:
+            self.forming.calls.contacts[card.entry].answer = answer(card, self.now_ms)
+
+    def receive(self, card: Card, kind: int = ANSWER, link: Link | None = None) -> None:
+        header = self.header(stranger("x"), MessageType.MODULE)
+        self.forming.on_card(link or self.link_from("10.0.0.1"), header, Module(MODULE_ID, kind, encode_card(card)))
+
+    def asked_by(self, card: Card) -> Card:
+        """Return this node's answer to a question."""
+        self.receive(card, QUESTION)
+        return self.sent_cards()[-1]
+
+
+def record_of(letters: str = "", stage: Stage = Stage.MEMBER, **fields: Any) -> Record:
+    return Record(stage, entries={node_id(letter): entry(letter) for letter in letters}, **fields)

@@ -1,0 +1,25 @@
+"""Tests of the return of a removed node."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.bootstrap.discovery_view import PATIENCE_MS
+from cluster.bootstrap.rejoin import is_dropped, is_undecided
+from tests.bootstrap.harness import ME, empty, entry, member, survey_of
+
+
+@pytest.mark.parametrize(
+    ("own", "lacks_asker", "expected"),
+    [(entry(ME), False, False), (entry(ME), True, True), (entry("z"), False, True), ("", True, False)],
+)
+def test_a_node_is_dropped_if_a_list_lacks_its_entry(own: str, lacks_asker: bool, expected: bool) -> None:
+    survey = survey_of(member("a"), member("b", lacks_asker=lacks_asker), empty("c", lacks_asker=True), away=ME)
+
+    assert is_dropped(survey, own) is expected
+
+
+def test_a_node_asks_until_all_have_answered_or_its_patience_ends() -> None:
+    assert is_undecided(survey_of(member("a"), away="b"), PATIENCE_MS - 1)
+    assert not is_undecided(survey_of(member("a"), away="b"), PATIENCE_MS)
+    assert not is_undecided(survey_of(member("a")), 0)
