@@ -48,7 +48,7 @@ COMPILED = {
         "cluster/node/memory/*.py",
         # Every pass runs through these.
         "cluster/clock.py",
-        "cluster/dialects/table.py",
+        "cluster/compat/table.py",
         "cluster/durability/commits.py",
         "cluster/durability/held.py",
         "cluster/node/durable/held_output.py",

@@ -18,7 +18,7 @@ from typing import Final
 
 import attrs
 
-from cluster.dialects.table import DIALECTS, REDIS_7_0, Dialect
+from cluster.compat.table import DIALECTS, REDIS_7_0, Dialect
 
 
 def decode_text(value: bytes) -> str:

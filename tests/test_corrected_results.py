@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from cluster.dialects.table import DIALECTS
+from cluster.compat.table import DIALECTS
 from cluster.gossip.outgoing import announced_ports
 from cluster.settings import Settings
 from tests.support.sessions import BenchClient, ServerHarness

@@ -11,7 +11,7 @@ from benchmarks.command_cases import COMMAND_CASES
 from benchmarks.everyday_cases import CASES
 from benchmarks.figures import FOLDER, RESULTS, ratio, saved, saved_row
 from benchmarks.full_load import pause_and_loss
-from cluster.dialects.table import REDIS_7_0
+from cluster.compat.table import REDIS_7_0
 from cluster.sessions.records import LENT_BY_REDIS_8_8
 from cluster.sessions.registry import load_command_table, module_commands
 

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import attrs
 
-from cluster.dialects.table import Dialect
+from cluster.compat.table import Dialect
 
 CATEGORIES: Final = (
     *("keyspace", "read", "write", "set", "sortedset", "list", "hash", "string", "bitmap", "hyperloglog", "geo"),

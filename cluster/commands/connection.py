@@ -13,7 +13,7 @@ from cluster.acl.access import DEFAULT_NAME
 from cluster.acl.checks import Reason
 from cluster.acl.passwords import hash_password
 from cluster.commands.management.cluster_shared import check_plain_database, forbids_other_databases
-from cluster.dialects.wording import name_and_version
+from cluster.compat.wording import name_and_version
 from cluster.errors import CommandError
 from cluster.keyspace.strings import INT64_MAX
 from cluster.resp.encode import EMPTY_ARRAY, OK, ONE, ZERO, bulk, encoders_of, error, integer, simple

@@ -13,7 +13,7 @@ from typing import Final
 
 from cluster import errors
 from cluster.commands.large_values import COMPLETE, OUT_OF_ORDER, PIECE, PartialValue
-from cluster.dialects.families import Family
+from cluster.compat.families import Family
 from cluster.errors import CommandError, RdbError
 from cluster.keyspace.expiring_hashes import ExpiringHash
 from cluster.keyspace.strings import INT64_MAX

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from cluster.commands.field_arguments import UNITS, FieldRequest, Grammar, ValkeyGrammar, with_fields_last
 from cluster.commands.keys import expire_condition_holds
-from cluster.dialects.families import Family
+from cluster.compat.families import Family
 from cluster.errors import CommandError
 from cluster.keyspace.access.hashes import Hash
 from cluster.keyspace.expiring_hashes import LATEST_MS, ExpiringHash, has_times

@@ -7,7 +7,7 @@ from typing import Final
 from cluster import errors
 from cluster.commands.sorted_set_ranges import store_result
 from cluster.commands.sorted_sets import add_members
-from cluster.dialects.families import Family
+from cluster.compat.families import Family
 from cluster.errors import CommandError
 from cluster.keyspace import geohash
 from cluster.keyspace.access.sorted_sets import SortedSet

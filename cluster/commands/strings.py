@@ -10,7 +10,7 @@ from typing import Any, Final
 import xxhash
 
 from cluster import errors
-from cluster.dialects.families import Family
+from cluster.compat.families import Family
 from cluster.errors import CommandError
 from cluster.keyspace import long_double
 from cluster.keyspace.database import Value

@@ -6,7 +6,7 @@ reports wrong numbers, so the default has the rules of Redis 8.0. Valkey knows t
 
 from __future__ import annotations
 
-from cluster.dialects.table import Dialect
+from cluster.compat.table import Dialect
 from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, Group
 from cluster.keyspace.stream_ids import StreamId
 from cluster.keyspace.streams import StreamValue

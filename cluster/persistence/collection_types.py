@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, Final
 
-from cluster.dialects.families import Family
+from cluster.compat.families import Family
 from cluster.keyspace.expiring_hashes import ExpiringHash
 from cluster.keyspace.hashes import HashValue
 from cluster.keyspace.lists import ListValue

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
-from cluster.dialects.families import Family
+from cluster.compat.families import Family
 from cluster.errors import RdbError
 from cluster.keyspace.expiring_hashes import has_times
 from cluster.keyspace.packed import MOST_BYTES, packing_limits

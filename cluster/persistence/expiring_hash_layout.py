@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, zip_longest
 from typing import Final
 
-from cluster.dialects.families import Family
+from cluster.compat.families import Family
 from cluster.errors import RdbError
 from cluster.keyspace.expiring_hashes import ExpiringHash
 from cluster.keyspace.hashes import HashValue

@@ -10,7 +10,7 @@ from __future__ import annotations
 import enum
 from typing import Final
 
-from cluster.dialects.families import Family
+from cluster.compat.families import Family
 from cluster.errors import RdbError
 
 MAGIC: Final = b"REDIS"

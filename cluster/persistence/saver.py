@@ -20,7 +20,7 @@ from typing import Any, Final
 import attrs
 
 from cluster import clock
-from cluster.dialects.families import Family
+from cluster.compat.families import Family
 from cluster.files.atomic_files import write_all
 from cluster.keyspace.eviction import saved_use
 from cluster.keyspace.keyspace import Keyspace

@@ -21,7 +21,7 @@ import attrs
 
 import cluster
 from cluster import clock
-from cluster.dialects.families import Family
+from cluster.compat.families import Family
 from cluster.errors import RdbError
 from cluster.files.atomic_files import Replacement, Step, remove_quietly
 from cluster.keyspace.database import Database

@@ -13,7 +13,7 @@ from __future__ import annotations
 import sys
 from bisect import bisect_left, bisect_right
 
-from cluster.dialects.families import Family
+from cluster.compat.families import Family
 
 MIN_SIZE_BYTES = 16 * 1024
 """The smallest size; a lower repl-backlog-size is raised to it."""

@@ -6,7 +6,7 @@ servers share the offsets. A replica of the other family therefore gets a snapsh
 
 from __future__ import annotations
 
-from cluster.dialects.families import Family
+from cluster.compat.families import Family
 from cluster.replication.effects import CloseReplica, Effect, Log
 from cluster.replication.manager import Replication
 from cluster.replication.replica import Announcement, Replica

@@ -13,7 +13,7 @@ Source      Redis 7.0 replication.c (syncCommand, startBgsaveForReplication, upd
 
 from __future__ import annotations
 
-from cluster.dialects.families import Family
+from cluster.compat.families import Family
 from cluster.replication.effects import (
     CloseReplica,
     DelaySmallPackets,

@@ -11,7 +11,7 @@ import enum
 
 import attrs
 
-from cluster.dialects.families import Family
+from cluster.compat.families import Family
 from cluster.replication.server_facts import ReplicaSession
 from cluster.settings import Settings
 

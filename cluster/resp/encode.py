@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from cluster.dialects.table import Dialect
+from cluster.compat.table import Dialect
 from cluster.native import kernel
 from cluster.resp.doubles import short_double
 

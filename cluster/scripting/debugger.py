@@ -16,7 +16,7 @@ from typing import Final, Protocol
 
 import attrs
 
-from cluster.dialects.wording import reworded
+from cluster.compat.wording import reworded
 from cluster.keyspace.strings import atoi
 from cluster.scripting.conversion import ScriptFailure
 from cluster.settings import Settings

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import attrs
 
-from cluster.dialects.wording import reworded
+from cluster.compat.wording import reworded
 from cluster.native.script_calls import load_functions
 from cluster.resp.doubles import short_double
 from cluster.scripting.adapter import FunctionRegistrar, ScriptAdapter

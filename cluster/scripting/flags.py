@@ -9,7 +9,7 @@ from typing import Final
 
 import attrs
 
-from cluster.dialects.table import Dialect
+from cluster.compat.table import Dialect
 from cluster.resp.parser import split_inline
 
 

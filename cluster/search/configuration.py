@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from cluster import errors
-from cluster.dialects.module_directives import SEARCH_OPTIONS
+from cluster.compat.module_directives import SEARCH_OPTIONS
 from cluster.errors import CommandError
 from cluster.keyspace.glob import Glob
 from cluster.resp.encode import OK, array, bulk, bulk_array

@@ -12,7 +12,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.dialects.table import REDIS_7_0, REDIS_8_0, VALKEY_9_1
+from cluster.compat.table import REDIS_7_0, REDIS_8_0, VALKEY_9_1
 
 Record = list[Any]
 

@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from cluster.dialects.table import DIALECTS, VALKEY_9_1
+from cluster.compat.table import DIALECTS, VALKEY_9_1
 from cluster.sessions import records as recorded
 
 if TYPE_CHECKING:

@@ -28,7 +28,7 @@ from random import Random
 from typing import NamedTuple
 
 from cluster import clock
-from cluster.dialects.table import IN_ALL
+from cluster.compat.table import IN_ALL
 from cluster.simulation.draw import Wishes
 from cluster.simulation.recording.page import write_page
 from cluster.simulation.recording.recorder import Recording

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.acl.access import AccessControl
 from cluster.acl.checks import Denial, Reason
-from cluster.dialects.table import REDIS_7_0
+from cluster.compat.table import REDIS_7_0
 from cluster.sessions.key_positions import key_positions_or_none
 from cluster.sessions.registry import load_command_table, read_records
 from cluster.settings import Settings

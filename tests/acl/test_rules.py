@@ -13,7 +13,7 @@ from cluster.acl.errors import DefinitionError, RuleError, UnknownCommandError
 from cluster.acl.passwords import hash_password
 from cluster.acl.selectors import READ_AND_WRITE
 from cluster.acl.users import User, merge_selectors
-from cluster.dialects.table import DIALECTS, REDIS_7_0
+from cluster.compat.table import DIALECTS, REDIS_7_0
 from cluster.sessions.registry import read_records
 from tests.support.differential.acl import user_rules
 

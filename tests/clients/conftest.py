@@ -8,7 +8,7 @@ from itertools import product
 import pytest
 
 import hashslot
-from cluster.dialects.table import DIALECTS
+from cluster.compat.table import DIALECTS
 
 
 @pytest.fixture(

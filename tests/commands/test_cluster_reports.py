@@ -8,7 +8,7 @@ import hiredis
 import pytest
 
 from cluster.commands.management.cluster_reports import Reporter, info_lines, links
-from cluster.dialects.table import DIALECTS, REDIS_7_0
+from cluster.compat.table import DIALECTS, REDIS_7_0
 from cluster.gossip.nodes import ClusterHealth, Link, Node, NodeFlags
 from cluster.gossip.state import ClusterState, new_state
 from cluster.gossip.wire.messages import MessageType

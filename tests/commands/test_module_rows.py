@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from cluster.dialects.table import DIALECTS, REDIS_8_0, VALKEY_9_1
+from cluster.compat.table import DIALECTS, REDIS_8_0, VALKEY_9_1
 from cluster.sessions.registry import load_command_table, module_commands
 from tests.support.pages import REPOSITORY
 from tests.support.sessions import BenchClient, ServerHarness

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.dialects.table import REDIS_7_0, REDIS_8_0, VALKEY_9_1
+from cluster.compat.table import REDIS_7_0, REDIS_8_0, VALKEY_9_1
 from cluster.sessions.records import LENT_BY_REDIS_8_8, own_records
 from cluster.sessions.registry import load_command_table
 from tests.support.servers import OurNode

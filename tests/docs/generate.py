@@ -6,11 +6,11 @@ while the page is stale.
 
 from __future__ import annotations
 
-from tests.docs import test_cli_page, test_commands_page, test_dialect_page, test_directives_page, test_python_page
+from tests.docs import test_cli_page, test_commands_page, test_compat_mode_page, test_directives_page, test_python_page
 from tests.support.pages import REPOSITORY
 
 if __name__ == "__main__":
-    for module in (test_cli_page, test_commands_page, test_dialect_page, test_directives_page, test_python_page):
+    for module in (test_cli_page, test_commands_page, test_compat_mode_page, test_directives_page, test_python_page):
         old = module.DOCUMENT.read_text()
         if (new := module.updated(old)) != old:
             module.DOCUMENT.write_text(new)

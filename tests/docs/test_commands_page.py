@@ -10,7 +10,7 @@ import textwrap
 from collections import defaultdict
 from collections.abc import Iterable
 
-from cluster.dialects.table import DIALECTS, REDIS_7_0, REDIS_8_0
+from cluster.compat.table import DIALECTS, REDIS_7_0, REDIS_8_0
 from cluster.node.sentinel.command_table import sentinel_records
 from cluster.sessions.documentation import docs_of
 from cluster.sessions.records import LENT_BY_REDIS_8_8, flatten, own_records

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 
 import attrs
 
-from cluster.dialects.table import DIALECTS
+from cluster.compat.table import DIALECTS
 from cluster.node.config.directives import LATER_NAMES, TABLE, Directive, Effect, Flag
 from cluster.settings import Settings
 from tests.support.pages import REPOSITORY, cells, title_of, with_generated

@@ -6,7 +6,7 @@ import struct
 
 import pytest
 
-from cluster.dialects.table import DIALECTS
+from cluster.compat.table import DIALECTS
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.nodes import Node, NodeFlags
 from cluster.gossip.nodes_conf.parser import parse

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.commands.management.cluster_reports import replicas_of
-from cluster.dialects.table import DIALECTS
+from cluster.compat.table import DIALECTS
 from cluster.failover.election import my_rank
 from cluster.gossip.effects import OpenLink
 from cluster.gossip.nodes import NodeFlags

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from cluster.dialects.table import REDIS_7_0
+from cluster.compat.table import REDIS_7_0
 from cluster.sessions.records import LENT_BY_REDIS_8, LENT_BY_REDIS_8_8
 from cluster.sessions.registry import load_command_table, module_commands
 from tests.support.servers import OurNode, RealRedis, Server

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from hypothesis import strategies as st
 
-from cluster.dialects.table import DIALECTS, REDIS_7_0
+from cluster.compat.table import DIALECTS, REDIS_7_0
 from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, Group
 from cluster.keyspace.digest import EMPTY_DIGEST
 from cluster.keyspace.group_progress import lag_of

@@ -6,7 +6,7 @@ import struct
 
 import pytest
 
-from cluster.dialects.families import Family
+from cluster.compat.families import Family
 from cluster.errors import RdbError
 from cluster.keyspace.expiring_hashes import LATEST_MS
 from cluster.native.listpack_entries import encode_listpack

@@ -10,7 +10,7 @@ import pytest
 
 from cluster.acl.selectors import READ, Selector
 from cluster.commands.modules import SEARCH_RIGHTS
-from cluster.dialects.table import DIALECTS, REDIS_8_0, VALKEY_9_1
+from cluster.compat.table import DIALECTS, REDIS_8_0, VALKEY_9_1
 from cluster.sessions.registry import module_commands
 from tests.support.sessions import BenchClient, ServerHarness
 from tests.support.wire import decode

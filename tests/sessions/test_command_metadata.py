@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.dialects.table import DIALECTS, REDIS_7_0
+from cluster.compat.table import DIALECTS, REDIS_7_0
 from cluster.node.sentinel.command_table import sentinel_records
 from cluster.sessions.key_positions import InvalidKeys, _find, key_positions
 from cluster.sessions.records import changed_records, own_records

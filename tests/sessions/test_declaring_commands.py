@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from cluster.dialects.table import REDIS_7_0
+from cluster.compat.table import REDIS_7_0
 from cluster.keyspace.hashes import HashValue
 from cluster.resp.encode import array, integer
 from cluster.sessions import registry

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cluster.dialects.table import REDIS_7_0
+from cluster.compat.table import REDIS_7_0
 from cluster.sessions.key_positions import key_positions, keys_of
 from cluster.sessions.registry import Flag, load_command_table
 from cluster.slots.hashing import key_slot

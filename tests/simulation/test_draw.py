@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.dialects.table import IN_ALL
+from cluster.compat.table import IN_ALL
 from cluster.simulation.draw import Wishes, draw
 from cluster.simulation.scenarios import SCENARIOS
 from cluster.simulation.steps.table import STEPS

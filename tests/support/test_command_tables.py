@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from cluster.dialects.table import DIALECTS, REDIS_7_0
+from cluster.compat.table import DIALECTS, REDIS_7_0
 from cluster.sessions import registry
 from cluster.sessions.registry import Command, CommandTable, load_command_table
 from tests.support.command_tables import copied_table

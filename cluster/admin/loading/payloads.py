@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 import attrs
 
 from cluster.admin.nodes.versions import is_hashslot, is_valkey, release
-from cluster.dialects.families import Family
+from cluster.compat.families import Family
 from cluster.errors import RdbError
 from cluster.keyspace.consumer_groups import RELEASED
 from cluster.keyspace.expiring_hashes import ExpiringHash, has_times

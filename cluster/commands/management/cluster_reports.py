@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
-from cluster.dialects.table import Dialect
+from cluster.compat.table import Dialect
 from cluster.gossip.nodes import ClusterHealth
 from cluster.gossip.wire.messages import MESSAGE_NAMES, MessageType
 from cluster.net.hosts import is_loopback

@@ -19,7 +19,7 @@ from cluster.commands.management.cluster_shared import (
     parse_slots,
     refuse_during_move,
 )
-from cluster.dialects.families import Family
+from cluster.compat.families import Family
 from cluster.errors import CommandError
 from cluster.failover.operations import ClusterOperations
 from cluster.gossip.nodes_conf.checkpoint import Scope

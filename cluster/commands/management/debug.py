@@ -17,7 +17,7 @@ from cluster import clock, errors
 from cluster.commands.encodings import reported_encoding
 from cluster.commands.management.debug_help import HELP
 from cluster.commands.management.table_statistics import describe_database, describe_table
-from cluster.dialects.table import IN_ALL, IN_NEWER, Dialects
+from cluster.compat.table import IN_ALL, IN_NEWER, Dialects
 from cluster.errors import CommandError
 from cluster.keyspace import digest, values
 from cluster.keyspace.effects import ReplicasOnly

@@ -9,7 +9,7 @@ from functools import lru_cache
 from typing import Any, Final
 
 from cluster import errors
-from cluster.dialects.table import DIALECTS
+from cluster.compat.table import DIALECTS
 from cluster.errors import CommandError
 from cluster.keyspace.glob import compile_glob
 from cluster.resp.encode import Encoder, array, bulk, bulk_array, integer, simple

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 
-from cluster.dialects.wording import name_and_version
+from cluster.compat.wording import name_and_version
 from cluster.sessions.arguments import parse_integer
 from cluster.sessions.registry import command
 from cluster.sessions.session import Session

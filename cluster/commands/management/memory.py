@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from cluster import errors
-from cluster.dialects.table import IN_NEWER, IN_REDIS_7, IN_REDIS_8, IN_VALKEY, Dialects
+from cluster.compat.table import IN_NEWER, IN_REDIS_7, IN_REDIS_8, IN_VALKEY, Dialects
 from cluster.errors import CommandError
 from cluster.keyspace.database import ENTRY_BYTES
 from cluster.keyspace.values import memory_bytes

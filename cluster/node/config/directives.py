@@ -13,7 +13,7 @@ from typing import Final
 
 import attrs
 
-from cluster.dialects.table import IN_ALL, IN_NEWER, IN_REDIS, IN_REDIS_7, IN_REDIS_8, IN_VALKEY, Dialects
+from cluster.compat.table import IN_ALL, IN_NEWER, IN_REDIS, IN_REDIS_7, IN_REDIS_8, IN_VALKEY, Dialects
 from cluster.net.hosts import MEMBERS_MAX
 from cluster.node.config import checks
 from cluster.node.config.compound_value_types import (

@@ -16,7 +16,7 @@ from typing import Final
 
 import attrs
 
-from cluster.dialects.table import DIALECTS, REDIS_7_0, Dialect
+from cluster.compat.table import DIALECTS, REDIS_7_0, Dialect
 from cluster.errors import ConfigError
 from cluster.files.text_files import normalized_text
 from cluster.machine import MACHINE

@@ -15,8 +15,8 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import cache
 from typing import Any, Final
 
-from cluster.dialects import module_directives
-from cluster.dialects.table import DIALECTS
+from cluster.compat import module_directives
+from cluster.compat.table import DIALECTS
 from cluster.errors import LOADING, CommandError, ConfigError, reason_of
 from cluster.keyspace.glob import compile_glob, is_pattern
 from cluster.machine import MACHINE

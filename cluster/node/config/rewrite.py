@@ -13,7 +13,7 @@ from typing import Final
 
 import attrs
 
-from cluster.dialects import module_directives
+from cluster.compat import module_directives
 from cluster.files.atomic_files import Replacement, may_write_in_place, write_in_place
 from cluster.machine import MACHINE
 from cluster.node.config.directives import BY_NAME

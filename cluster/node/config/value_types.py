@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import attrs
 
-from cluster.dialects.table import Dialects
+from cluster.compat.table import Dialects
 from cluster.errors import ConfigError
 from cluster.resp.parser import parse_length
 from cluster.resp.quoting import quote

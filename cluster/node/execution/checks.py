@@ -11,7 +11,7 @@ import os
 from typing import TYPE_CHECKING, Final
 
 from cluster import errors
-from cluster.dialects.wording import reworded
+from cluster.compat.wording import reworded
 from cluster.errors import CommandError
 from cluster.node.clients.expulsion import drop_http_client
 from cluster.node.execution.open_slots import route_in_databases

@@ -17,7 +17,7 @@ import traceback
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock
-from cluster.dialects.wording import reworded
+from cluster.compat.wording import reworded
 from cluster.errors import CommandError
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.native.members import ABANDONED

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Final
 from cluster import __version__, clock
 from cluster.acl.checks import Reason
 from cluster.commands.management.cluster_reports import info_lines
-from cluster.dialects.table import IN_NEWER, IN_REDIS, IN_REDIS_8, IN_VALKEY, Dialects
-from cluster.dialects.wording import calls_itself_valkey
+from cluster.compat.table import IN_NEWER, IN_REDIS, IN_REDIS_8, IN_VALKEY, Dialects
+from cluster.compat.wording import calls_itself_valkey
 from cluster.keyspace.field_expiry import expiring_hashes
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.machine import MACHINE

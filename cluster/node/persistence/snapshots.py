@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from cluster import clock
-from cluster.dialects.families import Family
+from cluster.compat.families import Family
 from cluster.machine import MACHINE
 from cluster.node.process.cpu_affinity import confine
 from cluster.persistence.child import ChildKind, ChildProcess, collect_orphans

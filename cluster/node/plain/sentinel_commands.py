@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster import clock
-from cluster.dialects.table import DIALECTS
+from cluster.compat.table import DIALECTS
 from cluster.errors import CommandError
 from cluster.gossip.nodes import Node
 from cluster.gossip.state import ClusterState

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 import trio
 
 from cluster import __version__, clock
-from cluster.dialects.table import REDIS_7_0
+from cluster.compat.table import REDIS_7_0
 from cluster.errors import ConfigError, reason_of
 from cluster.machine import MACHINE
 from cluster.node import set_time

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, assert_never
 import attrs
 
 from cluster import clock
-from cluster.dialects.families import Family
+from cluster.compat.families import Family
 from cluster.files.atomic_files import remove_quietly
 from cluster.gossip.ownership import open_slots
 from cluster.node.replication.master_link import ReplicaLink

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.dialects.table import DIALECTS
+from cluster.compat.table import DIALECTS
 from cluster.sessions import documentation
 from cluster.sessions.registry import Command, CommandTable, Declaration, Handler, load_command_table, read_records
 

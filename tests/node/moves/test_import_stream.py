@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from cluster.dialects.table import IN_ALL
+from cluster.compat.table import IN_ALL
 from cluster.housekeeping import reraise
 from cluster.node.moves.import_stream import OUT_OF_MEMORY, UNLISTED_WRITES, ImportStream
 from cluster.node.moves.libraries import commands_for

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from cluster import system
-from cluster.dialects.table import IN_ALL
+from cluster.compat.table import IN_ALL
 from cluster.machine import MACHINE
 from cluster.machine.process import Platform
 from cluster.node.config import apply_changes

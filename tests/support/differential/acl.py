@@ -8,7 +8,7 @@ from __future__ import annotations
 from hypothesis import strategies as st
 
 from cluster.acl.catalog import CATEGORIES
-from cluster.dialects.table import REDIS_7_0
+from cluster.compat.table import REDIS_7_0
 from cluster.sessions.registry import read_records
 from tests.support.differential.corrections import reopens_selector
 from tests.support.differential.vocabulary import Request, Requests, weighted, words

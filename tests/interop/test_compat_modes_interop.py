@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from cluster.acl.catalog import CATEGORIES
-from cluster.dialects.table import REDIS_8_0, VALKEY_9_1
+from cluster.compat.table import REDIS_8_0, VALKEY_9_1
 from cluster.scripting.api import sha1_hex
 from cluster.sessions.records import LENT_BY_REDIS_8_8
 from cluster.sessions.registry import module_commands

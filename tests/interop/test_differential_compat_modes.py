@@ -12,7 +12,7 @@ from random import Random, randrange
 import pytest
 from hypothesis import settings
 
-from cluster.dialects.table import REDIS_7_0, REDIS_8_0, VALKEY_9_1
+from cluster.compat.table import REDIS_7_0, REDIS_8_0, VALKEY_9_1
 from cluster.sessions.key_positions import keys_of
 from cluster.sessions.registry import load_command_table
 from tests.support.differential import scenario

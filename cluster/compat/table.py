@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final, TypeVar
 
-from cluster.dialects.families import Family
+from cluster.compat.families import Family
 
 REDIS_7_0: Final = "redis-7.0"
 REDIS_8_0: Final = "redis-8.0"

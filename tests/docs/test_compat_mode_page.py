@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import re
 
-from cluster.dialects.families import Family
-from cluster.dialects.table import DIALECTS
+from cluster.compat.families import Family
+from cluster.compat.table import DIALECTS
 from tests.support.pages import REPOSITORY, cells, with_generated
 
 DOCUMENT = REPOSITORY / "docs" / "reference" / "dialect-table.md"
-TABLE = REPOSITORY / "cluster" / "dialects" / "table.py"
+TABLE = REPOSITORY / "cluster" / "compat" / "table.py"
 PLACEHOLDER = re.compile(r"%(\(\w+\))?b|\{[\w.]*\}")
 
 

@@ -13,8 +13,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster import errors
-from cluster.dialects.table import REDIS_7_0, REDIS_8_0, VALKEY_9_1
-from cluster.dialects.wording import reworded
+from cluster.compat.table import REDIS_7_0, REDIS_8_0, VALKEY_9_1
+from cluster.compat.wording import reworded
 from cluster.node.config.live import Config
 from cluster.node.monitoring.log import Log
 from cluster.resp.doubles import short_double
