@@ -28,7 +28,7 @@ from cluster.simulation.system.hashes import fix_hashes
 
 PARTS: Final = {
     "node": (
-        "persistence/* replication/* moves/* durable/* kept/* cluster_mode.py bootstrap.py passes.py "
+        "persistence/* replication/* migration/* durable/* kept/* cluster_mode.py bootstrap.py passes.py "
         "process/shutdown.py "
         "process/handover.py plain/relay.py memory/eviction.py execution/open_slots.py clients/migrate_connections.py"
     ),

@@ -22,7 +22,7 @@ from cluster.admin.nodes.view import ClusterView, load_view, report_absent, requ
 from cluster.machine import MACHINE
 
 if TYPE_CHECKING:
-    from cluster.admin.slots.slot_move import MoveOptions
+    from cluster.admin.slots.key_migration import MoveOptions
 
 _DIGITS_MAX: Final = 19
 _INVALID_CONTACT: Final = (
@@ -370,7 +370,7 @@ def _address(text: str) -> Address:
 
 
 def _move_options(arguments: argparse.Namespace) -> MoveOptions:
-    from cluster.admin.slots.slot_move import MoveOptions
+    from cluster.admin.slots.key_migration import MoveOptions
 
     if arguments.timeout < 1:
         raise UsageError("[ERR] The time-out must be at least 1 millisecond.")

@@ -31,7 +31,7 @@ _NOTHING: Final = -1
 
 
 class StreamCopies:
-    """The implementation of ``Copies`` (cluster.slots.move_context) for one node."""
+    """The implementation of ``Copies`` (cluster.slots.migration_context) for one node."""
 
     def __init__(self, ctx: Context, replication: Replication, durability: Durability | None) -> None:
         self._ctx = ctx

@@ -1,4 +1,5 @@
-"""The owners of slots in a whole move: the answers and the changes that cluster.slots.moves needs of cluster state.
+"""The owners of slots in a whole move: the answers and the changes that cluster.slots.migration_engine needs of cluster
+state.
 
 Invariants  Slots that this node has given away count as not claimed until their new owner claims them.
 Units       Sets of slots are numbers with one bit for each slot.
@@ -11,7 +12,7 @@ from cluster.gossip.nodes import Node
 from cluster.gossip.ownership import slot_config
 from cluster.gossip.state import Todo
 from cluster.slots.ledger import Peer
-from cluster.slots.move_context import Master
+from cluster.slots.migration_context import Master
 from cluster.slots.ranges import bits_to_slots, lowest_slot
 
 

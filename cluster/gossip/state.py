@@ -178,7 +178,7 @@ class ClusterState:
     awaited: int = field(default=0, repr=False)
     """Bit set of the importing slots that this node takes as soon as their durable source gives them up."""
     departed: int = field(default=0, repr=False)
-    """Bit set of the slots that whole moves have taken from this node's shard (slots/old_files.py). It is saved."""
+    """Bit set of the slots that whole moves have taken from this node's shard (slots/stale_files.py). It is saved."""
     outdated_slots: int = field(default=0, repr=False)
     """Bit set of the slots that this master has lost while it had keys in them (ownership/stale_keys.py).
 

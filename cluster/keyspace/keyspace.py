@@ -25,7 +25,7 @@ from cluster.keyspace.values import mix_value
 from cluster.machine import MACHINE
 from cluster.native.table import KEY_CLOCK, KeyClock
 from cluster.settings import Settings
-from cluster.slots.move_context import Size
+from cluster.slots.migration_context import Size
 from cluster.slots.ranges import bits_to_slots
 
 Observer = Callable[[Database, bytes], None]

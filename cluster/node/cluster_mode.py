@@ -31,8 +31,8 @@ from cluster.machine import MACHINE
 from cluster.node.clients.poller import new_poller
 from cluster.node.durable.adapter import DurableMode
 from cluster.node.kept.evidence import Evidence
+from cluster.node.migration.adapter import MoveAdapter
 from cluster.node.monitoring.event_log import EventLog
-from cluster.node.moves.adapter import MoveAdapter
 from cluster.node.persistence.file_digests import left_files, loaded_files
 from cluster.node.process.system_checks import warn_of_open_bus
 from cluster.node.replication.replaced_data import save_replaced_data

@@ -37,12 +37,12 @@ from cluster.node.memory.eviction import MemoryLimit
 from cluster.node.memory.garbage_collector import Collector
 from cluster.node.memory.meter import MemoryMeter
 from cluster.node.memory.overview import overview
+from cluster.node.migration.ledger_records import LedgerRecords
 from cluster.node.monitoring.error_codes import code_above_limit
 from cluster.node.monitoring.exception_log import ExceptionLog
 from cluster.node.monitoring.info import info_text
 from cluster.node.monitoring.latency_monitor import LatencyMonitor
 from cluster.node.monitoring.slow_log import SlowLog
-from cluster.node.moves.ledger_records import LedgerRecords
 from cluster.node.passes import Passes
 from cluster.node.peer_requests import PeerRequests
 from cluster.node.persistence.aof import ServerAofAdapter
@@ -81,9 +81,9 @@ if TYPE_CHECKING:
     from cluster.node.config.live import Config
     from cluster.node.durable.adapter import DurableMode
     from cluster.node.metrics.port import MetricsPort
+    from cluster.node.migration.adapter import MoveAdapter
     from cluster.node.monitoring.event_log import EventLog
     from cluster.node.monitoring.log import Log
-    from cluster.node.moves.adapter import MoveAdapter
     from cluster.node.sharing.adapter import Sharing
     from cluster.search.catalog import Catalog
 

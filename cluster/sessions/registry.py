@@ -127,7 +127,7 @@ _HANDLER_MODULES: Final = (
     "cluster.commands.management.replication",
     "cluster.commands.management.cluster",
     "cluster.commands.management.cluster_events",
-    "cluster.commands.management.cluster_moves",
+    "cluster.commands.management.cluster_migrations",
     "cluster.commands.management.cluster_scan",
     "cluster.commands.management.cluster_setslot",
     "cluster.commands.management.cluster_slot_stats",

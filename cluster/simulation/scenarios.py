@@ -9,7 +9,7 @@ from cluster.simulation.stories import (
     elections,
     failovers,
     members,
-    moves,
+    migrations,
     restarts,
     sentinels,
     storage,
@@ -17,7 +17,7 @@ from cluster.simulation.stories import (
 )
 
 DEFAULT: Final = "random"
-_SUBJECTS: Final = (failovers, elections, crashes, restarts, sentinels, durable, moves, storage, members, tool)
+_SUBJECTS: Final = (failovers, elections, crashes, restarts, sentinels, durable, migrations, storage, members, tool)
 
 SCENARIOS: Final = {
     DEFAULT: Scenario("any set-ups, workloads, chores and faults"),

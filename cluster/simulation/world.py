@@ -33,7 +33,7 @@ from cluster.simulation.system.scheduler import EPOCH_MS, Scheduler
 
 if TYPE_CHECKING:
     from cluster.simulation.recording.recorder import Recording
-    from cluster.simulation.steps.moves import Order
+    from cluster.simulation.steps.migrations import Order
 
 WAIT_MS_MAX: Final = 60_000
 """The time within which a node answers, or stops."""

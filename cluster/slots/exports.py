@@ -19,11 +19,11 @@ import enum
 from collections.abc import Callable
 from typing import Final
 
-from cluster.slots import move_effects as wire
+from cluster.slots import migration_effects as wire
 from cluster.slots.ledger import Entry, Phase
-from cluster.slots.move_context import Job, MoveContext
-from cluster.slots.move_effects import Connect, Link, SendSnapshot
-from cluster.slots.move_errors import MoveError
+from cluster.slots.migration_context import Job, MoveContext
+from cluster.slots.migration_effects import Connect, Link, SendSnapshot
+from cluster.slots.migration_errors import MoveError
 from cluster.slots.ranges import bits_to_ranges
 
 RETRY_MS: Final = 100

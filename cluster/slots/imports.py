@@ -9,7 +9,7 @@ Waits       Before its request for the grant, a slow replica ends the attempt. L
             replica: after a node timeout if requests for the slots wait, and after repl-timeout if it serves them.
             Only the wait for its own disk has no limit, because the source's keys may be the only lasting copy.
 Doubt       A master that finds the entry COMPLETE does not know whether the source has granted the slots. It waits for
-            RESUME, or for a sign on the bus (grant_guesses.py).
+            RESUME, or for a sign on the bus (grant_inference.py).
 Units       Monotonic milliseconds.
 """
 
@@ -19,11 +19,11 @@ import enum
 from collections.abc import Callable
 from typing import Final
 
-from cluster.slots import move_effects as wire
-from cluster.slots.grant_guesses import GrantGuesses
+from cluster.slots import migration_effects as wire
+from cluster.slots.grant_inference import GrantGuesses
 from cluster.slots.ledger import Entry, Phase
-from cluster.slots.move_context import Job, MoveContext
-from cluster.slots.move_effects import Link
+from cluster.slots.migration_context import Job, MoveContext
+from cluster.slots.migration_effects import Link
 
 FRESH_MS: Final = 250
 """A grant within this time after the request finds a master that no automatic failover has replaced."""

@@ -23,6 +23,6 @@ TESTS: Final = {
     "cluster/durability/takeover_cases.py": ["tests/durability/test_takeover_cases.py"],
     "cluster/failover/lent_role.py": [f"tests/failover/test_lent_role{end}.py" for end in ("", "_steps")],
     "cluster/failover/lost_data_wait.py": [f"tests/failover/test_lost_data_wait{end}.py" for end in ("", "_steps")],
-    "cluster/slots/exports.py": [f"tests/slots/test_{name}.py" for name in ("exports", "export_steps", "old_files")],
-    "cluster/slots/imports.py": [f"tests/slots/test_{name}.py" for name in ("imports", "import_steps", "old_files")],
+    "cluster/slots/exports.py": [f"tests/slots/test_{name}.py" for name in ("exports", "export_steps", "stale_files")],
+    "cluster/slots/imports.py": [f"tests/slots/test_{name}.py" for name in ("imports", "import_steps", "stale_files")],
 }

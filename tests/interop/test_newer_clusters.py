@@ -13,7 +13,7 @@ from cluster.admin.address import Address
 from cluster.admin.connection import Credentials, connect
 from cluster.admin.errors import Refused
 from cluster.admin.nodes.view import ClusterView, read_myself
-from cluster.admin.slots.slot_move import MoveOptions, SlotMover
+from cluster.admin.slots.key_migration import MoveOptions, SlotMover
 from tests.admin.cluster_model import ModelCluster
 from tests.admin.people import person_at
 from tests.support.clusters import NOT_YET, ClusterFixture, key_slot, nodes_seen_by

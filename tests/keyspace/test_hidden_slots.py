@@ -18,7 +18,7 @@ from cluster.keyspace.field_expiry import expiring_hashes, has_expiring_fields
 from cluster.keyspace.keyspace import Keyspace
 from cluster.keyspace.slot_sizes import SAMPLES
 from cluster.slots.hashing import SLOT_COUNT, key_slot
-from cluster.slots.move_context import Size
+from cluster.slots.migration_context import Size
 from tests.support.examples import examples
 from tests.support.servers import parse_info
 from tests.support.sessions import BenchClient, ServerHarness

@@ -25,7 +25,7 @@ from cluster.resp.replies import NESTING_MAX, InvalidReply, ReplyReader
 from cluster.sentinel.hello_message import parse as parse_hello
 from cluster.settings import Settings
 from cluster.sharing.records import LimitError, Records
-from cluster.slots.moves import Moves
+from cluster.slots.migration_engine import Moves
 from tests.limits.rows import MIB, capped, error_in, raises, row
 from tests.node.config.config_support import loaded
 from tests.support.cluster_bus import PEER, message

@@ -19,7 +19,7 @@ from cluster.keyspace.reclaim import RECLAIMER
 from cluster.node.clients.output import LARGE_BYTES
 from cluster.node.clients.poller import READ
 from cluster.node.cron import Cron
-from cluster.node.moves import export_link, import_link
+from cluster.node.migration import export_link, import_link
 from cluster.node.persistence.snapshot_sender import READ_BYTES, SnapshotSender
 from cluster.node.replication import snapshot_receiver
 from cluster.node.replication.master_link import BUSY_READS, STREAM_BYTES, ReplicaLink
@@ -27,7 +27,7 @@ from cluster.node.replication.master_stream import MasterStream
 from cluster.node.time_share import CATCH_UP_WEIGHT, SLICE_NS_MAX, TimeShare
 from cluster.persistence.rdb_reader import Progress, RdbParser
 from cluster.replication.replica import Announcement, RdbRequirement, Replica, ReplicaState
-from cluster.slots.move_effects import SNAPSHOT_EOF, Link
+from cluster.slots.migration_effects import SNAPSHOT_EOF, Link
 from tests.support.sessions import ServerHarness
 from tests.support.still_time import StillTime
 from tests.support.wire import encode

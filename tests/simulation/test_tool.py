@@ -11,7 +11,7 @@ from cluster.admin.loading.key_loader import KeyLoader
 from cluster.admin.loading.key_router import KeyRouter
 from cluster.admin.membership import removal
 from cluster.admin.slots import reshard
-from cluster.admin.slots.slot_move import SlotMover
+from cluster.admin.slots.key_migration import SlotMover
 from cluster.simulation.operator.routines import Shutdown
 from cluster.simulation.story import Story, perform, steps_in, tell
 from cluster.simulation.world import World

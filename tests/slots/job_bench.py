@@ -8,9 +8,9 @@ from typing import Any
 from cluster.settings import Settings
 from cluster.shard_rules import ORDINARY
 from cluster.slots.ledger import Entry, Phase
-from cluster.slots.move_context import Master, MoveContext
-from cluster.slots.move_effects import Link, Log, Send
-from tests.slots.move_bench import NAME, PEER, SLOTS, TIMEOUT_MS, Bench
+from cluster.slots.migration_context import Master, MoveContext
+from cluster.slots.migration_effects import Link, Log, Send
+from tests.slots.migration_harness import NAME, PEER, SLOTS, TIMEOUT_MS, Bench
 
 
 class JobBench(Bench):

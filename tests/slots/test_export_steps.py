@@ -7,12 +7,12 @@ from typing import Any
 import pytest
 
 from cluster.shard_rules import DURABLE
-from cluster.slots import move_effects as wire
+from cluster.slots import migration_effects as wire
 from cluster.slots.exports import CANCELLED, CONNECT_MS, GRANT_MS, NOT_OWNED, RETRY_MS, Export, State
 from cluster.slots.ledger import Ledger, Phase
-from cluster.slots.move_context import ACK_MS
+from cluster.slots.migration_context import ACK_MS
 from tests.slots.job_bench import JobBench
-from tests.slots.move_bench import DOUBT_MS, NAME, SLOTS, TIMEOUT_MS
+from tests.slots.migration_harness import DOUBT_MS, NAME, SLOTS, TIMEOUT_MS
 
 HALF = 0b0100
 

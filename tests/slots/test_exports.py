@@ -6,12 +6,12 @@ import pytest
 
 from cluster.errors import CommandError
 from cluster.shard_rules import ORDINARY
-from cluster.slots import move_effects as wire
+from cluster.slots import migration_effects as wire
 from cluster.slots.exports import COPIES_MAX, GRANT_MS, PAUSE_MS, UNSENT_BYTES_MAX
 from cluster.slots.ledger import Entry, Phase
-from cluster.slots.move_context import FLUSHED, Master
-from cluster.slots.move_effects import Restrict
-from tests.slots.move_bench import DOUBT_MS, NAME, PEER, SILENCE_MS, SLOTS, TIMEOUT_MS, Bench
+from cluster.slots.migration_context import FLUSHED, Master
+from cluster.slots.migration_effects import Restrict
+from tests.slots.migration_harness import DOUBT_MS, NAME, PEER, SILENCE_MS, SLOTS, TIMEOUT_MS, Bench
 
 
 def source(*messages: bytes, is_valkey: bool = False) -> Bench:

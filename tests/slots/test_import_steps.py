@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
-from cluster.slots import move_effects as wire
-from cluster.slots.grant_guesses import UNCLAIMED_MS
+from cluster.slots import migration_effects as wire
+from cluster.slots.grant_inference import UNCLAIMED_MS
 from cluster.slots.imports import Import, State
 from cluster.slots.ledger import Peer, Phase
 from tests.slots.job_bench import JobBench
-from tests.slots.move_bench import DOUBT_MS, PEER, SILENCE_MS, SLOTS, TIMEOUT_MS
+from tests.slots.migration_harness import DOUBT_MS, PEER, SILENCE_MS, SLOTS, TIMEOUT_MS
 
 HALF = 0b0100
 

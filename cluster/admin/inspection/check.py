@@ -21,7 +21,7 @@ from cluster.admin.nodes import durable_shards, failing_replicas
 from cluster.admin.nodes.databases import selected, used_databases
 from cluster.admin.nodes.node_table import ALL_SLOTS
 from cluster.admin.nodes.view import ClusterNode, ClusterView, describe_node, nodes_agree, read_myself, read_nodes
-from cluster.admin.slots.open_moves import read_open_moves, slots_in
+from cluster.admin.slots.open_migrations import read_open_moves, slots_in
 from cluster.admin.slots.slot_costs import count_in_database
 from cluster.slots.hashing import SLOT_COUNT
 

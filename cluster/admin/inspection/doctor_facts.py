@@ -19,7 +19,7 @@ from cluster.admin.nodes.node_table import NodeRow
 from cluster.admin.nodes.tokens import demands_token
 from cluster.admin.nodes.versions import release
 from cluster.admin.nodes.view import ClusterNode, ClusterView, read_nodes
-from cluster.admin.slots.open_moves import moves_of, slots_in
+from cluster.admin.slots.open_migrations import moves_of, slots_in
 from cluster.clock import unix_ms
 from cluster.net.certificates import end_unix_s
 

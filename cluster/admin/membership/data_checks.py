@@ -15,7 +15,7 @@ from cluster.admin.nodes.node_config import redis_cli
 from cluster.admin.nodes.node_table import slots_text
 from cluster.admin.nodes.plain_shards import require_can_follow
 from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view, read_nodes
-from cluster.admin.slots.move_checks import require_known_types
+from cluster.admin.slots.migration_checks import require_known_types
 
 
 def require_fit(master: ClusterNode, replica: ClusterNode) -> None:

@@ -48,7 +48,7 @@ from cluster.admin.nodes.plain_shards import has_plain_port
 from cluster.admin.nodes.types import module_names
 from cluster.admin.nodes.versions import is_hashslot, version_text
 from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view, read_myself, read_nodes
-from cluster.admin.slots.move_checks import require_known_types
+from cluster.admin.slots.migration_checks import require_known_types
 
 _POLL_MS = 100
 # A copy may take hours. A replica that neither copies nor follows for so long has a reason, which is in its log.

@@ -20,9 +20,9 @@ from cluster.admin.membership.orders import forget
 from cluster.admin.nodes.durable_shards import remove_member
 from cluster.admin.nodes.node_table import NodeRow
 from cluster.admin.nodes.view import SHORTEST_ID_PREFIX, ClusterNode, ClusterView, load_view, read_nodes
-from cluster.admin.slots.move_jobs import jobs_of
+from cluster.admin.slots.key_migration import MoveOptions
+from cluster.admin.slots.migration_jobs import jobs_of
 from cluster.admin.slots.rebalance import after_open_jobs, carry_out, lowest_slots, share_out
-from cluster.admin.slots.slot_move import MoveOptions
 from cluster.admin.slots.transfers import describe_job
 
 

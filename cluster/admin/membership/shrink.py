@@ -30,8 +30,8 @@ from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.databases import total_keys
 from cluster.admin.nodes.node_config import read_setting
 from cluster.admin.nodes.view import ZONE_FIELD, ClusterNode, ClusterView, load_view, read_myself, read_nodes
+from cluster.admin.slots.key_migration import MoveOptions
 from cluster.admin.slots.rebalance import after_open_jobs, carry_out, lowest_slots
-from cluster.admin.slots.slot_move import MoveOptions
 from cluster.admin.slots.transfers import Transfers
 
 _PATIENCE_MS: Final = 60_000

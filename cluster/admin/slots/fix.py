@@ -28,8 +28,8 @@ from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view, read_m
 from cluster.admin.printable import printable_name
 from cluster.admin.slots.fix_evidence import has_changed, read_evidence
 from cluster.admin.slots.fix_plan import Node, Obstacle, Repair, plan_repairs
-from cluster.admin.slots.open_moves import read_open_moves, slots_in
-from cluster.admin.slots.slot_move import NOT_A_MASTER, MoveOptions, SlotMover, set_slot
+from cluster.admin.slots.key_migration import NOT_A_MASTER, MoveOptions, SlotMover, set_slot
+from cluster.admin.slots.open_migrations import read_open_moves, slots_in
 
 _SETTLE_TIMEOUT_MS = 5_000
 _SETTLE_POLL_MS = 100

@@ -17,13 +17,13 @@ from cluster.admin.errors import Aborted, AdminError, Refused
 from cluster.admin.inspection.check import check_cluster
 from cluster.admin.interrupt import StopAtNextStep
 from cluster.admin.nodes.view import ClusterView, load_view, report_absent
+from cluster.admin.slots.atomic_migration import Cancelled
 from cluster.admin.slots.cost_plan import loads_of, plan_by_cost
-from cluster.admin.slots.move_jobs import jobs_of
+from cluster.admin.slots.key_migration import MoveOptions, SlotMover
+from cluster.admin.slots.migration_jobs import jobs_of
 from cluster.admin.slots.reshard import maybe_open
 from cluster.admin.slots.slot_costs import MEASURES
-from cluster.admin.slots.slot_move import MoveOptions, SlotMover
 from cluster.admin.slots.transfers import Route, Transfers, describe_job
-from cluster.admin.slots.whole_move import Cancelled
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import compress
 from cluster.slots.rounding import single

@@ -21,11 +21,11 @@ from cluster.admin.inspection.check import check_cluster
 from cluster.admin.interrupt import StopAtNextStep
 from cluster.admin.nodes.node_table import slot_ranges
 from cluster.admin.nodes.view import ClusterNode, ClusterView, describe_node
-from cluster.admin.slots.move_jobs import Job, jobs_of
+from cluster.admin.slots.atomic_migration import Cancelled, OutOfSight
+from cluster.admin.slots.key_migration import MoveOptions, SlotMover
+from cluster.admin.slots.migration_jobs import Job, jobs_of
 from cluster.admin.slots.slot_costs import keys_by_slot
-from cluster.admin.slots.slot_move import MoveOptions, SlotMover
 from cluster.admin.slots.transfers import Route, Transfers, describe_job
-from cluster.admin.slots.whole_move import Cancelled, OutOfSight
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import SlotRangeError, compress, expand, parse_range
 from cluster.slots.rounding import single

@@ -21,11 +21,11 @@ from cluster.admin.nodes.plain_shards import require_port_unused
 from cluster.admin.nodes.versions import is_hashslot, is_valkey, release
 from cluster.admin.nodes.view import ClusterNode, ClusterView, read_myself
 from cluster.admin.printable import printable_name
-from cluster.admin.slots.move_checks import require_readable
-from cluster.admin.slots.move_jobs import Job, progress_text, read_jobs
+from cluster.admin.slots.atomic_migration import Obstacle, Shard, WholeMove, stray_keys, wait_for_agreement
+from cluster.admin.slots.key_migration import MoveOptions
+from cluster.admin.slots.migration_checks import require_readable
+from cluster.admin.slots.migration_jobs import Job, progress_text, read_jobs
 from cluster.admin.slots.slot_costs import keys_by_slot
-from cluster.admin.slots.slot_move import MoveOptions
-from cluster.admin.slots.whole_move import Obstacle, Shard, WholeMove, stray_keys, wait_for_agreement
 
 _CANCELLING = "Cancelling the move, unless its slots are changing hands"
 

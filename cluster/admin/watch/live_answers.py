@@ -10,7 +10,7 @@ from cluster.admin.address import Address
 from cluster.admin.connection import info_fields
 from cluster.admin.inspection.history_merge import Testimony
 from cluster.admin.nodes.node_table import NodeRow, parse_nodes
-from cluster.admin.slots.move_jobs import Job
+from cluster.admin.slots.migration_jobs import Job
 
 
 @attrs.frozen

@@ -22,7 +22,7 @@ from cluster.admin.inspection.history_merge import Testimony, merge
 from cluster.admin.nodes.databases import total_keys
 from cluster.admin.nodes.node_table import NodeRow
 from cluster.admin.printable import printable_name
-from cluster.admin.slots.move_jobs import Job
+from cluster.admin.slots.migration_jobs import Job
 from cluster.admin.watch.live_answers import Answer
 from cluster.causes import Cause
 from cluster.history import events as noted

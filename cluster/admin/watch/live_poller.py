@@ -17,7 +17,7 @@ from cluster.admin.address import Address
 from cluster.admin.connection import Credentials, info_fields
 from cluster.admin.inspection.history_merge import Testimony, parse_testimony
 from cluster.admin.nodes.versions import is_hashslot, is_valkey
-from cluster.admin.slots.move_jobs import parse_jobs
+from cluster.admin.slots.migration_jobs import parse_jobs
 from cluster.admin.tls import make_context
 from cluster.admin.watch.live_answers import Answer, Instance, Monitored
 from cluster.admin.watch.live_model import LiveModel, Report

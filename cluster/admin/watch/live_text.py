@@ -12,7 +12,7 @@ from typing import TypeAlias
 import attrs
 
 from cluster.admin.amounts import short_bytes, short_count
-from cluster.admin.slots.move_jobs import Job, progress_text
+from cluster.admin.slots.migration_jobs import Job, progress_text
 from cluster.admin.watch.live_model import Event, NodeState, Picture, Severity, Shard
 from cluster.slots.hashing import SLOT_COUNT
 

@@ -1,6 +1,6 @@
 """CLUSTER SYNCSLOTS: the greeting of the source of a whole move, and the records of Valkey's masters and files.
 
-The messages on an established link do not come here: node/moves/import_link.py reads them.
+The messages on an established link do not come here: node/migration/import_link.py reads them.
 Source: cluster_migrateslots.c of Valkey, for the error texts.
 """
 
@@ -14,8 +14,8 @@ from cluster.resp.encode import OK
 from cluster.sessions.blocking import may_block
 from cluster.sessions.registry import command
 from cluster.sessions.session import Session
-from cluster.slots import move_effects as wire
-from cluster.slots.move_requests import parse_greeting
+from cluster.slots import migration_effects as wire
+from cluster.slots.migration_requests import parse_greeting
 from cluster.slots.ranges import NODE_ID_LENGTH
 
 _FINISH: Final = b"FINISH"

@@ -8,7 +8,7 @@ Replicas    A replica deletes nothing, because its master's stream does. If it i
             the stream, it deletes the keys itself. A replica of Redis does not, because it knows of no imports.
 Record      nodes.conf names these slots until they return, so a start from an older snapshot deletes the keys again.
 Backups     A backup keeps its keys of slots that had left before the start, because the operator may restore their new
-            owner too. These slots are marked as importing, as in Redis. slots/old_files.py decides for whole moves.
+            owner too. These slots are marked as importing, as in Redis. slots/stale_files.py decides for whole moves.
 Invariants  Keys wait while no working master claims their slot, because they may be the only copy. Keys of a slot that
             this node imports, or that is in an open whole move, are not deleted here.
 Units       Monotonic milliseconds. Sets of slots are numbers with one bit for each slot.

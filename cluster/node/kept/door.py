@@ -3,7 +3,7 @@
 Rule        A node that saves its data erases keys on its own only if another node is known to have them or their
             successors. Otherwise it first keeps them in a file. So an operator can undo a wrong decision.
 Callers     Each states its evidence (evidence.py): lost slots and a reset (node/cluster_mode.py), the end of a move
-            (node/moves/trimming.py), a full synchronisation (full_sync.py), and an ignored file (ignored_files.py).
+            (node/migration/trimming.py), a full synchronisation (full_sync.py), and an ignored file (ignored_files.py).
             What clients delete, expiry and eviction do not pass here.
 Invariants  No method raises an error of the disk. If no file can be kept, the log says so, and the caller goes on.
 """

@@ -15,7 +15,7 @@ from cluster.simulation.judge.indexes import Indexes
 from cluster.simulation.judge.libraries import Libraries
 from cluster.simulation.judge.majorities import Majorities
 from cluster.simulation.judge.members import Members
-from cluster.simulation.judge.moves import Moves
+from cluster.simulation.judge.migrations import Moves
 from cluster.simulation.judge.owners import Owners
 from cluster.simulation.judge.reach import Reach
 from cluster.simulation.judge.records import Records

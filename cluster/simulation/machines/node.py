@@ -17,8 +17,8 @@ from cluster.failover.engine import ClusterEngine
 from cluster.gossip.nodes import BUS_PORT_INCREMENT, ClusterHealth
 from cluster.gossip.state import ClusterState
 from cluster.node.cluster_mode import ClusterAdapter
+from cluster.node.migration.adapter import MoveAdapter
 from cluster.node.monitoring.log import NOTICE
-from cluster.node.moves.adapter import MoveAdapter
 from cluster.node.process.start import run_process
 from cluster.node.server import Server
 from cluster.replication.manager import Replication

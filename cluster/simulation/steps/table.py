@@ -32,7 +32,7 @@ from cluster.simulation.steps import (
     expectations,
     flow,
     members,
-    moves,
+    migrations,
     network,
     orders,
     processes,
@@ -44,7 +44,7 @@ from cluster.simulation.tables.workloads import WORKLOADS
 
 _MODULES: Final = (
     *(beginnings, flow, processes, network, disks, orders, expectations),
-    *(durable, moves, sentinels, members, sharing),
+    *(durable, migrations, sentinels, members, sharing),
     *(commands, advice, ballast, mistakes, slots, membership, routines, updates, backups, recovery),
 )
 STEPS: Final = {name: step for module in _MODULES for name, step in module.STEPS.items()}
@@ -85,7 +85,7 @@ _WORDS: Final[dict[tuple[str, str], Collection[str]]] = {
     ("clients", "workloads"): WORKLOADS,
     ("writes", "switch"): ["on", "off"],
     ("until", "moment"): flow.MOMENTS,
-    ("until-move", "name"): [*moves.STATES, "end"],
+    ("until-move", "name"): [*migrations.STATES, "end"],
     ("expect", "fact"): [*expectations.FACTS, *(f"not-{fact}" for fact in expectations.FACTS)],
     ("stop", "options"): ["SAVE", "NOSAVE", "NOW", "FORCE", "save", "nosave", "now", "force"],
     ("flush", "options"): ["SYNC", "ASYNC", "sync", "async"],

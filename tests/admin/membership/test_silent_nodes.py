@@ -9,8 +9,8 @@ from cluster.admin.connection import Credentials, ErrorReply, Link
 from cluster.admin.errors import CannotConnect, Refused
 from cluster.admin.membership.removal import delete_node
 from cluster.admin.nodes.view import load_view
+from cluster.admin.slots.key_migration import MoveOptions
 from cluster.admin.slots.rebalance import RebalanceOptions, rebalance
-from cluster.admin.slots.slot_move import MoveOptions
 from tests.admin.cluster_model import ModelNode
 from tests.admin.membership.test_create import create, given_nodes
 from tests.admin.membership.test_membership import NEW, A, with_extra_nodes

@@ -11,7 +11,7 @@ from cluster.admin.errors import Refused
 from cluster.admin.inspection.check import run_check
 from cluster.admin.nodes.view import load_view
 from cluster.admin.slots.fix import FixOptions, fix_cluster
-from cluster.admin.slots.slot_move import MoveOptions
+from cluster.admin.slots.key_migration import MoveOptions
 from cluster.slots.hashing import key_slot
 from tests.admin.cluster_model import ModelCluster, ModelNode
 from tests.admin.people import Person, person_at

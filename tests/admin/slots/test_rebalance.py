@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 
 from cluster.admin.errors import Refused
 from cluster.admin.nodes.view import load_view
+from cluster.admin.slots.key_migration import MoveOptions
 from cluster.admin.slots.rebalance import RebalanceOptions, Transfer, parse_weights, plan_rebalance, rebalance
-from cluster.admin.slots.slot_move import MoveOptions
 from cluster.slots.hashing import SLOT_COUNT
 from tests.admin.cluster_model import ModelCluster
 from tests.admin.people import Person, person_at

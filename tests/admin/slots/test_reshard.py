@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 
 from cluster.admin.errors import Aborted, AdminError, NodeError, UsageError
 from cluster.admin.nodes.view import load_view
+from cluster.admin.slots.key_migration import MoveOptions
 from cluster.admin.slots.reshard import ReshardRequest, SlotMove, choose_slots, reshard
-from cluster.admin.slots.slot_move import MoveOptions
 from tests.admin.cluster_model import ModelCluster, ModelNode
 from tests.admin.people import Person, person_at
 

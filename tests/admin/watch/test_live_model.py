@@ -10,7 +10,7 @@ import pytest
 from cluster.admin.address import Address
 from cluster.admin.amounts import short_bytes, short_count
 from cluster.admin.connection import Credentials
-from cluster.admin.slots.move_jobs import Job
+from cluster.admin.slots.migration_jobs import Job
 from cluster.admin.watch.live_answers import Answer
 from cluster.admin.watch.live_model import Event, LiveModel, Severity
 from cluster.admin.watch.live_poller import Poller, watch

@@ -155,7 +155,7 @@ MUTATIONS = [
         "stale_keys.note_lost_slots(ctx, claimant, slots_with_my_keys, had_slots=bool(held))",
         "ctx.emit(stale_keys.DeleteKeysInSlots(tuple(slots_with_my_keys)))",
         "a master with a folder from before a move deletes the keys that its successor serves",
-        test="tests/simulation/test_away_during_a_move.py"
+        test="tests/simulation/test_missed_migration.py"
         "::test_a_master_with_a_folder_from_before_the_move_keeps_its_other_keys",
     ),
     Mutation(
@@ -164,7 +164,7 @@ MUTATIONS = [
         "stale_keys.note_promotion(ctx)",
         "pass",
         "a replica that has missed a move brings the moved keys back",
-        test="tests/simulation/test_away_during_a_move.py"
+        test="tests/simulation/test_missed_migration.py"
         "::test_a_replica_that_missed_the_move_drops_the_moved_keys_as_master",
     ),
     Mutation(

@@ -1,0 +1,348 @@
+"""Whole moves: the source copies slots to the target by itself, and the tool starts and follows that job.
+
+Invariants  A job belongs to two shards, and the tool looks for their present masters. It starts a job again only if the
+            source's master has the slots and lists no open job for them.
+Valkey      A failover of either side ends Valkey's job. The tool then starts another one.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterable, Sequence
+
+import attrs
+
+from cluster.admin.address import Address
+from cluster.admin.cli_context import Context
+from cluster.admin.command_table import PROGRAM
+from cluster.admin.connection import call, call_text, info_fields, read_info
+from cluster.admin.errors import AdminError, ConnectionLost, NodeError, Refused, ReplyError
+from cluster.admin.interrupt import StopAtNextStep
+from cluster.admin.nodes.durable_shards import lacks_majority
+from cluster.admin.nodes.node_table import slot_ranges
+from cluster.admin.nodes.view import ClusterNode, ClusterView, read_myself, read_nodes
+from cluster.admin.slots.migration_jobs import Job, read_jobs
+from cluster.slots.migration_errors import MoveError
+
+PATIENCE_MS = 90_000
+"""The time for which a shard may have no master. With the default node timeout, a failover takes a quarter of it."""
+_AGREEMENT_MS = 30_000
+_POLL_MS = 100
+_FIRST_POLL_MS = 5
+_POLL_SHARE = 0.03
+"""The pause between two looks grows by this share of the time so far, so that a short move ends without delay."""
+_SEARCH_EVERY_MS = 1000
+_STARTS_MAX = 3
+_SAVE_MS = 2000
+"""The time after the grant from which the tool asks whether the masters can save."""
+_OWNERS_STATUS = "cluster_config_save_status"
+
+
+class Obstacle(Refused):
+    """A cause that prevents a whole move, but not a move key by key. The text is a part of a sentence."""
+
+
+def stray_keys(target: ClusterNode) -> Obstacle:
+    """Return the obstacle for a target that has keys in the slots."""
+    remedy = f"Run: redis-cluster-cli fix --search-multiple-owners {target.address}"
+    return Obstacle(f"{target.address} has keys in these slots already", remedy)
+
+
+def _module_obstacle(node: ClusterNode) -> Obstacle:
+    return Obstacle(f"a module of {node.address} does not support them", "Upgrade or unload that module.")
+
+
+def _failed_saves(node: ClusterNode) -> list[str]:
+    """Return the names of the fields in which a node reports that it cannot save its data or its nodes.conf."""
+    info: dict[str, str] = {}
+    with contextlib.suppress(NodeError):  # The search for the masters reports a node that is down.
+        info = read_info(node.link, "persistence") | info_fields(call_text(node.link, "CLUSTER", "INFO"))
+    data_status = "aof_last_write_status" if info.get("aof_enabled") == "1" else "rdb_last_bgsave_status"
+    return [name for name in (data_status, _OWNERS_STATUS) if info.get(name) == "err"]
+
+
+class Cancelled(AdminError):
+    """A move that has ended at the user's request. Its slots have stayed."""
+
+
+class OutOfSight(AdminError):
+    """A move whose end the tool has not seen. The nodes may go on with it."""
+
+
+@attrs.define(eq=False)
+class Shard:
+    """The nodes of a shard, and the one that was last found to be their master."""
+
+    master: ClusterNode
+    members: list[ClusterNode]
+
+    @classmethod
+    def around(cls, view: ClusterView, node: ClusterNode) -> Shard:
+        """Return the shard of a master or replica."""
+        master = view.by_id(node.master_id or "") or node
+        return cls(master, [master, *(other for other in view.nodes if other.master_id == master.node_id)])
+
+    def has(self, node_id: str | None) -> bool:
+        return any(node.node_id == node_id for node in self.members)
+
+
+@attrs.define
+class WholeMove:
+    """The move of some slots between two shards."""
+
+    context: Context
+    view: ClusterView
+    source: Shard
+    target: Shard
+    slots: set[int]
+    _name: str = ""
+    _starts: int = 0
+    _is_waiting: bool = False
+    """True while a node fails or refuses."""
+    _is_cancelled: bool = False
+    _granted_ms: float | None = None
+
+    def find_masters(self) -> None:
+        """Wait until both shards have a master. They may have failed over since the plan was made. Raises Refused."""
+        lacking = [self.target, self.source]
+
+        def are_found() -> bool:
+            lacking[:] = [shard for shard in (self.target, self.source) if not self._find_master(shard)]
+            return not lacking
+
+        if not self.context.wait_until(are_found, PATIENCE_MS, _POLL_MS):
+            text = f"The shard of {lacking[0].master.address} has no master."
+            raise Refused(f"[ERR] Gave up after {PATIENCE_MS // 1000} seconds. {text}")
+
+    def carry_out(self, stop: StopAtNextStep, on_progress: Callable[[Job], None]) -> None:
+        """Start the job unless it is open, and wait for its end. Ctrl-C cancels the job."""
+        context = self.context
+        began_ms = well_ms = context.now_ms()
+        search_ms = began_ms + _SEARCH_EVERY_MS
+        while True:
+            try:
+                outages = []
+                if self._is_waiting or context.now_ms() >= search_ms:
+                    outages = [error for shard in (self.target, self.source) if (error := self._outage(shard))]
+                    search_ms = context.now_ms() + _SEARCH_EVERY_MS
+                if self._step(stop, on_progress):
+                    break
+                if outages:
+                    raise outages[0]
+                self._is_waiting, well_ms = False, context.now_ms()
+            except NodeError as error:
+                if stop.is_requested and not self._starts and not self._name:
+                    raise Cancelled("*** Stopped.") from None
+                if not self._is_waiting:
+                    context.console.complain(f"{error}\n*** Waiting for the shards, to go on with the move.")
+                self._is_waiting = True
+                if context.now_ms() - well_ms > PATIENCE_MS:
+                    raise OutOfSight(f"[ERR] Gave up after {PATIENCE_MS // 1000} seconds. {error}") from None
+            context.sleep_s(min(_FIRST_POLL_MS + (context.now_ms() - began_ms) * _POLL_SHARE, _POLL_MS) / 1000)
+        for node in self.view.nodes:
+            node.slots -= self.slots
+        self.target.master.slots |= self.slots
+
+    def _step(self, stop: StopAtNextStep, on_progress: Callable[[Job], None]) -> bool:
+        """Look at the job, and start or cancel it. Return whether the slots have moved."""
+        source = self.source.master
+        jobs = read_jobs(source.link)
+        running = [job for job in jobs or () if job.is_open]
+        job = next((job for job in running if job.name == self._name or job.slots & self.slots), None)
+        if job is not None:
+            self._name = job.name
+            on_progress(job)
+            self._require_disks(job)
+            # The command cancels all jobs of the node.
+            if stop.is_requested and not self._is_cancelled and running == [job] and job.state != "failover-granted":
+                self._is_cancelled = True
+                with contextlib.suppress(ReplyError):  # The job has just ended.
+                    call(source.link, "CLUSTER", "CANCELSLOTMIGRATIONS")
+            return False
+        ended = next((job for job in jobs or () if job.name == self._name), None)
+        if ended is not None and ended.state == "success":
+            return True
+        has_target = self._refresh(self.target.master) and self.target.master.is_master
+        if has_target and self.slots <= self.target.master.slots:
+            return True
+        if not self.slots <= read_myself(source.link).slots:
+            raise NodeError(source.address, f"Neither {source.address} nor its target has all slots of the move.")
+        if stop.is_requested:
+            raise Cancelled("*** Stopped.")
+        if ended is not None:
+            self._judge(ended)
+        if not has_target:
+            raise NodeError(self.target.master.address, f"The shard of {self.target.master.address} has no master.")
+        self._start(jobs or [])
+        return False
+
+    def _require_disks(self, job: Job) -> None:
+        """Raise NodeError while a disk fails after the grant. The nodes wait for it without a limit."""
+        now_ms, source, target = self.context.now_ms(), self.source.master, self.target.master
+        if job.state != "failover-granted" or self._granted_ms is None:
+            self._granted_ms = now_ms if job.state == "failover-granted" else None
+            return
+        if now_ms - self._granted_ms <= _SAVE_MS:
+            return
+        if not self.slots.isdisjoint(source.slots) and _OWNERS_STATUS in _failed_saves(source):
+            raise NodeError(
+                source.address,
+                f"{source.address} has taken the slots back, but cannot save that: {_OWNERS_STATUS} is err. "
+                "Requests for the slots wait until that disk is repaired.",
+            )
+        if fields := _failed_saves(target):
+            raise NodeError(
+                target.address,
+                f"{target.address} has the slots, but cannot save them: {fields[0]} is err. "
+                f"{source.address} keeps its copy of the keys until that disk is repaired.",
+            )
+
+    def _judge(self, job: Job) -> None:
+        """Raise the error for a job that has not moved its slots, unless another attempt can succeed."""
+        source, target = self.source.master.address, self.target.master.address
+        pair = f"from {source} to {target}"
+        if job.state == "cancelled":
+            raise Refused(f"[ERR] The move {pair} was cancelled.")
+        if MoveError.NO_PERMISSION.matches(job.message):
+            raise Obstacle(
+                f"the masteruser of {source} lacks permissions at {target} ({job.message})",
+                "Allow that user CLUSTER SYNCSLOTS, SELECT, FUNCTION LIST, FUNCTION LOAD and writes to all keys, "
+                "with ACL SETUSER.",
+            )
+        if MoveError.LOGIN_FAILED.matches(job.message):
+            raise Obstacle(
+                f"{source} cannot log in at {target} ({job.message})",
+                "Set masterauth, and masteruser if needed, on all nodes.",
+            )
+        if MoveError.MODULE_FORBIDS.matches(job.message):
+            raise _module_obstacle(self.target.master)
+        if MoveError.STRAY_KEYS.matches(job.message):
+            raise stray_keys(self.target.master)
+        if MoveError.NO_ROOM.matches(job.message):
+            raise Refused(
+                f"[ERR] The move {pair} has failed: {job.message}",
+                hint=f"Raise maxmemory of {target}, or move fewer slots at a time. "
+                "If it is a cache, --key-by-key lets it evict the keys that it gets too.",
+            )
+        # A source of Hashslot, which counts keys, has tried again by itself.
+        if job.keys_total >= 0 or not MoveError.LOST_PEER.matches(job.message) or self._starts >= _STARTS_MAX:
+            raise Refused(f"[ERR] The move {pair} has failed: {job.message}")
+        self._name = ""
+        raise NodeError(self.source.master.address, f"The move {pair} was interrupted: {job.message}")
+
+    def _start(self, earlier: list[Job]) -> None:
+        source, target = self.source.master, self.target.master
+        if self._starts >= _STARTS_MAX:
+            raise Refused(f"[ERR] The shard of {source.address} has lost the move {self._starts} times.")
+        bounds = [slot for one in slot_ranges(self.slots) for slot in one]
+        self._starts += 1
+        try:
+            call(source.link, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *bounds, "NODE", target.node_id)
+        except ReplyError as error:
+            self._starts -= 1
+            if MoveError.SOURCE_FORBIDS.matches(error.text):
+                raise Obstacle(f"{source.address} refuses them ({error.text})", "Log in as another user.") from None
+            if MoveError.MODULE_FORBIDS.matches(error.text):
+                raise _module_obstacle(source) from None
+            if MoveError.SOURCE_NOT_READY.matches(error.text):
+                raise
+            raise Refused(str(error)) from None
+        known = {job.name for job in earlier}
+        new = (job for job in read_jobs(source.link) or () if job.name not in known and job.slots & self.slots)
+        self._name = next((job.name for job in new), "")
+
+    def _outage(self, shard: Shard) -> NodeError | None:
+        """Return the error for a shard without a working master. After the grant, the nodes wait without a limit."""
+        has_master = self._find_master(shard)
+        master, address = shard.master, shard.master.address
+        if not has_master:
+            return NodeError(address, f"The shard of {address} has no master.")
+        if not master.is_master or not (master.slots or len(shard.members) > 1):
+            return None  # A source that has given all slots away, or a new master without replicas, needs no majority.
+        with contextlib.suppress(NodeError):  # The next search reports a node that is down.
+            if lacks_majority(info_fields(call_text(master.link, "CLUSTER", "INFO"))):
+                remedy = f"{PROGRAM} check {address}"
+                return NodeError(address, f"The durable shard of {address} has no majority. For a remedy: {remedy}")
+        return None
+
+    def _find_master(self, shard: Shard) -> bool:
+        """Ask the members of a shard for their roles. Return whether the shard has a master."""
+        answering = [node for node in shard.members if self._refresh(node)]
+        if not any(node.is_master for node in answering):
+            for witness in self._witnesses(shard, answering):
+                answering += [node for node in shard.members if node not in answering and self._follow(node, witness)]
+        masters = [node for node in answering if node.is_master]
+        if not masters and shard is self.source:  # After giving away its last slot, a shard follows the target.
+            masters = [node for node in answering if self.target.has(node.master_id)]
+        if masters:
+            shard.master = max(masters, key=lambda node: (bool(node.slots), node.config_epoch))
+        return bool(masters)
+
+    def _witnesses(self, shard: Shard, answering: list[ClusterNode]) -> list[ClusterNode]:
+        """Return a few nodes to ask for the addresses of a shard's silent members. Each silent one costs a timeout."""
+        other = self.source if shard is self.target else self.target
+        outsiders = [node for node in self.view.nodes if node not in (*shard.members, *other.members)]
+        return answering[:1] or [other.master, *outsiders[:1]]
+
+    def _follow(self, node: ClusterNode, witness: ClusterNode) -> bool:
+        """Connect to a silent node at the new address that ``witness`` knows. Return whether it answers there."""
+        with contextlib.suppress(NodeError):
+            for row in read_nodes(witness.link, only={node.node_id}):
+                if (
+                    row.node_id == node.node_id
+                    and row.host
+                    and (address := Address(row.host, row.port)) != node.address
+                ):
+                    return self._reconnect(node, address) and self._refresh(node)
+        return False
+
+    def _reconnect(self, node: ClusterNode, address: Address) -> bool:
+        """Give a node a new connection, unless another node answers at that address. Raises NodeError."""
+        link = self.context.connect(address)
+        try:
+            if read_myself(link).node_id == node.node_id:
+                node.link = link
+        finally:
+            if node.link is not link:
+                link.close()
+        return node.link is link
+
+    def _refresh(self, node: ClusterNode) -> bool:
+        """Read the role of a node again, on a new connection if necessary. Return whether the node answers."""
+        try:
+            try:
+                found = read_myself(node.link)
+            except ConnectionLost as error:
+                if error.reason.startswith("no answer"):
+                    raise
+                if not self._reconnect(node, node.address):
+                    return False
+                found = read_myself(node.link)
+        except NodeError:
+            return False
+        if found.node_id != node.node_id:
+            return False
+        node.flags, node.master_id, node.config_epoch = found.flags, found.master_id, found.config_epoch
+        node.slots = found.slots
+        return True
+
+
+def wait_for_agreement(context: Context, nodes: Iterable[ClusterNode], moves: Sequence[WholeMove]) -> None:
+    """Wait until the nodes name the new owners after these moves."""
+    waiting = list(nodes) if moves else []
+    targets = {member.node_id for move in moves for member in move.target.members}
+
+    def names_old_owner(node: ClusterNode) -> bool:
+        try:
+            slots = {row.node_id: row.slots for row in read_nodes(node.link, only=targets)}
+        except NodeError:
+            return False  # Gossip tells it when it is back.
+        return any(move.slots.difference(*(slots.get(it.node_id, ()) for it in move.target.members)) for move in moves)
+
+    def all_agree() -> bool:
+        waiting[:] = filter(names_old_owner, waiting)
+        return not waiting
+
+    if not context.wait_until(all_agree, _AGREEMENT_MS, _POLL_MS // 5):
+        names = ", ".join(str(node.address) for node in waiting)
+        context.console.complain(f"*** The slots have moved, but {names} did not hear of it in time.")

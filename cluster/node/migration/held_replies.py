@@ -1,0 +1,49 @@
+"""The replies to an operator's orders in an ordinary shard. They wait until the working replicas have their entries.
+
+Limit       After WAIT_MS the reply is OK all the same, because this master carries the order out.
+Units       Monotonic milliseconds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+from cluster import clock
+from cluster.resp.encode import OK
+from cluster.sessions.session import BlockedState, Session
+
+if TYPE_CHECKING:
+    from cluster.node.server import Server
+    from cluster.slots.migration_context import Copies
+
+WAIT_MS: Final = 1000
+
+
+class HeldOrders:
+    """The clients that wait for the reply to an order."""
+
+    def __init__(self, server: Server, copies: Copies) -> None:
+        self._server = server
+        self._copies = copies
+        self.waiting: dict[Session, Callable[[int], bool] | None] = {}
+        """Each client with its test for the acknowledgements; None until the entries are in the stream."""
+
+    def hold(self, client: Session) -> None:
+        """Block a client whose order the engine has accepted."""
+        self.waiting[client] = None
+        deadline_ms = clock.monotonic_ms() + WAIT_MS
+        blocked = BlockedState("wait", deadline_ms, lambda: OK, lambda: self._forget(client))
+        self._server.sessions.block(client, blocked)
+
+    def _forget(self, client: Session) -> None:
+        self.waiting.pop(client, None)
+
+    def answer(self) -> None:
+        """Send the replies that are due. Call this when the engine's effects are performed."""
+        now_ms = clock.monotonic_ms()
+        for client, asked in list(self.waiting.items()):
+            is_copied = self.waiting[client] = asked or self._copies.ask(now_ms)
+            if is_copied(now_ms):
+                del self.waiting[client]
+                self._server.sessions.unblock(client, OK)

@@ -1,0 +1,84 @@
+"""The libraries of functions in a whole move: the target gets those that it lacks, and keeps its own.
+
+Reason      The target's library may be the newer one, and it serves the target's other slots.
+Source      A target of 0.1 or of Valkey runs FUNCTION LOAD as it comes. So the source first asks for the target's
+            libraries, and sends that command only for a missing one. It offers the others with the message LIBRARY,
+            which these targets ignore.
+Target      The target treats both forms alike, and ignores the REPLACE of a source of 0.1.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
+
+from cluster.node.replication.peer_commands import PeerConnection
+from cluster.replication.unit_encoding import encode_command
+from cluster.scripting.flags import HeaderError, read_library_header
+
+if TYPE_CHECKING:
+    from cluster.node.server import Server
+    from cluster.slots.migration_effects import Link
+
+LIBRARY: Final = b"LIBRARY"
+"""The word after CLUSTER SYNCSLOTS that offers a library. The next word is its code."""
+
+
+def offer(link: Link, code: bytes) -> bytes:
+    """Return the message that offers a library, or nothing for a target of Valkey."""
+    return encode_command((b"CLUSTER", b"SYNCSLOTS", LIBRARY, code)) if link.is_extended else b""
+
+
+async def ask_for_libraries(server: Server, host: str, port: int) -> dict[bytes, bytes] | None:
+    """Return the code of the target's libraries by name, or None if the target does not tell. Raises OSError."""
+    with await PeerConnection.open(server, host, port, uses_tls=server.settings.tls_replication) as target:
+        (reply,) = await target.ask((b"FUNCTION", b"LIST", b"WITHCODE"))
+    if not isinstance(reply, list):
+        return None
+    return dict(filter(None, (_name_and_code(words) for words in reply if isinstance(words, list))))
+
+
+def _name_and_code(words: Sequence[object]) -> tuple[bytes, bytes] | None:
+    """Read one library of a reply to FUNCTION LIST WITHCODE."""
+    pairs = zip(words[::2], words[1::2], strict=False)
+    fields = {name: value for name, value in pairs if isinstance(name, bytes) and isinstance(value, bytes)}
+    name, code = fields.get(b"library_name"), fields.get(b"library_code")
+    return None if name is None or code is None else (name, code)
+
+
+def commands_for(server: Server, link: Link, present: dict[bytes, bytes] | None) -> bytes:
+    """Return the commands that bring this node's libraries to a target with those in ``present``."""
+    commands, libraries = [], server.scripting.functions.current.libraries
+    if libraries and present is None:
+        server.log.warning(
+            f"Slot migration {link.name}: the target has not listed its libraries. If it runs Valkey or Hashslot 0.1, "
+            "it gets none. Allow FUNCTION LIST for masteruser."
+        )
+    for name, library in libraries.items():
+        if present is None:
+            commands.append(offer(link, library.code))
+        elif name not in present:
+            commands.append(encode_command((b"FUNCTION", b"LOAD", library.code)))
+        elif present[name] != library.code:
+            _log_difference(server, link, name)
+            commands.append(offer(link, library.code))  # The target logs the difference too.
+    return b"".join(commands)
+
+
+def keeps_own(server: Server, link: Link, code: bytes) -> bool:
+    """Return whether this target has a library with the name of the source's. Log it if their code differs."""
+    try:
+        name = read_library_header(code).name
+    except HeaderError:
+        return False
+    own = server.scripting.functions.current.libraries.get(name)
+    if own is not None and own.code != code:
+        _log_difference(server, link, name)
+    return own is not None
+
+
+def _log_difference(server: Server, link: Link, name: bytes) -> None:
+    server.log.warning(
+        f"Slot migration {link.name}: node {link.peer_id} has other code in the library '{name.decode()}'. "
+        "The target keeps its own."
+    )

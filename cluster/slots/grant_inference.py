@@ -1,0 +1,47 @@
+"""The signs from which a target in doubt guesses whether the source has granted the slots.
+
+A source of Hashslot answers that with RESUME. Valkey never sends RESUME, and an ordinary shard can lose its ledger.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.slots.ledger import Entry
+from cluster.slots.migration_context import MoveContext
+
+UNCLAIMED_MS: Final = 500
+"""The time for which no master may claim the slots of a source of Valkey, before they count as granted."""
+
+
+class GrantGuesses:
+    """The claims on the bus to the slots of one import. ``age_ms`` is the time for which they have not changed."""
+
+    def __init__(self, ctx: MoveContext, entry: Entry) -> None:
+        self._ctx, self._slots, self._peer = ctx, entry.slots, entry.peer
+        self._is_claimed = True
+
+    def look(self) -> bool:
+        """Note whether another master claims any of the slots. Return whether that has changed."""
+        was_claimed, self._is_claimed = self._is_claimed, bool(self._ctx.owners.claimed(self._slots))
+        return self._is_claimed != was_claimed
+
+    def has_former_master_taken(self) -> bool:
+        """Return whether a forced failover has met the grant. The former master follows only when it has no slots."""
+        ctx = self._ctx
+        return not ctx.copies.rules().commits_slots and ctx.owners.is_claimed_by_former_master(self._slots)
+
+    def is_source_down(self) -> bool:
+        """Return whether the source's shard has no working master, so that its claims prove nothing."""
+        source = self._ctx.owners.master_of(self._peer)
+        return source is not None and not source.is_working
+
+    def has_source_kept(self, age_ms: int) -> bool:
+        return self._is_claimed and age_ms > self._ctx.doubt_ms
+
+    def has_source_given(self, age_ms: int) -> bool:
+        """Return whether the slots have been without a claim for long enough. A durable source always sends RESUME."""
+        source = self._ctx.owners.master_of(self._peer)
+        if self._is_claimed or (source is not None and source.rules.is_durable):
+            return False
+        return age_ms > (self._ctx.doubt_ms if source is not None and source.is_hashslot else UNCLAIMED_MS)

@@ -1,0 +1,221 @@
+"""The context that the jobs of whole moves share: the ledger, the effects, and the facts that they read.
+
+Units       Monotonic milliseconds. Sets of slots are numbers with one bit for each slot.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+
+import attrs
+
+from cluster.settings import Settings
+from cluster.shard_rules import ShardRules
+from cluster.slots.ledger import Entry, Ledger, Phase
+from cluster.slots.migration_effects import ABORT, ACK, Close, Effect, Link, Log, Record, Send
+from cluster.slots.ranges import bits_to_ranges
+
+if TYPE_CHECKING:
+    from cluster.failover.slot_owners import SlotOwners
+
+ACK_MS: Final = 1000
+FLUSHED: Final = "Data was flushed"
+
+
+class Size(NamedTuple):
+    """The data of some slots."""
+
+    keys: int = 0
+    memory_bytes: int = 0
+    """An estimate."""
+    databases: int = 0
+    """The greatest index of a database with keys, plus 1."""
+
+
+class Master(NamedTuple):
+    """The present master of another shard."""
+
+    node_id: str
+    is_working: bool
+    is_hashslot: bool
+    rules: ShardRules
+    is_replica: bool = False
+    """True if no master of that shard is known but this node. The other fields then describe a replica."""
+
+
+class Copies(Protocol):
+    """The copies of this node's stream (cluster.durability.copies)."""
+
+    def rules(self) -> ShardRules: ...
+
+    def leads(self) -> bool:
+        """Return whether this node is the master that writes its shard's stream."""
+
+    def refusal(self, now_ms: int) -> bytes:
+        """Return the error of a durable shard that cannot commit, or nothing."""
+
+    def ask(self, now_ms: int, patience_ms: int | None = None) -> Callable[[int], bool]:
+        """Ask for acknowledgements. The result tells, at a later time, whether a successor has the present stream.
+
+        In an ordinary shard, a replica that is behind for longer than ``patience_ms`` does not count.
+        """
+
+
+class DataFacts(Protocol):
+    """The facts that the adapter knows."""
+
+    def is_loading(self) -> bool: ...
+
+    def may_write(self) -> bool:
+        """Return False while the stream must not grow: in a pause of writes, and inside a command."""
+
+    def size_of(self, slots: int) -> Size: ...
+
+    def databases(self) -> int: ...
+
+    def free_bytes(self) -> int | None:
+        """Return the room below ``maxmemory`` after all possible evictions, or None without a limit."""
+
+    def ask_for_sync(self) -> Callable[[], bool]:
+        """Return a function that tells whether the append-only file, as far as it is ever synced, has all writes."""
+
+    def ask_for_save(self) -> Callable[[], bool]:
+        """Return a function that tells whether a snapshot file has all writes, if only save points write files."""
+
+    def has_saved_owners(self) -> bool:
+        """Return whether nodes.conf has the present owners of the slots."""
+
+    def unix_s(self) -> int: ...
+
+
+@attrs.define
+class DebugHolds:
+    """The switches of DEBUG SLOTMIGRATION, with which a test keeps a move open."""
+
+    prevents_pause: bool = False
+    prevents_claim: bool = False
+
+
+@attrs.define(eq=False)
+class MoveContext:
+    """The state and the services that a job may use."""
+
+    settings: Settings
+    owners: SlotOwners
+    copies: Copies
+    data: DataFacts
+    rng: random.Random
+    ledger: Ledger = attrs.field(factory=Ledger)
+    now_ms: int = 0
+    effects: list[Effect] = attrs.field(factory=list)
+    deleted: int = 0
+    """The doomed slots whose keys are gone."""
+    debug: DebugHolds = attrs.field(factory=DebugHolds)
+
+    @property
+    def doubt_ms(self) -> int:
+        """The time in which the other shard can replace its master, and that master can take up a move."""
+        return 2 * self.settings.cluster_node_timeout + 10_000
+
+    @property
+    def silence_ms(self) -> int:
+        return self.settings.repl_timeout * 1000
+
+    def slots_with_moved_keys(self, *, is_move_known: bool) -> int:
+        """Return the shard's slots that an import has brought. A durable shard gets slots only with their keys."""
+        imported = self.ledger.imported() | self.ledger.slots_in(Phase.COMPLETE)
+        return self.owners.mine() & (-1 if not is_move_known and self.copies.rules().commits_slots else imported)
+
+
+class Job:
+    """A master's work on one move."""
+
+    def __init__(self, ctx: MoveContext, entry: Entry) -> None:
+        self._ctx = ctx
+        self.entry = entry
+        self.link: Link | None = None
+        self.size = Size()
+        self.failure = ""
+        """A cause that ends the move, unless the slots have changed hands."""
+        self.updated_ms = self.began_ms = ctx.now_ms
+        """The times of the last change of the state, and of the beginning of the present copy."""
+        self.is_over = False
+        self._is_copied: Callable[[int], bool] | None = None
+        self._is_synced: Callable[[], bool] | None = None
+
+    def _age_ms(self) -> int:
+        return self._ctx.now_ms - self.updated_ms
+
+    def _entered(self) -> None:
+        self.updated_ms, self._is_copied, self._is_synced = self._ctx.now_ms, None, None
+
+    def _record(self, entry: Entry) -> None:
+        self.entry = entry
+        self._ctx.ledger.put(entry)
+        self._ctx.deleted &= ~entry.slots
+        self._ctx.effects.append(Record(entry))
+
+    def _is_safe(self) -> bool:
+        """Return whether any successor of this master has the stream as it was when the present state began."""
+        ctx = self._ctx
+        if self._is_copied is None:
+            if ctx.effects:
+                return False  # An entry is not in the stream yet. The adapter calls again at once.
+            self._is_copied = ctx.copies.ask(ctx.now_ms, self._patience_ms())
+        return self._is_copied(ctx.now_ms)
+
+    def _awaits_majority(self) -> bool:
+        """Return whether a durable shard has yet to commit the stream as it was when the present state began."""
+        return self._ctx.copies.rules().is_durable and not self._is_safe()
+
+    def _patience_ms(self) -> int | None:
+        """Return how long the present state waits for a slow replica. None: a time limit ends the attempt instead."""
+        raise NotImplementedError
+
+    def _is_stored(self) -> bool:
+        """Return whether the replicas and the disk have the stream as it was when the present state began."""
+        if self._is_synced is None and not self._ctx.effects:
+            self._is_synced = self._ctx.data.ask_for_sync()
+        return self._is_safe() and self._is_synced is not None and self._is_synced()
+
+    def _has_heard(self, message: bytes) -> bool:
+        return self.link is not None and message in self.link.messages
+
+    def _send(self, *words: bytes) -> None:
+        if self.link is not None:
+            self.link.sent_ms = self._ctx.now_ms
+            self._ctx.effects.append(Send(self.link, words))
+
+    def _keep_alive(self) -> None:
+        if self.link is not None and self._ctx.now_ms - self.link.sent_ms >= ACK_MS:
+            self._send(ACK)
+
+    def _loss_of_link(self) -> str:
+        """Return the cause for which the link is of no further use, or nothing."""
+        ctx, link = self._ctx, self.link
+        if link is None or link.lost:
+            return "" if link is None else link.lost
+        master = ctx.owners.master_of(self.entry.peer)
+        if master is None or master.node_id != link.peer_id or not master.is_working:
+            return f"Node {link.peer_id} has failed, or is no longer the master of its shard"
+        return "Timed out after too long with no interaction" if ctx.now_ms - link.heard_ms > ctx.silence_ms else ""
+
+    def close_link(self, cause: str = "") -> None:
+        """Close the link, if there is one. With a cause, a peer of Hashslot gives up too."""
+        link = self.link
+        if link is not None:
+            if cause and link.is_extended and not link.lost:
+                self._send(ABORT, cause.encode())
+            link.takes_data = False
+            self._ctx.effects.append(Close(link))
+            self.link = None
+
+    def _log(self, text: str, *, is_warning: bool = False) -> None:
+        entry = self.entry
+        ranges = bits_to_ranges(entry.slots)
+        slots = " ".join(map(str, ranges[:8])) + (" ..." if len(ranges) > 8 else "")
+        way = "to" if entry.is_export else "from"
+        line = f"Slot migration {entry.name} (slots {slots} {way} {entry.peer.node_id or 'another shard'}): {text}"
+        self._ctx.effects.append(Log("warning" if is_warning else "notice", line))

@@ -1,0 +1,166 @@
+"""The keys of slots that have moved away since the files of this node were written.
+
+Evidence    nodes.conf repeats which slots the ledger has released. If the ledger in the loaded files lacks such a
+            release, the files are older than the move, and their keys of these slots are outdated.
+Steps       Every node hides these keys. A master adds an entry RELEASED, which deletes them on its replicas too.
+            A replica gets the true entry from its master's stream, or other data.
+Backups     A master keeps such keys if an operator has put the files in place. The target may be restored too, and
+            these keys are then the only copy. The start marks their slots as importing, as Redis does.
+Grants      nodes.conf also repeats each grant whose slots are given away, until its release. If the files lack it,
+            their keys are hidden too, and a master adds the entry again. The target's answer then decides about them.
+Claims      A target with only snapshots has its claim in nodes.conf before a file has the keys. So nodes.conf repeats
+            that import until the save. If the files lack it, the source will take the slots back, and writes to them
+            would be lost. So the slots serve no request and do not move on until then. A working source that does not
+            ask within ``doubt_ms`` has forgotten the move, and the slots stay. Requests wait for a node timeout
+            after the start. Then they get an error, as in Redis while a shard is down.
+Invariants  Other keys in foreign slots stay, as in Redis: they may be the only copy. So do the keys of slots that no
+            other master claims. nodes.conf keeps a release until the ledger has it again, so a second start from the
+            same files ends the same way.
+Units       Sets of slots are numbers with one bit for each slot.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from functools import reduce
+from operator import or_
+from urllib.parse import quote, unquote
+
+from cluster.slots.ledger import Entry, Phase, format_entry, parse_entry
+from cluster.slots.migration_context import MoveContext
+from cluster.slots.migration_effects import Log, Record
+from cluster.slots.ranges import bits_to_ranges
+
+
+class OldFiles:
+    """The outdated keys of one node, and the record in nodes.conf by which the next start finds such keys."""
+
+    def __init__(self, ctx: MoveContext) -> None:
+        self._ctx = ctx
+        self.outdated = 0
+        """The slots whose keys are outdated, until the ledger has their release."""
+        self.grants: list[Entry] = []
+        """The grants that only nodes.conf has."""
+        self.claims: dict[str, Entry] = {}
+        """The imports that only nodes.conf has, by name."""
+        self._source_works_since_ms: dict[str, int] = {}
+        """By the name of a claim."""
+        self._started_ms: int | None = None
+        """The time of the first step after the load."""
+        self._has_files = False
+
+    @property
+    def slots(self) -> int:
+        """The slots whose keys must be hidden, although the ledger does not say so."""
+        return reduce(or_, [entry.slots for entry in self.grants], self.outdated)
+
+    @property
+    def unfilled(self) -> int:
+        """The slots that the shard has claimed, and whose keys the files lack."""
+        claimed = reduce(or_, [entry.slots for entry in self.claims.values()], 0)
+        return claimed and claimed & self._ctx.owners.mine()
+
+    @property
+    def overdue(self) -> int:
+        """The unfilled slots, once their requests have waited long enough."""
+        ctx, started_ms = self._ctx, self._started_ms
+        return 0 if started_ms is None or ctx.now_ms - started_ms < ctx.settings.cluster_node_timeout else self.unfilled
+
+    @property
+    def has_work(self) -> bool:
+        """True while :meth:`advance` has something to do."""
+        owners = self._ctx.owners
+        return self._has_files and bool(
+            self.outdated or self.claims or owners.grants() or self._ctx.ledger.departed != owners.departed()
+        )
+
+    def files_loaded(self, may_delete: Callable[[], bool], *, is_backup: bool) -> None:
+        """Compare the ledger of the loaded files with nodes.conf."""
+        ctx = self._ctx
+        missed = ctx.owners.departed() & ~ctx.ledger.departed
+        slots = ctx.owners.claimed(missed) & ~ctx.owners.importing() if missed else 0
+        self.outdated = slots if slots and not is_backup and ctx.data.size_of(slots).keys else 0
+        entries = _parse_grants(ctx.owners.grants())
+        self.claims = {entry.name: entry for entry in entries if not entry.is_export and self._lacks_keys(entry)}
+        grants = (entry for entry in entries if entry.is_export and self._is_missed(entry))
+        self.grants = [entry for entry in grants if ctx.data.size_of(entry.slots).keys]
+        if self.slots and not may_delete():
+            self.outdated, self.grants = 0, []
+        for claim in self.claims.values():
+            if lacking := claim.slots & ctx.owners.mine():
+                ctx.effects.append(Log("warning", _wait_notice(lacking, claim.peer.node_id)))
+        self._has_files = True
+
+    def advance(self, imports: Iterable[Entry], *, may_record: bool) -> None:
+        """Release the outdated keys if this master may add an entry, and keep the record in nodes.conf current.
+
+        ``imports`` are those that have claimed their slots, and have not ended.
+        """
+        ctx = self._ctx
+        if not self._has_files or ctx.data.is_loading():
+            return
+        if self._started_ms is None:
+            self._started_ms = ctx.now_ms
+        self.grants = list(filter(self._is_missed, self.grants))
+        while self.grants and may_record:
+            self._add(self.grants.pop(), "Asking the target whether it has the keys.")
+        self.outdated &= ~(ctx.ledger.departed | ctx.owners.mine())
+        if self.outdated and may_record:
+            self._release(ctx.owners.claimed(self.outdated) & ~ctx.ledger.slots_in())
+            self.outdated = 0
+        granted = (entry for entry in ctx.ledger.open.values() if entry.phase is Phase.GRANTED)
+        given = [format_entry(entry) for entry in (*granted, *self.grants) if not entry.slots & ctx.owners.mine()]
+        self.claims = {name: claim for name, claim in self.claims.items() if self._awaits_source(claim)}
+        if ctx.settings.save and not ctx.settings.appendonly:
+            claims = (entry for entry in (*imports, *self.claims.values()) if entry.slots & ctx.owners.mine())
+            given += [format_entry(entry._replace(phase=Phase.COMPLETE)) for entry in claims]
+        ctx.owners.note_departed(ctx.ledger.departed | self.outdated, quote("\n".join(given)))
+
+    def _lacks_keys(self, claim: Entry) -> bool:
+        known = self._ctx.ledger.find(claim.name)
+        return known is None or known.phase not in (Phase.COMPLETE, Phase.SUCCESS)
+
+    def _awaits_source(self, claim: Entry) -> bool:
+        """Return whether the source may still take the slots back. The time counts only while it can ask."""
+        ctx, since_ms = self._ctx, self._source_works_since_ms
+        source = ctx.owners.master_of(claim.peer)
+        if claim.name not in since_ms or (source is not None and not source.is_working):
+            since_ms[claim.name] = ctx.now_ms
+        return bool(claim.slots & ctx.owners.mine()) and ctx.now_ms - since_ms[claim.name] < ctx.doubt_ms
+
+    def _is_missed(self, grant: Entry) -> bool:
+        """Return whether the ledger is from before a grant, and nothing else has happened to its slots."""
+        ctx, known = self._ctx, self._ctx.ledger.find(grant.name)
+        others = ctx.ledger.slots_in() & ~(0 if known is None else known.slots)
+        is_older = known is None or known.phase is Phase.EXPORTING
+        return is_older and not grant.slots & (others | ctx.owners.mine() | ctx.owners.importing())
+
+    def _release(self, slots: int) -> None:
+        ctx = self._ctx
+        if not slots:
+            return
+        name, keys = f"{ctx.rng.getrandbits(160):040x}", ctx.data.size_of(slots).keys
+        peer, epoch = ctx.owners.owner_of_first(slots), ctx.owners.my_epoch()
+        entry = Entry(name, True, Phase.RELEASED, slots, peer, ctx.data.unix_s(), name, epoch=epoch)
+        self._add(entry, f"Deleting {keys} keys of slots that have moved away.")
+
+    def _add(self, entry: Entry, text: str) -> None:
+        self._ctx.ledger.put(entry)
+        self._ctx.effects += [Record(entry), Log("warning", f"My data files are older than a slot migration. {text}")]
+
+
+def _wait_notice(slots: int, source_id: str) -> str:
+    """Return the line for the log. No report lists the move, so only this line explains why requests wait or fail."""
+    ranges = bits_to_ranges(slots)
+    names = " ".join(map(str, ranges[:8])) + (" ..." if len(ranges) > 8 else "")
+    return (
+        f"My data files lack the keys of the slots {names}, which came from {source_id}. These slots serve no request "
+        "until that node's shard takes them back. If that shard is gone for good, send CLUSTER FORGET for its nodes."
+    )
+
+
+def _parse_grants(word: str) -> list[Entry]:
+    try:
+        return [parse_entry(line) for line in unquote(word).splitlines()]
+    except ValueError:
+        return []

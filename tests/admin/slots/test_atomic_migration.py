@@ -1,0 +1,521 @@
+"""Whole moves in ``reshard``, ``rebalance`` and ``del-node``, against a model whose jobs end after a few looks."""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Callable, Sequence
+from types import SimpleNamespace
+from typing import Any
+
+import attrs
+import pytest
+
+from cluster.admin.address import Address
+from cluster.admin.connection import ErrorReply, Reply
+from cluster.admin.errors import Aborted, AdminError, ConnectionLost, Refused
+from cluster.admin.membership.removal import delete_node
+from cluster.admin.nodes.view import load_view
+from cluster.admin.slots import transfers
+from cluster.admin.slots.atomic_migration import Shard, WholeMove
+from cluster.admin.slots.key_migration import MoveOptions
+from cluster.admin.slots.rebalance import RebalanceOptions, rebalance
+from cluster.admin.slots.reshard import ReshardRequest, reshard
+from cluster.slots.hashing import key_slot
+from tests.admin.cluster_model import ModelCluster, ModelLink, ModelNode
+from tests.admin.people import Person, person_at
+
+A, B, C, A2, B2 = (f"10.0.0.{last}:7000" for last in range(1, 6))
+LOOKS = 3
+
+
+@attrs.define(eq=False)
+class MovingNode(ModelNode):
+    """A node with whole moves. With ``failure``, its jobs end with that message."""
+
+    jobs: list[dict[str, Any]] = attrs.field(factory=list)
+    failure: str = ""
+    is_durable: bool = False
+    has_moves: bool = True
+    version: bytes = b""
+    cluster_fields: bytes = b""
+    libraries: dict[bytes, bytes] = attrs.field(factory=dict)
+    """The code by name. The code of a library is its name, a blank, and any text."""
+
+    def do_info(self, command: Sequence[bytes]) -> Reply:
+        return super().do_info(command) + self.version
+
+    def do_function(self, command: Sequence[bytes]) -> Reply:
+        if command[1] == b"LIST":
+            return [[b"library_name", name, b"library_code", code] for name, code in self.libraries.items()]
+        if command[1] != b"LOAD":
+            return super().do_function(command)
+        if command[-1].endswith(b"unfit"):
+            return ErrorReply("ERR Function f already exists")
+        self.libraries[command[-1].split()[0]] = command[-1]
+        return b"OK"
+
+    def do_cluster_info(self, command: Sequence[bytes]) -> Reply:
+        return super().do_cluster_info(command) + b"durable_writes:yes\r\n" * self.is_durable + self.cluster_fields
+
+    def do_cluster_migrateslots(self, command: Sequence[bytes]) -> Reply:
+        bounds = [int(word) for word in command[3:-2]]
+        ranges = list(zip(bounds[::2], bounds[1::2], strict=True))
+        started = sum(words[1:2] == [b"MIGRATESLOTS"] for _, words in self.cluster.trace)
+        job = {"name": b"%d" % started, "operation": b"EXPORT", "target_node": command[-1], "create_time": started}
+        job |= {"slot_ranges": b" ".join(b"%d-%d" % one for one in ranges), "state": b"snapshotting", "looks": 0}
+        self.jobs.append(job | {"slots": {slot for first, last in ranges for slot in range(first, last + 1)}})
+        return b"OK"
+
+    def do_cluster_cancelslotmigrations(self, _command: Sequence[bytes]) -> Reply:
+        self.jobs[-1]["state"] = b"cancelled"
+        return b"OK"
+
+    def do_cluster_getslotmigrations(self, _command: Sequence[bytes]) -> Reply:
+        if not self.has_moves:
+            return ErrorReply("ERR unknown subcommand")
+        for job in self.jobs:
+            job["looks"] += 1
+            if job["state"] == b"snapshotting" and job["looks"] > LOOKS:
+                self._end(job)
+        return [
+            [word for name, value in job.items() if name != "slots" for word in (name.encode(), value)]
+            for job in self.jobs
+        ]
+
+    def _end(self, job: dict[str, Any]) -> None:
+        target = self.cluster.by_id(job["target_node"].decode())
+        if failure := self.failure or ("Connection lost to target" if target.is_down else ""):
+            job |= {"state": b"failed", "message": failure.encode()}
+            return
+        target.data |= {key: self.data.pop(key) for key in list(self.data) if key_slot(key) in job["slots"]}
+        for node in (self, target):
+            node.owners.update(dict.fromkeys(job["slots"], target.node_id))
+        target.execute([b"CLUSTER", b"BUMPEPOCH"])
+        job["state"] = b"success"
+
+
+@attrs.define
+class Scene:
+    """Three masters. The first two can have a replica each."""
+
+    cluster: ModelCluster
+    nodes: list[MovingNode]
+    person: Person
+
+    @classmethod
+    def make(cls, count: int = 3) -> Scene:
+        cluster = ModelCluster()
+        nodes = [MovingNode(cluster, Address(f"10.0.0.{last}", 7000), str(last) * 40) for last in range(1, count + 1)]
+        cluster.nodes += nodes
+        slots = {A: range(5461), B: range(5461, 10923), C: range(10923, 16384)}
+        cluster.form(slots, {A2: A, B2: B} if count > 3 else None)
+        nodes[0].data[b"{06S}key"] = b"value"  # Slot 0.
+        return cls(cluster, nodes, person_at(cluster))
+
+    def reshard(self, options: MoveOptions | None = None, **request: Any) -> bool:
+        request = {"slot_count": 3, "sources": A, "target": B, "accept": True} | request
+        view = load_view(self.person.context, self.nodes[2].address)
+        return reshard(self.person.context, view, ReshardRequest(**request), options or MoveOptions())
+
+    def during_job(self, node: MovingNode, action: Callable[[], object]) -> None:
+        """Act once, at the first look at a job of this node."""
+
+        def after(asked: ModelNode, command: Sequence[bytes]) -> None:
+            if asked is node and node.jobs and command[1:] == [b"GETSLOTMIGRATIONS"]:
+                self.cluster.after = lambda _node, _command: None
+                action()
+
+        self.cluster.after = after
+
+    def sent(self, word: bytes) -> int:
+        return sum(word in command[:2] for _, command in self.cluster.trace)
+
+    def sizes(self) -> list[int]:
+        return [len(node.slots) for node in self.nodes[:3]]
+
+
+def interrupt(times: int) -> Callable[[], object]:
+    return lambda: [signal.raise_signal(signal.SIGINT) for _ in range(times)]
+
+
+def test_one_job_moves_the_slots_with_the_usual_lines_and_all_nodes_agree() -> None:
+    scene = Scene.make()
+
+    assert scene.reshard()
+    assert scene.person.seen.endswith(
+        f"Moving slot 0 from {A} to {B}: .\nMoving slot 1 from {A} to {B}: \nMoving slot 2 from {A} to {B}: \n"
+    )
+    assert (scene.sent(b"MIGRATESLOTS"), scene.sent(b"SETSLOT"), scene.person.complaints) == (1, 0, "")
+    assert {node.owners[2] for node in scene.nodes} == {scene.nodes[1].node_id}
+
+
+@pytest.mark.parametrize(
+    ("failure", "note"),
+    [
+        ("The target refuses: NOAUTH Authentication required.", f"{A} cannot log in at {B}"),
+        ("The target refuses: ERR The target has keys in these slots already", f"{B} has keys in these slots"),
+    ],
+)
+def test_ordinary_shards_go_key_by_key_past_an_obstacle(failure: str, note: str) -> None:
+    scene = Scene.make()
+    scene.nodes[0].failure = failure
+
+    assert scene.reshard()
+    assert f"Moving key by key instead of whole slots, because {note}" in scene.person.complaints
+    assert scene.nodes[1].data == {b"{06S}key": b"value"}
+
+
+def test_a_user_without_permissions_is_named_as_the_obstacle() -> None:
+    scene = Scene.make()
+    scene.nodes[0].is_durable, scene.nodes[0].failure = True, "NOPERM this user has no permissions"
+
+    with pytest.raises(Refused, match=f"the masteruser of {A} lacks permissions at {B}") as refused:
+        scene.reshard()
+    assert "ACL SETUSER" in refused.value.hint
+
+
+def test_a_replica_without_whole_moves_is_named_once() -> None:
+    scene = Scene.make(5)
+    scene.nodes[4].has_moves = False
+
+    assert scene.reshard(slot_count=100, sources="all")
+    assert scene.person.complaints.count(f"{B2} has no whole moves") == 1
+
+
+def test_any_other_failure_ends_the_command() -> None:
+    scene = Scene.make()
+    scene.nodes[0].failure = "OOM"
+
+    with pytest.raises(Refused, match="has failed: OOM") as failed:
+        scene.reshard()
+    assert failed.value.hint.startswith(f"Raise maxmemory of {B}") and failed.value.hint.endswith("--ranges 0-2")
+    assert (scene.sent(b"MIGRATESLOTS"), scene.sent(b"SETSLOT")) == (1, 0)
+
+
+@pytest.mark.parametrize("cause", ["does not have them", "--key-by-key forbids them", "cannot log in"])
+def test_a_durable_shard_opens_no_slot(cause: str) -> None:
+    scene = Scene.make()
+    scene.nodes[0].is_durable, scene.nodes[0].failure = True, "WRONGPASS"
+    scene.nodes[1].has_moves = cause != "does not have them"
+
+    with pytest.raises(Refused, match=f"is durable and needs whole moves, but .*{cause}"):
+        scene.reshard(MoveOptions(key_by_key="--key-by-key" in cause))
+    assert not scene.sent(b"SETSLOT")
+
+
+@pytest.mark.parametrize(("victim", "keeps_job", "starts"), [(0, True, 1), (0, False, 2), (1, False, 2)])
+def test_the_tool_follows_a_failover(victim: int, keeps_job: bool, starts: int) -> None:
+    scene = Scene.make(5)
+    master, successor = scene.nodes[victim], scene.nodes[victim + 3]
+
+    def fail_over() -> None:
+        master.is_down, successor.data, successor.jobs = True, master.data, master.jobs if keeps_job else []
+        successor.execute([b"CLUSTER", b"FAILOVER"])
+
+    scene.during_job(scene.nodes[0], fail_over)
+
+    assert scene.reshard()
+    assert {0, 1, 2} <= scene.nodes[4 if victim else 1].slots
+    assert scene.sent(b"MIGRATESLOTS") == starts
+
+
+@pytest.mark.parametrize("losses", [1, 3])
+def test_the_tool_orders_a_lost_move_again_or_says_why(monkeypatch: pytest.MonkeyPatch, losses: int) -> None:
+    scene, order = Scene.make(), MovingNode.do_cluster_migrateslots
+    replies: list[Reply] = [b"OK"] * losses + [ErrorReply("UNBLOCKED force unblock from blocking operation")]
+    monkeypatch.setattr(
+        MovingNode, "do_cluster_migrateslots", lambda node, command: replies.pop() if replies else order(node, command)
+    )
+
+    if losses == 1:
+        assert scene.reshard()
+        assert {0, 1, 2} <= scene.nodes[1].slots
+    else:
+        with pytest.raises(Refused, match="has lost the move 3 times"):
+            scene.reshard()
+
+
+def test_a_later_source_may_fail_over_during_the_first_job() -> None:
+    scene = Scene.make(5)
+
+    def fail_over() -> None:
+        scene.nodes[0].is_down = True
+        scene.nodes[3].execute([b"CLUSTER", b"FAILOVER"])
+
+    scene.during_job(scene.nodes[1], fail_over)
+
+    assert scene.reshard(slot_count=100, sources="all", target=C)
+    assert f"Moving slot 48 from {A2} to {C}: \n" in scene.person.seen
+
+
+def test_the_tool_gives_up_on_a_shard_without_a_master() -> None:
+    scene = Scene.make()
+    scene.during_job(scene.nodes[0], lambda: setattr(scene.nodes[0], "is_down", True))
+    scene.person.context.sleep_s = lambda _seconds: scene.person.clock.sleep_s(30)
+
+    with pytest.raises(AdminError, match="Gave up") as failed:
+        scene.reshard()
+    assert "The nodes may go on with 3 more" in failed.value.hint
+
+
+@pytest.mark.parametrize(("presses", "state"), [(1, b"cancelled"), (2, b"snapshotting")])
+def test_the_same_command_continues_after_ctrl_c(presses: int, state: bytes) -> None:
+    """The second of two jobs is interrupted."""
+    scene = Scene.make()
+    scene.during_job(scene.nodes[0], interrupt(presses))
+    request = {"slot_count": 100, "sources": "all", "target": C}
+    with pytest.raises(Aborted) as stopped:
+        scene.reshard(**request)
+    assert "51 of 100 slots" in f"{stopped.value} {stopped.value.hint}"
+    assert (scene.nodes[0].jobs[0]["state"], scene.sizes()) == (state, [5461, 5411, 5512])
+
+    scene.nodes[0].jobs[0]["looks"] = 0
+    assert scene.reshard(**request)
+    assert scene.sizes() == [5412, 5411, 5561]
+
+
+def test_another_plan_is_refused_while_a_job_is_open_and_ranges_move_once() -> None:
+    scene = Scene.make()
+    scene.during_job(scene.nodes[0], interrupt(2))
+    with pytest.raises(Aborted):
+        scene.reshard()
+
+    with pytest.raises(Refused, match=f"A move of 3 slots from {A} to {B} is under way"):
+        scene.reshard(slot_count=10)
+    scene.nodes[0].jobs[0]["looks"] = 0  # The job stays open until the tool follows it.
+    for _ in range(2):
+        assert scene.reshard(slot_count=None, sources=None, ranges="0-2")
+    assert (scene.sizes(), scene.sent(b"MIGRATESLOTS")) == ([5458, 5465, 5461], 1)
+
+
+def test_rebalance_waits_for_an_open_job_before_it_plans() -> None:
+    scene = Scene.make()
+    context = scene.person.context
+    scene.nodes[0].execute([b"CLUSTER", b"MIGRATESLOTS", b"SLOTSRANGE", b"0", b"999", b"NODE", b"2" * 40])
+
+    assert rebalance(context, load_view(context, scene.nodes[2].address), RebalanceOptions(), MoveOptions())
+    assert sorted(scene.sizes()) == [5461, 5461, 5462]
+    assert scene.person.complaints == f"*** A move of 1000 slots from {A} to {B} is under way. Waiting for its end.\n"
+    assert f"from {B} to {A}\n{'#' * 1000}\n" in scene.person.seen
+
+
+def test_only_the_two_shards_are_awaited_before_a_move_and_all_nodes_at_the_end() -> None:
+    scene = Scene.make(5)
+    later_source, target = scene.nodes[0], scene.nodes[2]
+    owners: list[str] = []
+    scene.during_job(later_source, lambda: owners.append(later_source.owners[5461]))
+
+    assert scene.reshard(slot_count=4, sources=f"{B},{A}", target=C)
+
+    trace = scene.cluster.trace
+    first, second = (index for index, (_, words) in enumerate(trace) if words[1:2] == [b"MIGRATESLOTS"])
+    assert B2 not in {address for address, _ in trace[first:second]}
+    assert owners == [target.node_id]
+    assert {node.owners[0] for node in scene.nodes} == {target.node_id}
+
+
+def test_a_master_whose_connection_broke_is_awaited_on_a_new_one() -> None:
+    scene = Scene.make()
+    later_source, first_source, target = scene.nodes
+    view = load_view(scene.person.context, target.address)
+    known = view.by_id(later_source.node_id)
+    assert known is not None
+    assert isinstance(known.link, ModelLink)
+    broken = attrs.evolve(known.link, node=attrs.evolve(later_source, is_down=True))
+    owners: list[str] = []
+
+    def before(asked: ModelNode, command: Sequence[bytes]) -> None:
+        if asked is first_source and command[1:2] == [b"MIGRATESLOTS"]:
+            known.link = broken
+        elif command[1:2] == [b"MIGRATESLOTS"]:
+            owners.append(later_source.owners[5461])
+
+    scene.cluster.before = before
+    request = ReshardRequest(slot_count=4, sources=f"{B},{A}", target=C, accept=True)
+
+    assert reshard(scene.person.context, view, request, MoveOptions())
+    assert owners == [target.node_id]
+
+
+def test_the_next_source_may_fail_over_during_the_wait_between_two_moves(monkeypatch: pytest.MonkeyPatch) -> None:
+    scene = Scene.make(5)
+    source, _, target, replica, _ = scene.nodes
+    wait_for_agreement = transfers.wait_for_agreement
+
+    def fail_over_and_wait(context: Any, nodes: Any, moves: Any) -> None:
+        if moves and not source.is_down:
+            source.is_down = True
+            replica.data |= source.data
+            replica.execute([b"CLUSTER", b"FAILOVER", b"TAKEOVER"])
+        wait_for_agreement(context, nodes, moves)
+
+    monkeypatch.setattr(transfers, "wait_for_agreement", fail_over_and_wait)
+
+    assert scene.reshard(slot_count=4, sources=f"{B},{A}", target=C)
+    assert source.is_down
+    assert target.owners[0] == target.node_id
+
+
+def test_del_node_can_move_the_slots_first() -> None:
+    scene = Scene.make()
+
+    assert delete_node(scene.person.context, scene.nodes[2].address, A, MoveOptions())
+    assert (scene.sizes(), scene.sent(b"MIGRATESLOTS")) == ([0, 8192, 8192], 2)
+    assert scene.nodes[0].node_id not in scene.nodes[1].known
+
+
+def test_the_command_for_the_rest_names_the_slots_that_the_user_has_named() -> None:
+    scene = Scene.make()
+    scene.during_job(scene.nodes[0], interrupt(1))
+
+    with pytest.raises(Aborted) as stopped:
+        scene.reshard(slot_count=None, sources=None, ranges="100-199,300")
+    assert stopped.value.hint.endswith(f"--to {scene.nodes[1].node_id} --ranges 100-199,300")
+
+
+@pytest.mark.parametrize(("durable", "notes"), [({0, 1}, 1), ({0, 1, 2}, 0), ({2}, 0)])
+def test_an_ordinary_target_of_durable_shards_is_named_once(durable: set[int], notes: int) -> None:
+    scene = Scene.make()
+    for index in durable:
+        scene.nodes[index].is_durable = True
+
+    assert scene.reshard(slot_count=100, sources="all", target=C)
+    assert scene.person.complaints.count(f"The shard of {C} is not durable") == notes
+
+
+@pytest.mark.parametrize("key_by_key", [False, True])
+def test_the_target_gets_missing_libraries_and_keeps_its_own(key_by_key: bool) -> None:
+    scene = Scene.make()
+    scene.nodes[0].libraries = {b"shop": b"shop 1", b"same": b"same 1", b"new": b"new 1"}
+    scene.nodes[1].libraries = {b"shop": b"shop 2", b"same": b"same 1"}
+
+    assert scene.reshard(MoveOptions(key_by_key=key_by_key))
+    assert scene.nodes[1].libraries == {b"shop": b"shop 2", b"same": b"same 1", b"new": b"new 1"}
+    (warning,) = scene.person.complaints.splitlines()
+    assert "different code in the library" in warning and "shop" in warning
+    assert not scene.person.context.console.has_left_out
+
+
+def test_a_refused_library_is_left_out() -> None:
+    scene = Scene.make()
+    scene.nodes[0].libraries = {b"shop": b"shop unfit"}
+
+    scene.reshard(MoveOptions(key_by_key=True))
+    assert scene.person.context.console.has_left_out
+
+
+@pytest.mark.parametrize(
+    ("version", "key_by_key", "warnings"),
+    [(b"9.1.0", False, 1), (b"9.1.0", True, 0), (b"9.0.3", False, 0), (b"9.1.2\r\nhashslot_version:0.1.0", False, 0)],
+)
+def test_a_source_that_loses_msetex_is_named(version: bytes, key_by_key: bool, warnings: int) -> None:
+    scene = Scene.make()
+    for node in scene.nodes:
+        node.version = b"valkey_version:%b\r\n" % version
+
+    assert scene.reshard(MoveOptions(key_by_key=key_by_key))
+    assert scene.person.complaints.count("loses the writes of MSETEX") == warnings
+
+
+@pytest.mark.parametrize(
+    "status",
+    [b"rdb_last_bgsave_status:err", b"aof_enabled:1\r\naof_last_write_status:err", b"cluster_config_save_status:err"],
+)
+def test_a_target_that_cannot_save_ends_the_wait(status: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.admin.slots.atomic_migration.PATIENCE_MS", 3000)
+    scene = Scene.make()
+    source, target = scene.nodes[:2]
+    setattr(target, "cluster_fields" if status.startswith(b"cluster") else "version", status + b"\r\n")
+
+    def grant() -> None:
+        source.jobs[-1]["state"] = b"failover-granted"
+        scene.cluster.after = lambda _node, _command: _require_end(source)
+
+    scene.during_job(source, grant)
+    with pytest.raises(AdminError, match=f"Gave up after 3 seconds. {B} has the slots, but cannot save them") as end:
+        scene.reshard()
+    assert "The nodes may go on with 3 more" in end.value.hint
+
+
+@pytest.mark.parametrize("takes_back", [False, True])
+def test_a_source_that_cannot_save_ends_the_wait_only_if_it_takes_the_slots_back(
+    takes_back: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("cluster.admin.slots.atomic_migration.PATIENCE_MS", 3000)
+    scene = Scene.make()
+    source, target = scene.nodes[:2]
+    source.cluster_fields = b"cluster_config_save_status:err\r\n"
+
+    def end_late(_node: ModelNode, _command: Sequence[bytes]) -> None:
+        if source.jobs[-1]["looks"] == 300:
+            source.jobs[-1]["state"] = b"snapshotting"
+
+    def grant() -> None:
+        source.jobs[-1]["state"] = b"failover-granted"
+        source.owners.update({} if takes_back else dict.fromkeys(range(3), target.node_id))
+        scene.cluster.after = end_late
+
+    scene.during_job(source, grant)
+    if takes_back:
+        with pytest.raises(AdminError, match=f"after 3 seconds. {A} has taken the slots back, but cannot save"):
+            scene.reshard()
+    else:
+        assert scene.reshard()
+
+
+def _require_end(source: MovingNode) -> None:
+    assert source.jobs[-1]["looks"] < 300, "the tool waits without a limit"
+
+
+@pytest.mark.parametrize("side", [0, 1], ids=["source", "target"])
+def test_a_durable_shard_without_a_majority_ends_the_wait(side: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.admin.slots.atomic_migration.PATIENCE_MS", 3000)
+    scene, usual = Scene.make(), MovingNode.do_cluster_info
+    source, stuck = scene.nodes[0], scene.nodes[side]
+
+    def cluster_info(node: MovingNode, command: Sequence[bytes]) -> Reply:
+        return usual(node, command) + b"durable_state:fail\r\n" * (node is stuck)
+
+    def grant() -> None:
+        source.jobs[-1]["state"] = b"failover-granted"
+        monkeypatch.setattr(MovingNode, "do_cluster_info", cluster_info)
+        scene.cluster.after = lambda _node, _command: _require_end(source)
+
+    scene.during_job(source, grant)
+    with pytest.raises(AdminError, match=f"after 3 seconds. The durable shard of {stuck.address} has no majority"):
+        scene.reshard()
+
+
+def test_a_shard_without_a_master_before_the_move_is_awaited_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.admin.slots.atomic_migration.PATIENCE_MS", 3000)
+    scene = Scene.make()
+    context = scene.person.context
+    view = load_view(context, scene.nodes[2].address)
+    source, target = (Shard.around(view, view.find(address)) for address in (A, B))
+    scene.nodes[1].is_down = True
+
+    with pytest.raises(Refused, match=f"Gave up after 3 seconds. The shard of {B} has no master"):
+        WholeMove(context, view, source, target, {0}).find_masters()
+
+
+def test_the_search_for_a_master_keeps_no_connection_to_a_node_that_refuses(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The search repeats ten times a second, so it would use up the descriptors of the tool."""
+    monkeypatch.setattr("cluster.admin.slots.atomic_migration.PATIENCE_MS", 3000)
+    scene, usual, closed = Scene.make(), MovingNode.do_cluster_nodes, []
+    context = scene.person.context
+    view = load_view(context, scene.nodes[2].address)
+    source, target = (Shard.around(view, view.find(address)) for address in (A, B))
+
+    def lose_link(_timeout_s: float = 0) -> Reply:
+        raise ConnectionLost(target.master.address, "Server closed the connection")
+
+    def cluster_nodes(node: MovingNode, command: Sequence[bytes]) -> Reply:
+        return ErrorReply("BUSY Redis is busy running a script.") if node is scene.nodes[1] else usual(node, command)
+
+    target.master.link = SimpleNamespace(address=target.master.address, send=lambda *_words: None, receive=lose_link)
+    monkeypatch.setattr(MovingNode, "do_cluster_nodes", cluster_nodes)
+    monkeypatch.setattr(ModelLink, "close", lambda link: closed.append(link.address))
+
+    with pytest.raises(Refused, match="has no master"):
+        WholeMove(context, view, source, target, {0}).find_masters()
+    assert len(closed) > 10

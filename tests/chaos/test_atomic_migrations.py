@@ -1,0 +1,354 @@
+"""Whole moves of slots between real processes: the replies to clients at the switch, and failures in each phase."""
+
+from __future__ import annotations
+
+import itertools
+import re
+import select
+import time
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager, nullcontext
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from cluster.node.migration.held_replies import WAIT_MS
+from tests.support.clusters import NOT_YET, ClusterFixture, key_slot, nodes_seen_by
+from tests.support.durable import DurableCluster
+from tests.support.relay import Relay
+from tests.support.servers import Server
+from tests.support.waiting import eventually
+from tests.support.wire import RawConnection, ReplyError, encode
+
+KEYS = 200
+SIDES = ("source", "target")
+PHASES = (b"SNAPSHOT-EOF", b"REQUEST-PAUSE", b"REQUEST-FAILOVER", b"FAILOVER-GRANTED", b"DONE")
+"""The messages between source and target. A test stops a move by keeping one of them back."""
+PING_INTERVAL_MS = 250
+"""Only pings spread an announced port, and a calm cluster sends few of them by default."""
+_TAGS = (tag for number in itertools.count() if key_slot(tag := b"{%d}" % number) < 5000)
+
+
+class Move:
+    """The move of one slot with keys from the first shard to the second."""
+
+    def __init__(self, cluster: ClusterFixture) -> None:
+        self.cluster = cluster
+        cluster.wait_ok()
+        self.source, self.target = cluster.master_of(5000), cluster.master_of(10_000)
+        self.tag = next(tag for tag in _TAGS if cluster.master_of(key_slot(tag)) is self.source)
+        self.slot = key_slot(self.tag)
+        self.keys = [self.tag + b"%d" % number for number in range(KEYS)]
+        self.source.call("MSET", *(word for key in self.keys for word in (key, key)))
+        cluster.wait_in_sync()
+
+    def begin(self) -> None:
+        target_id = self.cluster.node_id(self.target)
+        assert self.source.call("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", self.slot, self.slot, "NODE", target_id)
+
+    @contextmanager
+    def relayed(self) -> Iterator[Relay]:
+        """Let all nodes reach the target through a relay. The source's replica needs that after a failover."""
+        cluster = self.cluster
+        with Relay(self.target.port) as relay:
+            self.target.call("CONFIG", "SET", "cluster-announce-port", relay.port)
+            eventually(lambda: all(cluster.view_of(self.target, on=node).port == relay.port for node in cluster.nodes))
+            yield relay
+            if self.target.running:
+                self.target.call("CONFIG", "SET", "cluster-announce-port", 0)
+
+    def begin_until(self, relay: Relay, message: bytes) -> None:
+        relay.hold_at(message)
+        self.begin()
+        eventually(lambda: relay.is_holding)
+
+    def report(self, node: Server) -> dict[bytes, Any]:
+        """Return the latest entry of CLUSTER GETSLOTMIGRATIONS for the slot."""
+        reports = [dict(zip(one[::2], one[1::2], strict=True)) for one in node.call("CLUSTER", "GETSLOTMIGRATIONS")]
+        return next((one for one in reports if one[b"slot_ranges"] == b"%d-%d" % (self.slot, self.slot)), {})
+
+    def wait_for(self, state: bytes, node: Server) -> None:
+        eventually(lambda: self.report(node).get(b"state") == state, ignore=NOT_YET, message=self._logs)
+
+    def _logs(self) -> str:
+        return "\n".join(f"{node}\n{node.log_text()[-1500:]}" for node in self.cluster.nodes)
+
+    def settle(self) -> None:
+        """Wait until no node names a relay's port, and all replicas are in sync."""
+        cluster = self.cluster
+        ports = {node.port for node in cluster.nodes}
+        eventually(lambda: all({view.port for view in nodes_seen_by(one).values()} == ports for one in cluster.nodes))
+        cluster.wait_ok()
+        cluster.wait_in_sync()
+
+    def _wait_for_keys(self, node: Server, count: int) -> None:
+        eventually(lambda: len(node.call("KEYS", self.tag + b"[0-9]*")) == count, ignore=NOT_YET)
+
+    def assert_moved(self) -> None:
+        """Check that only the second shard has the keys, and that all nodes agree."""
+        cluster = self.cluster
+        self.settle()
+        owner = cluster.master_of(10_000)
+        assert cluster.master_of(self.slot) is owner
+        assert owner.call("MGET", *self.keys) == self.keys
+        for node in cluster.nodes:
+            expected = KEYS if node in (owner, *cluster.replicas_of(owner)) else 0
+            self._wait_for_keys(node, expected)
+            assert "Traceback" not in node.log_text()
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[ClusterFixture]:
+    with ClusterFixture(masters=3, replicas=1, cluster_ping_interval=PING_INTERVAL_MS) as fixture:
+        yield fixture.calm()
+
+
+def assert_silent(node: Server, *connections: RawConnection) -> None:
+    node.call("PING")  # The pass that could have sent something is over then.
+    assert not select.select([connection.sock for connection in connections], [], [], 0)[0]
+
+
+def wait_for_blocked(node: Server, count: int) -> None:
+    eventually(lambda: len(re.findall(rb" flags=x?b ", node.call("CLIENT", "LIST"))) == count)
+
+
+def _assert_only_writes_to_the_slot_pause(client: RawConnection, paused: bytes, other: bytes) -> None:
+    run, scratch = "return redis.call(unpack(ARGV))", other + b"scratch"
+    assert client.call("PFCOUNT", paused + b"hll") == 0
+    assert client.call("EVAL_RO", run, 1, paused, "GET", paused) == paused
+    assert client.call("EVAL", run, 1, scratch, "GET", paused) == paused
+    assert client.call("EVAL", run, 1, scratch, "INCR", scratch) == 1
+    assert client.call("EVAL", run, 0, "INCR", scratch) == 2
+    client.call("MULTI")
+    client.call("EVAL", run, 1, scratch, "DEL", scratch)
+    assert client.call("EXEC") == [1]
+    for words in (("DEL", paused), ("RENAME", paused, paused + b"new"), ("FLUSHALL",)):
+        assert "non local key" in str(client.ask("EVAL", run, 1, scratch, *words))
+    second_write = "redis.call('DEL', KEYS[1]) return redis.call('DEL', ARGV[1])"
+    assert "non local key" in str(client.ask("EVAL", second_write, 1, scratch, paused))
+
+
+def test_clients_wait_at_the_switch_and_get_one_redirection(cluster: ClusterFixture) -> None:
+    move = Move(cluster)
+    source, key, other = move.source, move.keys[0], next(_TAGS)
+    (source_replica,) = cluster.replicas_of(source)
+    with move.relayed() as relay, ExitStack() as stack:
+        writer, script, transaction, keyless, reader, blocked, subscriber = (
+            stack.enter_context(source.raw()) for _ in range(7)
+        )
+        cacher = stack.enter_context(source.raw())
+        cacher.call("HELLO", 3)
+        cacher.call("CLIENT", "TRACKING", "ON")
+        cacher.call("GET", other + b"stays")
+        subscriber.call("SSUBSCRIBE", move.tag)
+        blocked.send("BLPOP", move.tag + b"list", 0)
+        transaction.call("MULTI")
+        transaction.call("DEL", key)
+
+        move.begin_until(relay, b"REQUEST-FAILOVER")
+        writer.send("SET", key, "late")
+        script.send("EVAL", "return redis.call('DEL', KEYS[1])", 1, key)
+        transaction.send("EXEC")
+        keyless.send("FUNCTION", "FLUSH")
+        wait_for_blocked(source, 5)
+        assert reader.call("GET", key) == key
+        assert reader.call("SET", other, 1) == b"OK"
+        _assert_only_writes_to_the_slot_pause(reader, key, other)
+        cacher.call("MGET", key, move.tag + b"missing")
+        assert move.target.call("KEYS", move.tag + b"*") == []
+        report = move.report(source)
+        assert (report[b"state"], report[b"keys_total"], report[b"keys_done"]) == (b"failover-paused", KEYS, KEYS)
+        assert move.report(source_replica)[b"state"] == b"occurring-on-primary"
+
+        relay.release_until(b"FAILOVER-GRANTED")
+        eventually(lambda: relay.is_holding)
+        assert keyless.reply() == b"OK"
+        assert {cacher.reply()[1][0] for _ in range(2)} == {key, move.tag + b"missing"}
+        reader.send("GET", key)
+        wait_for_blocked(source, 5)
+        assert source.call("INCR", other) == 2
+        with source_replica.raw() as replica_reader:
+            replica_reader.call("READONLY")
+            assert str(replica_reader.ask("GET", key)).startswith("MOVED")
+        redirected = (writer, script, transaction, reader, blocked)
+        assert_silent(source, cacher, subscriber, *redirected)
+
+        relay.release()
+        assert {str(one.reply()) for one in redirected} == {f"MOVED {move.slot} 127.0.0.1:{relay.port}"}
+        assert subscriber.reply()[:2] == [b"sunsubscribe", move.tag]
+        move.wait_for(b"success", source)
+    move.assert_moved()
+
+
+def test_an_open_move_refuses_harmful_commands_and_can_be_cancelled(cluster: ClusterFixture) -> None:
+    move = Move(cluster)
+    slot = move.slot
+    with move.relayed() as relay:
+        move.begin_until(relay, b"REQUEST-PAUSE")
+        for node, word in ((move.source, "export"), (move.target, "import")):
+            for words in (
+                ("SETSLOT", slot, "STABLE"),
+                ("ADDSLOTS", slot),
+                ("DELSLOTSRANGE", 0, slot),
+                ("FLUSHSLOTS",),
+                ("REPLICATE", cluster.node_id(cluster.nodes[2])),
+                ("RESET",),
+            ):
+                with pytest.raises(ReplyError, match=f"Slot {word} in progress"):
+                    node.call("CLUSTER", *words)
+        assert move.source.call("CLUSTER", "SETSLOT", 5000, "STABLE") == b"OK"
+        assert move.source.call("CLUSTER", "CANCELSLOTMIGRATIONS") == b"OK"
+        move.wait_for(b"cancelled", move.source)
+        move.wait_for(b"failed", move.target)
+    move.settle()
+    assert move.source.call("MGET", *move.keys) == move.keys
+    with pytest.raises(ReplyError, match="No migrations ongoing"):
+        move.source.call("CLUSTER", "CANCELSLOTMIGRATIONS")
+
+
+def test_a_flush_ends_the_move(cluster: ClusterFixture) -> None:
+    move = Move(cluster)
+    with move.relayed() as relay:
+        move.begin_until(relay, b"REQUEST-PAUSE")
+        move.target.call("FLUSHALL")
+        relay.release()
+        move.wait_for(b"failed", move.source)
+    move.settle()
+    assert move.report(move.source)[b"message"] == b"Data was flushed"
+    assert move.source.call("MGET", *move.keys) == move.keys
+
+
+def test_a_successor_holds_its_first_request_for_a_granted_slot(cluster: ClusterFixture) -> None:
+    move = Move(cluster)
+    (heir,) = cluster.replicas_of(move.source)
+    with move.relayed() as relay, heir.raw() as client, move.source.raw() as blocked:
+        blocked.send("BLPOP", move.tag + b"list", 0)
+        move.begin_until(relay, b"FAILOVER-GRANTED")
+        relay.cut()
+        client.sendall(encode("CLUSTER", "FAILOVER", "TAKEOVER") + encode("GET", move.keys[0]))
+        assert client.reply() == b"OK"
+        assert b" flags=b " in heir.call("CLIENT", "LIST")
+        assert str(blocked.reply()).startswith("MOVED")
+        relay.mend()
+        relay.release()
+        assert str(client.reply()) == f"MOVED {move.slot} 127.0.0.1:{relay.port}"
+        move.wait_for(b"success", heir)
+    move.assert_moved()
+
+
+def _cases(cases: Iterable[tuple[Any, ...]], usual: set[tuple[Any, ...]]) -> list[Any]:
+    """Return the parameters of a test. All but the usual ones run only before a release."""
+    return [pytest.param(*case, marks=() if case in usual else pytest.mark.release) for case in cases]
+
+
+@pytest.mark.parametrize(
+    ("event", "side", "message"),
+    _cases(itertools.product(("kill9", "stop", "failover"), SIDES, PHASES), usual={("kill9", "target", b"DONE")}),
+)
+def test_the_move_finishes_after_a_change_of_master(
+    cluster: ClusterFixture, event: str, side: str, message: bytes
+) -> None:
+    move = Move(cluster)
+    victim = getattr(move, side)
+    (heir,) = cluster.replicas_of(victim)
+    with move.relayed() as relay:
+        move.begin_until(relay, message)
+        if event == "failover":
+            heir.call("CLUSTER", "FAILOVER")
+        else:
+            getattr(victim, event)()
+        with cluster.detecting_failures() if event == "kill9" else nullcontext():
+            eventually(lambda: cluster.is_master(heir))
+        relay.mend()
+        relay.release()
+        move.wait_for(b"success", heir if side == "source" else move.source)
+    if not victim.running:
+        victim.start()
+    move.assert_moved()
+
+
+def test_the_move_finishes_if_the_reply_to_its_first_message_is_lost() -> None:
+    with ClusterFixture(masters=2, cluster_ping_interval=PING_INTERVAL_MS) as cluster:
+        move = Move(cluster.calm())
+        with move.relayed() as relay:
+            move.begin_until(relay, b"+OK")
+            relay.mend()
+            relay.release()
+            move.wait_for(b"success", move.source)
+
+
+def test_an_ordinary_shard_confirms_the_order_late_while_its_replica_is_silent() -> None:
+    with ClusterFixture(masters=2, replicas=1, repl_diskless_sync_delay=0) as cluster:
+        move = Move(cluster.calm())
+        (replica,) = cluster.replicas_of(move.source)
+        replica.pause()
+        began_s = time.monotonic()
+        move.begin()
+        assert time.monotonic() - began_s > WAIT_MS / 1000 / 2
+        replica.resume()
+        move.wait_for(b"success", move.source)
+
+
+@pytest.mark.slow
+def test_no_key_returns_from_the_old_snapshots_of_the_source_and_its_replica() -> None:
+    with ClusterFixture(masters=2, replicas=1, save="3600 1") as cluster:
+        move = Move(cluster.calm())
+        (replica,) = cluster.replicas_of(move.source)
+        for node in (move.source, replica):
+            node.call("SAVE")
+        move.begin()
+        for node in (move.source, replica):
+            move.wait_for(b"success", node)
+        for node in (replica, move.source):
+            node.kill9()
+        for _ in range(2):
+            _assert_starts_without_keys(move, move.source)
+        _assert_starts_without_keys(move, replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+
+
+@pytest.mark.slow
+def test_a_backup_from_before_a_move_keeps_its_keys() -> None:
+    with ClusterFixture(masters=2) as cluster:
+        move = Move(cluster.calm())
+        source = move.source
+        source.call("SAVE")
+        dump = Path(source.call("CONFIG", "GET", "dir")[1].decode(), "dump.rdb")
+        # A backup of 2001. The reader does not check a sum of zero.
+        backup = re.sub(rb"(?s)(?<=ctime\xc2).{4}", b"AAA;", dump.read_bytes()[:-8], count=1) + bytes(8)
+        move.begin()
+        move.wait_for(b"success", source)
+        source.kill9()
+        dump.write_bytes(backup)
+        for _ in range(2):  # At the second start, the file is older than nodes.conf.
+            source.start()
+            assert eventually(lambda: [source.call("DBSIZE")], ignore=NOT_YET) == [KEYS]
+            assert b"[%d-<-" % move.slot in source.call("CLUSTER", "NODES")
+            source.kill9()
+
+
+def _assert_starts_without_keys(move: Move, node: Server, *order: str) -> None:
+    node.start()
+    assert eventually(lambda: [node.call("DBSIZE")], ignore=NOT_YET) == [0]
+    if order:
+        node.call(*order)
+    move.wait_for(b"success", node)
+    assert b"-<-" not in node.call("CLUSTER", "NODES")
+    assert f"Deleting {KEYS} keys of slots that have moved away" in node.log_text()
+    node.kill9()
+
+
+def test_a_durable_shard_confirms_the_order_when_a_majority_has_it() -> None:
+    with DurableCluster(masters=2, replicas=1, durable_writes="on-request") as cluster:
+        move = Move(cluster)
+        (replica,) = cluster.replicas_of(move.source)
+        order = ("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", move.slot, move.slot, "NODE", cluster.node_id(move.target))
+        with move.source.raw() as operator:
+            replica.pause()
+            operator.sendall(encode(*order))
+            eventually(lambda: move.report(move.source))
+            assert_silent(move.source, operator)
+            replica.resume()
+            assert operator.reply() == b"OK"
+        move.wait_for(b"success", move.source)
+        move.assert_moved()

@@ -1,0 +1,36 @@
+"""The reply to an order waits for the replicas, but not for long."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from cluster import clock
+from cluster.node.migration.held_replies import WAIT_MS, HeldOrders
+from tests.support.sessions import ServerHarness
+from tests.support.still_time import StillTime
+
+
+@pytest.mark.parametrize("do_replicas_answer", [True, False])
+def test_the_reply_is_ok_after_the_acknowledgements_or_the_time_limit(
+    still_time: StillTime, bench: ServerHarness, do_replicas_answer: bool
+) -> None:
+    acknowledgements: list[bool] = []
+    copies: Any = SimpleNamespace(ask=lambda _now_ms: lambda _later_ms: bool(acknowledgements))
+    orders, client = HeldOrders(bench.server, copies), bench.connect()
+    orders.hold(client.session)
+    still_time.pass_ms(WAIT_MS - 1)
+    orders.answer()
+    bench.run()
+    assert client.read() == b""
+
+    if do_replicas_answer:
+        acknowledgements.append(True)
+    else:
+        still_time.pass_ms(2)
+        bench.server.timers.run_due(clock.monotonic_ms())
+    orders.answer()
+    bench.run()
+    assert (client.read(), orders.waiting) == (b"+OK\r\n", {})

@@ -1,0 +1,173 @@
+"""The commands of a link: what one server in the test's process collects, another one runs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from cluster.compat.table import IN_ALL
+from cluster.housekeeping import reraise
+from cluster.node.migration.headroom import room_bytes
+from cluster.node.migration.import_stream import OUT_OF_MEMORY, UNLISTED_WRITES, ImportStream
+from cluster.node.migration.libraries import commands_for
+from cluster.node.migration.slot_writes import SlotWrites
+from cluster.persistence.slot_snapshot import SlotOrder, write_slots
+from cluster.resp.replies import ReplyReader
+from cluster.slots.hashing import key_slot
+from cluster.slots.migration_effects import Link
+from tests.support.differential.changes import REQUESTS
+from tests.support.sessions import ServerHarness
+from tests.support.wire import Argument, encode
+
+SLOT = 1 << key_slot(b"t")
+RIGHTS = ("on", "nopass", "~*", "+select", "+function|load", "+@write")
+"""The documented rights for the commands after the greeting."""
+LATER_WRITES = """
+PFADD {t}count a; PFCOUNT {t}count; HSETEX {t}fields EX 1000 FIELDS 2 a 1 b 2; HPERSIST {t}fields FIELDS 1 a
+HGETEX {t}fields EX 500 FIELDS 1 a; HGETDEL {t}fields FIELDS 1 b; MSETEX 1 {t}several 1 EX 1000; VADD {t}v VALUES 1 1 e
+XADD {t}x IDMP p m * f v; XGROUP CREATE {t}x g $; XREADGROUP GROUP g history STREAMS {t}x 0
+XREADGROUP GROUP g empty STREAMS {t}x >; XCLAIM {t}x g claimant 0 9-9; XAUTOCLAIM {t}x g automatic 0 0
+XREADGROUP GROUP g blocked BLOCK 0 STREAMS {t}x >
+"""
+
+
+def library(version: int, name: str = "shop") -> str:
+    return f"#!lua name={name}\nredis.register_function('{name}', function() return {version} end)"
+
+
+class Node:
+    """A server with tables for slots, and one link for the slot of {t}."""
+
+    def __init__(self, bench: ServerHarness) -> None:
+        self.bench, self.server, self.client = bench, bench.server, bench.connect()
+        self.server.keyspace.has_slots = True
+        for database in self.server.keyspace.databases:
+            database.table = database._new_table()
+        self.link = Link("name", SLOT, "peer", is_extended=True, takes_data=True)
+
+    @property
+    def warnings(self) -> list[str]:
+        return [line for line in Path(self.server.settings.logfile).read_text().splitlines() if " # " in line]
+
+    def call(self, *words: Argument) -> Any:
+        reader = ReplyReader()
+        reader.feed(self.client.ask(*words))
+        return reader.gets()
+
+    def take(self, data: bytes, *, is_restricted: bool = False) -> str:
+        """Run the bytes of a source. Return the cause that ends the move, or nothing."""
+        client = self.bench.connect()
+        if is_restricted:
+            assert client.pipeline(("ACL", "SETUSER", "mover", *RIGHTS), ("AUTH", "mover", "")) == b"+OK\r\n" * 2
+        stream = ImportStream(self.server, client.session, self.link)
+        for start in range(0, len(data), 16_384):
+            stream.receive(data[start : start + 16_384])
+            while stream.run_slice():
+                pass
+        return self.link.failure
+
+    def facts(self) -> list[object]:
+        """Return the digest, and the names of all consumers, which the digest does not cover."""
+        found = [self.call("DEBUG", "DIGEST")]
+        for key in sorted(self.call("SCAN", 0, "COUNT", 1000, "TYPE", "stream")[1]):
+            for group in self.call("XINFO", "GROUPS", key):
+                found.append([consumer[1] for consumer in self.call("XINFO", "CONSUMERS", key, group[1])])
+        return found
+
+
+@pytest.fixture
+def target(tmp_path: Path) -> Iterator[Node]:
+    with ServerHarness(logfile=str(tmp_path / "log")) as bench:
+        yield Node(bench)
+
+
+@pytest.mark.parametrize("dialect", IN_ALL)
+def test_every_write_and_every_type_arrive_with_the_documented_rights(dialect: str) -> None:
+    flushes = (b"FLUSHDB", b"FLUSHALL", b"SWAPDB")
+    requests = [request for request in REQUESTS if request[0] not in flushes]
+    later = [tuple(request.split()) for request in LATER_WRITES.strip().replace("\n", ";").split(";")]
+    settings = {"compatible_with": dialect, "enable_debug_command": "yes"}
+    with ServerHarness(**settings) as first, ServerHarness(**settings) as second, ServerHarness(**settings) as third:
+        source, stream, snapshot = Node(first), list[bytes](), list[bytes]()
+        writes = SlotWrites(source.server.commands, reraise)
+        writes.add(source.link, stream.append)
+        source.server.passes.export_writes = writes.feed
+        source.server.conditions.refresh()
+        client = first.connect()
+        for request in (*requests, *later):
+            if not client.ask(*request):  # It is blocked.
+                client.close()
+                client = first.connect()
+        sum(write_slots(source.server.keyspace, SlotOrder(SLOT), snapshot.append))
+
+        assert encode("PFCOUNT", "{t}count") in stream
+        for target, commands in ((Node(second), stream), (Node(third), snapshot)):
+            assert target.take(b"".join(commands), is_restricted=True) == ""
+            assert target.facts() == source.facts()
+        user = next(user for user in target.server.acl.users() if user.name == b"mover")
+        rows = target.server.commands.by_spelling.values()
+        writes_with_keys = {row.name: row for row in rows if row.is_write and row.single_key}
+        check = target.server.acl.check
+        denied = {name for name, row in writes_with_keys.items() if check(user, row, [name, *[b"1"] * 9], 0)}
+        assert denied <= set(UNLISTED_WRITES)
+
+
+@pytest.mark.parametrize(
+    "words", [("FUNCTION", "LOAD", "REPLACE"), ("FUNCTION", "LOAD"), ("CLUSTER", "SYNCSLOTS", "LIBRARY")]
+)
+def test_the_target_takes_missing_libraries_and_keeps_its_own(target: Node, words: tuple[str, ...]) -> None:
+    target.client.pipeline(("FUNCTION", "LOAD", library(2)), ("FUNCTION", "LOAD", library(1, "same")))
+    assert target.take(b"".join(encode(*words, library(1, name)) for name in ("shop", "same", "new"))) == ""
+    assert [target.call("FCALL", name, 0) for name in ("shop", "same", "new")] == [2, 1, 1]
+    assert ["library 'shop'" in line for line in target.warnings] == [True]
+
+
+def test_a_source_loads_only_what_the_target_is_known_to_lack(target: Node) -> None:
+    source, codes = target, {name: library(1, name).encode() for name in ("shop", "same", "new")}
+    source.client.pipeline(*(("FUNCTION", "LOAD", code) for code in codes.values()))
+    present = {b"shop": library(2).encode(), b"same": codes["same"]}
+    offers = {name: encode("CLUSTER", "SYNCSLOTS", "LIBRARY", code) for name, code in codes.items()}
+    load = encode("FUNCTION", "LOAD", codes["new"])
+
+    assert commands_for(source.server, source.link, present) == offers["shop"] + load
+    assert commands_for(source.server, source.link, None) == b"".join(offers.values())
+    assert "library 'shop'" in source.warnings[0] and "has not listed" in source.warnings[1]
+    source.link.is_extended = False
+    assert commands_for(source.server, source.link, present) == load
+
+
+@pytest.mark.parametrize(
+    ("policy", "expiry", "evicts"),
+    [
+        ("allkeys-lru", (), True),
+        ("volatile-ttl", ("EX", 1000), True),
+        ("volatile-lru", (), False),
+        ("noeviction", ("EX", 1000), False),
+    ],
+)
+@pytest.mark.usefixtures("own_reclaimer")
+def test_a_full_target_evicts_its_own_keys_as_its_policy_allows(
+    target: Node, policy: str, expiry: tuple[Argument, ...], evicts: bool
+) -> None:
+    value = bytes(10_000)
+    target.client.pipeline(*(("SET", f"{{own}}{number}", value, *expiry) for number in range(300)))
+    limit = target.server.memory.used_bytes() + 100_000
+    target.call("CONFIG", "SET", "maxmemory", limit, "maxmemory-policy", policy)
+    target.server.keyspace.hide(SLOT)
+    room = room_bytes(target.server)
+    assert room is not None and (1_500_000 < room < 3_000_000 if evicts else room < 200_000)
+
+    failure = target.take(b"".join(encode("SET", f"{{t}}{number}", value, *expiry) for number in range(150)))
+
+    assert failure == ("" if evicts else OUT_OF_MEMORY)
+    assert target.server.keyspace.size_of(SLOT).keys == (150 if evicts else 0)
+    assert target.call("DBSIZE") in (range(50, 150) if evicts else (300,))
+
+
+@pytest.mark.parametrize("steps", ["PAUSED", "SNAPSHOT-EOF SNAPSHOT-EOF", "SNAPSHOT-EOF FAILOVER-GRANTED"])
+def test_a_step_out_of_order_ends_the_move(target: Node, steps: str) -> None:
+    failure = target.take(b"".join(encode("CLUSTER", "SYNCSLOTS", step) for step in steps.split()))
+    assert failure == f"The source has sent an unexpected '{steps.rsplit(maxsplit=1)[-1]}'"

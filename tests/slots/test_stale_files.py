@@ -1,0 +1,185 @@
+"""The keys of moved slots in files that are older than the move."""
+
+from __future__ import annotations
+
+from urllib.parse import quote
+
+import pytest
+
+from cluster.slots.ledger import ENDED_MAX, Entry, Ledger, Phase, format_entry
+from cluster.slots.migration_effects import UNKNOWN, Log, Restrict
+from tests.slots.migration_harness import DOUBT_MS, NAME, PEER, SLOTS, TIMEOUT_MS, Bench
+
+
+def restarted(*phases: Phase, is_replica: bool = False) -> Bench:
+    """Return a node whose nodes.conf says that the slots have moved away, and whose files have keys of them."""
+    bench = Bench(0, *phases, is_export=True)
+    bench.owners.recorded, bench.owners.is_replica, bench.keys = SLOTS, is_replica, 5
+    return bench
+
+
+def test_a_master_deletes_the_keys_and_keeps_the_record_for_a_second_crash() -> None:
+    bench = restarted()
+    assert bench.engine.files_loaded()
+    bench.run()
+    assert bench.engine.restriction == Restrict(hidden=SLOTS, doomed=SLOTS)
+    bench.delete_keys()
+    assert [entry.phase for entry in bench.stream] == [Phase.RELEASED, Phase.SUCCESS]
+    assert (bench.owners.recorded, bench.engine.is_busy) == (SLOTS, False)
+
+
+def test_a_replica_hides_the_keys_and_deletes_them_when_it_is_promoted() -> None:
+    bench = restarted(is_replica=True)
+    bench.engine.files_loaded()
+    bench.run()
+    assert (bench.engine.restriction, bench.owners.recorded) == (Restrict(hidden=SLOTS), SLOTS)
+    bench.owners.is_replica = False
+    bench.run()
+    assert bench.engine.restriction.doomed == SLOTS
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+def test_a_synchronised_replica_has_no_outdated_keys(is_full: bool) -> None:
+    bench, entry = restarted(is_replica=True), Entry(NAME, True, Phase.SUCCESS, SLOTS, PEER, 0)
+    bench.engine.files_loaded()
+    if is_full:
+        bench.engine.data_replaced([])
+    else:
+        bench.engine.follow(entry)
+    bench.owners.is_replica = False
+    bench.run()
+    assert (bench.stream, bench.engine.is_busy) == ([], False)
+
+
+def test_keys_that_have_come_after_the_move_stay() -> None:
+    assert not restarted(Phase.SUCCESS).engine.files_loaded()
+
+
+@pytest.mark.parametrize(("fact", "slots"), [("recorded", 0), ("of_peer", 0), ("open", SLOTS)])
+def test_keys_stay_without_a_record_or_another_owner_and_in_an_import(fact: str, slots: int) -> None:
+    bench = restarted()
+    setattr(bench.owners, fact, slots)
+    assert not bench.engine.files_loaded()
+
+
+def test_the_record_has_no_release_that_a_snapshot_would_lack() -> None:
+    ledger, entry = Ledger(), Entry(NAME, True, Phase.RELEASED, SLOTS, PEER, 0)
+    ledger.put(entry)
+    assert ledger.departed == SLOTS
+    ledger.put(entry._replace(phase=Phase.FAILED))
+    assert ledger.departed == 0
+    ledger.put(entry._replace(phase=Phase.SUCCESS))
+    for number in range(ENDED_MAX):
+        assert ledger.departed == SLOTS
+        ledger.put(entry._replace(name=f"{number:040}", phase=Phase.CANCELLED))
+    assert ledger.departed == 0
+
+
+def restarted_after_a_grant(*phases: Phase) -> Bench:
+    """Return a source whose nodes.conf has a grant, and whose files have the keys and these phases."""
+    before, bench = Bench(0, Phase.GRANTED, is_export=True), Bench(0, *phases, is_export=True)
+    before.engine.files_loaded()
+    before.run()
+    bench.owners.recorded_grants, bench.keys = before.owners.recorded_grants, 5
+    return bench
+
+
+@pytest.mark.parametrize("phases", [(), (Phase.EXPORTING,)])
+def test_a_master_keeps_the_keys_of_a_grant_that_its_files_lack_until_the_answer(phases: tuple[Phase, ...]) -> None:
+    bench = restarted_after_a_grant(*phases)
+    assert bench.engine.files_loaded()
+    bench.run()
+    assert (bench.engine.ledger.open[NAME].phase, bench.engine.restriction.hidden) == (Phase.GRANTED, SLOTS)
+    assert (bench.engine.restriction.doomed, bool(bench.owners.recorded_grants)) == (0, True)
+
+
+def test_a_grant_in_nodes_conf_is_dropped_if_it_is_damaged_or_its_slots_are_back() -> None:
+    damaged, back = restarted_after_a_grant(), restarted_after_a_grant()
+    damaged.owners.recorded_grants, back.owners.own = "nonsense", SLOTS
+    for bench in (damaged, back):
+        assert not bench.engine.files_loaded()
+        bench.run()
+        assert (bench.stream, bench.owners.recorded_grants, bench.engine.is_busy) == ([], "", False)
+
+
+def restarted_after_a_claim(*phases: Phase) -> Bench:
+    """Return a target whose nodes.conf has the slots and their import, and whose snapshot has these phases."""
+    bench = Bench(SLOTS, *phases)
+    bench.owners.recorded_grants = quote(format_entry(Entry(NAME, False, Phase.COMPLETE, SLOTS, PEER, 0)))
+    bench.engine.files_loaded()
+    bench.run()
+    return bench
+
+
+@pytest.mark.parametrize("phases", [(), (Phase.IMPORTING,), (Phase.FAILED,)])
+def test_a_target_without_the_keys_of_its_claim_serves_nothing_until_the_source_has_the_slots(
+    phases: tuple[Phase, ...],
+) -> None:
+    """It would lose each write that it has acknowledged meanwhile."""
+    bench = restarted_after_a_claim(*phases)
+    assert bench.engine.restriction.closed == SLOTS
+    bench.greet(resumes=True)
+    assert (bench.sent, bench.owners.own, bench.engine.is_busy) == ([UNKNOWN], 0, False)
+
+
+def test_such_a_target_serves_nothing_if_the_link_ends_before_its_answer() -> None:
+    bench = restarted_after_a_claim(Phase.IMPORTING)
+    bench.keys = 5
+    bench.greet(resumes=True)
+    bench.lose_link()
+    bench.delete_keys()
+    assert (bench.owners.own, bench.engine.restriction.closed) == (SLOTS, SLOTS)
+
+
+@pytest.mark.parametrize(("phases", "count"), [((), 1), ((Phase.SUCCESS,), 0)])
+def test_such_a_target_logs_why_requests_wait(phases: tuple[Phase, ...], count: int) -> None:
+    bench = Bench(SLOTS, *phases)
+    bench.owners.recorded_grants = quote(format_entry(Entry(NAME, False, Phase.COMPLETE, SLOTS, PEER, 0)))
+    bench.engine.files_loaded()
+    lines = [str(effect) for now_ms in (1, 2) for effect in bench.engine.advance(now_ms) if isinstance(effect, Log)]
+    assert sum(PEER.node_id in line and "CLUSTER FORGET" in line for line in lines) == count
+
+
+def test_such_a_target_waits_as_long_as_the_source_cannot_ask() -> None:
+    bench = restarted_after_a_claim()
+    working = bench.owners.master
+    assert working is not None
+    bench.owners.master = working._replace(is_working=False)
+    bench.run(10 * DOUBT_MS)
+    bench.owners.master = working
+    bench.run(DOUBT_MS - 1)
+    assert bench.engine.restriction.closed == SLOTS
+    bench.run(1)
+    assert not bench.engine.is_busy
+
+
+def test_such_a_target_refuses_requests_after_a_node_timeout_until_the_source_has_the_slots() -> None:
+    bench = restarted_after_a_claim()
+    bench.run(TIMEOUT_MS - 1)
+    assert bench.engine.restriction == Restrict(hidden=SLOTS, closed=SLOTS)
+    bench.run(1)
+    assert bench.engine.restriction == Restrict(hidden=SLOTS, closed=SLOTS, refused=SLOTS)
+    bench.greet(resumes=True)
+    assert bench.engine.restriction == Restrict()
+
+
+def test_such_a_target_serves_the_slots_of_a_source_that_has_left_the_cluster() -> None:
+    bench = restarted_after_a_claim()
+    bench.owners.master = None
+    bench.run(DOUBT_MS)
+    assert (bench.owners.own, bench.engine.is_busy) == (SLOTS, False)
+
+
+def test_keys_from_an_earlier_stay_of_the_slots_do_not_count_as_those_of_the_claim() -> None:
+    bench = restarted_after_a_claim()
+    bench.engine.ledger.put(Entry("f" * 40, False, Phase.SUCCESS, SLOTS, PEER, 0))
+    bench.greet(resumes=True)
+    assert bench.sent == [UNKNOWN]
+
+
+def test_a_claim_holds_no_slots_whose_keys_are_in_the_snapshot_or_come_with_the_stream() -> None:
+    assert not restarted_after_a_claim(Phase.SUCCESS).engine.restriction.closed
+    bench = restarted_after_a_claim()
+    bench.engine.follow(Entry(NAME, False, Phase.SUCCESS, SLOTS, PEER, 0))
+    bench.run()
+    assert not bench.engine.restriction.closed
