@@ -77,7 +77,7 @@ COMPILED = {
         "cluster/replication/feed.py",
         "cluster/replication/manager.py",
         "cluster/replication/stream.py",
-        "cluster/replication/stream_notes.py",
+        "cluster/replication/stream_metadata.py",
         "cluster/replication/unit_encoding.py",
         "cluster/replication/waits.py",
         "cluster/node/replication/master_stream.py",

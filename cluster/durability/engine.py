@@ -16,8 +16,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.durability import resignation, slots, stream_reserve
-from cluster.durability.charters import Charters
+from cluster.durability import slots, step_down, stream_retention
 from cluster.durability.commits import Commits
 from cluster.durability.election import Election
 from cluster.durability.failed_commands import FailedCommands
@@ -26,11 +25,12 @@ from cluster.durability.identities import KEY_MESSAGE, Identities
 from cluster.durability.invariants import Invariants
 from cluster.durability.lineage import Lineage, is_unused, with_past
 from cluster.durability.members import Members
-from cluster.durability.orders import Orders
+from cluster.durability.mode_changes import Orders
 from cluster.durability.records import Charter, Kind, Note, decode_note
 from cluster.durability.shard import MODULE_ID, Shard
+from cluster.durability.shard_configs import Charters
 from cluster.durability.storage import Storage
-from cluster.durability.stream_watch import StreamWatch
+from cluster.durability.stream_watchdog import StreamWatch
 from cluster.errors import ConfigError
 from cluster.gossip.effects import FinishPass
 from cluster.gossip.engine_context import Context
@@ -264,7 +264,7 @@ class Durability:
     # -- steps of the cluster engine --------------------------------------------------------------------
 
     def _tick(self) -> None:
-        stream_reserve.review(self.shard)
+        stream_retention.review(self.shard)
         if self.shard.has_ended:
             self.shard.tell([node for node in self._ctx.state.myself.replicas if node.rules.is_durable], Kind.NEWS)
         self._warn_of_ignored_mode()
@@ -291,8 +291,8 @@ class Durability:
         ctx, commits = self._ctx, self.commits
         heartbeat_ms = min(ctx.node_timeout_ms // HEARTBEATS_PER_TIMEOUT, HEARTBEAT_MS_MAX)
         self._charters.is_review_due = True
-        resignation.stop_if_cut_off(self.shard, commits)
-        if resignation.review(self.shard, commits) or self.shard.yields_to_heirs:
+        step_down.stop_if_cut_off(self.shard, commits)
+        if step_down.review(self.shard, commits) or self.shard.yields_to_heirs:
             self._lead(self.shard.audience())
         if ctx.age_ms(self._reminded_ms) >= heartbeat_ms:
             self._reminded_ms = ctx.now_ms

@@ -1,8 +1,8 @@
 """The position of a member in its files, and in the snapshots of full synchronisations.
 
-Bookmarks   A bookmark is one word: ``shard:term:index:memory``, and then the places of replication/places.py. The data
-            before a bookmark has every write up to its position, and perhaps later ones. The places name that data
-            exactly. So they count only if no command follows the bookmark.
+Bookmarks   A bookmark is one word: ``shard:term:index:memory``, and then the places of replication/resume_points.py.
+            The data before a bookmark has every write up to its position, and perhaps later ones. The places name that
+            data exactly. So they count only if no command follows the bookmark.
 Invariants  Only the bookmarks that a member appends to its own file can be intact. A snapshot may return as a backup.
             With ``cluster-members``, files that reach the position of a regular shutdown are intact too. So the shard
             needs no operator if another member has lost its disk meanwhile.
@@ -17,7 +17,7 @@ from typing import Final
 from cluster.durability.commits import Commits
 from cluster.durability.records import NOWHERE, Memory, Position, format_charter, parse_charter
 from cluster.durability.shard import Shard
-from cluster.replication.places import Place
+from cluster.replication.resume_points import Place
 
 _NUMBER: Final = r"(\d{1,18})"
 _PLACE: Final = rf"([0-9a-f]{{40}}):{_NUMBER}"

@@ -78,7 +78,7 @@ class Shard:
         self.is_halted = False
         """True after a violated invariant, until the process ends. See invariants.py."""
         self.has_resigned = False
-        """True on a master that asks for a successor (resignation.py)."""
+        """True on a master that asks for a successor (step_down.py)."""
         self.yields_to_heirs = False
         """True if the reason is its disk. It only answers greetings then, because a mark delays the members' votes."""
         self.resigned_ms = self.heirs_since_ms = 0

@@ -3,7 +3,7 @@
 Invariants  While a majority answers, the order is an ordinary election. There is one exception: that majority has no
             master, and can elect none. No node takes over while a member with more data answers, while a member's port
             accepts connections without an answer, or during its own load. takeover_cases.py has the reasons,
-            and taker_slots.py the rules about slots.
+            and takeover_slots.py the rules about slots.
 Units       Monotonic milliseconds.
 """
 
@@ -15,7 +15,7 @@ from cluster.durability.later_owners import LaterOwners
 from cluster.durability.records import Kind, Memory, Note, Position
 from cluster.durability.shard import Shard
 from cluster.durability.takeover_cases import Hearing, Verdict, verdict_of
-from cluster.durability.taker_slots import TakerSlots
+from cluster.durability.takeover_slots import TakerSlots
 from cluster.failover import manual
 from cluster.gossip import links
 from cluster.gossip.nodes import Node

@@ -1,7 +1,7 @@
 """The disk failover: the master of an ordinary shard that refuses writes with MISCONF hands its role to a replica.
 
 Such a master still answers on the bus, so no failure detector replaces it. After a node timeout it asks a replica for a
-manual failover, as at a graceful shutdown (planned_stop.py), which loses no write.
+manual failover, as at a graceful shutdown (graceful_shutdown.py), which loses no write.
 
 Only a replica that reports no disk error takes over. If A and its replica B share a full disk, B may notice that only
 after it has replaced A. A still reports its error then, so the role does not move back and forth.
@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from cluster.failover.planned_stop import PlannedStop
+from cluster.failover.graceful_shutdown import PlannedStop
 from cluster.failover.successor_search import SuccessorSearch
 from cluster.gossip.engine_context import Context
 from cluster.gossip.nodes import Node

@@ -1,8 +1,8 @@
 """Elections: a replica replaces its failed master.
 
 Role        Decides whether this replica may be elected, when it requests votes, and what it does after it has won.
-Invariants  Each request for votes has a new epoch, which is on disk before the request leaves (refusals.py). Only votes
-            of masters with slots count, given in exactly that epoch and for this election. Only a majority wins.
+Invariants  Each request for votes has a new epoch, which is on disk before the request leaves (vote_denials.py). Only
+            votes of masters with slots count, given in exactly that epoch and for this election. Only a majority wins.
             A replica without the complete data set of its shard neither requests votes nor wins. Otherwise nodes that
             return to the shard would copy its incomplete data. Redis nearly achieves this by not running clusterCron()
             during a load. There are two exceptions: an operator's order, and a cache that has lost all its data.
@@ -30,7 +30,7 @@ from __future__ import annotations
 from typing import Final
 
 from cluster.causes import Cause, Loss, Motive
-from cluster.failover import manual, refusals
+from cluster.failover import manual, vote_denials
 from cluster.gossip import outgoing, promotions
 from cluster.gossip.effects import DeleteKeysInSlots, LogLevel, StartReplication, StopReplication
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
@@ -104,11 +104,11 @@ def advance(ctx: Context) -> None:
         _request_votes(ctx)
     elif len(election.voters) >= ctx.state.quorum:
         _win(ctx)
-    elif refusals.is_overdue(ctx) and refusals.is_outdated(ctx) and ctx.now_ms >= _turn_ms(ctx, master):
+    elif vote_denials.is_overdue(ctx) and vote_denials.is_outdated(ctx) and ctx.now_ms >= _turn_ms(ctx, master):
         _request_votes(ctx)
     else:
-        if refusals.is_overdue(ctx):
-            refusals.ask_for_update(ctx)
+        if vote_denials.is_overdue(ctx):
+            vote_denials.ask_for_update(ctx)
         _log_cant_failover(ctx, CantFailover.WAITING_VOTES)
 
 
@@ -213,7 +213,7 @@ def my_rank(ctx: Context) -> int:
 def register(ctx: Context) -> None:
     """Add this module's part of gossip's steps to the context."""
     ctx.handlers[MessageType.FAILOVER_AUTH_ACK] = lambda _link, sender, message: on_vote(ctx, sender, message)
-    ctx.hooks.on_header.append(lambda sender, header: refusals.note_rival(ctx, sender, header))
+    ctx.hooks.on_header.append(lambda sender, header: vote_denials.note_rival(ctx, sender, header))
     ctx.hooks.on_new_master.append(lambda: abandon(ctx))
     ctx.hooks.on_config.append(lambda _sender, _header: _reconsider_delay(ctx))
 
@@ -367,7 +367,7 @@ def _turn_ms(ctx: Context, master: Node, earliest_ms: int = 0) -> int:
     turns = len(before_me)
     rival = ctx.state.find(election.rival_id)
     is_open = rival is not None and rival.slot_count > 0
-    rival_ms = election.rival_ms + (refusals.extra_time_ms(ctx) if is_open else 0)
+    rival_ms = election.rival_ms + (vote_denials.extra_time_ms(ctx) if is_open else 0)
     return max(earliest_ms, rival_ms, election.progress_ms if turns else 0) + TURN_DELAY_MS * turns
 
 
@@ -413,7 +413,7 @@ def _request_votes(ctx: Context) -> None:
     mflags = MessageFlags.FORCEACK if state.manual.end_ms else NO_MESSAGE_FLAGS
     header = outgoing.build_header(ctx, MessageType.FAILOVER_AUTH_REQUEST, mflags)
     outgoing.send(ctx, [node.link for node in _concerned_nodes(ctx)], header, EMPTY)
-    refusals.note_request(ctx, header)
+    vote_denials.note_request(ctx, header)
     election.is_requested = True
     election.voters = set()
     ctx.todo(SAVE_UPDATE_FSYNC)

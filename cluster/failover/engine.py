@@ -18,13 +18,13 @@ import random
 from collections.abc import Iterable, Sequence
 
 from cluster.errors import CommandError
-from cluster.failover import election, epochs, manual, planned_stop, replica_migration, voting
+from cluster.failover import election, epochs, graceful_shutdown, manual, replica_migration, voting
+from cluster.failover.cluster_shutdown import WholeStop
 from cluster.failover.empty_foreign_master import EmptyForeignMaster
-from cluster.failover.lent_role import NO_FILES, Files, LentRole
+from cluster.failover.failback import NO_FILES, Files, LentRole
 from cluster.failover.lost_data_wait import LostDataWait
 from cluster.failover.minority_failover import MinorityFailover
 from cluster.failover.operations import ClusterOperations
-from cluster.failover.whole_stop import WholeStop
 from cluster.gossip import links, membership, outgoing
 from cluster.gossip.effects import Effect, LocalEffect, LogLevel
 from cluster.gossip.engine import GossipEngine
@@ -59,10 +59,10 @@ class ClusterEngine:
         self._ctx = Context(state, settings, facts, rng, now_ms, report_exception=report_exception)
         self._gossip = GossipEngine(self._ctx)
         self.operations = ClusterOperations(self._ctx)
-        self.planned_stop = planned_stop.PlannedStop(self._ctx)
+        self.planned_stop = graceful_shutdown.PlannedStop(self._ctx)
         voting.register(self._ctx)
         manual.register(self._ctx)
-        planned_stop.register(self._ctx)
+        graceful_shutdown.register(self._ctx)
         election.register(self._ctx)
         self.loaded_files = NO_FILES
         """The files that the start has loaded. The adapter sets this before ``verify_config_with_data``."""
@@ -257,7 +257,7 @@ class ClusterEngine:
         A master takes over slots without an owner for which it has keys. It marks slots of other nodes for which it has
         keys as importing, unless it knows that these keys are outdated (gossip/ownership/stale_keys.py).
         A replica finds out whether its keys belong to its present shard, and starts to replicate.
-        A backup (lent_role.py) and lost data (lost_data_wait.py) show here too.
+        A backup (failback.py) and lost data (lost_data_wait.py) show here too.
         Call ``before_sleep`` after this, to save the result.
         """
         ctx, state = self._ctx, self.state

@@ -5,19 +5,19 @@ Role        Redis lets such a master serve, and its replicas copy the empty data
             whatever the age of these keys, and votes for it. So this works in a cluster of one shard too.
 Lacking     A master lacks data if it has loaded no key.
             Three kinds of files count as lost data only if a replica has a greater offset. One shows that clients
-            had deleted all keys (persistence/write_mark.py). A master without persistence can load the snapshot of its
-            time as a replica. A master with a lent role (lent_role.py) can load one that is older than the lender's.
+            had deleted all keys (persistence/write_marker.py). A master without persistence can load the snapshot of
+            its time as a replica. A master with a lent role (failback.py) can load one that is older than the lender's.
 Limits      The master waits a node timeout for a replica that does not answer. Then it serves. A replica that was
             marked as FAIL before the start costs no more time than a start of Redis. A replica that returns before the
             first write still takes over. FLUSHALL and FLUSHDB end the wait.
-Orders      The order is that of planned_stop.py. Replicas that lack it, such as Redis, get commands instead.
+Orders      The order is that of graceful_shutdown.py. Replicas that lack it, such as Redis, get commands instead.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-from cluster.failover.lent_role import Files
+from cluster.failover.failback import Files
 from cluster.gossip import outgoing, persistence_levels
 from cluster.gossip.effects import LogLevel, OrderByCommand, RefuseReplicas
 from cluster.gossip.engine_context import Context

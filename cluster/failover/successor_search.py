@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from cluster.failover.planned_stop import PlannedStop
+from cluster.failover.graceful_shutdown import PlannedStop
 from cluster.gossip.nodes import Condition, Node
 from cluster.replication.replica import Replica, ReplicaState
 

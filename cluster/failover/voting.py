@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.failover import refusals
+from cluster.failover import vote_denials
 from cluster.gossip import outgoing
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE_FSYNC, Context
@@ -33,7 +33,7 @@ def on_vote_request(ctx: Context, candidate: Node | None, message: Message) -> N
     refusal = _refusal(ctx, candidate, header)
     if refusal is not None:
         ctx.log(LogLevel.WARNING, f"Failover auth denied to {ctx.named(candidate)}: {refusal}")
-        refusals.inform_candidate(ctx, candidate, header)
+        vote_denials.inform_candidate(ctx, candidate, header)
         return
     assert candidate.master is not None
     state.last_vote_epoch = state.current_epoch
@@ -74,4 +74,4 @@ def _refusal(ctx: Context, candidate: Node, header: Header) -> str | None:
 def register(ctx: Context) -> None:
     """Add this module's part of gossip's steps to the context."""
     ctx.handlers[MessageType.FAILOVER_AUTH_REQUEST] = lambda _link, node, message: on_vote_request(ctx, node, message)
-    ctx.hooks.on_config.append(lambda sender, header: refusals.inform_replica(ctx, sender, header))
+    ctx.hooks.on_config.append(lambda sender, header: vote_denials.inform_replica(ctx, sender, header))

@@ -45,7 +45,7 @@ class Condition(enum.IntFlag):
     # A replica that may replace its crashed master before the node timeout (failure_detection/crashes.py).
     WAS_IN_STEP = 2
     LACKS_DATA = 4  # A master that has started without its data (failover/lost_data_wait.py).
-    HOLDS_BACKUP = 8  # A node that may have started with a backup (failover/lent_role.py).
+    HOLDS_BACKUP = 8  # A node that may have started with a backup (failover/failback.py).
     # A master whose replicas are in step, although some cannot report that (failure_detection/crashes.py).
     FEEDS_ALL = 16
     IS_DURABLE = 32  # A node whose shard elects its master by itself (cluster/durability).
@@ -190,7 +190,7 @@ class Node:
     is_stopping: bool = False
     """True while it is shutting down, according to its last message."""
     waits_to_stop: bool = False
-    """True while it serves on after SIGTERM, or stops with all others (failover/stop_wait.py)."""
+    """True while it serves on after SIGTERM, or stops with all others (failover/shutdown_delay.py)."""
     claims_role: bool = False
     """True while this replica takes its master's role to even the zones, or is about to (bootstrap/zones.py)."""
     risk: int = 0

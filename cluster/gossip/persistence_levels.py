@@ -3,7 +3,7 @@
 Order       A smaller risk is better. The append-only file comes first, by its fsync policy. Save points follow, by the
             shortest one. Then comes a snapshot at the shutdown only, and last no persistence.
 Use         Every message names the risk of its sender. A master is replaced sooner than Redis would replace it only by
-            a replica whose risk is not greater (failure_detection/crashes.py, cluster/failover/planned_stop.py).
+            a replica whose risk is not greater (failure_detection/crashes.py, cluster/failover/graceful_shutdown.py).
 """
 
 from __future__ import annotations

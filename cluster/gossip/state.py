@@ -30,7 +30,7 @@ FOREVER_MS: Final = 1 << 60
 
 
 class Backup(enum.Enum):
-    """This node's knowledge of whether it has started with a backup (failover/lent_role.py)."""
+    """This node's knowledge of whether it has started with a backup (failover/failback.py)."""
 
     NONE = enum.auto()
     POSSIBLE = enum.auto()
@@ -67,7 +67,7 @@ class CantFailover(enum.IntEnum):
 class ElectionState:
     """The progress of this replica's election (``failover_auth_*``).
 
-    Written only by election.py and failover/refusals.py.
+    Written only by election.py and failover/vote_denials.py.
     """
 
     start_ms: int = 0
@@ -229,7 +229,10 @@ class ClusterState:
     stop_record: str = ""
     """The time of this node's stop and digests of its data files, as one word for nodes.conf."""
     in_step_files: tuple[str, ...] = ()
-    """Digests of the files that this replica left in step at a whole stop (failover/whole_stop.py). It is saved."""
+    """Digests of the files that this replica left in step at a whole stop (failover/cluster_shutdown.py).
+
+    It is saved.
+    """
     stopped_replicas: tuple[str, ...] = ()
     """The replicas that ran until that stop, and whose masters this node has not heard since. It is saved."""
     is_vouched_for: bool = False

@@ -41,7 +41,7 @@ from cluster.node.sharing.start import prepare_sharing
 from cluster.node.tls.context import encrypt_link
 from cluster.recovery.safety_snapshots import Reason
 from cluster.replication.effects import UnblockClients
-from cluster.replication.facts import ReplicationFacts
+from cluster.replication.status import ReplicationFacts
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import bits_to_slots
 

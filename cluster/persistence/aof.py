@@ -30,7 +30,7 @@ from cluster.keyspace.effects import ReplicasOnly
 from cluster.keyspace.keyspace import Keyspace
 from cluster.machine import MACHINE
 from cluster.persistence.aof_adapter import AofAdapter, AofState
-from cluster.persistence.aof_folder import AofFolder
+from cluster.persistence.aof_directory import AofFolder
 from cluster.persistence.aof_rewrite import AofRewriting
 from cluster.persistence.saver import SnapshotScheduler
 from cluster.replication.unit_encoding import (

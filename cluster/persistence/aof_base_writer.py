@@ -34,7 +34,7 @@ from cluster.native.table import PackedValue
 from cluster.persistence.added_types import added_type_of
 from cluster.persistence.dump_payload import dump
 from cluster.persistence.snapshot import Log, SnapshotOptions, SyncingFile, delay_save, write_snapshot
-from cluster.persistence.write_mark import OFFSET_ANNOTATION, WRITTEN_ANNOTATION
+from cluster.persistence.write_marker import OFFSET_ANNOTATION, WRITTEN_ANNOTATION
 from cluster.slots.ledger import entry_command
 
 ITEMS_PER_COMMAND: Final = 64

@@ -27,8 +27,8 @@ from cluster.keyspace.keyspace import Keyspace
 from cluster.machine import MACHINE
 from cluster.persistence.child import ChildExit, ChildKind, ChildProcess, ChildReporter, fork_child
 from cluster.persistence.snapshot import Log, SnapshotOptions, remove_temp_file, save_file, write_snapshot
-from cluster.persistence.write_mark import WriteMark
-from cluster.replication.server_facts import SaveInfo
+from cluster.persistence.write_marker import WriteMark
+from cluster.replication.server_view import SaveInfo
 from cluster.settings import Settings
 from cluster.slots.ledger import Entry
 

@@ -35,12 +35,12 @@ from cluster.persistence.rdb_reader import LoadPolicy, RdbParser, RdbSink, load_
 from cluster.persistence.rdb_values import DEFAULTS
 from cluster.persistence.rdb_writer import RdbWriter
 from cluster.persistence.slot_parts import parts_of_slots
-from cluster.persistence.write_mark import WRITTEN_FIELD
+from cluster.persistence.write_marker import WRITTEN_FIELD
 from cluster.settings import Settings
 from cluster.slots.ledger import Entry, format_entry
 
 if TYPE_CHECKING:
-    from cluster.replication.server_facts import SaveInfo
+    from cluster.replication.server_view import SaveInfo
 
 Log = Callable[[str, str], None]
 """A function ``log(level, text)``. The level is a value of the loglevel directive."""
@@ -80,13 +80,13 @@ class SnapshotOptions:
     bookmark: str = ""
     """The position in a durable shard."""
     origin: str = ""
-    """The replication histories from which the data comes (replication/origin.py)."""
+    """The replication histories from which the data comes (replication/history.py)."""
     ledger: Sequence[Entry] = ()
     """The whole moves of slots that the shard knows."""
     indexes: Sequence[Sequence[bytes]] = ()
     """The commands that create the search indexes and their aliases."""
     written_offset: int | None = None
-    """The value of the mark of write_mark.py. None: the snapshot has no mark."""
+    """The value of the mark of write_marker.py. None: the snapshot has no mark."""
     aof_stamp: str = ""
     """The append-only file that lies beside the snapshot (node/kept/ignored_files.py)."""
     is_aof_base: bool = False

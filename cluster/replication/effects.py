@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Literal, TypeAlias
 
 from cluster.replication.replica import RdbRequirement, Replica
-from cluster.replication.server_facts import SaveInfo
+from cluster.replication.server_view import SaveInfo
 
 if TYPE_CHECKING:
     from cluster.replication.waits import AckWaiter

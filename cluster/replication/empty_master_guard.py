@@ -5,7 +5,7 @@ Replica     A replica with keys says so in its handshake. It also offers to take
 Master      A master that started empty refuses a replica with keys that did not come from this process. If the replica
             offers to take over, the master yields: it refuses writes, PING and all replicas, so Sentinels replace it.
             Otherwise the replica saves its data in a file, and asks again without the protection.
-Emptied     A master whose files show that its keys were deleted has lost nothing (persistence/write_mark.py). It
+Emptied     A master whose files show that its keys were deleted has lost nothing (persistence/write_marker.py). It
             still refuses a replica with a greater offset, because that one has later writes. After a snapshot, it also
             refuses a replica that names no offset.
 Lost AOF    A master that has lost its append-only file loads an earlier snapshot. It counts as one that started empty.
@@ -20,7 +20,7 @@ from typing import Final
 from cluster.errors import RESTARTED_EMPTY, YIELDING_MASTER
 from cluster.replication.effects import Effect, Log, RoleChanged, SaveReplacedData
 from cluster.replication.replica import HAS_DATA, TAKES_OVER, Announcement
-from cluster.replication.server_facts import ServerFacts
+from cluster.replication.server_view import ServerFacts
 from cluster.replication.state import ReplicationState
 from cluster.settings import Settings
 

@@ -30,11 +30,11 @@ from cluster.replication.effects import (
     SendStream,
     SendStreamSoon,
 )
-from cluster.replication.places import WITHOUT_WRITES
 from cluster.replication.replica import Announcement, Replica, ReplicaState
-from cluster.replication.server_facts import ServerFacts
+from cluster.replication.resume_points import WITHOUT_WRITES
+from cluster.replication.server_view import ServerFacts
 from cluster.replication.state import ReplicationState
-from cluster.replication.stream_notes import StreamNotes
+from cluster.replication.stream_metadata import StreamNotes
 from cluster.replication.unit_encoding import (
     LARGE_BYTES,
     NO_DATABASE,
@@ -57,7 +57,7 @@ The rest stays in the shared backlog. If the kernel accepts the whole part at on
 KEPT_BYTES_MAX = 64 << 20
 """The most that the backlog keeps beyond its size for the account of lost writes (lost_writes.py)."""
 RESERVE_BYTES_MAX = 64 << 20
-"""The most that the backlog keeps for a slow member of a durable shard (durability/stream_reserve.py)."""
+"""The most that the backlog keeps for a slow member of a durable shard (durability/stream_retention.py)."""
 SUCCESSION_MS = 600_000
 """The time for which a new master keeps its history from the beginning, for the return of its predecessor."""
 

@@ -11,7 +11,7 @@ from cluster.replication.effects import (
 )
 from cluster.replication.feed import OVERCOMING, PING, ReplicationFeed
 from cluster.replication.replica import Replica, ReplicaState
-from cluster.replication.server_facts import ServerFacts
+from cluster.replication.server_view import ServerFacts
 
 SILENCE_MS = 2000
 """After this time without an acknowledgement, the replicas may be out of reach. They acknowledge once a second."""

@@ -6,7 +6,7 @@ Parting     A new master knows the history of its former one as ``replid2``, up 
             replaced another master since, only the replicas' last acknowledgement is known. The writes after it may
             have reached the new master.
 Writes      Messages do not count, and neither do imported keys and the deletions of expired and evicted data
-            (stream_notes.py).
+            (stream_metadata.py).
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Final
 import attrs
 
 from cluster.recovery.touched_keys import MESSAGES, Command, Key, ReplacedDatabases, touched_keys
-from cluster.replication.stream_notes import StreamNotes
+from cluster.replication.stream_metadata import StreamNotes
 from cluster.replication.unit_encoding import encode_command
 from cluster.resp.replies import INCOMPLETE, InvalidReply, ReplyReader
 

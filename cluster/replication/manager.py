@@ -24,7 +24,7 @@ from cluster.replication.full_sync import FullSync
 from cluster.replication.lost_writes import OwnStream
 from cluster.replication.replica import Replica
 from cluster.replication.role import Role
-from cluster.replication.server_facts import ServerFacts
+from cluster.replication.server_view import ServerFacts
 from cluster.replication.state import FailoverState, ReplicationState
 from cluster.settings import Settings
 

@@ -12,7 +12,7 @@ import enum
 import attrs
 
 from cluster.compat.families import Family
-from cluster.replication.server_facts import ReplicaSession
+from cluster.replication.server_view import ReplicaSession
 from cluster.settings import Settings
 
 
@@ -53,7 +53,10 @@ HAS_DATA = b"has-data"
 TAKES_OVER = b"takes-over"
 """Values of REPLCONF capa that only nodes of this project send. See empty_master_guard.py."""
 NODE_ID_PREFIX = b"node-id="
-"""The beginning of the value of REPLCONF capa by which a node of a cluster names itself. See durability/copies.py."""
+"""The beginning of the value of REPLCONF capa by which a node of a cluster names itself.
+
+See durability/replica_acks.py.
+"""
 
 
 class RdbRequirement(enum.Flag):

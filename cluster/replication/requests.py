@@ -14,7 +14,7 @@ from cluster.replication.foreign_commands import can_run_stream
 from cluster.replication.manager import Replication
 from cluster.replication.psync import FullResync, decide_psync
 from cluster.replication.replica import Capability, RdbRequirement, Replica, ReplicaState, peer_ip, replica_name
-from cluster.replication.server_facts import ReplicaSession
+from cluster.replication.server_view import ReplicaSession
 from cluster.replication.state import FailoverState
 
 

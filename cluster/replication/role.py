@@ -21,8 +21,8 @@ from cluster.replication.effects import (
     UnblockClients,
 )
 from cluster.replication.feed import SUCCESSION_MS, ReplicationFeed
-from cluster.replication.places import Place
-from cluster.replication.server_facts import ServerFacts
+from cluster.replication.resume_points import Place
+from cluster.replication.server_view import ServerFacts
 from cluster.replication.state import LinkState, ReplicationState, Transfer
 from cluster.replication.unit_encoding import NO_DATABASE, encode_command
 from cluster.settings import Settings

@@ -15,8 +15,8 @@ from random import Random
 
 import attrs
 
-from cluster.replication.origin import Span, with_ancestor
-from cluster.replication.places import Place, Places
+from cluster.replication.history import Span, with_ancestor
+from cluster.replication.resume_points import Place, Places
 from cluster.shard_rules import DURABLE, ORDINARY, ShardRules
 
 REPLICATION_ID_LENGTH = 40

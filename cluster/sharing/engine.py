@@ -21,7 +21,7 @@ import attrs
 
 from cluster.gossip.nodes import ClusterHealth, Condition, Link, Node
 from cluster.gossip.state import ClusterState
-from cluster.sharing.notes import Note
+from cluster.sharing.messages import Note
 from cluster.sharing.records import PROPOSED, Changes, Record, Records
 
 RETRY_MS: Final = 500

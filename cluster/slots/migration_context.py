@@ -46,7 +46,7 @@ class Master(NamedTuple):
 
 
 class Copies(Protocol):
-    """The copies of this node's stream (cluster.durability.copies)."""
+    """The copies of this node's stream (cluster.durability.replica_acks)."""
 
     def rules(self) -> ShardRules: ...
 

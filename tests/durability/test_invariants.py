@@ -9,9 +9,9 @@ from collections.abc import Callable
 
 import pytest
 
-from cluster.durability.charters import Charters
 from cluster.durability.engine import HALTED
 from cluster.durability.records import Kind, Memory
+from cluster.durability.shard_configs import Charters
 from cluster.simulation.machines.node import Node
 from tests.durability.harness import ShardHarness, finish_pass
 

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from cluster.durability.records import Memory
-from cluster.replication.places import WITHOUT_WRITES, Place
+from cluster.replication.resume_points import WITHOUT_WRITES, Place
 from cluster.simulation.machines.node import DIR, NODES_CONF, Node
 from tests.durability.harness import ShardHarness, edit_log, force_copies, set_mode
 from tests.support.wire import encode

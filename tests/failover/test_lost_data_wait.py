@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.failover.lent_role import Files
+from cluster.failover.failback import Files
 from cluster.gossip import persistence_levels
 from cluster.gossip.effects import Effect, OrderByCommand, RefuseReplicas
 from cluster.gossip.nodes import ClusterHealth, Condition, Node, NodeFlags

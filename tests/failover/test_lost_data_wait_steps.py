@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.failover.lent_role import NO_FILES, Files
+from cluster.failover.failback import NO_FILES, Files
 from cluster.failover.lost_data_wait import FOLLOW_MS, HEARING_MS, RETRY_MS, LostDataWait
 from cluster.gossip import persistence_levels
 from cluster.gossip.effects import RefuseReplicas

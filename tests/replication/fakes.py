@@ -35,7 +35,7 @@ from cluster.replication.effects import (
 )
 from cluster.replication.manager import Replication
 from cluster.replication.replica import Announcement, Capability, Replica, ReplicaState
-from cluster.replication.server_facts import ReplicaSession
+from cluster.replication.server_view import ReplicaSession
 from cluster.settings import Settings
 
 BOTH = Capability.EOF | Capability.PSYNC2

@@ -16,7 +16,7 @@ from cluster.replication.effects import (
     StartSnapshot,
 )
 from cluster.replication.replica import Capability, RdbRequirement, Replica, ReplicaState
-from cluster.replication.server_facts import SaveInfo
+from cluster.replication.server_view import SaveInfo
 from tests.replication.fakes import BOTH, World, command, sent, session_of
 
 SET = (b"SET", b"k", b"v")

@@ -16,7 +16,7 @@ from cluster.replication.lost_writes import (
 )
 from cluster.replication.replica import Replica
 from cluster.replication.requests import synchronise
-from cluster.replication.stream_notes import StreamNotes
+from cluster.replication.stream_metadata import StreamNotes
 from tests.replication.fakes import World, command
 
 SET = (b"SET", b"k", b"v")

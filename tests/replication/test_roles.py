@@ -16,8 +16,8 @@ from cluster.replication.effects import (
     SendToMaster,
     UnblockClients,
 )
-from cluster.replication.places import Place
 from cluster.replication.psync import PartialResync, decide_psync
+from cluster.replication.resume_points import Place
 from cluster.replication.state import NO_OFFSET, NO_REPLICATION_ID, FailoverState, LinkState, ReplicationState
 from tests.replication.fakes import World, command, sent, session_of
 

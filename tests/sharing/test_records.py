@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.sharing.notes import Note, decode_file, decode_note, encode_file, encode_note
+from cluster.sharing.messages import Note, decode_file, decode_note, encode_file, encode_note
 from cluster.sharing.records import Record, Records
 
 

@@ -34,7 +34,7 @@ from cluster.sessions.session import BlockedState, Session
 from cluster.settings import decode_text, encode_text
 
 if TYPE_CHECKING:
-    from cluster.replication.server_facts import ReplicaSession
+    from cluster.replication.server_view import ReplicaSession
 
 _BACKUP_PAUSE_MS_MAX = 60_000
 _ANNOUNCED_IP_BYTES_MAX = 256

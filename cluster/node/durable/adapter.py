@@ -136,7 +136,10 @@ class DurableMode(ShardHooks):
         return False
 
     def admit_order(self, client: Session, row: Command, argv: list[bytes]) -> bool:
-        """Return whether a request may run now, as far as it changes mode or slots (orders.py). Raises CommandError."""
+        """Return whether a request may run now, as far as it changes mode or slots (durability/mode_changes.py).
+
+        Raises CommandError.
+        """
         orders, transaction = self.engine.orders, client.transaction
         requests = [(row, argv)] if transaction is None else transaction.queue
         modes = [mode for one, words in requests if one.name == b"config|set" for mode in _ordered_modes(words)]

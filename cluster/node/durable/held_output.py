@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from cluster import clock
 from cluster.durability.commits import DROP, WAIT, Commits
 from cluster.durability.held import HeldQueue
-from cluster.durability.orders import Orders
+from cluster.durability.mode_changes import Orders
 from cluster.node.clients.connection import Client
 
 if TYPE_CHECKING:

@@ -18,8 +18,8 @@ from cluster.node.replication.peer_commands import PeerConnection
 from cluster.persistence.snapshot import BOOKMARK_FIELD, ORIGIN_FIELD
 from cluster.persistence.snapshot_head import parse_head
 from cluster.recovery.safety_snapshots import Reason
+from cluster.replication.history import Origin, Relation, Span, parse_origin, relate, with_ancestor
 from cluster.replication.lost_writes import has_writes
-from cluster.replication.origin import Origin, Relation, Span, parse_origin, relate, with_ancestor
 
 if TYPE_CHECKING:
     from cluster.node.kept.writing import Writing

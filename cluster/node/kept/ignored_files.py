@@ -32,7 +32,7 @@ from cluster.persistence.aof_manifest import manifest_name
 from cluster.persistence.rdb_reader import LoadPolicy, RdbParser, RdbSink, load_slices
 from cluster.persistence.snapshot import AOF_FIELD, BOOKMARK_FIELD, LEDGER_FIELD
 from cluster.persistence.snapshot_head import SnapshotHead, read_head
-from cluster.persistence.write_mark import WRITTEN_FIELD
+from cluster.persistence.write_marker import WRITTEN_FIELD
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

@@ -1,4 +1,4 @@
-"""The origin of this node's data set (replication/origin.py), and its way across restarts.
+"""The origin of this node's data set (replication/history.py), and its way across restarts.
 
 Snapshots   A snapshot has its origin in an auxiliary field. Those of other servers name only their place.
 AOF         The append-only file stays as Redis writes it. The record ``<appendfilename>.origin`` beside it names the
@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final
 from cluster.machine import MACHINE
 from cluster.persistence.aof_adapter import AofState
 from cluster.persistence.snapshot import ORIGIN_FIELD
-from cluster.replication.origin import Origin, Span, parse_origin, with_ancestor
+from cluster.replication.history import Origin, Span, parse_origin, with_ancestor
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

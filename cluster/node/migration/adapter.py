@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, assert_never
 
 from cluster import clock
-from cluster.durability.copies import StreamCopies
+from cluster.durability.replica_acks import StreamCopies
 from cluster.failover.slot_owners import SlotOwners
 from cluster.gossip.state import Todo
 from cluster.housekeeping import attempt

@@ -2,7 +2,7 @@
 
 They prove it only up to their offset. A crash can have lost later writes, and the files can be of an older volume.
 An append-only file has its offset in the record of node/kept/origins.py. Without that record, its commands are final.
-See cluster/persistence/write_mark.py for the mark in the files.
+See cluster/persistence/write_marker.py for the mark in the files.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import re
 from typing import TYPE_CHECKING, Final
 
 from cluster.machine import MACHINE
-from cluster.persistence.write_mark import OFFSET_ANNOTATION, WRITTEN_ANNOTATION
+from cluster.persistence.write_marker import OFFSET_ANNOTATION, WRITTEN_ANNOTATION
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

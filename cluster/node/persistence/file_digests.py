@@ -12,7 +12,7 @@ import re
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
-from cluster.failover.lent_role import Files
+from cluster.failover.failback import Files
 from cluster.machine import MACHINE
 from cluster.node.persistence.emptied_files import has_logged_writes, was_emptied
 

@@ -15,7 +15,7 @@ from cluster import clock
 from cluster.machine import MACHINE
 from cluster.persistence.child import ChildProcess
 from cluster.replication.replica import RdbRequirement, Replica
-from cluster.replication.server_facts import SaveInfo
+from cluster.replication.server_view import SaveInfo
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

@@ -14,7 +14,7 @@ from cluster.machine import MACHINE
 from cluster.node.process.cpu_affinity import confine
 from cluster.persistence.child import ChildKind, ChildProcess, collect_orphans
 from cluster.persistence.saver import SnapshotScheduler
-from cluster.replication.server_facts import SaveInfo
+from cluster.replication.server_view import SaveInfo
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

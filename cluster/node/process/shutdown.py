@@ -4,7 +4,7 @@ Order: in a cluster, let a replica take over (handover.py). If there is none, pa
 replicas. Both take at most shutdown-timeout. Then kill a running child, save if requested or if there are save points,
 remove the pid file, send the rest of the stream to replicas, exit with 0. A failed save cancels the shutdown unless it
 is forced. With cluster-members, SIGTERM can put all this off until the shard can do without the node
-(cluster/failover/stop_wait.py). Units: monotonic ms.
+(cluster/failover/shutdown_delay.py). Units: monotonic ms.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ import attrs
 from cluster import clock
 from cluster.causes import CLUSTER_STOPPER, Cause, Motive
 from cluster.errors import CommandError
-from cluster.failover.stop_wait import LISTENING, StopWait, limit_in_seconds
+from cluster.failover.shutdown_delay import LISTENING, StopWait, limit_in_seconds
 from cluster.files.atomic_files import remove_quietly
 from cluster.machine import MACHINE
 from cluster.node.process.handover import Handover

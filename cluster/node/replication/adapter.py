@@ -1,6 +1,6 @@
 """The adapter of the replication engine: answers what it asks about the server, and performs its effects.
 
-Role        :class:`ReplicationAdapter` implements ServerFacts (cluster.replication.server_facts). It gives each effect
+Role        :class:`ReplicationAdapter` implements ServerFacts (cluster.replication.server_view). It gives each effect
             to the part of the server that does the work: the reactor, node/persistence/ or master_link.py.
             It decides nothing: decisions are in cluster.replication.
 Usage       Call :meth:`ReplicationAdapter.perform` with the result of every input, directly after the call.
@@ -49,7 +49,7 @@ from cluster.replication.effects import (
 from cluster.replication.feed import ReplicationFeed
 from cluster.replication.manager import Replication
 from cluster.replication.replica import Replica
-from cluster.replication.server_facts import NOTED_SLOTS_FIELD, OPEN_SLOTS_FIELD, ReplicaSession
+from cluster.replication.server_view import NOTED_SLOTS_FIELD, OPEN_SLOTS_FIELD, ReplicaSession
 from cluster.replication.state import ReplicationState
 from cluster.resp.encode import integer
 from cluster.sessions.channels import Kind

@@ -38,6 +38,7 @@ from cluster.node.time_share import TimeShare
 from cluster.node.tls.context import encrypt_link
 from cluster.node.tls.socket import TlsSocket
 from cluster.replication.effects import Log
+from cluster.replication.history import Span
 from cluster.replication.link import (
     Action,
     ContinueStream,
@@ -50,7 +51,6 @@ from cluster.replication.link import (
     StreamData,
 )
 from cluster.replication.master_connection import MasterConnection
-from cluster.replication.origin import Span
 from cluster.replication.stream import StreamError
 
 if TYPE_CHECKING:

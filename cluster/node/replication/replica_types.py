@@ -22,7 +22,7 @@ from cluster.settings import encode_text
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
-    from cluster.replication.server_facts import ReplicaSession
+    from cluster.replication.server_view import ReplicaSession
     from cluster.sessions.session import Session
 
 ENQUIRY_MS: Final = 2000

@@ -31,7 +31,7 @@ from cluster.node.execution.threads import in_thread
 from cluster.node.time_share import TimeShare
 from cluster.persistence.rdb_reader import SHORT_READ, Progress, RdbParser
 from cluster.persistence.snapshot import BOOKMARK_FIELD, load_file
-from cluster.replication.server_facts import NOTED_SLOTS_FIELD, OPEN_SLOTS_FIELD
+from cluster.replication.server_view import NOTED_SLOTS_FIELD, OPEN_SLOTS_FIELD
 from cluster.scripting.functions import Collection
 
 if TYPE_CHECKING:

@@ -23,7 +23,7 @@ from cluster.resp.encode import OK, error
 from cluster.sessions.blocking import may_block
 from cluster.sessions.session import BlockedState
 from cluster.sharing.engine import SILENT_PEER_MS
-from cluster.sharing.notes import Note, decode_note, encode_note
+from cluster.sharing.messages import Note, decode_note, encode_note
 
 if TYPE_CHECKING:
     from cluster.acl.users import User

@@ -11,7 +11,7 @@ from cluster.errors import CommandError, ConfigError, reason_of
 from cluster.files.atomic_files import Replacement
 from cluster.machine import MACHINE
 from cluster.sharing.engine import SharingEngine
-from cluster.sharing.notes import Note, decode_file, encode_file
+from cluster.sharing.messages import Note, decode_file, encode_file
 from cluster.sharing.records import Changes, LimitError, Record
 
 if TYPE_CHECKING:

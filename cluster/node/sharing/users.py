@@ -28,7 +28,7 @@ from cluster.sharing.records import new_record
 if TYPE_CHECKING:
     from cluster.gossip.nodes import Link, Node
     from cluster.node.server import Server
-    from cluster.sharing.notes import Note
+    from cluster.sharing.messages import Note
 
 LOCAL_PREFIX: Final = b"local:"
 """Users whose names begin so are not shared. They let an operator in who has lost all other passwords."""

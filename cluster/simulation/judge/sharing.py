@@ -11,7 +11,7 @@ from collections import defaultdict
 from typing import TYPE_CHECKING, Final
 
 from cluster.acl.file import users_text
-from cluster.sharing.notes import decode_file
+from cluster.sharing.messages import decode_file
 from cluster.simulation.judge.rule import Rule
 from cluster.simulation.machines.node import NODES_CONF, Node
 

@@ -12,7 +12,7 @@ from cluster.admin.errors import ReplyError
 from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.view import ClusterNode
 from cluster.durability.engine import FOREIGN_NODE
-from cluster.durability.orders import NOT_IN_STEP
+from cluster.durability.mode_changes import NOT_IN_STEP
 from tests.admin.cluster_model import ModelCluster
 from tests.admin.people import person_at
 

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 import pytest
 
 from cluster.admin.membership import data_checks
-from cluster.durability.taker_slots import TakerSlots
+from cluster.durability.takeover_slots import TakerSlots
 from cluster.gossip.effects import DeleteKeysInSlots
 from cluster.gossip.ownership import stale_keys
 from cluster.recovery.safety_snapshots import State
@@ -19,7 +19,7 @@ from cluster.simulation.machines.node import DIR, Node
 from cluster.simulation.machines.tool import contact
 from cluster.simulation.story import perform
 from cluster.simulation.world import World
-from tests.durability import test_spared_members, test_taker_slots
+from tests.durability import test_spared_members, test_takeover_slots
 from tests.node.kept.scenes import LIMIT_MS, SLOT, Scene, kept_by
 from tests.support.simulated import accepts_queries
 
@@ -66,7 +66,7 @@ def follow_the_page(world: World, member: Node, *keepers: Node) -> None:
 
 def test_a_taker_claims_slots_that_have_left_its_shard(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(TakerSlots, "settle", lambda self: self._shard.charter.slots)
-    story = test_taker_slots.Story(is_other_durable=False)
+    story = test_takeover_slots.Story(is_other_durable=False)
     changed, created = ([f"{{06S}}{name}{number}" for number in range(10)] for name in ("changed", "created"))
     write(story.master, changed, "old")
     story.run(200)

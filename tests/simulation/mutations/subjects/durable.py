@@ -110,7 +110,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-members-change-at-once",
-        "cluster/durability/charters.py",
+        "cluster/durability/shard_configs.py",
         "if len(members) > 1 and commits.committed < charter.position[1]:",
         "if False:",
         "members change again before the last change is committed",
@@ -126,7 +126,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-never-resigns",
-        "cluster/durability/resignation.py",
+        "cluster/durability/step_down.py",
         "has_resigned = is_late and",
         "has_resigned = False and",
         "a master without a majority keeps its replicas from electing",
@@ -134,7 +134,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-overlooks-absent-replica",
-        "cluster/durability/charters.py",
+        "cluster/durability/shard_configs.py",
         "if self._shard.is_new:",
         "if False:",
         "a shard serves although a replica has missed the beginning of durable writes",
@@ -142,7 +142,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-ends-without-majority",
-        "cluster/durability/orders.py",
+        "cluster/durability/mode_changes.py",
         " or progress[node.node_id].marked_ms < asked_ms:",
         ":",
         "answers from before the order are enough to end durable writes",
@@ -238,7 +238,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-overlooks-writes",
-        "cluster/replication/places.py",
+        "cluster/replication/resume_points.py",
         "if offset != self._idle_until:",
         "if self._idle_until < 0:",
         "a member names its data by a place before its last write",

@@ -6,7 +6,7 @@ MUTATIONS = [
     # Disks and lags
     Mutation(
         "durable-keeps-no-reserve",
-        "cluster/durability/stream_reserve.py",
+        "cluster/durability/stream_retention.py",
         "min(needed, default=None)",
         "max(needed, default=None)",
         "a member keeps the stream only for the fastest member",
@@ -14,7 +14,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-full-master-stays",
-        "cluster/durability/resignation.py",
+        "cluster/durability/step_down.py",
         "bool(ctx.state.failing_files) and",
         "False and",
         "a master whose disk fails keeps its role",
@@ -183,7 +183,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-waits-for-tcp",
-        "cluster/durability/stream_watch.py",
+        "cluster/durability/stream_watchdog.py",
         "(is_silent and master.repl_offset > link.read_offset)",
         "False",
         "a replica keeps a stalled link after a partition",
@@ -226,7 +226,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-begins-without-replica",
-        "cluster/durability/orders.py",
+        "cluster/durability/mode_changes.py",
         "self.unready_replica() or self._silent_replica(asked_ms)",
         "None",
         "durable writes begin while a replica is away",
@@ -260,7 +260,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-forgotten-replica-counts",
-        "cluster/durability/resignation.py",
+        "cluster/durability/step_down.py",
         "if replica.named_id in names",
         "if True",
         "a forgotten replica keeps its master from stepping down",

@@ -3,7 +3,7 @@
 from tests.simulation.mutations.mutation import Mutation
 
 _EXPORTS, _IMPORTS, _MOVES = (f"cluster/slots/{name}.py" for name in ("exports", "imports", "migration_engine"))
-_COPIES = "cluster/durability/copies.py"
+_COPIES = "cluster/durability/replica_acks.py"
 _ADAPTER, _LINK, _STREAM, _RECORDS = (
     f"cluster/node/migration/{name}.py" for name in ("adapter", "export_link", "import_stream", "ledger_records")
 )

@@ -55,7 +55,7 @@ MUTATIONS = [
     ),
     Mutation(
         "backup-dropped",
-        "cluster/failover/lent_role.py",
+        "cluster/failover/failback.py",
         " and is_replaced and ",
         " and False and ",
         "a master that starts with a backup stays a replica",
@@ -63,7 +63,7 @@ MUTATIONS = [
     ),
     Mutation(
         "any-file-is-backup",
-        "cluster/failover/lent_role.py",
+        "cluster/failover/failback.py",
         " and is_replaced and ",
         " and ",
         "a master takes its role back with the files of its stop",
@@ -95,7 +95,7 @@ MUTATIONS = [
     ),
     Mutation(
         "lender-is-wiped",
-        "cluster/failover/lent_role.py",
+        "cluster/failover/failback.py",
         " or node.node_id == state.lender_id]",
         "]",
         "a successor that returns with an old snapshot replaces the newer one of the former master",

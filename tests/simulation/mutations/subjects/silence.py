@@ -13,7 +13,7 @@ MUTATIONS = [
     ),
     Mutation(
         "silence-master-serves-on",
-        "cluster/durability/resignation.py",
+        "cluster/durability/step_down.py",
         "commits.cut_off_ms = ctx.now_ms",
         "pass",
         "a cut-off master of a durable shard lets its clients wait for the node timeout",

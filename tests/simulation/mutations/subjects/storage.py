@@ -422,7 +422,7 @@ MUTATIONS = [
     ),
     Mutation(
         "folder-error-ignored",
-        "cluster/persistence/aof_folder.py",
+        "cluster/persistence/aof_directory.py",
         "            self._on_failed_sync(failure.errno or errno.EIO)\n        self.manifest = manifest",
         "        self.manifest = manifest",
         "acknowledged writes go to a file that the manifest on the disk does not name",

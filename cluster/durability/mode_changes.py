@@ -1,7 +1,7 @@
 """The switch ``durable-writes``: when a master takes the order, and when it answers.
 
 Rules       A master changes the mode only after every node of its shard has answered since the order.
-            Its reply waits until every member has stored the charter with the new mode. charters.py issues that.
+            Its reply waits until every member has stored the charter with the new mode. shard_configs.py issues that.
             A replica takes no value that its shard does not have, because its OK would promise nothing.
             A sole member that waits for no replica needs nobody, because no other node can be elected in its shard.
 Units       Monotonic milliseconds.

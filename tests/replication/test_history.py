@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.replication.origin import ANCESTORS_MAX, Origin, Relation, Span, parse_origin, relate, with_ancestor
+from cluster.replication.history import ANCESTORS_MAX, Origin, Relation, Span, parse_origin, relate, with_ancestor
 
 OLD, NEW, OTHER = "a" * 40, "b" * 40, "c" * 40
 MASTER = Origin(None, (Span.exactly(NEW, 500), Span.exactly(OLD, 100)))

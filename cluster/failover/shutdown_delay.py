@@ -7,7 +7,7 @@ Default     Without a value, only a node whose data outlasts SIGKILL waits, beca
 Order       A waiting node sets the flag WAITS_TO_STOP. Of several such nodes, replicas go before masters, and smaller
             ids first. So each counts on those that go later, and two stops at once do not wait for each other.
 Whole stop  If all running nodes wait or stop, no partner returns. Then the masters stop first, without a handover. They
-            keep the flag, which tells their replicas that the announced offset is the last one (whole_stop.py).
+            keep the flag, which tells their replicas that the announced offset is the last one (cluster_shutdown.py).
 Units       Monotonic ms.
 """
 

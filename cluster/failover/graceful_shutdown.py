@@ -4,7 +4,7 @@ Role        On the master: say who could take over, and order a replica to do it
             failover (manual.py) on that order. successor_search.py decides when, and which replica.
 Successor   The role passes only to a replica that keeps data at least as well as the master
             (gossip/persistence_levels.py). It is lent, so that the master can take it back with a backup
-            (lent_role.py).
+            (failback.py).
 Messages    A node that shuts down sets the flag STOPPING in its messages. The order is MFSTART from a master to its
             replica. Replicas that lack this order, such as Redis, get the command ``CLUSTER FAILOVER`` instead.
 Invariants  The master pauses writes only when the replica asks for it. A replica may get the order late, when the

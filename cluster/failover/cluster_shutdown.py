@@ -21,7 +21,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from cluster.failover import election
-from cluster.failover.lent_role import Files
+from cluster.failover.failback import Files
 from cluster.gossip import outgoing
 from cluster.gossip.engine_context import SAVE_FSYNC, Context
 from cluster.gossip.nodes import Node, has_flag

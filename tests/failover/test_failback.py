@@ -5,7 +5,7 @@ from __future__ import annotations
 import attrs
 import pytest
 
-from cluster.failover.lent_role import Files
+from cluster.failover.failback import Files
 from cluster.gossip import persistence_levels
 from cluster.gossip.effects import SaveDroppedBackup, StartReplication, StopReplication
 from cluster.gossip.nodes import ClusterHealth, Condition

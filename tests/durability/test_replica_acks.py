@@ -7,7 +7,7 @@ from typing import Any, cast
 
 import pytest
 
-from cluster.durability.copies import StreamCopies
+from cluster.durability.replica_acks import StreamCopies
 from cluster.replication.replica import Announcement, Replica, ReplicaState
 from cluster.simulation.world import World
 

@@ -2,7 +2,8 @@
 
 Role        Redis does not replace a master that returns within the node timeout. So an operator can stop it, replace
             its files and start it, and the replicas copy the backup. Here a replica takes over at the stop
-            (planned_stop.py). For the same outcome, the role is only lent until Redis would have replaced the master.
+            (graceful_shutdown.py). For the same outcome, the role is only lent until Redis would have replaced the
+            master.
 Loan        The nodes of the shard note the lender in nodes.conf and name it in their messages. The loan ends when the
             lender is marked as FAIL, or returns without a backup. A successor that knows no loans, such as Redis,
             names no lender. The time since the stop decides then.

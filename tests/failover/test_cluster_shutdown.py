@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from cluster.failover import election
-from cluster.failover.lent_role import Files
-from cluster.failover.whole_stop import HELD_MS, REPEAT_MS, VALID_MS
+from cluster.failover.cluster_shutdown import HELD_MS, REPEAT_MS, VALID_MS
+from cluster.failover.failback import Files
 from cluster.gossip.effects import Effect, SaveConfig, Send
 from cluster.gossip.nodes import Condition, NodeFlags
 from cluster.gossip.wire.messages import MessageFlags, MessageType

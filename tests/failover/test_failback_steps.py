@@ -1,11 +1,11 @@
-"""The single rules of a lent role. test_lent_role.py has whole stops and starts."""
+"""The single rules of a lent role. test_failback.py has whole stops and starts."""
 
 from __future__ import annotations
 
 import attrs
 import pytest
 
-from cluster.failover.lent_role import RETRY_MS, Files, LentRole
+from cluster.failover.failback import RETRY_MS, Files, LentRole
 from cluster.gossip import persistence_levels
 from cluster.gossip.effects import SaveDroppedBackup, StartReplication
 from cluster.gossip.nodes import NO_CONDITION, ClusterHealth, Condition, Node

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from cluster.durability.records import Kind
-from cluster.durability.stream_watch import CONFIRM_MS, SILENCE_MS
+from cluster.durability.stream_watchdog import CONFIRM_MS, SILENCE_MS
 from cluster.replication.state import LinkState
 from tests.durability.harness import ShardHarness
 

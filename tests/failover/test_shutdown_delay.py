@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from cluster.failover.stop_wait import (
+from cluster.failover.shutdown_delay import (
     DEFAULT_S,
     HEARING_MS,
     LAST_COPY,
