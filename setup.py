@@ -53,7 +53,7 @@ COMPILED = {
         "cluster/durability/held.py",
         "cluster/node/durable/held_output.py",
         "cluster/node/conditions.py",
-        "cluster/node/passes.py",
+        "cluster/node/event_loop.py",
         "cluster/node/server.py",
         "cluster/node/tls/stream.py",
         "cluster/slots/hashing.py",

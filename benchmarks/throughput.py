@@ -9,8 +9,8 @@ import subprocess
 from collections import defaultdict
 from pathlib import Path
 
-from benchmarks.calm import wait_for_calm
 from benchmarks.figures import Progress, Row, Section, medians
+from benchmarks.idle_host import wait_for_calm
 from tests.support.processes import Process
 from tests.support.servers import KINDS, Kind, Server
 from tests.support.waiting import eventually

@@ -28,7 +28,7 @@ from cluster.simulation.system.hashes import fix_hashes
 
 PARTS: Final = {
     "node": (
-        "persistence/* replication/* migration/* durable/* kept/* cluster_mode.py bootstrap.py passes.py "
+        "persistence/* replication/* migration/* durable/* erase_guard/* cluster_mode.py bootstrap.py event_loop.py "
         "process/shutdown.py "
         "process/handover.py plain/relay.py memory/eviction.py execution/open_slots.py clients/migrate_connections.py"
     ),
@@ -39,7 +39,7 @@ PARTS: Final = {
 """The files that keep, copy, move or erase data, by package."""
 FOR_OTHER_SERVERS: Final = (
     *("ziplist.py", "zipmap.py", "hash_templates.py", "damaged_values.py"),
-    *("foreign_commands.py", "replica_orders.py", "replica_types.py", "target_types.py", "valkey_replicas.py"),
+    *("foreign_commands.py", "failover_requests.py", "replica_types.py", "target_types.py", "valkey_replicas.py"),
 )
 """The files that only serve peers and files of Redis and Valkey. The simulator has none of those."""
 REPORT: Final = Path("build/branches.txt")

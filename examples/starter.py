@@ -24,7 +24,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from hashslot import folders
+from hashslot import directories
 from hashslot.ports import BUS_PORT_OFFSET, PortsTaken, is_served, lease_ports
 
 CRASH_TIMEOUT = ("--set", "cluster-crash-timeout=500")
@@ -97,7 +97,7 @@ class Example:
     def choose_ports(self, wanted: int | None) -> None:
         """Choose free ports for the stopped servers. Kept data stays on its ports while these are free."""
         usual = self.ports[0]
-        has_data = any(map(folders.is_own, self.folders_from(self.first_port)))
+        has_data = any(map(directories.is_own, self.folders_from(self.first_port)))
         first = wanted if wanted is not None else self.first_port if has_data else usual
         if obstacle := self.obstacle(first):
             choices = range(usual, usual + CHOICES * STEP, STEP) if wanted is None else ()
@@ -117,7 +117,7 @@ class Example:
         new_ports = dict(zip(self.ports_from(former).values(), self.ports_from(first).values(), strict=True))
         moves = list(zip(self.folders_from(former), self.folders_from(first), strict=True))
         for old, new in reversed(moves) if first > former else moves:  # The two ranges can overlap.
-            if folders.is_own(old):
+            if directories.is_own(old):
                 old.rename(new)
                 readdress(new, new_ports)
         self.data.mkdir(exist_ok=True)
@@ -165,7 +165,7 @@ class Example:
     def clean(self) -> None:
         self.stop()
         for folder in self.folders_from(self.first_port):
-            folders.remove(folder)
+            directories.remove(folder)
         (self.data / "first-port").unlink(missing_ok=True)
         with contextlib.suppress(OSError):  # The folder is missing, or has other files.
             self.data.rmdir()

@@ -28,7 +28,7 @@ from hashslot import real_time
 from hashslot.clusters import Cluster
 from hashslot.connection import socket_address
 from hashslot.errors import ReplyError, Unsupported, UnusedFault
-from hashslot.lasting import LastingCluster, LastingNode, LastingSentinel, LastingShard
+from hashslot.persistent import LastingCluster, LastingNode, LastingSentinel, LastingShard
 from hashslot.ports import BUS_PORT_OFFSET
 from hashslot.processes import python_command
 from hashslot.record import Record

@@ -8,7 +8,7 @@ import subprocess
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from hashslot import folders
+from hashslot import directories
 from hashslot.errors import StartError
 
 _EXTENSIONS: Final = """
@@ -44,7 +44,7 @@ def certificates_in(folder: Path, host: str) -> Certificates:
     """Return the certificates of a folder. Make them if they are missing."""
     paths = [folder / name for name in ("ca.crt", "redis.crt", "redis.key")]
     if not all(path.exists() for path in paths):
-        folders.make_empty(folder, 0o700)
+        directories.make_empty(folder, 0o700)
         make_authority(folder, host)
         sign(folder, "redis", "hashslot")
         (folder / "ca.key").unlink()  # Clients trust the authority, so it must sign nothing else.

@@ -17,7 +17,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, Self, TypedDict
 
-from hashslot import folders, programs, real_time
+from hashslot import directories, programs, real_time
 from hashslot.access import LOGIN_DIRECTIVES, Access, Login, plan_access
 from hashslot.certificates import Certificates, certificates_in
 from hashslot.directives import Directives, quoted, text_of, word_of, write_private
@@ -169,7 +169,7 @@ class Lifecycle(ABC):
         try:
             ports = self._borrow_ports(names) if self._lent_ports else self._reserve_ports(len(names))
             self.folder = self._make_folder()
-            folders.refuse_foreign(map(self._folder_of, names, ports))
+            directories.refuse_foreign(map(self._folder_of, names, ports))
             if self._uses_tls:
                 self.certificates = certificates_in(self.folder / "tls", self.host)
             access = plan_access(self._login, self.directives, self.certificates, self.folder)
@@ -250,7 +250,7 @@ class Lifecycle(ABC):
     def _start_anew(self) -> None:
         """Start all servers with new files."""
         for node in self.nodes:
-            folders.make_empty(node.folder)
+            directories.make_empty(node.folder)
             node.mark_log()
             node.access = node.first_access
             self._write_configuration(node)

@@ -30,13 +30,13 @@ from cluster.keyspace.effects import Housekeeping
 from cluster.machine import MACHINE
 from cluster.node.clients.poller import new_poller
 from cluster.node.durable.adapter import DurableMode
-from cluster.node.kept.evidence import Evidence
+from cluster.node.erase_guard.evidence import Evidence
 from cluster.node.migration.adapter import MoveAdapter
 from cluster.node.monitoring.event_log import EventLog
 from cluster.node.persistence.file_digests import left_files, loaded_files
 from cluster.node.process.system_checks import warn_of_open_bus
+from cluster.node.replication.failover_requests import order_if_it_has_keys
 from cluster.node.replication.replaced_data import save_replaced_data
-from cluster.node.replication.replica_orders import order_if_it_has_keys
 from cluster.node.sharing.start import prepare_sharing
 from cluster.node.tls.context import encrypt_link
 from cluster.recovery.safety_snapshots import Reason

@@ -88,7 +88,7 @@ class SnapshotOptions:
     written_offset: int | None = None
     """The value of the mark of write_marker.py. None: the snapshot has no mark."""
     aof_stamp: str = ""
-    """The append-only file that lies beside the snapshot (node/kept/ignored_files.py)."""
+    """The append-only file that lies beside the snapshot (node/erase_guard/ignored_files.py)."""
     is_aof_base: bool = False
     functions: Sequence[bytes] = ()
     include_keys: bool = True

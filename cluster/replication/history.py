@@ -1,8 +1,9 @@
 """The origin of a data set: the replication histories from which it comes, and how far it has each of them.
 
 Role        Before a full synchronisation, a replica compares its origin with that of the master's snapshot. If its own
-            history is a prefix of the master's, the master has all its keys or their successors (cluster/node/kept/).
-            Redis remembers one former replication id, and none across a restart from an append-only file.
+            history is a prefix of the master's, the master has all its keys or their successors
+            (cluster/node/erase_guard/). Redis remembers one former replication id, and none across a restart from an
+            append-only file.
 Invariants  An origin is evidence about keys only. No partial synchronisation rests on it.
 Format      Words with blanks between them: the place, or ``-``, and then the ancestors, the latest first. Each is
             ``<replication id>:<offset>:<reach>``.

@@ -10,7 +10,7 @@ from unittest import mock
 import pytest
 
 from cluster.errors import CommandError
-from cluster.node.durable import disk_watch
+from cluster.node.durable import disk_monitor
 from cluster.persistence import aof_rewrite
 from cluster.persistence.aof_adapter import AofState
 from cluster.simulation.machines.node import Node
@@ -129,7 +129,7 @@ def test_a_file_beyond_retries_is_replaced_before_its_member_counts_again(
     shard = ShardHarness(2, appendfsync="always", **LONG)
     master, member = shard.nodes
     if cause == "long stream":
-        monkeypatch.setattr(disk_watch, "UNWRITTEN_BYTES_MAX", 10)
+        monkeypatch.setattr(disk_monitor, "UNWRITTEN_BYTES_MAX", 10)
         member.disk.is_failing = True
     reply = shard.write(master, 1)
     with mock.patch.object(SimulatedFiles, "sync_data", side_effect=OSError(errno.EIO, "")):
@@ -149,7 +149,7 @@ def test_a_file_beyond_retries_is_replaced_before_its_member_counts_again(
 def test_a_member_whose_new_file_has_often_lacked_room_returns_within_seconds(monkeypatch: pytest.MonkeyPatch) -> None:
     shard = ShardHarness(2, **LONG)
     master, member = shard.nodes
-    monkeypatch.setattr(disk_watch, "UNWRITTEN_BYTES_MAX", 10)
+    monkeypatch.setattr(disk_monitor, "UNWRITTEN_BYTES_MAX", 10)
     member.disk.is_failing = True
     reply = shard.write(master, 1)
     shard.until(lambda: member.server.aof.state is AofState.OFF)

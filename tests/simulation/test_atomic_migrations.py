@@ -10,7 +10,7 @@ from cluster.simulation.clients.connection import Reply, Word
 from cluster.simulation.machines.tool import contact
 from cluster.simulation.story import perform
 from cluster.simulation.world import World
-from tests.node.kept.scenes import kept_by, keys_in
+from tests.node.erase_guard.scenes import kept_by, keys_in
 
 pytestmark = pytest.mark.slow
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.node.durable.disk_watch import UNWRITTEN_BYTES_MAX
+from cluster.node.durable.disk_monitor import UNWRITTEN_BYTES_MAX
 from cluster.simulation.clients.keys import tag_of
 from cluster.simulation.story import perform
 from cluster.simulation.world import World

@@ -7,8 +7,8 @@ import re
 from collections.abc import Iterator
 
 from cluster.admin.address import Address
-from cluster.admin.backups.moment import Moment
 from cluster.admin.backups.plan import MasterState
+from cluster.admin.backups.point_in_time import Moment
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import call
 from cluster.admin.errors import NodeError

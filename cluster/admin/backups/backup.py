@@ -15,7 +15,7 @@ import attrs
 
 from cluster.admin.address import Address
 from cluster.admin.backups.announcement import announce
-from cluster.admin.backups.folder import NewFolder
+from cluster.admin.backups.directory import NewFolder
 from cluster.admin.backups.manifest import (
     FORMAT_VERSION,
     FUNCTIONS_NAME,
@@ -26,8 +26,8 @@ from cluster.admin.backups.manifest import (
     ShardFile,
     manifest_text,
 )
-from cluster.admin.backups.moment import Moment, catch_moment, cause_of
 from cluster.admin.backups.plan import ShardPlan
+from cluster.admin.backups.point_in_time import Moment, catch_moment, cause_of
 from cluster.admin.backups.series import Series
 from cluster.admin.cli_context import Context
 from cluster.admin.command_table import PROGRAM

@@ -17,8 +17,8 @@ from cluster.admin.cli_context import Context
 from cluster.admin.command_table import CERTIFICATE_DAYS, PROGRAM
 from cluster.admin.connection import info_fields
 from cluster.admin.inspection import one_sided
+from cluster.admin.inspection.doctor_diagnostics import Facts, Finding, Severity, gather
 from cluster.admin.inspection.doctor_differences import differences
-from cluster.admin.inspection.doctor_facts import Facts, Finding, Severity, gather
 from cluster.admin.inspection.doctor_notices import index_builds, lost_shards, unconfigured_users
 from cluster.admin.nodes import durable_shards, failing_replicas
 from cluster.admin.nodes.databases import total_keys

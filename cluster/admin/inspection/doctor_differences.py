@@ -14,7 +14,7 @@ import attrs
 
 from cluster.admin.connection import info_fields
 from cluster.admin.inspection.copy_config import copy_command
-from cluster.admin.inspection.doctor_facts import Facts, Finding, Severity
+from cluster.admin.inspection.doctor_diagnostics import Facts, Finding, Severity
 from cluster.admin.nodes.durable_shards import rules_in
 from cluster.admin.nodes.node_config import redis_cli
 from cluster.admin.nodes.user_rules import meaning

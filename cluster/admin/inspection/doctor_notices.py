@@ -7,7 +7,7 @@ from typing import Final
 
 from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import info_fields
-from cluster.admin.inspection.doctor_facts import Facts, Finding, Severity
+from cluster.admin.inspection.doctor_diagnostics import Facts, Finding, Severity
 from cluster.admin.nodes.indexes import build_percent
 
 _LOSS_SHOWN_S: Final = 86_400

@@ -30,7 +30,7 @@ from cluster.admin.loading.key_router import Command, KeyRouter, Request, Work
 from cluster.admin.loading.libraries import compare_libraries, load_libraries, read_libraries
 from cluster.admin.loading.payloads import CannotHold, Entry, entry_of, shape_of
 from cluster.admin.loading.replicas import open_target
-from cluster.admin.loading.restore_room import costs_of, free_bytes, memory_of, no_room
+from cluster.admin.loading.restore_capacity import costs_of, free_bytes, memory_of, no_room
 from cluster.admin.loading.selection import scan
 from cluster.admin.nodes.databases import key_counts
 from cluster.admin.nodes.indexes import HiddenIndexes, create_indexes, read_indexes

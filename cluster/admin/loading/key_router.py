@@ -4,7 +4,7 @@ Role        The router follows MOVED and ASK, repeats a command after TRYAGAIN, 
             new master after a failover. It gives up after ``PATIENCE_MS``, with the last cause.
 Invariants  A command runs twice only if its connection was lost, which ``losses`` counts.
             A failover can lose acknowledged writes. :meth:`KeyRouter.settle` tells whether that is possible,
-            also if the master does not know yet that it was replaced (succession.py).
+            also if the master does not know yet that it was replaced (stale_masters.py).
 One process A single server that has restarted may have lost keys, or Sentinels may have replaced it. It takes writes
             nevertheless, and loses them as a replica. So :meth:`KeyRouter.stay_with_process` refuses another process.
 """
@@ -32,7 +32,7 @@ from cluster.admin.connection import (
     info_fields,
 )
 from cluster.admin.errors import CannotConnect, ConnectionLost, NodeError, Refused, ReplyError
-from cluster.admin.loading.succession import NAME_THE_MASTER, Succession
+from cluster.admin.loading.stale_masters import NAME_THE_MASTER, Succession
 from cluster.admin.nodes.node_table import NodeRow
 from cluster.admin.nodes.view import read_nodes
 from cluster.slots.hashing import SLOT_COUNT, key_slot

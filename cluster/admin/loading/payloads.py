@@ -88,7 +88,7 @@ class CannotHold(Exception):
 class Shape(NamedTuple):
     """The facts about a value that decide on its memory."""
 
-    kind: str  # A key of the tables in restore_room.py.
+    kind: str  # A key of the tables in restore_capacity.py.
     text_bytes: int  # Of all elements, without compression.
     elements: int = 1
     expiring_fields: int = 0

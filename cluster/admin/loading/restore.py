@@ -23,9 +23,9 @@ from cluster.admin.errors import Aborted, AdminError, Refused, ReplyError
 from cluster.admin.loading.key_loader import KeyLoader, Presence
 from cluster.admin.loading.libraries import compare_libraries, load_libraries
 from cluster.admin.loading.replicas import open_target
+from cluster.admin.loading.restore_capacity import free_bytes, is_cache
 from cluster.admin.loading.restore_files import Files, Unreadable, find_files
 from cluster.admin.loading.restore_plan import UNCHANGED, Plan, RestoreOptions, batches, check_files, check_target
-from cluster.admin.loading.restore_room import free_bytes, is_cache
 from cluster.admin.loading.restore_users import create_users, names_of
 from cluster.admin.loading.selection import Selection, selected_keys
 from cluster.admin.nodes.indexes import create_indexes, read_indexes

@@ -17,9 +17,9 @@ from cluster.admin.loading.key_loader import KeyLoader, Presence, bounded, key_n
 from cluster.admin.loading.key_router import KeyRouter
 from cluster.admin.loading.libraries import compare_libraries
 from cluster.admin.loading.payloads import CannotHold, Entry, has_expired, is_plain, shape_of
-from cluster.admin.loading.restore_cover import slots_to_spare, uncovered_slots
+from cluster.admin.loading.restore_capacity import Needs, SampledShapes, require_room
+from cluster.admin.loading.restore_coverage import slots_to_spare, uncovered_slots
 from cluster.admin.loading.restore_files import Files, Portion, Unreadable
-from cluster.admin.loading.restore_room import Needs, SampledShapes, require_room
 from cluster.admin.loading.restore_users import UserPlan, plan_users
 from cluster.admin.loading.selection import Selection, selected_keys, short_slots_text
 from cluster.admin.nodes.databases import total_keys

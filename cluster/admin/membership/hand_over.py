@@ -25,6 +25,7 @@ from cluster.admin.inspection.doctor import node_timeout_ms
 from cluster.admin.interrupt import StopAtNextStep
 from cluster.admin.membership.create import connect_empty_node, wait_for_state_ok
 from cluster.admin.membership.data_checks import require_no_sole_writes
+from cluster.admin.membership.forget import forget
 from cluster.admin.membership.hand_over_differences import require_same_setup
 from cluster.admin.membership.hand_over_plan import (
     Member,
@@ -38,7 +39,6 @@ from cluster.admin.membership.hand_over_plan import (
 )
 from cluster.admin.membership.hand_over_undo import withdraw
 from cluster.admin.membership.join import introduce, wait_for_join
-from cluster.admin.membership.orders import forget
 from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.databases import require_databases
 from cluster.admin.nodes.failing_replicas import failure_of

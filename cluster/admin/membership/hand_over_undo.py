@@ -12,7 +12,7 @@ from typing import Final
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import call
 from cluster.admin.errors import AdminError, Refused
-from cluster.admin.membership.orders import forget
+from cluster.admin.membership.forget import forget
 from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.node_table import NodeRow
 from cluster.admin.nodes.view import ClusterNode, read_myself, read_nodes

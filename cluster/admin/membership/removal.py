@@ -16,7 +16,7 @@ from cluster.admin.connection import call
 from cluster.admin.errors import NodeError, Refused
 from cluster.admin.inspection.check import check_cluster
 from cluster.admin.membership.data_checks import require_no_import, require_no_sole_writes, require_other_copy
-from cluster.admin.membership.orders import forget
+from cluster.admin.membership.forget import forget
 from cluster.admin.nodes.durable_shards import remove_member
 from cluster.admin.nodes.node_table import NodeRow
 from cluster.admin.nodes.view import SHORTEST_ID_PREFIX, ClusterNode, ClusterView, load_view, read_nodes

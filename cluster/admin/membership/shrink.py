@@ -23,9 +23,9 @@ from cluster.admin.membership.additions import configure_replica
 from cluster.admin.membership.data_checks import require_fit, require_no_sole_writes, require_other_copy
 from cluster.admin.membership.hand_over import HandOver
 from cluster.admin.membership.removal import delete_node
+from cluster.admin.membership.shrink_capacity import require_room
 from cluster.admin.membership.shrink_names import entry_named, node_named, read_entries, read_list
 from cluster.admin.membership.shrink_plan import Seat, ShrinkPlan, plan_shrink
-from cluster.admin.membership.shrink_room import require_room
 from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.databases import total_keys
 from cluster.admin.nodes.node_config import read_setting

@@ -16,7 +16,7 @@ from cluster.admin.nodes.view import ClusterNode, ClusterView
 from cluster.shard_rules import DURABLE, ORDINARY, ShardRules
 
 if TYPE_CHECKING:
-    from cluster.admin.inspection.doctor_facts import Facts, Finding
+    from cluster.admin.inspection.doctor_diagnostics import Facts, Finding
 
 _MEMBERS_TIMEOUT_MS = 60_000
 _REMOVAL_TIMEOUT_MS = 5000
@@ -191,7 +191,7 @@ def _stop_advice(node: ClusterNode, stop: _Stop, serving: Sequence[ClusterNode])
 
 def findings(facts: Sequence[Facts]) -> Iterator[Finding]:
     """Examine the durable shards for ``doctor``."""
-    from cluster.admin.inspection.doctor_facts import Finding, Severity  # noqa: PLC0415 - Only doctor needs them.
+    from cluster.admin.inspection.doctor_diagnostics import Finding, Severity  # noqa: PLC0415 - Only doctor needs them.
 
     with_bad_disk = {fact.node.node_id for fact in facts if fact.text("durable_failing_files")}
     serving = [fact.node for fact in facts if _serves(fact.node, fact.text("durable_state"))]

@@ -2,7 +2,7 @@
 
 Role        The servers save these writes in files (cluster/recovery/lost_writes_file.py). This command reads the files
             that are on this machine, or that the user names, and asks the present masters about the keys.
-            The command also takes the files in which nodes keep keys that they erase (kept_review.py).
+            The command also takes the files in which nodes keep keys that they erase (safety_snapshot_review.py).
 Invariants  In doubt, a write is listed with the reason, and not written. lost_write_groups.py finds the reasons in the
             file, and successor.py those at the master.
 """
@@ -26,9 +26,9 @@ from cluster.admin.errors import AdminError, Refused, ReplyError
 from cluster.admin.nodes.node_config import read_setting
 from cluster.admin.nodes.view import load_view, report_absent
 from cluster.admin.printable import printable_name
-from cluster.admin.recovery.kept_review import KeptReview
-from cluster.admin.recovery.kept_search import has_keys, list_kept_files
 from cluster.admin.recovery.lost_write_groups import CHANGED, Group, doubt_about_file, group_writes
+from cluster.admin.recovery.safety_snapshot_review import KeptReview
+from cluster.admin.recovery.safety_snapshot_search import has_keys, list_kept_files
 from cluster.admin.recovery.successor import Successor, Unproven, digests_of, names_of_keys, replica_fields
 from cluster.clock import unix_ms
 from cluster.machine import MACHINE

@@ -2,7 +2,8 @@
 
 Invariants  A client with unsent output is registered for writing.
             Output written outside a pass (cron, bus) is sent soon, without waiting for a client's request.
-Turns       When the turn is used up, large replies wait for a later pass (turns.py). The replication stream never does.
+Turns       When the turn is used up, large replies wait for a later pass (time_slices.py). The replication stream never
+            does.
 """
 
 from __future__ import annotations
@@ -15,8 +16,8 @@ from typing import TYPE_CHECKING, Final, cast
 from cluster import clock, system
 from cluster.machine import MACHINE
 from cluster.node.clients.connection import Client
-from cluster.node.clients.line import PUT_OFF
 from cluster.node.clients.poller import READ, WRITE
+from cluster.node.clients.run_queue import PUT_OFF
 
 if TYPE_CHECKING:
     from cluster.node.clients.reactor import Reactor

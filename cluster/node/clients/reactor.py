@@ -12,8 +12,8 @@ Lingering   After a pass, the reactor first waits for the next requests by itsel
 Resting     A replica reads a busy stream from its master once in LINGER_S, and before any client's request. Without
             that, it would wake up for every few commands, and need more time for that than to run them.
             It never rests while the socket has more data.
-Turns       Passes run in turns (turns.py). While requests are put off (line.py), the reactor alternates: it reads all
-            ready clients into the line, then serves the urgent ones, then the others for one turn.
+Turns       Passes run in turns (time_slices.py). While requests are put off (run_queue.py), the reactor alternates: it
+            reads all ready clients into the line, then serves the urgent ones, then the others for one turn.
 Invariants  Only this module and output.py touch the sockets of sessions.
             Clients that use TLS are in a table of their own, so that the others need no check for it.
 """
@@ -34,10 +34,10 @@ from cluster.machine import MACHINE
 from cluster.node.clients.accepting import Acceptor
 from cluster.node.clients.bus_input import BusInput
 from cluster.node.clients.connection import READ_BYTES_MIN, Client
-from cluster.node.clients.line import PUT_OFF
 from cluster.node.clients.output import Output
 from cluster.node.clients.poller import LINGER_S, READ, WRITE, new_poller
-from cluster.node.clients.turns import NEVER_NS
+from cluster.node.clients.run_queue import PUT_OFF
+from cluster.node.clients.time_slices import NEVER_NS
 from cluster.node.tls.socket import TlsSocket
 
 if TYPE_CHECKING:

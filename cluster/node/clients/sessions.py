@@ -12,7 +12,7 @@ from cluster import clock
 from cluster.node.clients.accepting import address_of
 from cluster.node.clients.client_list import describe, flags_of
 from cluster.node.clients.connection import Client
-from cluster.node.clients.line import PUT_OFF
+from cluster.node.clients.run_queue import PUT_OFF
 from cluster.resp.encode import error
 from cluster.resp.parser import ParserLimits
 from cluster.sessions.session import CLIENT_UNBLOCK_KINDS, BlockedState, ReplyMode, Session

@@ -15,7 +15,7 @@ from cluster.durability.held import HeldMessages, Publication
 from cluster.durability.records import MODES, Memory, parse_number
 from cluster.errors import CommandError, ConfigError
 from cluster.failover import durable_slots
-from cluster.node.durable.disk_watch import DiskWatch
+from cluster.node.durable.disk_monitor import DiskWatch
 from cluster.node.durable.held_output import HeldOutput
 from cluster.node.durable.hooks import ShardHooks
 from cluster.persistence.aof_adapter import AofState

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from cluster import errors
 from cluster.compat.wording import reworded
 from cluster.errors import CommandError
-from cluster.node.clients.expulsion import drop_http_client
+from cluster.node.clients.disconnects import drop_http_client
 from cluster.node.execution.open_slots import route_in_databases
 from cluster.node.execution.slot_maps import SlotMaps
 from cluster.node.monitoring.log import panic

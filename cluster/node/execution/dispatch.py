@@ -3,7 +3,7 @@
 Invariants  One request runs to completion before the next; its effects are handed to replication as one unit.
 Batches     Consecutive writes that are propagated as they are wait in a batch. The batch is handed over before any
             other effect, before a command that uses more than its keys, and when the client's requests end.
-Turns       When the turn is over, a client's further requests are put off (clients/turns.py, line.py).
+Turns       When the turn is over, a client's further requests are put off (clients/time_slices.py, run_queue.py).
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from cluster import clock
 from cluster.errors import CommandError
 from cluster.housekeeping import attempt
 from cluster.native.kernel import share_names
-from cluster.node.clients.expulsion import drop_large_request, drop_replying_replica, end_after_protocol_error
+from cluster.node.clients.disconnects import drop_large_request, drop_replying_replica, end_after_protocol_error
 from cluster.node.execution.busy_request import BusyRequest
 from cluster.node.execution.checks import CommandChecks, Redirected
 from cluster.node.execution.handlers import CLOCK_AGE_NS

@@ -4,8 +4,8 @@ Role        Commands of clients, transactions, scripts, the master and the AOF r
 Timing      Reading the clock takes a tenth of a quick command's time. Therefore consecutive calls of the same quick
             command form a series, which is timed as a whole. Each call counts with the average.
             In a pipeline of other short requests, the end of one call is also the beginning of the next.
-Turns       Each reading of the clock also shows whether the turn is over (clients/turns.py). A quick command can be
-            slow, such as LPOP with a large count. So a series looks after its second call, and then after every 32.
+Turns       Each reading of the clock also shows whether the turn is over (clients/time_slices.py). A quick command can
+            be slow, such as LPOP with a large count. So a series looks after its second call, and then after every 32.
 Invariants  An exception other than CommandError is a bug in this program: the log shows its traceback, and the
             caller gets INTERNAL_ERROR.
 """

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 from cluster import clock
 from cluster.keyspace.database import Database
 from cluster.keyspace.effects import Housekeeping
-from cluster.node.kept.evidence import Evidence
+from cluster.node.erase_guard.evidence import Evidence
 from cluster.recovery.safety_snapshots import Reason
 from cluster.slots.ranges import bits_to_slots
 

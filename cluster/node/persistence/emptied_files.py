@@ -1,8 +1,8 @@
 """The start's answer to one question: do the loaded files prove that a data set without keys is right?
 
 They prove it only up to their offset. A crash can have lost later writes, and the files can be of an older volume.
-An append-only file has its offset in the record of node/kept/origins.py. Without that record, its commands are final.
-See cluster/persistence/write_marker.py for the mark in the files.
+An append-only file has its offset in the record of node/erase_guard/history_tracker.py. Without that record, its
+commands are final. See cluster/persistence/write_marker.py for the mark in the files.
 """
 
 from __future__ import annotations

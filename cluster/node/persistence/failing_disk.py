@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 from cluster import clock
 from cluster.failover.disk_failover import DiskFailover
 from cluster.gossip import persistence_levels
-from cluster.node.durable.disk_watch import UNWRITTEN_BYTES_MAX
+from cluster.node.durable.disk_monitor import UNWRITTEN_BYTES_MAX
 from cluster.node.durable.hooks import ShardHooks
-from cluster.node.replication.replica_orders import order_at_stop
+from cluster.node.replication.failover_requests import order_at_stop
 from cluster.persistence.aof_adapter import AofState
 
 if TYPE_CHECKING:

@@ -1,4 +1,4 @@
-"""The opening of a relay's connection to the master: TCP, TLS, the login, and the request of passed_on.py.
+"""The opening of a relay's connection to the master: TCP, TLS, the login, and the request of proxied.py.
 
 Invariants  No byte of the client is read before the master has agreed. So a failed attempt can be repeated, and no
             request of the client runs as the user for replication.
@@ -18,7 +18,7 @@ from cluster import clock
 from cluster.gossip.transport.sockets import begin_connection, host_bytes, prepare_connection
 from cluster.machine import MACHINE
 from cluster.node.clients.poller import READ, WRITE
-from cluster.node.plain.passed_on import ACCEPTED, NODE_OPTION, OPTION, REFUSED, WAIT
+from cluster.node.plain.proxied import ACCEPTED, NODE_OPTION, OPTION, REFUSED, WAIT
 from cluster.node.tls.socket import TlsSocket, text_of
 from cluster.replication.unit_encoding import encode_command
 from cluster.settings import encode_text

@@ -12,7 +12,7 @@ from cluster.node.monitoring.info import info_text
 from cluster.node.plain.admission import Admission
 from cluster.node.plain.closing import REVIEW_MS, Closing
 from cluster.node.plain.link_ports import LinkPorts
-from cluster.node.plain.passed_on import take_passed_on
+from cluster.node.plain.proxied import take_passed_on
 from cluster.node.plain.replies import plain_directives, plain_field, port_of_replica
 from cluster.node.plain.roles import Roles
 from cluster.node.plain.sentinel import SentinelFace

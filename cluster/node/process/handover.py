@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from cluster import clock
 from cluster.failover.successor_search import SuccessorSearch
 from cluster.gossip import persistence_levels
-from cluster.node.replication.replica_orders import order_at_stop
+from cluster.node.replication.failover_requests import order_at_stop
 
 if TYPE_CHECKING:
     from cluster.gossip.nodes import Node

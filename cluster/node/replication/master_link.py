@@ -24,7 +24,7 @@ from cluster.errors import reason_of
 from cluster.gossip.transport.sockets import open_connection
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.machine import MACHINE
-from cluster.node.kept.full_sync import OldData
+from cluster.node.erase_guard.full_sync import OldData
 from cluster.node.replication.lost_writes import LostWrites
 from cluster.node.replication.master_stream import SLICE_NS, MasterStream
 from cluster.node.replication.snapshot_receiver import (

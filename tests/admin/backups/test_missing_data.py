@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.admin.backups import moment
+from cluster.admin.backups import point_in_time
 from cluster.admin.errors import Refused
 from tests.support.clusters import ClusterFixture
 from tests.support.durable import DurableCluster
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture(autouse=True)
 def few_attempts(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(moment, "ATTEMPTS", 2)
+    monkeypatch.setattr(point_in_time, "ATTEMPTS", 2)
 
 
 def test_a_master_that_loads_gives_no_backup(tmp_path: Path) -> None:

@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from cluster.admin.address import Address
-from cluster.admin.backups import moment as backup_moment
+from cluster.admin.backups import point_in_time as backup_moment
 from cluster.admin.backups.backup import is_same_user
 from cluster.admin.backups.plan import MasterState, NoMoment, plan_shards
 from cluster.admin.backups.sources import Source, check_position

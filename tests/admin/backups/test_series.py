@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.admin.backups.folder import NewFolder
+from cluster.admin.backups.directory import NewFolder
 from cluster.admin.backups.series import Series
 from tests.support import disk_faults
 from tests.support.clusters import ClusterFixture

@@ -11,7 +11,7 @@ import pytest
 
 from cluster.admin.connection import ErrorReply, Reply
 from cluster.admin.inspection.doctor import examine, examine_installation, run_doctor, table
-from cluster.admin.inspection.doctor_facts import Facts, Finding, Severity, gather
+from cluster.admin.inspection.doctor_diagnostics import Facts, Finding, Severity, gather
 from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.view import load_view
 from cluster.recovery.safety_snapshots import KeptFile, Reason, State

@@ -9,8 +9,8 @@ import attrs
 import pytest
 
 from cluster.admin.inspection.doctor import examine
+from cluster.admin.inspection.doctor_diagnostics import Facts, Finding, Severity
 from cluster.admin.inspection.doctor_differences import SETTINGS
-from cluster.admin.inspection.doctor_facts import Facts, Finding, Severity
 from cluster.admin.nodes.node_config import shell_line
 from cluster.admin.nodes.user_rules import meaning, portable_rules
 from cluster.settings import Settings

@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 
 from cluster.admin.errors import Aborted, Refused
-from cluster.admin.loading import key_router, restore_room
+from cluster.admin.loading import key_router, restore_capacity
 from cluster.admin.loading.payloads import Shape, entry_of, shape_of
-from cluster.admin.loading.restore_cover import unlikely_gaps
-from cluster.admin.loading.restore_room import SampledShapes, costs_of, memory_of
+from cluster.admin.loading.restore_capacity import SampledShapes, costs_of, memory_of
+from cluster.admin.loading.restore_coverage import unlikely_gaps
 from cluster.persistence.crc64 import crc64
 from cluster.persistence.rdb_entries import Entry, EntryParser
 from tests.support.clusters import ClusterFixture, key_slot
@@ -318,7 +318,7 @@ def test_few_decodings_give_the_shapes_of_many_values(
         decoded.append(entry)
         return shape_of(entry)
 
-    monkeypatch.setattr(restore_room, "shape_of", counting)
+    monkeypatch.setattr(restore_capacity, "shape_of", counting)
     assert list(map(shapes.of, entries)) == list(map(shape_of, entries))
     assert len(decoded) < len(entries) // 5
 

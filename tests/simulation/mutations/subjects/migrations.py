@@ -349,7 +349,7 @@ MUTATIONS = [
     ),
     Mutation(
         "move-misses-batches",
-        "cluster/node/passes.py",
+        "cluster/node/event_loop.py",
         "            self.export_writes(requests)\n",
         "            pass\n",
         "simple writes during a move do not reach the target",

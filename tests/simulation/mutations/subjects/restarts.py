@@ -127,7 +127,7 @@ MUTATIONS = [
     ),
     Mutation(
         "stop-snapshot-stays",
-        "cluster/node/persistence/stop_snapshot.py",
+        "cluster/node/persistence/shutdown_snapshot.py",
         "if self.is_for_one_start and _has_note(path):",
         "if False:",
         "a cache loads the snapshot of the cluster's stop after a later crash",

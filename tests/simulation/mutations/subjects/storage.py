@@ -127,7 +127,7 @@ MUTATIONS = [
     ),
     Mutation(
         "reply-before-file",
-        "cluster/node/passes.py",
+        "cluster/node/event_loop.py",
         "        elif self._aof.wants_effects:\n            self._aof.flush()\n        effects",
         "        elif self._aof.buffer_bytes > 300:\n            self._aof.flush()\n        effects",
         "a reply leaves before the append-only file has the write",

@@ -23,13 +23,13 @@ from cluster import clock
 from cluster.errors import reason_of
 from cluster.files.atomic_files import Replacement, sync_folder
 from cluster.machine import MACHINE
-from cluster.node.kept import folder
-from cluster.node.kept.evidence import Evidence, Weight
-from cluster.node.kept.files import KeptFiles
-from cluster.node.kept.former_master import FormerMaster
-from cluster.node.kept.origins import Origins
-from cluster.node.kept.room import Room
-from cluster.node.kept.writing import Writing
+from cluster.node.erase_guard import directory
+from cluster.node.erase_guard.disk_reserve import Room
+from cluster.node.erase_guard.evidence import Evidence, Weight
+from cluster.node.erase_guard.files import KeptFiles
+from cluster.node.erase_guard.former_master import FormerMaster
+from cluster.node.erase_guard.history_tracker import Origins
+from cluster.node.erase_guard.writing import Writing
 from cluster.recovery.safety_snapshots import AOF_SUFFIX, SNAPSHOT_SUFFIX, KeptFile, Reason, State
 
 if TYPE_CHECKING:
@@ -66,7 +66,7 @@ class Door:
     def start(self) -> None:
         """Take up the files that earlier processes have kept."""
         with contextlib.suppress(OSError):
-            for file in folder.find_files(self._server.settings.dir, self._port):
+            for file in directory.find_files(self._server.settings.dir, self._port):
                 if not self.files.has(file.name):
                     self.files.add(self._path_of(file.name), file)
         for file in self.files.all():
@@ -125,7 +125,7 @@ class Door:
         except OSError as failure:
             server.log.warning(f"Cannot keep {file.keys} keys {file.reason.words}: fork: {reason_of(failure)}")
             return None
-        folder.write_note(path, file)
+        directory.write_note(path, file)
         self._writings[writing] = file
         if not slots:
             self._last = self.origins.version, path
@@ -138,7 +138,7 @@ class Door:
             self._server.log.notice(f"Kept {file.keys} keys in {writing.path} {file.reason.words}.")
             self.files.add(writing.path, file)
         else:
-            folder.remove(writing.path)
+            directory.remove(writing.path)
             failure = cause_of_kill or failure
             self._server.log.warning(f"Cannot keep {file.keys} keys in {writing.path}: {failure}. They may be lost.")
 
@@ -185,7 +185,7 @@ class Door:
             create(path)
             sync_folder(os.path.dirname(path))
         except OSError as failure:
-            folder.remove(path)
+            directory.remove(path)
             self._server.log.warning(f"Cannot keep {what} as {path}: {reason_of(failure)}")
             return ""
         self._server.log.notice(f"Kept {what} as {path}.")
@@ -208,7 +208,7 @@ class Door:
 
     def _has_margin(self) -> bool:
         try:
-            return MACHINE.files.free_bytes(self._server.settings.dir) >= folder.MARGIN_BYTES
+            return MACHINE.files.free_bytes(self._server.settings.dir) >= directory.MARGIN_BYTES
         except OSError:
             return True
 
@@ -234,7 +234,7 @@ class Door:
     def _new_path(self, suffix: str) -> str:
         taken = {writing.path for writing in self._writings}
         unix_ms = clock.system_unix_ms()
-        while (path := self._path_of(folder.new_name(unix_ms, self._port, suffix))) in taken or _exists(path):
+        while (path := self._path_of(directory.new_name(unix_ms, self._port, suffix))) in taken or _exists(path):
             unix_ms += 1
         return path
 
@@ -250,6 +250,6 @@ def _link(path: str, second_path: str) -> None:
     except OSError:
         with (
             MACHINE.files.open_file(path, "rb") as source,
-            Replacement(second_path, second_path + folder.PART, mode=0o600) as target,
+            Replacement(second_path, second_path + directory.PART, mode=0o600) as target,
         ):
             shutil.copyfileobj(source, target)

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.node.kept import folder
-from cluster.node.kept.folder import MARGIN_BYTES, remove
+from cluster.node.erase_guard import directory
+from cluster.node.erase_guard.directory import MARGIN_BYTES, remove
 from cluster.recovery.safety_snapshots import KeptFile, Reason, State
 from cluster.simulation.machines.node import DIR, PORT, Node
 from cluster.simulation.machines.tool import contact
-from tests.node.kept.scenes import FILES, FULL_SYNC, SLOT, Scene, kept_by, keys_in, logged, names
+from tests.node.erase_guard.scenes import FILES, FULL_SYNC, SLOT, Scene, kept_by, keys_in, logged, names
 
 both_files = pytest.mark.parametrize("files", FILES)
 
@@ -245,7 +245,7 @@ def test_a_write_to_the_append_only_file_takes_the_room_of_a_kept_file(monkeypat
         remove(path)
         replica.disk.free_bytes = None
 
-    monkeypatch.setattr(folder, "remove", remove_and_free)
+    monkeypatch.setattr(directory, "remove", remove_and_free)
     replica.disk.free_bytes = 0
     assert replica.command("SET", "a", "b") == b"OK"
 

@@ -10,7 +10,7 @@ import json
 from pathlib import Path
 from typing import Any, Final
 
-from hashslot import folders
+from hashslot import directories
 from hashslot.clusters import Cluster
 from hashslot.directives import write_private
 from hashslot.errors import ReplyError
@@ -35,7 +35,7 @@ class _KeepsData(ServerSet):
         return super()._folder_of(str(port), port)
 
     def _first_start(self) -> None:
-        if any(folders.contents(node.folder) for node in self.nodes):
+        if any(directories.contents(node.folder) for node in self.nodes):
             self._use_files()
             self._launch_all()
             return
@@ -45,7 +45,7 @@ class _KeepsData(ServerSet):
         except BaseException:
             super().stop()
             for folder, stays in existed.items():  # The next start must not take these files for a set with data.
-                (folders.make_empty if stays else folders.remove)(folder)
+                (directories.make_empty if stays else directories.remove)(folder)
             raise
 
     def _use_files(self) -> None:

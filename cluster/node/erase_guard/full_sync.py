@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from cluster.node.kept.evidence import Evidence
-from cluster.node.kept.origins import origin_of_snapshot
+from cluster.node.erase_guard.evidence import Evidence
+from cluster.node.erase_guard.history_tracker import origin_of_snapshot
 from cluster.node.replication.peer_commands import PeerConnection
 from cluster.persistence.snapshot import BOOKMARK_FIELD, ORIGIN_FIELD
 from cluster.persistence.snapshot_head import parse_head
@@ -22,7 +22,7 @@ from cluster.replication.history import Origin, Relation, Span, parse_origin, re
 from cluster.replication.lost_writes import has_writes
 
 if TYPE_CHECKING:
-    from cluster.node.kept.writing import Writing
+    from cluster.node.erase_guard.writing import Writing
     from cluster.node.replication.lost_writes import LostWrites
     from cluster.node.server import Server
 

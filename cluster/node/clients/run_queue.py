@@ -1,4 +1,4 @@
-"""The line of clients whose requests are put off, because a turn was over (turns.py).
+"""The line of clients whose requests are put off, because a turn was over (time_slices.py).
 
 Order       Clients get their turns in the order in which they were put off. While the line has clients, new requests
             join its end, and so does the rest of a pipeline that has used up a turn. So no client starves.

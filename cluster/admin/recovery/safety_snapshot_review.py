@@ -27,7 +27,7 @@ from cluster.admin.loading.restore_files import Files, find_files
 from cluster.admin.nodes.indexes import read_indexes
 from cluster.admin.nodes.node_config import shell_line
 from cluster.admin.printable import printable_name
-from cluster.admin.recovery.kept_search import Listing, find_here
+from cluster.admin.recovery.safety_snapshot_search import Listing, find_here
 from cluster.clock import unix_ms
 from cluster.recovery.lost_writes_file import quote
 from cluster.recovery.safety_snapshots import State

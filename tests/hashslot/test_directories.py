@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 import hashslot
-from hashslot import folders
-from hashslot.lasting import LastingCluster, LastingNode, LastingSentinel
+from hashslot import directories
+from hashslot.persistent import LastingCluster, LastingNode, LastingSentinel
 from hashslot.ports import BUS_PORT_OFFSET, lease_ports
 from tests.support.servers import REPOSITORY
 
@@ -68,8 +68,8 @@ def test_a_directory_is_used_again_and_keeps_other_files(tmp_path: Path) -> None
 @pytest.mark.parametrize("first", ['dir "/data/7000"\nbind ::1\nport 0\n', "port 7000\nbind ::1\ndir /data/7000\n"])
 def test_the_folders_of_earlier_releases_are_recognised(first: str, tmp_path: Path) -> None:
     write(tmp_path, {"ours/redis.conf": first + OF_EARLIER_RELEASES, "other/redis.conf": first + "save 60 1\n"})
-    assert folders.is_own(tmp_path / "ours")
-    assert not folders.is_own(tmp_path / "other")
+    assert directories.is_own(tmp_path / "ours")
+    assert not directories.is_own(tmp_path / "other")
 
 
 @pytest.mark.parametrize(("example", "port"), [("six-node/six_node.py", 7000), ("sentinel/sentinel.py", 7100)])

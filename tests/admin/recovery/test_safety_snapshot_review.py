@@ -13,7 +13,7 @@ import pytest
 from cluster.admin.address import Address
 from cluster.admin.errors import Refused
 from cluster.admin.recovery import lost_writes
-from cluster.admin.recovery.kept_search import Listing, find_here
+from cluster.admin.recovery.safety_snapshot_search import Listing, find_here
 from cluster.native.rdb_strings import encode_string
 from cluster.persistence.snapshot import LEDGER_FIELD
 from cluster.recovery.safety_snapshots import KeptFile, Reason, State

@@ -6,7 +6,7 @@ Turns       The reactor, the timers and the link to the master work in turns. Af
             piece of work: no request, timer, command of the master, or large reply. The pass ends as usual.
 Breaks      A break follows such a turn. No turn begins during it, so only the other trio tasks run: the bus, its ticks
             and the cron. Then the tasks that have waited for a turn get one, in order.
-Replicas    Replicas and Sentinels talk to the client port. line.py lets their requests go first.
+Replicas    Replicas and Sentinels talk to the client port. run_queue.py lets their requests go first.
 Units       Monotonic ns.
 """
 

@@ -64,7 +64,10 @@ def _is_quiet(file: KeptFile) -> bool:
 
 
 def surplus(files: Iterable[KeptFile], unix_s: int, free_bytes: int, next_bytes: int) -> tuple[KeptFile, str] | None:
-    """Return the file that must go next, with the cause; None within all limits. ``next_bytes``: see room.py."""
+    """Return the file that must go next, with the cause; None within all limits.
+
+    ``next_bytes``: see disk_reserve.py.
+    """
     files = by_worth(files)
     if not files:
         return None

@@ -20,7 +20,7 @@ from cluster.simulation.machines.tool import contact
 from cluster.simulation.story import perform
 from cluster.simulation.world import World
 from tests.durability import test_spared_members, test_takeover_slots
-from tests.node.kept.scenes import LIMIT_MS, SLOT, Scene, kept_by
+from tests.node.erase_guard.scenes import LIMIT_MS, SLOT, Scene, kept_by
 from tests.support.simulated import accepts_queries
 
 pytestmark = pytest.mark.slow

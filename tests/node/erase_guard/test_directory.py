@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.node.kept.folder import (
+from cluster.node.erase_guard.directory import (
     AGE_S_MAX,
     FILES_MAX,
     MARGIN_BYTES,
@@ -18,7 +18,7 @@ from cluster.node.kept.folder import (
     remove,
     surplus,
 )
-from cluster.node.kept.room import next_file_bytes
+from cluster.node.erase_guard.disk_reserve import next_file_bytes
 from cluster.recovery.safety_snapshots import KeptFile, Reason, State
 
 NOW_S = 1_800_000_000

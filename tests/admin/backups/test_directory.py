@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.admin.backups.folder import NewFolder
+from cluster.admin.backups.directory import NewFolder
 from cluster.admin.backups.manifest import MANIFEST_NAME, Manifest, ShardFile, manifest_text, read_manifest, verify
 from cluster.admin.errors import Refused
 

@@ -11,7 +11,7 @@ import trio
 from cluster import clock
 from cluster.errors import reason_of
 from cluster.files.atomic_files import Replacement
-from cluster.node.kept.folder import PART
+from cluster.node.erase_guard.directory import PART
 from cluster.persistence.child import ChildKind, ChildReporter, ParentGone, fork_child
 from cluster.persistence.snapshot import SyncingFile, write_snapshot
 

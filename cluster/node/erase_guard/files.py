@@ -17,8 +17,8 @@ import trio
 from cluster import clock
 from cluster.errors import RdbError, reason_of
 from cluster.machine import MACHINE
-from cluster.node.kept import folder
-from cluster.node.kept.comparison import Comparison, Finding, Key, NotNow, has_present_data
+from cluster.node.erase_guard import directory
+from cluster.node.erase_guard.comparison import Comparison, Finding, Key, NotNow, has_present_data
 from cluster.recovery.safety_snapshots import INFO_FIELD, SNAPSHOT_SUFFIX, KeptFile, State
 
 if TYPE_CHECKING:
@@ -74,15 +74,18 @@ class KeptFiles:
         """Take a complete file, or another state for one, and compare it unless it is quiet."""
         if file.name in self._watches:
             self._watches[file.name].stop()
-        watch = self._watches[file.name] = _Watch(attrs.evolve(file, size_bytes=folder.size_of(path)), path)
-        folder.write_note(path, watch.file)
+        watch = self._watches[file.name] = _Watch(attrs.evolve(file, size_bytes=directory.size_of(path)), path)
+        directory.write_note(path, watch.file)
         if file.state is not State.QUIET and file.name.endswith(SNAPSHOT_SUFFIX):
             self._server.nursery.start_soon(self._watch, watch)
 
     # Limits -------------------------------------------------------------------------------------------------
 
     def tend(self, needed_bytes: int) -> None:
-        """Forget the files that an operator has deleted, and remove those beyond a limit. See room.py for the size."""
+        """Forget the files that an operator has deleted, and remove those beyond a limit.
+
+        See disk_reserve.py for the size.
+        """
         for watch in list(self._watches.values()):
             try:
                 MACHINE.files.stat(watch.path)
@@ -95,7 +98,7 @@ class KeptFiles:
                 free_bytes = MACHINE.files.free_bytes(self._server.settings.dir)
             except OSError:
                 return
-            found = folder.surplus(self.all(), clock.system_unix_ms() // 1000, free_bytes, needed_bytes)
+            found = directory.surplus(self.all(), clock.system_unix_ms() // 1000, free_bytes, needed_bytes)
             if found is None:
                 return
             self._give_up(*found)
@@ -104,7 +107,7 @@ class KeptFiles:
         """Remove the least valuable file, because the disk is full. Return False if there is none."""
         if not self._watches:
             return False
-        self._give_up(folder.by_worth(self.all())[0], "the disk is full")
+        self._give_up(directory.by_worth(self.all())[0], "the disk is full")
         return True
 
     def _give_up(self, file: KeptFile, cause: str) -> None:
@@ -117,7 +120,7 @@ class KeptFiles:
     def _remove(self, watch: _Watch) -> None:
         watch.stop()
         del self._watches[watch.file.name]
-        folder.remove(watch.path)
+        directory.remove(watch.path)
 
     # Comparing ----------------------------------------------------------------------------------------------
 
@@ -164,7 +167,7 @@ class KeptFiles:
         before = watch.file
         state = State.MISSING if finding.missing else State.QUIET
         watch.file = attrs.evolve(before, state=state, keys=finding.keys, missing=finding.missing)
-        folder.write_note(watch.path, watch.file)
+        directory.write_note(watch.path, watch.file)
         if not finding.missing:
             self._server.log.notice(f"The cluster has every key of {watch.path}. Their values were not compared.")
         elif before.state is not State.MISSING or not before.missing:
@@ -173,7 +176,7 @@ class KeptFiles:
     def _note_failure(self, watch: _Watch, reason: str) -> None:
         if watch.file.state is not State.MISSING:
             watch.file = attrs.evolve(watch.file, state=State.MISSING)
-            folder.write_note(watch.path, watch.file)
+            directory.write_note(watch.path, watch.file)
             text = f"may have keys that the cluster lacks, and cannot be compared with it: {reason}"
             self.raise_alarm(watch.path, watch.file, text)
 

@@ -1,1 +1,0 @@
-"""Kept files: a node keeps the keys that it erases, unless another node is known to have them. Start at door.py."""
