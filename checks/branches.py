@@ -23,7 +23,7 @@ import coverage
 
 from cluster.simulation.__main__ import parser, story_of
 from cluster.simulation.scenarios import DEFAULT
-from cluster.simulation.shortening import failure_of
+from cluster.simulation.shrinking import failure_of
 from cluster.simulation.system.hashes import fix_hashes
 
 PARTS: Final = {

@@ -25,10 +25,10 @@ from hashslot.processes import ForkServer
 from tests.persistence.kernel import with_kernel
 from tests.support import processes
 from tests.support.command_tables import copied_table
+from tests.support.fake_clock import StillTime
 from tests.support.real_servers import in_ci, require_newer_servers, require_real_redis
 from tests.support.servers import OurNode, RealRedis
 from tests.support.sessions import BenchClient, ServerHarness
-from tests.support.still_time import StillTime
 
 # No deadline for single examples, because the machine may be busy with other servers.
 _COMMON = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow], print_blob=True)

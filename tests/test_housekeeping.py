@@ -17,8 +17,8 @@ from cluster.keyspace.reclaim import LARGE, Reclaimer
 from cluster.node.cron import Cron
 from tests.replication.fakes import World, session_of
 from tests.support.engines import TIMEOUT_MS, EngineHarness, receivers
+from tests.support.fake_clock import StillTime
 from tests.support.sessions import ServerHarness
-from tests.support.still_time import StillTime
 
 
 class Reports:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.clients.connection import Connection, Reply, Word
-from cluster.simulation.judge.rule import Rule
 from cluster.simulation.machines.node import PORT, Node
 from cluster.simulation.system.host import Host
 from cluster.simulation.system.network import LOOPBACK, Endpoint

@@ -29,11 +29,11 @@ from typing import NamedTuple
 
 from cluster import clock
 from cluster.compat.table import IN_ALL
-from cluster.simulation.draw import Wishes
+from cluster.simulation.generator import Wishes
 from cluster.simulation.recording.page import write_page
 from cluster.simulation.recording.recorder import Recording
 from cluster.simulation.scenarios import DEFAULT, SCENARIOS
-from cluster.simulation.shortening import as_test, failure_of, shorten
+from cluster.simulation.shrinking import as_test, failure_of, shorten
 from cluster.simulation.steps.table import StoryError, unknown
 from cluster.simulation.story import Story, read_steps, tell
 from cluster.simulation.system.hashes import fix_hashes

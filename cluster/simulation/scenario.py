@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import attrs
 
-from cluster.simulation.draw import FAULTS_AT_ONCE, Wishes, draw
+from cluster.simulation.generator import FAULTS_AT_ONCE, Wishes, draw
 from cluster.simulation.story import steps_in
 
 
@@ -16,7 +16,7 @@ class Scenario:
     stories: tuple[str, ...] = ()
     """Fixed stories, which the seeds take in turn. Each begins with a comment that names the rule that it needs."""
     only: str = ""
-    """Without fixed stories: the rows from which a seed draws, as in draw.py."""
+    """Without fixed stories: the rows from which a seed draws, as in generator.py."""
     beginning: str = ""
     """The steps before each story."""
     faults_at_once: tuple[int, ...] = FAULTS_AT_ONCE

@@ -3,7 +3,8 @@
 from typing import Final
 
 from cluster.simulation.scenario import Scenario
-from cluster.simulation.stories import (
+from cluster.simulation.scripts import (
+    cli,
     crashes,
     durable,
     elections,
@@ -13,11 +14,10 @@ from cluster.simulation.stories import (
     restarts,
     sentinels,
     storage,
-    tool,
 )
 
 DEFAULT: Final = "random"
-_SUBJECTS: Final = (failovers, elections, crashes, restarts, sentinels, durable, migrations, storage, members, tool)
+_SUBJECTS: Final = (failovers, elections, crashes, restarts, sentinels, durable, migrations, storage, members, cli)
 
 SCENARIOS: Final = {
     DEFAULT: Scenario("any set-ups, workloads, chores and faults"),

@@ -18,14 +18,14 @@ from collections.abc import Callable, Iterable, Sequence
 from random import Random
 from typing import TYPE_CHECKING, Final, NoReturn
 
-from cluster.simulation import calm
+from cluster.simulation import convergence
+from cluster.simulation.checkers.invariant_checker import Judge
 from cluster.simulation.clients.applications import Applications
-from cluster.simulation.judge.judge import Judge
-from cluster.simulation.machines import founding
+from cluster.simulation.machines import topologies
 from cluster.simulation.machines.bus import Bus
+from cluster.simulation.machines.cli import Tool
 from cluster.simulation.machines.node import DIR, NODES_CONF, Configuration, Node
 from cluster.simulation.machines.sentinel import Sentinel
-from cluster.simulation.machines.tool import Tool
 from cluster.simulation.system.cores import stay_on_one_core
 from cluster.simulation.system.loop import seed_trio
 from cluster.simulation.system.network import Network
@@ -127,11 +127,11 @@ class World:
 
     def start_cluster(self, masters: int, replicas_each: int) -> None:
         """Start equal shards, and wait until they serve. The masters come first, then their replicas in turn."""
-        founding.start_cluster(self, [founding.Shape(1 + replicas_each)] * masters)
+        topologies.start_cluster(self, [topologies.Shape(1 + replicas_each)] * masters)
 
     def start_servers(self, count: int) -> None:
         """Start a master without cluster mode and its replicas, and wait until they are in step."""
-        founding.start_servers(self, count)
+        topologies.start_servers(self, count)
 
     def add_clients(self, *workloads: str) -> None:
         """Start a client of each workload for each slot in use."""
@@ -264,21 +264,23 @@ class World:
 
     def is_calm(self) -> bool:
         """Return whether all present machines run, serve, and agree."""
-        return not calm.unrest(self)
+        return not convergence.unrest(self)
 
     def calm_down(self, limit_ms: int | None = None) -> int:
         """Wait until the world is calm, and return the milliseconds."""
         if remedy := self.remedy:
             self.remedy = None
             remedy()
-        return self.run_while(lambda: calm.unrest(self), limit_ms=limit_ms)
+        return self.run_while(lambda: convergence.unrest(self), limit_ms=limit_ms)
 
     def check(self) -> None:
         """Require a calm world that shows every item to its client. All windows of loss close then."""
         self.calm_down()
         self.judge.calmed()
         with self.clients.resting():
-            self.run_while(lambda: calm.unrest(self) or calm.lag(self) or calm.pending_deletion(self))
+            self.run_while(
+                lambda: convergence.unrest(self) or convergence.lag(self) or convergence.pending_deletion(self)
+            )
             self.judge.at_rest()
 
     def heal(self) -> None:

@@ -11,8 +11,8 @@ import pytest
 from cluster.admin import cli_context
 from cluster.admin.cli_context import Context
 from tests.admin.cluster_model import ModelCluster, ModelNode
+from tests.admin.fake_user import person_at
 from tests.admin.inspection.test_doctor import healthy
-from tests.admin.people import person_at
 from tools.redis_cluster_cli import main
 
 CONTACT, MASTER, REPLICA = "10.0.0.1:7000", "10.0.0.2:7000", "10.0.0.1:7001"

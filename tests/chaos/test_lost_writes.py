@@ -20,7 +20,7 @@ from cluster.recovery.lost_writes_file import PREFIX, parse
 from cluster.replication.lost_writes import LostStream
 from hashslot import Cluster
 from tests.admin.cluster_model import ModelCluster
-from tests.admin.people import person_at
+from tests.admin.fake_user import person_at
 from tests.support.history import assert_failover
 from tests.support.sentinels import NAME, SentinelGroup
 from tests.support.servers import KINDS, Kind, OurNode, Server, hashslot_cli

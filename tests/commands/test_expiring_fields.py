@@ -9,9 +9,9 @@ import pytest
 from cluster.keyspace.expiry import Left, expire_due, is_due_before
 from cluster.keyspace.expiry_policy import ExpiryPolicy
 from cluster.keyspace.field_expiry import FIELDS_AT_ONCE, expiring_hashes, has_expiring_fields
+from tests.support.fake_clock import StillTime
 from tests.support.servers import parse_info
 from tests.support.sessions import BenchClient, ServerHarness
-from tests.support.still_time import StillTime
 from tests.support.wire import Argument, decode
 
 pytestmark = pytest.mark.usefixtures("still_time")

@@ -10,8 +10,8 @@ import pytest
 from cluster.keyspace.lists import ListValue
 from cluster.keyspace.packed import MOST_SEARCHED
 from cluster.native.table import PackedValue
+from tests.support.fake_clock import StillTime
 from tests.support.sessions import BenchClient, ServerHarness
-from tests.support.still_time import StillTime
 from tests.support.wire import encode
 
 pytestmark = pytest.mark.usefixtures("each_build")

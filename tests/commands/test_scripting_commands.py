@@ -8,9 +8,9 @@ from cluster.errors import NOREPLICAS, READONLY
 from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags
 from cluster.gossip.state import new_state
 from cluster.slots.hashing import key_slot
+from tests.support.fake_clock import StillTime
 from tests.support.servers import parse_info
 from tests.support.sessions import BenchClient, ServerHarness
-from tests.support.still_time import StillTime
 
 READER = b"#!lua flags=no-writes\nreturn redis.call('GET', 'k')"
 LIBRARY = b"""#!lua name=lib

@@ -15,10 +15,10 @@ from cluster.commands.management.lolwut import _draw_mesh
 from cluster.node.clients.monitor import quoted
 from cluster.node.monitoring.slow_log import SlowLog, shortened
 from cluster.sessions.session import Session
+from tests.support.fake_clock import StillTime
 from tests.support.ports import lease_port
 from tests.support.servers import OurNode
 from tests.support.sessions import BenchClient, ServerHarness
-from tests.support.still_time import StillTime
 from tests.support.waiting import eventually
 from tests.support.wire import RawConnection, ReplyError
 

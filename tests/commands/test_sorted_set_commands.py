@@ -10,8 +10,8 @@ import functools
 import pytest
 
 from tests.support.costs import allocated_bytes, counted_calls
+from tests.support.fake_clock import StillTime
 from tests.support.sessions import BenchClient, ServerHarness
-from tests.support.still_time import StillTime
 from tests.support.wire import encode
 
 pytestmark = pytest.mark.usefixtures("each_build")

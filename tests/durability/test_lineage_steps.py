@@ -11,7 +11,7 @@ from cluster.durability.records import NOWHERE, Charter, Exile, Kind, Note, Posi
 from cluster.gossip.nodes import Node
 from cluster.gossip.wire.messages import MessageType
 from cluster.slots.ranges import SlotRange
-from tests.durability.member_bench import (
+from tests.durability.member_harness import (
     CHARTER,
     EARLIER,
     LATER,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import Node
-from cluster.simulation.machines.tool import contact
 from tests.durability.harness import SLOT, TIMEOUT_MS
 from tests.durability.test_takeover_slots import KEPT, Story, order
 from tests.support.simulated import accepts_queries, log_key

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from cluster.durability.records import Exile
+from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import Node
-from cluster.simulation.machines.tool import contact
 from tests.durability.harness import TIMEOUT_MS, ShardHarness
 from tests.durability.test_takeover import taken_over_by_laggards, written
 

@@ -12,8 +12,8 @@ from cluster.gossip.nodes import Node as Peer
 from cluster.gossip.nodes import NodeFlags
 from cluster.gossip.outgoing import build_header
 from cluster.gossip.wire.messages import MessageType
+from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import Node
-from cluster.simulation.machines.tool import contact
 from cluster.slots.ranges import SlotRange, slots_to_bitmap
 from tests.durability.harness import SLOT, TIMEOUT_MS, ShardHarness
 from tests.durability.test_elections import restart

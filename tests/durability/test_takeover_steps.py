@@ -11,7 +11,7 @@ from cluster.durability.takeover import ASK_MS, HEARING_MS, RECONNECT_MS, STALL_
 from cluster.gossip.effects import OpenLink
 from cluster.gossip.nodes import NodeFlags
 from cluster.gossip.wire.messages import MessageType
-from tests.durability.member_bench import CHARTER, EARLIER, LATER, POSITION, TERM, MemberBench, note, notes
+from tests.durability.member_harness import CHARTER, EARLIER, LATER, POSITION, TERM, MemberBench, note, notes
 from tests.support.engines import logged, node_id, of_kind, receivers
 
 TICK_MS = 100

@@ -13,7 +13,7 @@ from cluster.gossip.outgoing import short_id
 from cluster.gossip.state import NOTHING_TO_DO, Backup, Todo
 from cluster.gossip.wire.messages import MessageType
 from tests.support.engines import MY_ID, TIMEOUT_MS, logged, node_id, of_kind
-from tests.support.rule_bench import RuleBench
+from tests.support.rule_harness import RuleBench
 
 LEFT, OTHER = Files("aa", "a1", is_current=True), Files("bb", "b1")
 LONG_AGO = "1,aa"

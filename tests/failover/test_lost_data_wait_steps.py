@@ -13,7 +13,7 @@ from cluster.gossip.nodes import NO_CONDITION, Condition, Node, NodeFlags
 from cluster.gossip.state import Todo
 from cluster.gossip.wire.messages import MessageType
 from tests.support.engines import MY_ID, logged, of_kind, receivers, sent
-from tests.support.rule_bench import RuleBench
+from tests.support.rule_harness import RuleBench
 
 NODE_TIMEOUT_MS = 5000
 LOADED = 40

@@ -6,7 +6,7 @@ import pytest
 import trio.testing
 
 from cluster import clock
-from tests.support.still_time import UNIX_START_MS
+from tests.support.fake_clock import UNIX_START_MS
 
 
 @pytest.fixture

@@ -36,7 +36,7 @@ from cluster.gossip.wire.messages import (
 )
 from cluster.gossip.wire.pong_table import PongTimes
 from cluster.settings import Settings
-from cluster.simulation.judge.records import inconsistency
+from cluster.simulation.checkers.records import inconsistency
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import slots_to_bitmap
 from tests.support.engines import START_MS, TIMEOUT_MS, UNIX_OFFSET_MS, FakeFacts, assert_order, node_id

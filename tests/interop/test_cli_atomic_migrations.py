@@ -13,7 +13,7 @@ from cluster.admin.connection import Credentials, connect
 from cluster.admin.nodes.view import read_myself
 from cluster.admin.slots.slot_costs import MEASURES
 from tests.admin.cluster_model import ModelCluster
-from tests.admin.people import person_at
+from tests.admin.fake_user import person_at
 from tests.support.clusters import ClusterFixture
 from tests.support.servers import Server, hashslot_cli
 

@@ -15,7 +15,7 @@ from cluster.admin.errors import Refused
 from cluster.admin.nodes.view import ClusterView, read_myself
 from cluster.admin.slots.key_migration import MoveOptions, SlotMover
 from tests.admin.cluster_model import ModelCluster
-from tests.admin.people import person_at
+from tests.admin.fake_user import person_at
 from tests.support.clusters import NOT_YET, ClusterFixture, key_slot, nodes_seen_by
 from tests.support.real_servers import newer_program
 from tests.support.servers import NEWER_KINDS, Kind, ReplyError, Server, hashslot_cli

@@ -20,9 +20,9 @@ from cluster.keyspace.slot_sizes import SAMPLES
 from cluster.slots.hashing import SLOT_COUNT, key_slot
 from cluster.slots.migration_context import Size
 from tests.support.examples import examples
+from tests.support.fake_clock import UNIX_START_MS, StillTime
 from tests.support.servers import parse_info
 from tests.support.sessions import BenchClient, ServerHarness
-from tests.support.still_time import UNIX_START_MS, StillTime
 from tests.support.wire import Argument, decode
 
 NOW_MS = UNIX_START_MS

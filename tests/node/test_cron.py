@@ -13,8 +13,8 @@ from cluster import clock
 from cluster.keyspace.expiry_policy import ExpiryPolicy
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.node.cron import Cron
+from tests.support.fake_clock import StillTime
 from tests.support.sessions import ServerHarness
-from tests.support.still_time import StillTime
 
 pytestmark = pytest.mark.usefixtures("own_reclaimer")
 

@@ -28,8 +28,8 @@ from cluster.node.time_share import CATCH_UP_WEIGHT, SLICE_NS_MAX, TimeShare
 from cluster.persistence.rdb_reader import Progress, RdbParser
 from cluster.replication.replica import Announcement, RdbRequirement, Replica, ReplicaState
 from cluster.slots.migration_effects import SNAPSHOT_EOF, Link
+from tests.support.fake_clock import StillTime
 from tests.support.sessions import ServerHarness
-from tests.support.still_time import StillTime
 from tests.support.wire import encode
 
 pytestmark = pytest.mark.usefixtures("still_time")

@@ -10,7 +10,7 @@ import pytest
 from cluster import system
 from cluster.errors import ConfigError
 from cluster.keyspace.effects import ReplicasOnly
-from tests.persistence.aof_bench import SELECT_0, make, opened
+from tests.persistence.aof_harness import SELECT_0, make, opened
 from tests.support.wire import encode
 
 pytestmark = pytest.mark.usefixtures("now")

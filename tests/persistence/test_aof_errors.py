@@ -12,7 +12,7 @@ import pytest
 
 from cluster import system
 from cluster.persistence.aof_rewrite import FAILURES_BEFORE_LIMIT
-from tests.persistence.aof_bench import SELECT_0, Bench, Died, Host, opened
+from tests.persistence.aof_harness import SELECT_0, Bench, Died, Host, opened
 from tests.support.wire import encode
 
 pytestmark = pytest.mark.usefixtures("now")

@@ -10,7 +10,7 @@ import pytest
 from cluster.persistence.aof import SYNC_AHEAD_BYTES
 from cluster.persistence.aof_adapter import AofState
 from cluster.persistence.child import ChildKind, ChildProcess
-from tests.persistence.aof_bench import SELECT_0, make, opened
+from tests.persistence.aof_harness import SELECT_0, make, opened
 from tests.support.waiting import eventually
 from tests.support.wire import encode
 

@@ -20,7 +20,7 @@ from cluster.persistence.rdb_reader import LoadPolicy, RdbParser, RdbSink
 from cluster.persistence.saver import SnapshotScheduler
 from cluster.persistence.snapshot import KeyspaceSink, SnapshotOptions, load_file, save_file
 from cluster.settings import SavePoint, Settings
-from tests.support.still_time import StillTime
+from tests.support.fake_clock import StillTime
 from tests.support.waiting import PATIENCE, eventually
 
 pytestmark = pytest.mark.usefixtures("each_build")

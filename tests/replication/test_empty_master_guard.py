@@ -12,7 +12,7 @@ from cluster.errors import CommandError
 from cluster.replication.empty_master_guard import OFFER_MS, PROTECTION_MS, YIELD_MS, YOUNG_MS
 from cluster.simulation.machines.node import DIR, PORT, Node
 from cluster.simulation.world import World
-from tests.sentinel.stories import (
+from tests.sentinel.scenarios import (
     CACHE,
     HOST,
     KEY,

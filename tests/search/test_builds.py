@@ -23,8 +23,8 @@ from cluster.simulation.world import World
 from tests.search import test_cluster as shards
 from tests.search.test_commands import CREATE, OK, ask, awaited, fill, found, info, tick
 from tests.support.costs import counted_calls
+from tests.support.fake_clock import StillTime
 from tests.support.sessions import BenchClient, ServerHarness
-from tests.support.still_time import StillTime
 from tests.support.wire import decode
 
 COUNT = 200

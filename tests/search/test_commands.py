@@ -13,8 +13,8 @@ from cluster import clock
 from cluster.search.index import Index
 from cluster.search.loading import Loader
 from tests.support.costs import counted_calls, traced_memory
+from tests.support.fake_clock import StillTime
 from tests.support.sessions import BenchClient, ServerHarness
-from tests.support.still_time import StillTime
 from tests.support.wire import decode, encode
 
 OK = b"+OK\r\n"

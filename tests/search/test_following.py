@@ -19,8 +19,8 @@ from hypothesis import strategies as st
 from cluster import clock
 from cluster.keyspace.expiry import expire_due
 from tests.support.examples import examples
+from tests.support.fake_clock import StillTime
 from tests.support.sessions import ServerHarness
-from tests.support.still_time import StillTime
 from tests.support.wire import decode
 
 Content = dict[str, Any]

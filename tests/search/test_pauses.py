@@ -11,8 +11,8 @@ from cluster import clock
 from cluster.search import loading, long_queries, parts, pieces, steps
 from cluster.search.long_queries import LongQueries
 from tests.search.test_results import REDUCERS, ask, decoded, shop
+from tests.support.fake_clock import StillTime
 from tests.support.sessions import BenchClient, ServerHarness
-from tests.support.still_time import StillTime
 
 __all__ = ["shop"]
 

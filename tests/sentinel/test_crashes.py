@@ -11,7 +11,7 @@ from cluster.sentinel import directives
 from cluster.simulation.machines.sentinel import MASTER
 from cluster.simulation.story import perform
 from cluster.simulation.world import World
-from tests.sentinel.stories import break_link, connections, events, has_new_master, is_master, refresh, started, write
+from tests.sentinel.scenarios import break_link, connections, events, has_new_master, is_master, refresh, started, write
 
 DOWN_AFTER_MS = 4000
 WAIT_MS = 2000

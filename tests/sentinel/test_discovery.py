@@ -13,7 +13,7 @@ from cluster.sentinel.engine import SentinelEngine
 from cluster.sentinel.state import Connection
 from cluster.simulation.machines.node import PORT
 from cluster.simulation.machines.sentinel import MASTER
-from tests.sentinel.stories import HOST, NOW_MS, alone
+from tests.sentinel.scenarios import HOST, NOW_MS, alone
 
 
 def tell(sentinel: SentinelEngine, run_id: str, port: int, *, epoch: int = 0, master: str = f"{PORT},0") -> list[str]:

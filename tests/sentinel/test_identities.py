@@ -11,7 +11,7 @@ from cluster.simulation.machines.node import PORT
 from cluster.simulation.machines.sentinel import MASTER, SENTINEL_PORT
 from cluster.simulation.system.host import Host
 from cluster.simulation.world import World
-from tests.sentinel.stories import LIMIT_MS, SHORT_PERIODS, is_master, names, record_requests, settle, started
+from tests.sentinel.scenarios import LIMIT_MS, SHORT_PERIODS, is_master, names, record_requests, settle, started
 
 ALIAS = "10.9.9.9"
 

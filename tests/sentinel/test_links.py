@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.sentinel.stories import record_requests, started
+from tests.sentinel.scenarios import record_requests, started
 
 
 def test_a_dead_server_owes_three_answers_and_a_dead_sentinel_two() -> None:

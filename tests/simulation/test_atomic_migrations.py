@@ -7,10 +7,10 @@ import pytest
 from cluster.errors import CommandError
 from cluster.recovery.safety_snapshots import State
 from cluster.simulation.clients.connection import Reply, Word
-from cluster.simulation.machines.tool import contact
+from cluster.simulation.machines.cli import contact
 from cluster.simulation.story import perform
 from cluster.simulation.world import World
-from tests.node.erase_guard.scenes import kept_by, keys_in
+from tests.node.erase_guard.harness import kept_by, keys_in
 
 pytestmark = pytest.mark.slow
 

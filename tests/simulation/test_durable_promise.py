@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.durability.mode_changes import Orders
-from cluster.simulation.draw import Wishes
+from cluster.simulation.generator import Wishes
 from cluster.simulation.scenarios import SCENARIOS
 from cluster.simulation.story import perform
 from cluster.simulation.world import World

@@ -10,7 +10,7 @@ import pytest
 from cluster.simulation.machines.node import DIR, Configuration, Node
 from cluster.simulation.story import perform
 from cluster.simulation.world import World
-from tests.sentinel.stories import started
+from tests.sentinel.scenarios import started
 
 pytestmark = pytest.mark.slow
 

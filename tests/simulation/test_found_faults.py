@@ -8,10 +8,10 @@ import pytest
 
 from cluster import clock
 from cluster.settings import SavePoint
+from cluster.simulation.checkers.syncs import log_paths
 from cluster.simulation.clients.connection import Reply
-from cluster.simulation.judge.syncs import log_paths
+from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import NODES_CONF
-from cluster.simulation.machines.tool import contact
 from cluster.simulation.story import Story, perform, steps_in, tell
 from cluster.simulation.world import World
 from tests.support.simulated_clusters import given_cluster

@@ -10,7 +10,7 @@ from cluster.admin.inspection import history_merge
 from cluster.causes import Cause, Loss
 from cluster.history.events import Event, Kind, decode_all
 from cluster.history.observer import party_of
-from cluster.simulation import calm
+from cluster.simulation import convergence
 from cluster.simulation.machines.node import PORT, Node
 from cluster.simulation.world import World
 
@@ -65,7 +65,7 @@ def test_each_failover_of_a_shard_is_listed_once_with_its_cause_also_without_the
     assert [len(cluster.events(kind)) for kind in (Kind.FAILED, Kind.BACK, Kind.SLOTS)] == [1, 1, 0]
 
     for fault, mend, successor in ((second.stop, second.resume, first), (first.shut_down, first.start, second)):
-        cluster.run_until(lambda: not calm.lag(cluster.world))
+        cluster.run_until(lambda: not convergence.lag(cluster.world))
         cluster.run_until(successor.engine.context.facts.is_in_sync)
         fault()
         cluster.run_until(lambda node=successor: node.state.myself.is_master)  # type: ignore[misc]

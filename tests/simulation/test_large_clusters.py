@@ -13,7 +13,7 @@ from cluster.gossip.outgoing import LARGE_REPORT_TARGETS, PONG_TABLE_NODES_MIN
 from cluster.gossip.wire.codec import decode, encode
 from cluster.gossip.wire.messages import Gossip, Message, MessageType
 from cluster.simulation import scale
-from cluster.simulation.judge.records import inconsistency
+from cluster.simulation.checkers.records import inconsistency
 from cluster.simulation.large.node import ThinNode
 from cluster.simulation.large.world import LargeWorld
 

@@ -6,8 +6,8 @@ import pytest
 
 from cluster.gossip.nodes import BUS_PORT_INCREMENT
 from cluster.gossip.state import Todo
+from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import PORT
-from cluster.simulation.machines.tool import contact
 from tests.support.simulated_clusters import TIMEOUT_MS, given_cluster
 
 pytestmark = pytest.mark.slow

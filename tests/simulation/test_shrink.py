@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.simulation.machines.tool import contact
+from cluster.simulation.machines.cli import contact
 from cluster.simulation.story import perform
 from cluster.simulation.world import World
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.simulation.judge.syncs import log_paths
+from cluster.simulation.checkers.syncs import log_paths
 from cluster.simulation.story import perform
 from cluster.simulation.world import World
 

@@ -11,7 +11,7 @@ from cluster.slots import migration_effects as wire
 from cluster.slots.exports import CANCELLED, CONNECT_MS, GRANT_MS, NOT_OWNED, RETRY_MS, Export, State
 from cluster.slots.ledger import Ledger, Phase
 from cluster.slots.migration_context import ACK_MS
-from tests.slots.job_bench import JobBench
+from tests.slots.job_harness import JobBench
 from tests.slots.migration_harness import DOUBT_MS, NAME, SLOTS, TIMEOUT_MS
 
 HALF = 0b0100

@@ -10,7 +10,7 @@ from cluster.slots import migration_effects as wire
 from cluster.slots.grant_inference import UNCLAIMED_MS
 from cluster.slots.imports import Import, State
 from cluster.slots.ledger import Peer, Phase
-from tests.slots.job_bench import JobBench
+from tests.slots.job_harness import JobBench
 from tests.slots.migration_harness import DOUBT_MS, PEER, SILENCE_MS, SLOTS, TIMEOUT_MS
 
 HALF = 0b0100

@@ -16,7 +16,7 @@ from cluster.gossip.nodes_conf.serializer import format_nodes_conf
 from cluster.gossip.state import FOREVER_MS, ClusterState, new_state
 from cluster.gossip.wire.messages import EMPTY, Body, Gossip, GossipEntry, Header, Message, MessageType
 from cluster.settings import Settings
-from cluster.simulation.judge.records import inconsistency
+from cluster.simulation.checkers.records import inconsistency
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import slots_to_bitmap
 

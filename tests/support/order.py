@@ -21,8 +21,8 @@ LONG_FILES: Final = (
     "tests/interop/test_replication_matrix.py",
     "tests/interop/test_sentinel_failover.py",
     "tests/interop/test_sentinel_mixed_quorum.py",
-    "tests/sentinel/test_failover_stories.py",
-    "tests/simulation/test_cluster_stories.py",
+    "tests/sentinel/test_failover_scenarios.py",
+    "tests/simulation/test_cluster_scenarios.py",
 )
 """The files that take half a minute or more, and that the alphabet puts near the end. They begin in this order."""
 _SHARE_OF_LONG: Final = 0.3

@@ -25,7 +25,7 @@ from typing import Any, Final, TypeAlias, cast
 from cluster.simulation.application.names import Names
 from cluster.simulation.application.process import ApplicationProcess
 from cluster.simulation.application.run import Run
-from cluster.simulation.application.turns import caller
+from cluster.simulation.application.scheduling import caller
 
 _State: TypeAlias = dict[str, Any]
 

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from cluster.simulation.application.names import Names, Row, around, instead
-from cluster.simulation.application.turns import ApplicationThread
+from cluster.simulation.application.scheduling import ApplicationThread
 
 
 def _unix_ns(thread: ApplicationThread) -> int:

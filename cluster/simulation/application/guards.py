@@ -1,7 +1,7 @@
 """The things that an application must not do, because they would reach the real system.
 
 Three nets  The rows refuse known functions by name. Python's audit events show all other calls that open a socket or
-            start a process or thread. Code in C causes no such event. Where fence.py does not stop such code,
+            start a process or thread. Code in C causes no such event. Where seccomp.py does not stop such code,
             :class:`RealSockets` finds its sockets later.
 """
 
@@ -21,7 +21,7 @@ from typing import Any, Final
 from cluster.simulation.application.names import Names, Row, instead
 from cluster.simulation.application.refusals import CannotSimulate
 from cluster.simulation.application.run import Run
-from cluster.simulation.application.turns import ApplicationThread, caller, really
+from cluster.simulation.application.scheduling import ApplicationThread, caller, really
 
 LOOK_MS: Final = 1000
 """The virtual time between two looks for real sockets."""

@@ -8,7 +8,7 @@ Use         ::
                     world.run_until(lambda: copy.has_finished)
 
 Threads     The system is simulated for the calling thread, for the copies, and for the threads that these start. Nodes
-            and all other threads keep the real one. See turns.py and names.py.
+            and all other threads keep the real one. See scheduling.py and names.py.
 Limits      All copies share one interpreter, and so the globals of all modules. Only locks (locks.py), clients and
             executors (clients.py) and randomness are separate. Files are real.
 """
@@ -34,12 +34,12 @@ from cluster.simulation.application import (
     sockets,
     threads,
 )
-from cluster.simulation.application.copy import Copy
 from cluster.simulation.application.garbage import Collector, silence
+from cluster.simulation.application.instance import Copy
 from cluster.simulation.application.names import Replacer
 from cluster.simulation.application.process import ApplicationHost
 from cluster.simulation.application.run import LocalPorts, Run
-from cluster.simulation.application.turns import CallingThread
+from cluster.simulation.application.scheduling import CallingThread
 
 if TYPE_CHECKING:
     from cluster.simulation.world import World

@@ -19,10 +19,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 import attrs
 
-from cluster.simulation.application import turns
+from cluster.simulation.application import scheduling
 from cluster.simulation.application.names import Names, Row, around, instead
 from cluster.simulation.application.refusals import CannotSimulate
-from cluster.simulation.application.turns import ApplicationThread
+from cluster.simulation.application.scheduling import ApplicationThread
 from cluster.simulation.system.descriptors import Descriptor
 
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ def _hold_of(thread: ApplicationThread, lock: object) -> Hold | None:
 def _is_really_free(thread: ApplicationThread, lock: object, blocks: bool) -> bool:
     """Return whether no real thread holds a lock, perhaps after a real wait."""
     acquire, release = _REAL[_RLOCK if isinstance(lock, _RLOCK) else _thread.LockType]
-    if acquire(lock, False) or (blocks and acquire(lock, True, turns.LOOK_S * turns.LOOKS_MAX)):
+    if acquire(lock, False) or (blocks and acquire(lock, True, scheduling.LOOK_S * scheduling.LOOKS_MAX)):
         release(lock)
         return True
     if blocks:

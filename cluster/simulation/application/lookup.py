@@ -6,7 +6,7 @@ import socket
 from typing import Any, Final
 
 from cluster.simulation.application.names import Names, instead
-from cluster.simulation.application.turns import ApplicationThread
+from cluster.simulation.application.scheduling import ApplicationThread
 from cluster.simulation.system.network import LOOPBACK
 
 _LOCAL: Final = frozenset({"", "localhost", LOOPBACK, "::1", "0.0.0.0"})

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from cluster.simulation.application.names import Names, around, instead
 from cluster.simulation.application.process import ApplicationProcess
-from cluster.simulation.application.turns import ApplicationThread, SpawnedThread, caller, really
+from cluster.simulation.application.scheduling import ApplicationThread, SpawnedThread, caller, really
 
 _CLOSES_MAX: Final = 20
 

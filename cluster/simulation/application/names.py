@@ -23,7 +23,7 @@ from types import BuiltinFunctionType, ClassMethodDescriptorType
 from typing import Any, Final, TypeAlias
 
 from cluster.simulation.application.aliases import ALIASES
-from cluster.simulation.application.turns import ApplicationThread, caller
+from cluster.simulation.application.scheduling import ApplicationThread, caller
 
 Row: TypeAlias = Callable[[Any], Any]
 Names: TypeAlias = dict[str, Row]

@@ -7,7 +7,7 @@ from typing import Final
 
 from cluster.simulation.application.clients import LIBRARIES
 from cluster.simulation.application.names import Names, around
-from cluster.simulation.application.turns import ApplicationThread
+from cluster.simulation.application.scheduling import ApplicationThread
 
 _NUMBER: Final = "_number_in_simulation"
 _CLASSES: Final = (

@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterable
 from typing import Any, Final, Self
 
 from cluster.simulation.application.names import Names, around, instead
+from cluster.simulation.application.scheduling import ApplicationThread, caller
 from cluster.simulation.application.sockets import descriptor_of
-from cluster.simulation.application.turns import ApplicationThread, caller
 from cluster.simulation.system.descriptors import BROKEN, READ, WRITE, os_error
 
 _INVALID: Final = 32

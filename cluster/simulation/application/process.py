@@ -12,9 +12,9 @@ from random import Random
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster.machine.process import Handler
-from cluster.simulation.application import fence
+from cluster.simulation.application import seccomp
 from cluster.simulation.application.refusals import CannotSimulate
-from cluster.simulation.application.turns import ApplicationThread, SpawnedThread, caller, really
+from cluster.simulation.application.scheduling import ApplicationThread, SpawnedThread, caller, really
 from cluster.simulation.system.host import Host
 from cluster.simulation.system.process import SimulatedProcess
 from cluster.simulation.system.threads import Killed
@@ -96,7 +96,7 @@ class ApplicationProcess(SimulatedProcess):
 
     def look_for_fence(self, failure: BaseException) -> None:
         """End the run if an exception shows that code in C has tried to reach the real network."""
-        if fence.has_caused(failure):
+        if seccomp.has_caused(failure):
             deed = "uses a real socket through a library in C or Rust"
             refusal = CannotSimulate(f"{self.host} {deed}, which cannot be simulated. The kernel has refused the call")
             refusal.__cause__ = failure

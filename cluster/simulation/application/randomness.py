@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from cluster.simulation.application.names import Names, around, instead
-from cluster.simulation.application.turns import ApplicationThread
+from cluster.simulation.application.scheduling import ApplicationThread
 
 _LAST_TIMES: Final = ("_last_timestamp", "_last_timestamp_v6", "_last_timestamp_v7")
 """The globals with which ``uuid`` keeps its times from going back."""

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from cluster.simulation.application.clients import Shared
     from cluster.simulation.application.locks import Hold
     from cluster.simulation.application.process import ApplicationProcess
-    from cluster.simulation.application.turns import SpawnedThread
+    from cluster.simulation.application.scheduling import SpawnedThread
     from cluster.simulation.system.descriptors import Descriptor
     from cluster.simulation.system.scheduler import Scheduler
 

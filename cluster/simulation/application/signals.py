@@ -11,8 +11,8 @@ from typing import Final, NoReturn
 
 from cluster.machine.process import Handler
 from cluster.simulation.application.names import Names, around, instead
+from cluster.simulation.application.scheduling import ApplicationThread
 from cluster.simulation.application.sockets import descriptor_of
-from cluster.simulation.application.turns import ApplicationThread
 from cluster.simulation.system.descriptors import os_error
 
 PROCESSORS: Final = 4

@@ -11,7 +11,7 @@ from typing import Any, Final
 from cluster.simulation.application.lookup import resolve, target_of
 from cluster.simulation.application.names import Names, around, instead
 from cluster.simulation.application.process import ApplicationProcess
-from cluster.simulation.application.turns import ApplicationThread, caller
+from cluster.simulation.application.scheduling import ApplicationThread, caller
 from cluster.simulation.system.descriptors import BROKEN, READ, WRITE, Descriptor, os_error
 from cluster.simulation.system.network import Control, Endpoint
 

@@ -1,4 +1,4 @@
-"""The module ``threading`` for an application: a thread starts in the process of its starter. See turns.py."""
+"""The module ``threading`` for an application: a thread starts in the process of its starter. See scheduling.py."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Final
 
 from cluster.simulation.application.names import Names, around, instead
-from cluster.simulation.application.turns import ApplicationThread, SpawnedThread, really, run_reporting
+from cluster.simulation.application.scheduling import ApplicationThread, SpawnedThread, really, run_reporting
 from cluster.simulation.system.threads import RealThread
 
 

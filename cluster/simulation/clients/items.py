@@ -36,7 +36,7 @@ class Expiring(NamedTuple):
 class About(int):
     """A time that the server computes from its own clock. It equals each time within an hour.
 
-    The next read shows the exact time, and copies.py compares exact values at once.
+    The next read shows the exact time, and replica_consistency.py compares exact values at once.
     """
 
     __hash__ = None  # type: ignore[assignment]

@@ -9,8 +9,8 @@ from cluster.gossip.transport.message_auth import LENGTH, MAC_BYTES
 from cluster.gossip.transport.token_handshake import GREETING_BYTES, MAGIC, PROOFS_BYTES
 from cluster.gossip.wire.codec import FRAME_HEAD, FRAME_TYPE, HEADER_BYTES, SIGNATURE
 from cluster.gossip.wire.messages import MessageType
+from cluster.simulation.machines.cli import Tool
 from cluster.simulation.machines.node import BUS_PORT, Node
-from cluster.simulation.machines.tool import Tool
 from cluster.simulation.system.network import Endpoint
 
 if TYPE_CHECKING:

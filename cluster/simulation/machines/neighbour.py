@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.simulation.judge.rule import Rule
+from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import Node
 
 _NOWHERE: Final = "10.9.255.255"

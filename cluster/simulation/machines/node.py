@@ -27,7 +27,7 @@ from cluster.simulation.clients.connection import Connection, Reply, Word
 from cluster.simulation.system.host import Host
 
 if TYPE_CHECKING:
-    from cluster.simulation.judge.rule import Rule
+    from cluster.simulation.checkers.rule import Rule
     from cluster.simulation.world import World
 
 Configuration: TypeAlias = dict[str, int | bool | str]

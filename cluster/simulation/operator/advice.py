@@ -10,9 +10,9 @@ import shlex
 from collections.abc import Callable
 from typing import Final
 
-from cluster.simulation import calm
+from cluster.simulation import convergence
+from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import Node
-from cluster.simulation.machines.tool import contact
 from cluster.simulation.steps.disks import erase
 from cluster.simulation.steps.flow import Steps
 from cluster.simulation.world import POLL_MS, World
@@ -120,7 +120,7 @@ def follow_advice(world: World) -> bool:
 
 def _calms_down_soon(world: World) -> bool:
     end_ms = world.now_ms + SOON_MS + 2 * int(world.settings["cluster_node_timeout"]) + 2 * world.load_ms
-    while calm.unrest(world) and world.now_ms < end_ms:
+    while convergence.unrest(world) and world.now_ms < end_ms:
         world.run(POLL_MS)
     return world.is_calm()
 

@@ -9,12 +9,12 @@ from typing import Final
 from cluster.acl.file import users_text
 from cluster.admin.backups.manifest import USERS_NAME
 from cluster.admin.loading.restore_plan import UNCHANGED
+from cluster.simulation.checkers.texts import short
 from cluster.simulation.clients.items import Item, Value
-from cluster.simulation.judge.texts import short
+from cluster.simulation.machines.cli import RUN_MS_MAX, Tool, contact
+from cluster.simulation.machines.external_server import Outsider
 from cluster.simulation.machines.node import Node
-from cluster.simulation.machines.outsider import Outsider
-from cluster.simulation.machines.tool import RUN_MS_MAX, Tool, contact
-from cluster.simulation.operator.ballast import (
+from cluster.simulation.operator.canary_keys import (
     Content,
     ballast_in,
     differences,

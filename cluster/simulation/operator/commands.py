@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from cluster.simulation.machines.cli import RUN_MS_MAX, Tool
 from cluster.simulation.machines.node import PORT, Node
-from cluster.simulation.machines.tool import RUN_MS_MAX, Tool
 from cluster.simulation.steps.flow import PATIENCE_MS, Steps, Wait
 from cluster.simulation.world import World
 

@@ -2,7 +2,7 @@
 
 Promises    After exit status 0, the command's effect is there at once. Only a fault lets a command fail, or undoes its
             effect. A second run in the calm cluster then succeeds.
-Ballast     A job compares the ballast (ballast.py) after each success, and the writer's writes after each run.
+Ballast     A job compares the ballast (canary_keys.py) after each success, and the writer's writes after each run.
 """
 
 from __future__ import annotations
@@ -12,9 +12,9 @@ from collections.abc import Sequence
 from typing import Final, TypeAlias
 
 from cluster.simulation.clients.applications import SHORT_PAUSE_MS_MAX
+from cluster.simulation.machines.cli import RUN_MS_MAX, contact
 from cluster.simulation.machines.node import Node
-from cluster.simulation.machines.tool import RUN_MS_MAX, contact
-from cluster.simulation.operator.ballast import Content, Writer, ballast_in, differences, owner_of
+from cluster.simulation.operator.canary_keys import Content, Writer, ballast_in, differences, owner_of
 from cluster.simulation.world import World
 
 Words: TypeAlias = Sequence[str | int]

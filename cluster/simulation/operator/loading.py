@@ -16,10 +16,10 @@ from typing import Final, TypeAlias
 
 from cluster.admin.loading.restore_plan import UNCHANGED
 from cluster.replication.replica import ReplicaState
+from cluster.simulation.checkers.texts import short
 from cluster.simulation.clients.items import Expiring, Item, Value, together
-from cluster.simulation.judge.texts import short
 from cluster.simulation.machines.node import Node
-from cluster.simulation.operator.ballast import Content, importers_of, keys_of, owner_of, values_in
+from cluster.simulation.operator.canary_keys import Content, importers_of, keys_of, owner_of, values_in
 from cluster.simulation.operator.job import Job
 from cluster.simulation.system.host import UNIX_OFFSET_MS
 from cluster.simulation.world import World

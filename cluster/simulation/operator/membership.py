@@ -8,9 +8,9 @@ from __future__ import annotations
 from typing import Final
 
 from cluster.placement import master_count
-from cluster.simulation import calm
+from cluster.simulation import convergence
+from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import PORT, Node
-from cluster.simulation.machines.tool import contact
 from cluster.simulation.operator.job import Job, Words, master_of, remove_ghosts
 from cluster.simulation.steps.flow import Steps
 from cluster.simulation.world import POLL_MS, World
@@ -149,10 +149,10 @@ class DelNode(Removal):
         if _has_slots(old) and heirs and "--move-slots" not in self._options:
             heirs[0].order("CLUSTER", "FAILOVER")
             if self.is_troubled:  # The replica may be down, or the failover may time out. An operator then retries.
-                world.run_while(lambda: calm.unrest(world))
+                world.run_while(lambda: convergence.unrest(world))
                 if _has_slots(old):
                     heirs[0].order("CLUSTER", "FAILOVER")
-            world.run_while(lambda: _has_slots(old) or calm.unrest(world), f"{old} is no replica")
+            world.run_while(lambda: _has_slots(old) or convergence.unrest(world), f"{old} is no replica")
         return self._removal(*self._options)
 
     def has_succeeded(self) -> bool:
@@ -272,7 +272,7 @@ def create(world: World, _nodes: list[Node], count: int, replicas: int) -> None:
         world.fail(f"create fails: {world.tool.lines[-3:]}")
     if unserved := [slot for slot in world.slots if world.owner_of(slot) is None]:
         world.fail(f"create has succeeded, but no master serves the slots {unserved}")
-    world.run_while(lambda: calm.unrest(world) or calm.lag(world))
+    world.run_while(lambda: convergence.unrest(world) or convergence.lag(world))
 
 
 STEPS: Final[Steps] = {

@@ -9,10 +9,10 @@ import json
 from collections.abc import Callable, Iterator
 from typing import Final
 
+from cluster.simulation.machines.cli import contact
+from cluster.simulation.machines.external_server import Outsider
 from cluster.simulation.machines.node import Node
-from cluster.simulation.machines.outsider import Outsider
-from cluster.simulation.machines.tool import contact
-from cluster.simulation.operator.ballast import ballast_in, differences, importers_of, owner_of
+from cluster.simulation.operator.canary_keys import ballast_in, differences, importers_of, owner_of
 from cluster.simulation.operator.job import Words
 from cluster.simulation.steps.flow import Steps
 from cluster.simulation.world import World

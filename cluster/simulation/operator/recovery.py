@@ -9,14 +9,14 @@ import re
 import shlex
 from typing import Final
 
+from cluster.simulation.checkers.roles import TAKES_OVER_ALONE
 from cluster.simulation.clients.items import Item
-from cluster.simulation.judge.roles import TAKES_OVER_ALONE
+from cluster.simulation.machines.cli import contact
+from cluster.simulation.machines.external_server import Outsider
 from cluster.simulation.machines.node import DIR, Node
-from cluster.simulation.machines.outsider import Outsider
-from cluster.simulation.machines.tool import contact
 from cluster.simulation.operator import advice, membership
 from cluster.simulation.operator.backups import Restore
-from cluster.simulation.operator.ballast import Content, ballast, keys_of, owner_of
+from cluster.simulation.operator.canary_keys import Content, ballast, keys_of, owner_of
 from cluster.simulation.operator.job import Words, master_of
 from cluster.simulation.operator.loading import Load, content_of, may_vanish
 from cluster.simulation.steps.flow import Steps

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import CONFIG_PATH, Node
-from cluster.simulation.machines.tool import contact
 from cluster.simulation.operator.advice import field_of
 from cluster.simulation.operator.job import Job, Words, master_of
 from cluster.simulation.steps.flow import Steps

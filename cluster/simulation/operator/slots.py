@@ -6,7 +6,7 @@ from typing import Final
 
 from cluster.simulation.machines.node import PORT, Node
 from cluster.simulation.operator import advice
-from cluster.simulation.operator.ballast import Content, ballast_in, new_key, owner_of
+from cluster.simulation.operator.canary_keys import Content, ballast_in, new_key, owner_of
 from cluster.simulation.operator.job import Job, Words, master_of
 from cluster.simulation.steps.flow import Steps
 from cluster.simulation.world import World

@@ -8,7 +8,7 @@ from typing import Final
 
 from cluster.gossip import persistence_levels
 from cluster.node.metrics.readiness import reason_to_wait
-from cluster.simulation.judge.sharing import PASSWORD
+from cluster.simulation.checkers.sharing import PASSWORD
 from cluster.simulation.machines.node import CONFIG_PATH, Node
 from cluster.simulation.steps.flow import Steps, Wait
 from cluster.simulation.world import WAIT_MS_MAX, World

@@ -7,9 +7,9 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from cluster.gossip.nodes import ClusterHealth
+from cluster.simulation.machines.cli import Tool
 from cluster.simulation.machines.node import Node
 from cluster.simulation.machines.sentinel import Sentinel
-from cluster.simulation.machines.tool import Tool
 from cluster.simulation.recording.events import Event, Kind
 from cluster.simulation.recording.texts import joined
 from cluster.simulation.system.host import Host

@@ -20,9 +20,9 @@ from typing import Final, NamedTuple
 
 from cluster.simulation.machines.node import Node
 from cluster.simulation.machines.sentinel import Sentinel
+from cluster.simulation.recording.anomalies import Suspect, most_relevant, names_key
 from cluster.simulation.recording.events import Event, Kind, Request
 from cluster.simulation.recording.recorder import Recording
-from cluster.simulation.recording.suspects import Suspect, most_relevant, names_key
 from cluster.simulation.recording.texts import printable, shortened, word_text
 
 EVENTS_MAX: Final = 60_000

@@ -14,13 +14,13 @@ import attrs
 
 from cluster.simulation.machines.node import BUS_PORT, Node
 from cluster.simulation.machines.sentinel import Sentinel
+from cluster.simulation.recording.anomalies import Suspect, find_suspects
 from cluster.simulation.recording.bus_links import BusLink, Told
 from cluster.simulation.recording.conversations import Conversation, OnArrival
 from cluster.simulation.recording.events import Event, Kind, Request
 from cluster.simulation.recording.faults import Faults
 from cluster.simulation.recording.lanes import Lanes
 from cluster.simulation.recording.server_links import ServerLink
-from cluster.simulation.recording.suspects import Suspect, find_suspects
 from cluster.simulation.recording.texts import TEXT_LENGTH_MAX, Passwords, printable, shortened
 from cluster.simulation.recording.versions import Versions
 from cluster.simulation.system.network import Endpoint

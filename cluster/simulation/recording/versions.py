@@ -24,7 +24,7 @@ from cluster.keyspace import strings, values
 from cluster.keyspace.digest import EMPTY_DIGEST
 from cluster.keyspace.packed import unpack
 from cluster.native.table import PackedValue
-from cluster.simulation.calm import place_of
+from cluster.simulation.convergence import place_of
 from cluster.simulation.machines.node import Node
 from cluster.simulation.recording.events import Key, Request
 from cluster.simulation.system.network import Endpoint

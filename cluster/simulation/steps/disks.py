@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.simulation.judge.syncs import log_paths
+from cluster.simulation.checkers.syncs import log_paths
 from cluster.simulation.machines.node import DIR, NODES_CONF, Node
 from cluster.simulation.steps.flow import Steps
 from cluster.simulation.steps.processes import for_each

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Final
 
+from cluster.simulation.checkers.indexes import SCHEMAS
+from cluster.simulation.checkers.libraries import FUNCTIONS_FILE
+from cluster.simulation.checkers.sharing import PASSWORD, USERS_FILE
 from cluster.simulation.clients.connection import Reply, Word
 from cluster.simulation.clients.keys import tag_of
-from cluster.simulation.judge.indexes import SCHEMAS
-from cluster.simulation.judge.libraries import FUNCTIONS_FILE
-from cluster.simulation.judge.sharing import PASSWORD, USERS_FILE
 from cluster.simulation.machines.node import Node
 from cluster.simulation.steps.flow import Steps, Wait
 from cluster.simulation.steps.processes import for_each
@@ -100,7 +100,7 @@ def lose_records(node: Node) -> None:
 
 
 def create_indexes(world: World, nodes: list[Node]) -> Iterator[Wait]:
-    """Create the indexes of judge/indexes.py that do not exist."""
+    """Create the indexes of checkers/indexes.py that do not exist."""
     for name, schema in SCHEMAS.items():
         prefixes = [tag_of(slot) + name.encode() for slot in world.slots]
         covered: list[Word] = ["ON", schema.on, "PREFIX", len(prefixes), *prefixes]

@@ -16,7 +16,7 @@ from cluster.node.config.directives import BY_NAME
 from cluster.simulation.operator import (
     advice,
     backups,
-    ballast,
+    canary_keys,
     commands,
     membership,
     mistakes,
@@ -26,7 +26,7 @@ from cluster.simulation.operator import (
     updates,
 )
 from cluster.simulation.steps import (
-    beginnings,
+    admin_commands,
     disks,
     durable,
     expectations,
@@ -34,18 +34,18 @@ from cluster.simulation.steps import (
     members,
     migrations,
     network,
-    orders,
     processes,
     sentinels,
+    setup,
     sharing,
 )
 from cluster.simulation.system.failing_calls import OUTCOMES
 from cluster.simulation.tables.workloads import WORKLOADS
 
 _MODULES: Final = (
-    *(beginnings, flow, processes, network, disks, orders, expectations),
+    *(setup, flow, processes, network, disks, admin_commands, expectations),
     *(durable, migrations, sentinels, members, sharing),
-    *(commands, advice, ballast, mistakes, slots, membership, routines, updates, backups, recovery),
+    *(commands, advice, canary_keys, mistakes, slots, membership, routines, updates, backups, recovery),
 )
 STEPS: Final = {name: step for module in _MODULES for name, step in module.STEPS.items()}
 assert len(STEPS) == sum(len(module.STEPS) for module in _MODULES), "two steps have one name"

@@ -11,8 +11,8 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from cluster.simulation.tables.chores import CHORES
 from cluster.simulation.tables.faults import FAULTS
+from cluster.simulation.tables.operations import CHORES
 
 NEW_KEYS: Final = "new-keys"
 _MASTER: Final = "master-of-{x}a"

@@ -1,6 +1,7 @@
 """The words that rows give and need, with their meaning.
 
-A row may also need the name of another row, or of a dialect. tests/simulation/test_draw.py refuses all other words.
+A row may also need the name of another row, or of a dialect. tests/simulation/test_generator.py refuses all other
+words.
 """
 
 from typing import Final
@@ -29,7 +30,7 @@ WORDS: Final = {
     # Chores give these.
     "tool": "The chore runs redis-cluster-cli.",
     "moving": "The chore moves whole slots, and its blows wait for a state of that move.",
-    # Faults give these. The first four tell ../draw.py when the fault comes.
+    # Faults give these. The first four tell ../generator.py when the fault comes.
     "blow": "The fault hits servers or the network at a drawn moment of the first chore, and ends a drawn time later.",
     "tool-blow": "The fault comes as a blow does, and hits only the operator's tool.",
     "mate": "The fault encloses another blow, and hits a second node of that shard. `{x}` in `victim` is the first.",

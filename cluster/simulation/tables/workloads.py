@@ -127,7 +127,7 @@ WORKLOADS: Final = {
         needs="!valkey-9.1",
     ),
     "json": _JSON,
-    # The indexes of judge/indexes.py cover these two.
+    # The indexes of checkers/indexes.py cover these two.
     "indexed-hashes": _HASHES._replace(needs="indexes", weight=20),
     "indexed-json": _JSON._replace(needs="indexes", weight=20),
     "functions": Workload("Clients call a function of a library.", writes.call, needs="libraries", weight=6),

@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterator, Sequence
 from random import Random
 from typing import Final
 
-from cluster.simulation import calm
-from cluster.simulation.application.copy import Copy
+from cluster.simulation import convergence
+from cluster.simulation.application.instance import Copy
 from cluster.simulation.steps.flow import Wait
 from cluster.simulation.story import begin_step, steps_in
 from cluster.simulation.system.scheduler import EPOCH_MS
@@ -57,7 +57,7 @@ class Faults:
 
     def _admits_blow(self) -> bool:
         world = self._world
-        return not self._has_blow and not (world.setup.is_durable and calm.unrest_of_machines(world))
+        return not self._has_blow and not (world.setup.is_durable and convergence.unrest_of_machines(world))
 
     def _begin(self, fault: Planned, request: Request) -> None:
         world, is_blow = self._world, ROWS[fault.row].is_blow

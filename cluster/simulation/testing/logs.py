@@ -7,7 +7,7 @@ import logging
 from collections.abc import Iterator
 from typing import Any
 
-from cluster.simulation.application.turns import caller
+from cluster.simulation.application.scheduling import caller
 from cluster.simulation.world import World
 
 

@@ -6,9 +6,9 @@ import traceback
 from pathlib import Path
 from typing import Final
 
+from cluster.simulation.recording.anomalies import Suspect, most_relevant, unanswered_writes
 from cluster.simulation.recording.events import Event, Kind
 from cluster.simulation.recording.page import Opening, write_page
-from cluster.simulation.recording.suspects import Suspect, most_relevant, unanswered_writes
 from cluster.simulation.testing.search import Finding, Run
 from cluster.simulation.testing.servers import ServerFault
 

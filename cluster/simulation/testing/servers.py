@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple, NoReturn
 
-from cluster.simulation import calm
-from cluster.simulation.judge.exits import Exits
-from cluster.simulation.judge.judge import Judge
-from cluster.simulation.judge.roles import Roles
-from cluster.simulation.machines import founding
+from cluster.simulation import convergence
+from cluster.simulation.checkers.exits import Exits
+from cluster.simulation.checkers.invariant_checker import Judge
+from cluster.simulation.checkers.roles import Roles
+from cluster.simulation.machines import topologies
 from cluster.simulation.machines.node import PLAIN_PORT, PORT, Configuration, Node
 from cluster.simulation.machines.sentinel import SENTINEL_PORT
 from cluster.simulation.testing.provider import Provider
@@ -87,12 +87,12 @@ class Servers(World):
         try:
             if "cluster" in setup.words:
                 mode = str(self.settings.get("durable_writes", "yes")) if setup.is_durable else ""
-                shape = founding.Shape(1 + setup.replicas, mode)
-                founding.start_cluster(self, [shape] * setup.masters)
+                shape = topologies.Shape(1 + setup.replicas, mode)
+                topologies.start_cluster(self, [shape] * setup.masters)
             else:
                 self.start_servers(1 + setup.replicas)
             if setup.sentinels:
-                founding.start_sentinels(self, setup.sentinels, {}, founding.SHORT_PERIODS)
+                topologies.start_sentinels(self, setup.sentinels, {}, topologies.SHORT_PERIODS)
         except ServerFault as failure:
             if not setup.directives:
                 raise
@@ -104,9 +104,11 @@ class Servers(World):
     def settle(self) -> None:
         """Let the faults run to their end, and wait until the servers are calm."""
         self.end_faults()
-        self.run_while(lambda: calm.unrest(self) or (self.provider and self.provider.unrest()), limit_ms=CALM_MS_MAX)
+        self.run_while(
+            lambda: convergence.unrest(self) or (self.provider and self.provider.unrest()), limit_ms=CALM_MS_MAX
+        )
         end_ms = self.now_ms + _CATCH_UP_MS_MAX
-        self.run_while(lambda: self.now_ms < end_ms and calm.lag(self))
+        self.run_while(lambda: self.now_ms < end_ms and convergence.lag(self))
 
     @property
     def failure_timeout_ms(self) -> int:

@@ -11,8 +11,8 @@ from collections.abc import Callable, Generator, Iterator, Sequence
 from types import TracebackType
 from typing import Any, Final, TypeAlias
 
-from cluster.simulation.application.copy import Copy
 from cluster.simulation.application.hosting import Hosting, hosting
+from cluster.simulation.application.instance import Copy
 from cluster.simulation.machines.node import PORT
 from cluster.simulation.machines.sentinel import MASTER, SENTINEL_PORT
 from cluster.simulation.system.scheduler import EPOCH_MS

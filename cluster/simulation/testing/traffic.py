@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from cluster.sessions.key_positions import keys_of
-from cluster.simulation.application.copy import Copy
+from cluster.simulation.application.instance import Copy
 from cluster.simulation.machines.node import BUS_PORT, Node
 from cluster.simulation.recording.resp import Reader, is_command
 from cluster.simulation.recording.texts import Passwords, shortened

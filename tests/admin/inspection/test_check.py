@@ -11,7 +11,7 @@ from cluster.admin.address import Address
 from cluster.admin.inspection.check import Findings, run_check
 from cluster.admin.nodes.view import load_view
 from tests.admin.cluster_model import ModelCluster
-from tests.admin.people import Person, person_at
+from tests.admin.fake_user import Person, person_at
 
 GOLDEN = (Path(__file__).parents[1] / "transcripts" / "check_six_hosts.txt").read_text()
 

@@ -16,7 +16,7 @@ from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.view import load_view
 from cluster.recovery.safety_snapshots import KeptFile, Reason, State
 from tests.admin.cluster_model import ModelCluster, ModelNode
-from tests.admin.people import person_at
+from tests.admin.fake_user import person_at
 
 
 def healthy() -> ModelCluster:

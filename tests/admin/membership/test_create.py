@@ -14,7 +14,7 @@ from cluster.admin.errors import Aborted, AdminError, CannotConnect, Refused, Us
 from cluster.admin.errors import ReplyError as RefusedByNode
 from cluster.admin.membership.create import create_cluster
 from tests.admin.cluster_model import ModelCluster, ModelLink, ModelNode
-from tests.admin.people import Person, person_at
+from tests.admin.fake_user import Person, person_at
 
 TRANSCRIPTS = Path(__file__).parents[1] / "transcripts"
 NOT_EMPTY = (

@@ -14,8 +14,8 @@ from cluster.admin.membership.additions import add_node, meet, replicate
 from cluster.admin.membership.removal import delete_node
 from cluster.slots.hashing import key_slot
 from tests.admin.cluster_model import ModelNode
+from tests.admin.fake_user import person_at
 from tests.admin.membership.test_membership import NEW, A, B, three_masters, with_extra_nodes
-from tests.admin.people import person_at
 
 
 @pytest.fixture

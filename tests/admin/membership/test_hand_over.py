@@ -12,7 +12,7 @@ from cluster.admin.membership.hand_over import SyncWatch, hand_over
 from cluster.admin.membership.hand_over_plan import Member, Newcomer, Replacement, objections, pair_nodes, plan_shards
 from cluster.admin.nodes.view import load_view
 from tests.admin.cluster_model import ModelCluster, ModelNode
-from tests.admin.people import Person, person_at
+from tests.admin.fake_user import Person, person_at
 
 OLD = [f"10.0.0.{last}:7000" for last in range(1, 7)]
 NEW = [f"10.0.1.{last}:7000" for last in range(1, 7)]

@@ -12,7 +12,7 @@ from cluster.admin.errors import Refused
 from cluster.admin.membership.additions import add_node, meet, replicate
 from cluster.admin.membership.removal import delete_node
 from tests.admin.cluster_model import ModelCluster, ModelLink, ModelNode
-from tests.admin.people import person_at
+from tests.admin.fake_user import person_at
 
 A, B, C, NEW = (Address(f"10.0.0.{last}", 7000) for last in (1, 2, 3, 9))
 

@@ -8,7 +8,7 @@ import pytest
 
 from cluster.admin.membership.plain_hints import describe_plain_ports
 from tests.admin.cluster_model import ModelCluster, ModelNode
-from tests.admin.people import person_at
+from tests.admin.fake_user import person_at
 
 SERVING = "[OK] Plain ports, for clients without cluster support: 10.0.0.1:6379"
 

@@ -15,8 +15,8 @@ from cluster.admin.membership.shutdown import shut_down
 from cluster.admin.nodes.view import load_view
 from cluster.causes import CLUSTER_STOPPER
 from tests.admin.cluster_model import ModelLink, ModelNode
+from tests.admin.fake_user import person_at
 from tests.admin.inspection.test_doctor import healthy
-from tests.admin.people import person_at
 
 STOPS_WRITES = "stop-writes-on-bgsave-error"
 CLOSED = object()

@@ -12,9 +12,9 @@ from cluster.admin.nodes.view import load_view
 from cluster.admin.slots.key_migration import MoveOptions
 from cluster.admin.slots.rebalance import RebalanceOptions, rebalance
 from tests.admin.cluster_model import ModelNode
+from tests.admin.fake_user import person_at
 from tests.admin.membership.test_create import create, given_nodes
 from tests.admin.membership.test_membership import NEW, A, with_extra_nodes
-from tests.admin.people import person_at
 
 
 @pytest.mark.parametrize("has_failed", [False, True])

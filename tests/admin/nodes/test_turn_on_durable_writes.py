@@ -14,7 +14,7 @@ from cluster.admin.nodes.view import ClusterNode
 from cluster.durability.engine import FOREIGN_NODE
 from cluster.durability.mode_changes import NOT_IN_STEP
 from tests.admin.cluster_model import ModelCluster
-from tests.admin.people import person_at
+from tests.admin.fake_user import person_at
 
 
 class Master:

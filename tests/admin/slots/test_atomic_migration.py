@@ -22,7 +22,7 @@ from cluster.admin.slots.rebalance import RebalanceOptions, rebalance
 from cluster.admin.slots.reshard import ReshardRequest, reshard
 from cluster.slots.hashing import key_slot
 from tests.admin.cluster_model import ModelCluster, ModelLink, ModelNode
-from tests.admin.people import Person, person_at
+from tests.admin.fake_user import Person, person_at
 
 A, B, C, A2, B2 = (f"10.0.0.{last}:7000" for last in range(1, 6))
 LOOKS = 3

@@ -14,7 +14,7 @@ from cluster.admin.slots.fix import FixOptions, fix_cluster
 from cluster.admin.slots.key_migration import MoveOptions
 from cluster.slots.hashing import key_slot
 from tests.admin.cluster_model import ModelCluster, ModelNode
-from tests.admin.people import Person, person_at
+from tests.admin.fake_user import Person, person_at
 
 A, B, C = "10.0.0.1:7000", "10.0.0.2:7000", "10.0.0.3:7000"
 SLOT = key_slot(b"{open}")  # The first node's.

@@ -20,7 +20,7 @@ from cluster.admin.slots.fix import FixOptions, fix_cluster
 from cluster.admin.slots.key_migration import MoveOptions, SlotMover, migrate_command
 from cluster.slots.hashing import key_slot
 from tests.admin.cluster_model import ModelCluster, ModelNode
-from tests.admin.people import person_at
+from tests.admin.fake_user import person_at
 from tests.support.examples import examples
 
 SLOT = key_slot(b"{moving}")

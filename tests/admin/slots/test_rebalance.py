@@ -12,7 +12,7 @@ from cluster.admin.slots.key_migration import MoveOptions
 from cluster.admin.slots.rebalance import RebalanceOptions, Transfer, parse_weights, plan_rebalance, rebalance
 from cluster.slots.hashing import SLOT_COUNT
 from tests.admin.cluster_model import ModelCluster
-from tests.admin.people import Person, person_at
+from tests.admin.fake_user import Person, person_at
 
 A, B, C = "10.0.0.1:7000", "10.0.0.2:7000", "10.0.0.3:7000"
 

@@ -16,7 +16,7 @@ from cluster.admin.nodes.view import load_view
 from cluster.admin.slots.key_migration import MoveOptions
 from cluster.admin.slots.reshard import ReshardRequest, SlotMove, choose_slots, reshard
 from tests.admin.cluster_model import ModelCluster, ModelNode
-from tests.admin.people import Person, person_at
+from tests.admin.fake_user import Person, person_at
 
 A, B, C = "10.0.0.1:7000", "10.0.0.2:7000", "10.0.0.3:7000"
 

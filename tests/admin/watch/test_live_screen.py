@@ -22,7 +22,7 @@ from cluster.admin.watch.live_model import LiveModel, Report
 from cluster.admin.watch.live_poller import Poller, watch
 from hashslot.ports import lease_ports
 from tests.admin.cluster_model import ModelCluster
-from tests.admin.people import person_at
+from tests.admin.fake_user import person_at
 from tests.support.ports import ALL_ADDRESSES, lease_port
 from tests.support.processes import kill, lives, spawn
 from tests.support.servers import REPOSITORY

@@ -9,7 +9,7 @@ import pytest
 from cluster.failover.operations import ClusterOperations, FailoverMode
 from cluster.gossip.nodes_conf.checkpoint import Scope
 from cluster.gossip.nodes_conf.serializer import format_nodes_conf
-from cluster.simulation.judge.records import inconsistency
+from cluster.simulation.checkers.records import inconsistency
 from tests.support.costs import allocated_bytes
 from tests.support.engines import EngineHarness, node_id
 

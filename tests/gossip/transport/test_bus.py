@@ -38,7 +38,7 @@ from tests.support.cluster_bus import (
     running,
     until,
 )
-from tests.support.still_time import UNIX_START_MS
+from tests.support.fake_clock import UNIX_START_MS
 
 
 class TestInboundLinks:

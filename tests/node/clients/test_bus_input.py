@@ -18,8 +18,8 @@ from cluster.node.clients.bus_input import BURST_NS
 from cluster.node.clients.reactor import READ_BYTES
 from cluster.node.cluster_mode import ClusterAdapter
 from tests.support.cluster_bus import ME, PEER
+from tests.support.fake_clock import StillTime
 from tests.support.sessions import ServerHarness
-from tests.support.still_time import StillTime
 from tests.support.wire import encode
 
 BATCHES_IN_BURST = BURST_NS // 1_000_000

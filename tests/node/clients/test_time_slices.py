@@ -21,8 +21,8 @@ from cluster.node.execution import dispatch
 from cluster.node.replication.master_link import ReplicaLink
 from cluster.node.replication.master_stream import MasterStream
 from cluster.replication.replica import Announcement, Replica, ReplicaState
+from tests.support.fake_clock import StillTime
 from tests.support.sessions import BenchClient, ServerHarness
-from tests.support.still_time import StillTime
 from tests.support.wire import encode
 
 SLOW_MS = 400

@@ -7,9 +7,9 @@ import pytest
 from cluster.node.erase_guard import directory
 from cluster.node.erase_guard.directory import MARGIN_BYTES, remove
 from cluster.recovery.safety_snapshots import KeptFile, Reason, State
+from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import DIR, PORT, Node
-from cluster.simulation.machines.tool import contact
-from tests.node.erase_guard.scenes import FILES, FULL_SYNC, SLOT, Scene, kept_by, keys_in, logged, names
+from tests.node.erase_guard.harness import FILES, FULL_SYNC, SLOT, Scene, kept_by, keys_in, logged, names
 
 both_files = pytest.mark.parametrize("files", FILES)
 

@@ -6,9 +6,9 @@ import pytest
 
 from cluster.node.erase_guard.history_tracker import RECORD_SUFFIX
 from cluster.recovery.safety_snapshots import State
+from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import DIR, PORT
-from cluster.simulation.machines.tool import contact
-from tests.node.erase_guard.scenes import FILES, FULL_SYNC, SLOT, Scene, logged
+from tests.node.erase_guard.harness import FILES, FULL_SYNC, SLOT, Scene, logged
 from tests.support.simulated import replicate
 
 pytestmark = pytest.mark.slow

@@ -15,12 +15,12 @@ from cluster.durability.takeover_slots import TakerSlots
 from cluster.gossip.effects import DeleteKeysInSlots
 from cluster.gossip.ownership import stale_keys
 from cluster.recovery.safety_snapshots import State
+from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import DIR, Node
-from cluster.simulation.machines.tool import contact
 from cluster.simulation.story import perform
 from cluster.simulation.world import World
 from tests.durability import test_spared_members, test_takeover_slots
-from tests.node.erase_guard.scenes import LIMIT_MS, SLOT, Scene, kept_by
+from tests.node.erase_guard.harness import LIMIT_MS, SLOT, Scene, kept_by
 from tests.support.simulated import accepts_queries
 
 pytestmark = pytest.mark.slow

@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from cluster import clock
 from cluster.commands.management.server import reset_statistics
 from cluster.node.replication.master_stream import MasterStream
+from tests.support.fake_clock import StillTime
 from tests.support.sessions import BenchClient, ServerHarness
-from tests.support.still_time import StillTime
 from tests.support.wire import encode
 
 _WORDS = st.sampled_from([b"a", b"b", b"1", b"-1", b"x", b"", b"9223372036854775807", b"EX", b"NX", b"\r\n"])

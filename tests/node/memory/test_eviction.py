@@ -13,8 +13,8 @@ from cluster.node.clients.connection import Client
 from cluster.node.memory.eviction import time_limit_us
 from cluster.replication.replica import Announcement, Replica, ReplicaState
 from tests.persistence.kernel import with_kernel
+from tests.support.fake_clock import StillTime
 from tests.support.sessions import BenchClient, ServerHarness
-from tests.support.still_time import StillTime
 from tests.support.wire import encode
 
 OOM = b"-OOM command not allowed when used memory > 'maxmemory'.\r\n"

@@ -11,9 +11,9 @@ from cluster import system
 from cluster.keyspace import reclaim
 from cluster.keyspace.reclaim import LARGE, RECLAIMER
 from cluster.node.memory.trimming import Trimmer
+from tests.support.fake_clock import StillTime
 from tests.support.servers import OurNode
 from tests.support.sessions import BenchClient, ServerHarness
-from tests.support.still_time import StillTime
 from tests.support.waiting import eventually
 
 MEGABYTE = 1 << 20

@@ -5,8 +5,8 @@ from __future__ import annotations
 from cluster import clock
 from cluster.node.migration.cached_keys import KEYS_AT_ONCE, invalidate_slots
 from cluster.slots.hashing import key_slot
+from tests.support.fake_clock import StillTime
 from tests.support.sessions import ServerHarness
-from tests.support.still_time import StillTime
 
 
 def test_the_keys_of_the_slots_are_invalidated_in_slices(still_time: StillTime, bench: ServerHarness) -> None:

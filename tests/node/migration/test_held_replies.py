@@ -9,8 +9,8 @@ import pytest
 
 from cluster import clock
 from cluster.node.migration.held_replies import WAIT_MS, HeldOrders
+from tests.support.fake_clock import StillTime
 from tests.support.sessions import ServerHarness
-from tests.support.still_time import StillTime
 
 
 @pytest.mark.parametrize("do_replicas_answer", [True, False])

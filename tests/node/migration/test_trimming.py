@@ -13,8 +13,8 @@ from cluster.keyspace.effects import Housekeeping
 from cluster.keyspace.reclaim import LARGE, RECLAIMER
 from cluster.node.migration.trimming import KEYS_AT_ONCE, Trimming
 from cluster.slots.hashing import key_slot
+from tests.support.fake_clock import StillTime
 from tests.support.sessions import ServerHarness
-from tests.support.still_time import StillTime
 
 A, B = (1 << key_slot(tag) for tag in (b"{a}", b"{b}"))
 COUNT = 2 * KEYS_AT_ONCE + 1

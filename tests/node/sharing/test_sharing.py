@@ -11,8 +11,8 @@ import pytest
 
 from cluster.acl.passwords import hash_password
 from cluster.gossip.wire.messages import MessageType
+from cluster.simulation.checkers.sharing import USERS_FILE
 from cluster.simulation.clients.connection import Connection, Reply, Word
-from cluster.simulation.judge.sharing import USERS_FILE
 from cluster.simulation.machines.node import NODES_CONF, PLAIN_PORT, PORT, Node
 from cluster.simulation.steps.sharing import library
 from cluster.simulation.story import perform

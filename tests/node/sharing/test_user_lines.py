@@ -8,8 +8,8 @@ import pytest
 
 from cluster.node.sharing.user_lines import Survey, followed, is_unconfigured
 from cluster.sharing.records import ADOPTED, PROPOSED, new_record
+from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import CONFIG_PATH, Node
-from cluster.simulation.machines.tool import contact
 from tests.node.sharing.test_sharing import FORMER, ask, do, start, until_equal, until_started
 
 MINE, OTHERS, LOST, NONE = "a=000000000:me", "a=000000000:peer", "a=000000000:lost", "a"

@@ -29,7 +29,7 @@ import time_machine
 
 from cluster.simulation.application import hosting, locks
 from cluster.simulation.application.refusals import CannotSimulate
-from cluster.simulation.application.turns import really
+from cluster.simulation.application.scheduling import really
 
 
 @dataclasses.dataclass

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from cluster.simulation.application import turns
+from cluster.simulation.application import scheduling
 from cluster.simulation.application.refusals import CannotSimulate
 
 LOCK, CONDITION, POOL = threading.Lock(), threading.Condition(), ThreadPoolExecutor(2)
@@ -186,7 +186,7 @@ def test_signals_reach_the_handlers_of_the_copy_only(stage: Any) -> None:
     with stage() as s:
         copies = [s.start(main) for main in (blocking, with_loop, lambda: time.sleep(60))]
         time.sleep(1)
-        assert turns.really(signal.getsignal, signal.SIGTERM) is real
+        assert scheduling.really(signal.getsignal, signal.SIGTERM) is real
         for copy in copies:
             copy.process.send_signal(signal.SIGTERM)
         time.sleep(1)
@@ -218,7 +218,7 @@ def test_asyncio_runs_in_virtual_time_and_in_a_fixed_order(stage: Any) -> None:
 def test_a_thread_that_keeps_its_turn_is_reported(stage: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     reading, writing = os.pipe()
     with pytest.raises(CannotSimulate, match="app0 has run for"), stage() as s:
-        monkeypatch.setattr(turns, "LOOK_S", 0.01)
+        monkeypatch.setattr(scheduling, "LOOK_S", 0.01)
         s.run(lambda: os.read(reading, 1))
     os.close(writing)
     os.close(reading)

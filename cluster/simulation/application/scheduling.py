@@ -1,0 +1,289 @@
+"""The threads of an application. They are real threads that take turns, as those of the nodes do.
+
+Turns       A thread runs until it waits, and no virtual time passes meanwhile. The test's thread runs the scheduler
+            while it waits, and so gives all other threads their turns.
+Killing     A thread of a killed process gets no turn until the run ends. So its ``finally`` blocks cannot change what
+            the test sees. At the end of the run, each of its waits raises ``Killed``.
+"""
+
+from __future__ import annotations
+
+import abc
+import ctypes
+import errno
+import math
+import sys
+import threading
+from _thread import get_ident
+from collections.abc import Callable, Collection
+from concurrent.futures import thread as executors
+from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar
+
+from cluster.simulation.application import code_locations, seccomp
+from cluster.simulation.application.refusals import CannotSimulate
+from cluster.simulation.system.descriptors import Descriptor
+from cluster.simulation.system.threads import NEVER_MS, BaseThread, Killed, acquire, release
+
+if TYPE_CHECKING:
+    from cluster.simulation.application.process import ApplicationProcess
+
+CALLS_PER_MS: Final = 200
+"""A thread that calls the system so often has used a millisecond. Otherwise its loop would stop the time."""
+KILLS_MAX: Final = 200
+"""A thread that catches ``Killed`` so often stays where it is for good."""
+LOOK_S = 1.0
+LOOKS_MAX: Final = 30
+"""The real time between two looks at a thread that does not end its turn, and the looks after which the run fails."""
+_THREADS: Final[dict[int, ApplicationThread]] = {}
+_Result = TypeVar("_Result")
+
+
+def caller() -> ApplicationThread | None:
+    """Return the calling thread if it belongs to an application."""
+    thread = _THREADS.get(get_ident())
+    if thread is not None and thread.run.has_threaded_debugger and really(code_locations.is_debugger_calling):
+        return None
+    return thread
+
+
+def really(function: Callable[..., _Result], *arguments: Any, **options: Any) -> _Result:
+    """Call a function with the real system."""
+    thread = _THREADS.pop(get_ident(), None)
+    try:
+        return function(*arguments, **options)
+    finally:
+        if thread is not None:
+            _THREADS[get_ident()] = thread
+
+
+class ApplicationThread(BaseThread):
+    """A thread for which the system is simulated."""
+
+    def __init__(self, process: ApplicationProcess, outer: threading.Thread) -> None:
+        super().__init__(process)
+        self.process, self.host, self.run = process, process.host, process.run
+        self.outer = outer
+        """The object by which the application knows the thread."""
+        self._calls = self._calls_ms = self._busy_ms = self._busy_until_ms = 0
+
+    @property
+    @abc.abstractmethod
+    def may_wait(self) -> bool:
+        """False while other threads could not run meanwhile."""
+
+    def die(self) -> NoReturn:
+        """Leave the code of a process that has ended."""
+        raise Killed
+
+    def attend(self) -> None:
+        """React to the end of the process, and to its signals."""
+        process = self.process
+        if not process.is_alive:
+            self.die()
+        if process.signals and self is process.main and self.may_wait:
+            process.call_handlers()
+
+    def count_call(self) -> None:
+        """Count a call of the system, and let time pass after many. The steps are a hundredth of the busy time."""
+        now_ms = self._scheduler.now_ms
+        if now_ms != self._calls_ms:
+            self._calls, self._calls_ms = 0, now_ms
+        self._calls += 1
+        if self._calls > CALLS_PER_MS and self.may_wait:
+            busy_ms = self._busy_ms if now_ms == self._busy_until_ms else 0
+            step_ms = 1 + busy_ms // 100
+            self._calls, self._busy_ms, self._busy_until_ms = 0, busy_ms + step_ms, now_ms + step_ms
+            self._wait(bool, now_ms + step_ms, ())
+
+    def wait(self, is_ready: Callable[[], object], seconds: float | None, watched: Collection[Descriptor] = ()) -> bool:
+        """Wait until ``is_ready``, which a change of a watched object may make true. Return False after the timeout."""
+        self.count_call()
+        if seconds is None or seconds * 1000 >= NEVER_MS:
+            return self._wait(is_ready, NEVER_MS, watched)
+        duration_ms = max(1, math.ceil(seconds * 1000 - 1e-4)) if seconds > 0 else 0  # Sums of floats are inexact.
+        return self._wait(is_ready, self.host.world_time_of(self.host.now_ms + duration_ms), watched)
+
+    def _wait(self, is_ready: Callable[[], object], end_ms: int, watched: Collection[Descriptor]) -> bool:
+        self.attend()
+        while not is_ready():
+            if self._scheduler.now_ms >= end_ms:
+                return False
+            if not self.may_wait:
+                raise OSError(errno.EDEADLK, "a finalizer, or an action of the simulator, cannot wait")
+            for descriptor in watched:
+                descriptor.watchers[self] = self.wake
+            try:
+                self.pause(end_ms)
+            finally:
+                for descriptor in watched:
+                    descriptor.watchers.pop(self, None)
+            self.attend()
+        return True
+
+    def refuse(self, deed: str) -> NoReturn:
+        """End the run, because this thread does something that the simulator does not have."""
+        if not self.process.is_alive:
+            self.die()
+        refusal = CannotSimulate(
+            f"{self.host} {deed}, which cannot be simulated\n{code_locations.of_thread(get_ident())}"
+        )
+        self.run.fail(refusal)
+        raise refusal
+
+
+class CallingThread(ApplicationThread):
+    """The thread that has begun the run, as the main thread of the test's process."""
+
+    def __init__(self, process: ApplicationProcess) -> None:
+        super().__init__(process, threading.current_thread())
+        self.is_active = True
+
+    def __enter__(self) -> None:
+        _THREADS[get_ident()] = self
+
+    def __exit__(self, *_failure: object) -> None:
+        del _THREADS[get_ident()]
+
+    @property
+    def may_wait(self) -> bool:
+        return not self._scheduler.is_running
+
+    def resume(self) -> None:
+        self.is_active, self._alarm_ms = True, NEVER_MS
+
+    def pause(self, until_ms: int = NEVER_MS) -> None:
+        if (earlier := self.run.failure) is not None:
+            raise earlier
+        self.is_active = False
+        self._set_alarm(until_ms)
+        try:
+            self._scheduler.run_until(NEVER_MS, lambda: self.is_active)
+        except BaseException as failure:
+            self.run.failure = self.run.failure or failure  # The code that has waited may catch it.
+            raise
+        finally:
+            self.resume()
+
+
+class SpawnedThread(ApplicationThread):
+    """Any other thread. The seed decides when it begins. Make it through :func:`really`."""
+
+    def __init__(self, process: ApplicationProcess, outer: threading.Thread, work: Callable[[], object]) -> None:
+        super().__init__(process, outer)
+        self.end = Descriptor()
+        """The object that tells its watchers of the end of the thread."""
+        self.has_ended = False
+        self.kills = 0
+        """The number of times that the thread has got ``Killed``."""
+        self._work = [work]
+        self._is_abandoned = False
+        self._turn, self._end_of_turn = threading.Lock(), threading.Lock()
+        acquire(self._turn)
+        acquire(self._end_of_turn)
+        is_daemon, outer.daemon = outer.daemon, True  # The interpreter must not wait for it at its exit.
+        vars(outer)["run"] = self._live
+        threading.Thread.start(outer)
+        vars(outer)["_daemonic"] = is_daemon
+        self.ident = outer.ident or 0
+        self.run.threads[id(outer)] = self
+        self._set_alarm(self._scheduler.now_ms + process.rng.randint(0, self.host.thread_ms))
+
+    def _live(self) -> None:
+        acquire(self._turn)
+        del vars(self.outer)["run"]
+        _THREADS[self.ident] = self
+        try:
+            if not self.run.has_threaded_debugger:
+                seccomp.enclose_thread()
+            self._work.pop()()
+        except BaseException as failure:
+            if self.process.is_alive and not isinstance(failure, CannotSimulate):
+                self._scheduler.fail(failure)
+        finally:
+            self.has_ended = True
+            if self._is_abandoned:
+                del _THREADS[self.ident]
+            release(self._end_of_turn)
+
+    @property
+    def may_wait(self) -> bool:
+        return not self.has_ended
+
+    def die(self) -> NoReturn:
+        self.kills += 1
+        while self.may_wait and (not self.run.is_ending or self.kills > KILLS_MAX):
+            self.pause()
+        raise Killed
+
+    def pause(self, until_ms: int = NEVER_MS) -> None:
+        self._set_alarm(until_ms)
+        release(self._end_of_turn)
+        acquire(self._turn)
+
+    def resume(self) -> None:
+        if self.process.is_alive and not self.process.is_stopped:
+            self._take_turn()
+
+    def unwind(self) -> None:
+        """Give the thread its last turn, at the end of the run."""
+        self._take_turn()
+        if not self.has_ended:
+            executors._threads_queues.pop(self.outer, None)  # type: ignore[attr-defined]  # Joined at the exit.
+
+    def _take_turn(self) -> None:
+        if self.is_active or self.has_ended:
+            return
+        self.is_active, self._alarm_ms = True, NEVER_MS
+        self.run.give_random_to(self.process)
+        release(self._turn)
+        try:
+            self._await_end_of_turn()
+        except BaseException:
+            if acquire(self._end_of_turn, True, LOOK_S):  # After Ctrl-C, the turn ends as usual.
+                self.is_active = False
+                self._bury_if_ended()
+            else:
+                self._abandon()
+            raise
+        self.is_active = False
+        self._bury_if_ended()
+
+    def _await_end_of_turn(self) -> None:
+        looks = 0
+        while not acquire(self._end_of_turn, True, LOOK_S):
+            looks = 0 if code_locations.is_in_debugger(self.ident) else looks + 1
+            if looks >= LOOKS_MAX:
+                text = f"{self.host} has run for {looks * LOOK_S:g} real seconds without a call of the simulated system"
+                causes = "It waits for something real, such as a lock in C, or it loops"
+                refusal = CannotSimulate(f"{text}. {causes}\n{code_locations.of_thread(self.ident)}")
+                self.run.failure = self.run.failure or refusal
+                raise refusal
+
+    def _abandon(self) -> None:
+        """Kill the process of a thread that keeps its turn. The thread stays active, so it gets no other turn."""
+        self._is_abandoned = True
+        self.process.end()
+        if self.has_ended:
+            _THREADS.pop(self.ident, None)
+        else:
+            ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(self.ident), ctypes.py_object(Killed))
+            acquire(self._end_of_turn, True, 1)
+
+    def _bury_if_ended(self) -> None:
+        if self.has_ended:
+            really(threading.Thread.join, self.outer)  # The finalizers of its thread-local values belong to its turn.
+            del _THREADS[self.ident], self.run.threads[id(self.outer)]
+            self.process.threads.remove(self)
+            self.end.notify()
+
+
+def run_reporting(outer: threading.Thread, work: Callable[[], object], process: ApplicationProcess) -> None:
+    """Do the work of a thread, and report its exception to the machine."""
+    try:
+        process.check_alive()
+        work()
+    except (CannotSimulate, SystemExit):
+        pass
+    except BaseException as failure:
+        if process.is_alive and not process.report_uncaught(failure, f"thread {outer.name}"):
+            threading.excepthook(threading.ExceptHookArgs((*sys.exc_info(), outer)))

@@ -1,0 +1,143 @@
+"""The rule about the terms of durable shards.
+
+Masters     A term has one master. After the election of a successor, that master answers no new request. It gives up
+            no slot of which it has keys, except in a move.
+Votes       A member votes once in a term, and its disk has the vote before the vote leaves. It asks no other shard.
+Streams     A member acknowledges no earlier term than its own, and only what its file has as safely as it promises.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from cluster.durability.lineage import is_unused
+from cluster.durability.records import Kind, Memory, decode_note
+from cluster.durability.shard import MODULE_ID
+from cluster.gossip.wire.codec import decode
+from cluster.gossip.wire.messages import Message, MessageType, Module
+from cluster.persistence.aof_adapter import AofState
+from cluster.simulation.checkers.rule import Rule
+from cluster.simulation.clients.items import Item, Value, with_absence
+from cluster.simulation.machines.node import NODES_CONF, Node
+from cluster.simulation.system.files import OpenFile
+from cluster.simulation.system.network import Endpoint
+
+if TYPE_CHECKING:
+    from cluster.simulation.world import World
+
+_ACKNOWLEDGED_TERM: Final = re.compile(rb"DURABLE\r\n\$\d+\r\n[0-9a-f]{40} (\d+) ")
+_SAVED_VOTE: Final = re.compile(r"durableShard \d;(?P<term>\d+);\d;(?P<chosen>\w*);")
+
+
+class Term(NamedTuple):
+    """A term of one shard."""
+
+    shard_id: str
+    number: int
+
+
+class DurableElections(Rule):
+    """The masters and the votes of all terms."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._masters: dict[Term, tuple[Node, int]] = {}
+        """The master of each term, and the time of its election."""
+        self._votes: dict[tuple[Term, str], str] = {}
+        """The id for which the node with each id has voted."""
+        self._slots: dict[Term, list[int]] = {}
+        """The slots in use that the master of each term had in its last pass."""
+
+    def before_start(self, node: Node) -> None:
+        """Forget the past terms if an operator has replaced a nodes.conf, and with it the record of a vote."""
+        if NODES_CONF in node.disk.edited:
+            self._masters.clear()
+            self._votes.clear()
+
+    # -- masters ----------------------------------------------------------------------------------------
+
+    def after_pass(self, node: Node) -> None:
+        if node.leads:
+            term = Term(node.shard.charter.shard_id, node.shard.term)
+            if self._masters.setdefault(term, (node, self.world.now_ms))[0] is not node:
+                self.world.fail(f"{node} is the second master of term {term.number}")
+            before, self._slots[term] = self._slots.get(term, []), list(filter(node.claims, self.world.slots))
+            for slot in before:
+                if slot not in self._slots[term]:
+                    self._check_lost_slot(node, slot)
+
+    def _check_lost_slot(self, master: Node, slot: int) -> None:
+        items = [item for item in self.world.clients.items if item.slot == slot]
+        has_had_items = any(None not in with_absence(self.world.judge.replies.possible(item)) for item in items)
+        has_keys = has_had_items or master.engine.context.facts.keys_in_slot(slot) > 0
+        is_deleted_by_order = master.state.owners[slot] is None
+        is_moved = master.moves.engine.ledger.slots_in() >> slot & 1
+        has_missed_a_move = is_unused(master.shard.charter)  # A taker gives way until it has a replica.
+        if has_keys and not (is_deleted_by_order or is_moved or has_missed_a_move):
+            self.world.fail(f"{master} has given up slot {slot}, of which it has the keys")
+
+    def committed(self, item: Item, node: Node, value: Value, sent_ms: int) -> None:
+        if node.leads:
+            for term, (master, elected_ms) in self._masters.items():
+                is_later = term.shard_id == node.shard.charter.shard_id and term.number > node.shard.term
+                if is_later and elected_ms < sent_ms:
+                    self.world.fail(f"{node} answers a request for {item} that is later than the election of {master}")
+
+    # -- votes ------------------------------------------------------------------------------------------
+
+    def on_log(self, node: Node, text: str) -> None:
+        if text.startswith("Starting a failover election") and node.is_durable:
+            self.world.fail(f"{node} asks the masters of other shards for votes")
+
+    def on_packet(self, sender: Node, receiver: Node, kind: int, packet: bytes) -> None:
+        if kind == MessageType.MODULE and isinstance(message := decode(packet), Message):
+            self.on_message(sender, receiver, message)
+
+    def on_message(self, node: Node, target: Node, message: Message) -> None:
+        """Check a decoded bus message that leaves ``node``. A request for votes is the candidate's own vote."""
+        body, voter = message.body, message.header.sender
+        if not isinstance(body, Module) or (body.module_id, body.type) != (MODULE_ID, 0):
+            return
+        note = decode_note(body.payload)
+        if note.kind not in (Kind.VOTE, Kind.REQUEST):
+            return
+        chosen = _id_of(target, known_to=node) if note.kind is Kind.VOTE else voter
+        if self._votes.setdefault((Term(note.charter.shard_id, note.term), voter), chosen) != chosen:
+            self.world.fail(f"{node} votes twice in term {note.term}")
+        if not _has_saved_vote(node, note.term, chosen):
+            self.world.fail(f"{node} votes in term {note.term} before that is on disk")
+
+    # -- streams ----------------------------------------------------------------------------------------
+
+    def on_data(self, end: Endpoint, data: bytes) -> None:
+        node = end.host
+        if not end.is_outbound or not isinstance(node, Node):
+            return
+        for term in map(int, _ACKNOWLEDGED_TERM.findall(data)):
+            if term < node.shard.term:
+                self.world.fail(f"{node} acknowledges term {term} in term {node.shard.term}")
+            if _safety_of_file(node) < node.shard.storage:
+                self.world.fail(f"{node} acknowledges writes that its append-only file lacks")
+
+
+def _id_of(target: Node, known_to: Node) -> str:
+    """Return the id by which a node knows ``target``, whose present process may have another one."""
+    ids = [peer.node_id for peer in known_to.state.nodes.values() if peer.ip == target.ip and peer.link is not None]
+    is_present = target.in_cluster and target.node_id in ids
+    return target.node_id if is_present or not ids else ids[0]
+
+
+def _has_saved_vote(node: Node, term: int, chosen: str) -> bool:
+    """Return whether the disk has this vote, or a later term."""
+    saved = _SAVED_VOTE.search(node.synced_nodes_conf())
+    return saved is not None and (int(saved["term"]) > term or (int(saved["term"]), saved["chosen"]) == (term, chosen))
+
+
+def _safety_of_file(node: Node) -> Memory:
+    aof = node.server.aof
+    if aof.state is not AofState.ON or not aof.last_write_ok or aof.buffer_bytes:
+        return Memory.LOST
+    file = node.process.descriptors[aof.descriptor]
+    assert isinstance(file, OpenFile)
+    return Memory.INTACT if len(file.inode.synced_data) == len(file.inode.data) else Memory.WRITTEN

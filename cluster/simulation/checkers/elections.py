@@ -1,0 +1,171 @@
+"""The rules about the elections of ordinary shards.
+
+Epochs      An epoch is synced to disk before it is sent. On a failing disk, that holds for votes and their requests.
+Requests    Each election begins a new epoch.
+Votes       A master votes once in an epoch, and only in the epoch of a request. Without an order, it takes the
+            candidate's master for failed. No slot of the request has a newer owner.
+Winners     The winner has the votes of a majority for this master's slots, and claims them under the new epoch.
+            Unless an operator forces it, the winner has the data of this shard, or the shard is a cache without data.
+Age         Without an order, the winner has not been without its master for longer than the validity factor allows.
+"""
+
+from __future__ import annotations
+
+import re
+import struct
+from collections import defaultdict
+from typing import TYPE_CHECKING, Final
+
+from cluster.gossip.wire.codec import decode
+from cluster.gossip.wire.messages import Header, Message, MessageFlags, MessageType
+from cluster.simulation.checkers.roles import CONTINUES, DROPS_DATA, HAS_COPY
+from cluster.simulation.checkers.rule import Rule
+from cluster.simulation.machines.node import NODES_CONF, Node
+
+if TYPE_CHECKING:
+    from cluster.simulation.world import World
+
+_CURRENT_EPOCH: Final = struct.Struct(">16xQ")
+"""The field in the header of any packet. To decode all packets would take a tenth of the time."""
+_ELECTION: Final = re.compile(r"Starting a failover election for epoch (\d+)")
+_VOTE: Final = re.compile(r"Failover auth granted to (\w+) .*for epoch (\d+)")
+_WON: Final = "Failover election won"
+_ORDERS: Final = ("Manual failover user request accepted", "Forced failover user request accepted")
+
+
+def _on_disk(node: Node, variable: str) -> int:
+    """Return the value of ``currentEpoch`` or ``lastVoteEpoch`` that surely outlasts a power cut."""
+    found = re.search(rf" {variable} (\d+)", node.synced_nodes_conf())
+    return int(found[1]) if found else 0
+
+
+def _slots_of(request: Header) -> int:
+    return int.from_bytes(request.slots, "little")
+
+
+def _is_ordered(request: Header) -> bool:
+    return MessageFlags.FORCEACK in request.mflags
+
+
+class Elections(Rule):
+    """The judge of requests, votes and winners."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self.winners: list[Node] = []
+        self.voters: dict[tuple[Node, int], set[Node]] = defaultdict(set)
+        """The masters that have voted for each candidate in an epoch."""
+        self._requests: dict[tuple[str, int], Header] = {}
+        """The request for votes of each id in an epoch."""
+        self._votes: dict[Node, set[tuple[str, int]]] = defaultdict(set)
+        """The ids and epochs of each machine's votes, since it has had its present nodes.conf."""
+        self._sent_epochs: dict[Node, int] = {}
+        self._origins: dict[Node, object] = {}
+        """The shard (roles.py) whose data each process has, or None while it has dropped them. Missing: not known."""
+        self._current_ms: dict[Node, int] = {}
+        """The last time at which each server has started, was a master, or had the link to its master."""
+
+    def before_start(self, node: Node) -> None:
+        self._origins.pop(node, None)
+        self._current_ms[node] = self.world.now_ms
+        if NODES_CONF in node.disk.edited:
+            self._votes.pop(node, None)
+
+    def after_pass(self, node: Node) -> None:
+        if node.is_master:
+            self._origins[node] = self.world.judge.roles[node].shard
+        if node.is_master or node.replication.state.link_up:
+            self._current_ms[node] = self.world.now_ms
+
+    def on_log(self, node: Node, text: str) -> None:
+        if text.startswith(DROPS_DATA):
+            self._origins[node] = None
+        elif text.startswith((HAS_COPY, CONTINUES)):
+            self._origins[node] = self.world.judge.roles[node].shard
+        elif text.startswith(_ORDERS):
+            self._check_order(node)
+        elif found := _ELECTION.match(text):
+            self._check_candidate(node, int(found[1]))
+        elif found := _VOTE.match(text):
+            self._check_voter(node, found[1], int(found[2]))
+        elif text.startswith(_WON):
+            self._check_winner(node, node.state.election.epoch)
+
+    def _lacks_data(self, node: Node) -> bool:
+        shard = self.world.judge.roles[node].shard
+        return self._origins.get(node, shard) is not shard
+
+    # -- packets ----------------------------------------------------------------------------------------
+
+    def on_packet(self, sender: Node, receiver: Node, kind: int, packet: bytes) -> None:
+        (epoch,) = _CURRENT_EPOCH.unpack_from(packet)
+        if kind == MessageType.FAILOVER_AUTH_REQUEST:
+            self._check_synced(sender, "currentEpoch", epoch)
+            request = decode(packet)
+            assert isinstance(request, Message)
+            self._requests[request.header.sender, epoch] = request.header
+        elif kind == MessageType.FAILOVER_AUTH_ACK:
+            self._check_synced(sender, "lastVoteEpoch", epoch)
+            if (sender.node_id, epoch) in self._votes[sender]:
+                self.world.fail(f"{sender} votes twice in epoch {epoch}")
+            self._votes[sender].add((sender.node_id, epoch))
+            self.voters[receiver, epoch].add(sender)
+        elif epoch != self._sent_epochs.get(sender):
+            self._sent_epochs[sender] = epoch
+            if not sender.has_bad_disk and sender.bad_disk_ms < sender.started_ms:
+                self._check_synced(sender, "currentEpoch", epoch)
+
+    def _check_synced(self, node: Node, variable: str, epoch: int) -> None:
+        if epoch > (synced := _on_disk(node, variable)):
+            self.world.fail(f"{node} sends the epoch {epoch}, and has {variable} {synced} on its disk")
+
+    # -- decisions, which the log shows before they are saved -------------------------------------------
+
+    def _check_order(self, node: Node) -> None:
+        master = node.state.myself.master
+        if self._lacks_data(node) and master is not None and not master.is_fail and not node.is_durable:
+            self.world.fail(f"{node} accepts the order to replace its master, and lacks the data of its shard")
+
+    def _check_candidate(self, node: Node, epoch: int) -> None:
+        if epoch <= (synced := _on_disk(node, "currentEpoch")):
+            self.world.fail(f"{node} asks for votes in epoch {epoch}, and has currentEpoch {synced} on its disk")
+        if (master := node.state.myself.master) is not None and not node.state.manual.end_ms:
+            self.world.judge.failures.check_candidate(node, master.node_id)
+
+    def _check_voter(self, voter: Node, candidate_id: str, epoch: int) -> None:
+        fail, state = self.world.fail, voter.state
+        if epoch <= (synced := _on_disk(voter, "lastVoteEpoch")):
+            fail(f"{voter} votes in epoch {epoch}, and has lastVoteEpoch {synced} on its disk")
+        request = self._requests.get((candidate_id, epoch))
+        if request is None:
+            self.world.fail(f"{voter} votes for {candidate_id} in epoch {epoch}, without a request for that")
+        master = state.nodes[candidate_id].master
+        if master is not None and not master.is_fail and not _is_ordered(request):
+            fail(f"{voter} votes for {candidate_id}, and does not take its master for failed")
+        for owner in state.nodes.values():
+            if owner.config_epoch > request.config_epoch and owner.slot_bits & _slots_of(request) & ~state.not_claimed:
+                fail(f"{voter} votes for {candidate_id}, which claims slots of the newer owner {owner.node_id}")
+
+    def _check_winner(self, node: Node, epoch: int) -> None:
+        fail, myself, request = self.world.fail, node.state.myself, self._requests[node.node_id, epoch]
+        self.winners.append(node)
+        if (votes := len(self.voters[node, epoch])) < node.state.quorum:
+            fail(f"{node} is elected in epoch {epoch} with {votes} votes")
+        if myself.config_epoch < epoch:
+            fail(f"{node} is elected in epoch {epoch}, and claims its slots under {myself.config_epoch}")
+        if myself.slot_count and _slots_of(request) and not myself.slot_bits & _slots_of(request):
+            fail(f"{node} replaces a master with the votes to replace another one")
+        if not _is_ordered(request):
+            self.world.judge.failures.check_winner(node)
+            if node.saves_nothing and not node.key_count:
+                return  # A cache that has lost all its copies goes on without data.
+            if self._lacks_data(node):
+                fail(f"{node} is elected without the data of its shard")
+            self._check_age(node)
+
+    def _check_age(self, winner: Node) -> None:
+        """Fail if the winner's data is too old. The failure itself takes a node timeout, which does not count."""
+        settings, age_ms = winner.settings, self.world.now_ms - self._current_ms[winner]
+        factor = settings.cluster_replica_validity_factor
+        if factor and age_ms > (factor + 1) * settings.cluster_node_timeout + 1000 * settings.repl_ping_replica_period:
+            self.world.fail(f"{winner} is elected, although it has lost its master {age_ms} ms ago")

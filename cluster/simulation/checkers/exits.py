@@ -1,0 +1,65 @@
+"""The rule about exits: a server ends by itself only where Redis does, and a running member of a durable shard never.
+
+Disks       As Redis, a server ends if its disk fails at its start, under ``appendfsync always``, or as a replica with
+            ``replica-ignore-disk-write-errors no``.
+Damage      It also refuses to start from a damaged file. An operator then does what docs/how-to/failures.md says.
+"""
+
+from __future__ import annotations
+
+import re
+import signal
+from typing import Final
+
+from cluster.simulation.checkers.rule import Rule
+from cluster.simulation.checkers.syncs import LOG_FOLDER, log_paths
+from cluster.simulation.machines.node import DIR, NODES_CONF, Node
+
+RESTART_MS: Final = 300
+_REPLICA_PANIC: Final = "Replica was unable to write command to disk"
+_HOLE: Final = re.compile(r"The append only file (?P<name>\S+) is damaged: .*got '\\x00.*\(offset (?P<offset>\d+)\)")
+
+
+class Exits(Rule):
+    """The judge of exits. As a service manager does, it starts a process again that has ended for a reason."""
+
+    def ended(self, node: Node) -> None:
+        if node.process.exit_code in (0, -signal.SIGKILL):
+            return
+        output = node.process.console.text.decode(errors="replace")
+        has_met_damage = not node.has_started and (self._removes_snapshot(node, output) or _closes_hole(node, output))
+        if node.is_durable or not (has_met_damage or _has_met_bad_disk(node, output)):
+            self.world.fail(f"{node} has exited with {node.process.exit_code}: {output[-300:]}")
+        self.world.scheduler.after(RESTART_MS, lambda: None if node in self.world.away else node.start_when_down())
+
+    def _removes_snapshot(self, node: Node, output: str) -> bool:
+        """Delete a snapshot that was damaged on its way. As in Redis, it gets its name before it is loaded."""
+        is_damaged = node.ip in self.world.bus.got_damaged_snapshot and "RDB CRC error" in output
+        if is_damaged:
+            node.disk.write(node.server.saving.path(), None)
+        return is_damaged
+
+
+def _has_met_bad_disk(node: Node, output: str) -> bool:
+    if node.has_bad_disk and (not node.has_started or node.settings.appendfsync == "always"):
+        return True
+    return bool(node.bad_disk_ms) and _REPLICA_PANIC in output  # The last error can outlast the disk's repair.
+
+
+def _closes_hole(node: Node, output: str) -> bool:
+    """Cut the append-only file at the zeros that a failed sync and a power cut have left. Return False without zeros.
+
+    The cut does not count as an edit, so all that was synced before the hole must remain. A member of a durable shard
+    would trust such a file, and so gets an empty disk.
+    """
+    if not node.failing_calls.last_ms or (hole := _HOLE.search(output)) is None:
+        return False
+    if node.server.shard.outlives_disk_errors():
+        node.disk.replace_files(DIR, {NODES_CONF: node.disk.read(NODES_CONF) or b""})
+        return True
+    paths, damaged = log_paths(node), f"{LOG_FOLDER}/{hole['name']}"
+    for path in paths[paths.index(damaged) :]:
+        file = node.disk.find(path)
+        del file.data[int(hole["offset"]) if path == damaged else 0 :]
+        node.disk.sync(file)
+    return True

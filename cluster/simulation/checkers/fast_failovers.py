@@ -1,0 +1,70 @@
+"""The rule about *stand-ins*: replicas that replace the master of an ordinary shard sooner than in Redis.
+
+Redis leaves the role with a master that returns within the node timeout, and that master keeps what it has saved.
+So a stand-in saves as well as its master. After a crash, it has also had its link to the master until that crash.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from cluster.simulation.checkers.rule import Rule
+from cluster.simulation.machines.node import Node
+
+if TYPE_CHECKING:
+    from cluster.simulation.world import World
+
+IN_STEP_MS: Final = 250
+"""A link that ends so long before the replica notices the crash still counts."""
+_ORDER_AT_STOP: Final = "is shutting down and wants me to replace it."
+_WON: Final = "Failover election won"
+
+
+class StandIns(Rule):
+    """The judge of failovers before the node timeout."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._unlinked: dict[Node, int] = {}
+        """The time since which each server has had no link to a master."""
+        self._timeouts_ms: dict[Node, int] = {}
+        """The time from which on the node timeout may have passed for each ended process."""
+
+    def after_pass(self, node: Node) -> None:
+        if node.replication.state.link_up:
+            self._unlinked.pop(node, None)
+        else:
+            self._unlinked.setdefault(node, self.world.now_ms)
+
+    def ended(self, node: Node) -> None:
+        self._unlinked.setdefault(node, self.world.now_ms)
+        self._timeouts_ms[node] = 0
+        if node.in_cluster and not self._was_missed(node):
+            self._timeouts_ms[node] = self.world.now_ms + node.settings.cluster_node_timeout * 9 // 10
+
+    def _was_missed(self, node: Node) -> bool:
+        """Return whether the timeout has begun before the end of the process."""
+        records = [other.state.nodes.get(node.node_id) for other in self.world.nodes if other.in_cluster]
+        return any(record is not None and (record.ping_sent_ms or record.is_suspected) for record in records)
+
+    def on_log(self, node: Node, text: str) -> None:
+        if text.endswith(_ORDER_AT_STOP) and not node.is_durable:
+            self._check_files(node)
+        elif text.startswith(_WON) and not node.is_durable and self._replaces_crashed_master(node):
+            self._check_files(node)
+            if self._unlinked.get(node, self.world.now_ms) < node.master.ended_ms - IN_STEP_MS:
+                self.world.fail(f"{node} replaces {node.master} before the node timeout, although its link was down")
+
+    def _replaces_crashed_master(self, node: Node) -> bool:
+        roles = self.world.judge.roles
+        is_ordered = roles.is_planned(node) or roles.is_forced(node)
+        return not is_ordered and self.world.now_ms < self._timeouts_ms.get(node.master, 0)
+
+    def _check_files(self, node: Node) -> None:
+        if _care_of(node) < _care_of(node.master):
+            self.world.fail(f"{node} replaces {node.master} before the node timeout, although it saves less")
+
+
+def _care_of(node: Node) -> int:
+    """Return 2 for a node with an append-only file, 1 for one with save points, and else 0."""
+    return 2 if node.settings.appendonly else int(bool(node.settings.save))

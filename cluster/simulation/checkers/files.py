@@ -1,0 +1,354 @@
+"""The rule about files: a server starts with a state that it has had, and with none older than its files have promised.
+
+Floors      A *floor* is the page of the oldest such state in the server's diary. It rises with each promise:
+            ``written``   a reply, or the end of a pass whose writes are in the append-only file
+            ``synced``    a sync that the server reports, a reply under ``appendfsync always``, WAITAOF, an orderly stop
+            ``snapshot``  a saved or received snapshot, FLUSHALL with save points, an orderly stop that saves
+            The target of a whole move promises the moved items before the source deletes them.
+            A power cut lowers ``written`` to ``synced``. A hole in the file (syncs.py) keeps ``synced`` from rising.
+Start       With ``appendonly yes`` and a manifest, ``written`` counts. Otherwise the server must load its snapshot.
+Edits       A copy of the folder promises what the files did at the time of the copy, unless slots have moved since. A
+            file whose end is cut off promises what lies before the cut. Other edits promise only written values.
+At once     The snapshot has the items of a whole move at their release. No save of older data outlasts FLUSHALL.
+Save points A server that counts no change has all acknowledged writes in its snapshot.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from fnmatch import fnmatch
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from cluster.persistence.aof_adapter import AofState
+from cluster.simulation.checkers.roles import DROPS_DATA, HAS_COPY
+from cluster.simulation.checkers.rule import Rule
+from cluster.simulation.checkers.state_history import Diary, Versions
+from cluster.simulation.checkers.syncs import MANIFEST, has_hole, log_paths, promises_syncs, syncs_each_write
+from cluster.simulation.checkers.texts import short
+from cluster.simulation.clients.connection import Reply
+from cluster.simulation.clients.items import Item, with_absence
+from cluster.simulation.machines.node import DIR, NODES_CONF, Node
+from cluster.simulation.system.disk import Inode
+
+if TYPE_CHECKING:
+    from cluster.simulation.world import World
+
+NO_PROMISE: Final = -1
+"""The floor of a file whose content the diary lacks."""
+_SAVES: Final = ("Background saving started", "DB saved on disk")
+_FAILS_IN_LOAD: Final = "sending an error to its AOF-loading-client"
+_DROPS_SNAPSHOT: Final = "the data has changed, and saving is off."
+"""A cache puts the snapshot of the cluster's stop aside, so that it brings no old data back."""
+
+
+class Copy(NamedTuple):
+    """An operator's copy of a server's data files, with their floors."""
+
+    files: dict[str, bytes]
+    written: int
+    snapshot: int
+    grants: int
+    """The number of slots that whole moves had granted by then. A start deletes the keys of a later one."""
+
+
+def _is_data(path: str) -> bool:
+    return path.startswith(DIR) and not path.startswith(NODES_CONF)
+
+
+def _data_files(node: Node) -> dict[str, bytes]:
+    return {path: content for path, content in node.disk.files(DIR).items() if _is_data(path)}
+
+
+class LogFloors:
+    """The promises of one server's append-only file."""
+
+    def __init__(self, node: Node, diary: Diary) -> None:
+        self._node, self._diary = node, diary
+        self.written = self.synced = 0
+        self._unsynced: deque[tuple[int, int]] = deque()
+        """The pages that are written, each behind its position in the file."""
+        self._ends: list[tuple[str, int, int]] = []
+        """The last file and its size at each page that the latest process has written."""
+        self._syncing_ms = 0
+        """The last time at which a sync was seen running. With ``everysec``, writes wait for its end."""
+
+    def promise(self, page: int, *, is_synced: bool) -> None:
+        self.written = max(self.written, page)
+        if is_synced and not has_hole(self._node):
+            self.synced = max(self.synced, page)
+
+    def look(self) -> None:
+        """Note what the server has written and synced, between two passes."""
+        aof, page, unsynced = self._node.server.aof, self._diary.last_page, self._unsynced
+        has_written_all = aof.state is AofState.ON and not aof.buffer_bytes
+        if aof.sync_in_progress:
+            self._syncing_ms = self._node.world.now_ms
+        if aof.state is not AofState.ON:
+            unsynced.clear()
+        elif has_written_all and page > (unsynced[-1][1] if unsynced else self.synced):
+            self.promise(page, is_synced=False)
+            unsynced.append((aof.position, page))
+        if has_written_all and page > (self._ends[-1][2] if self._ends else 0):
+            for path in log_paths(self._node)[-1:]:
+                self._ends.append((path, len(self._node.disk.find(path).data), page))
+        while unsynced and aof.has_synced(unsynced[0][0]):
+            self.promise(unsynced.popleft()[1], is_synced=True)
+
+    def acknowledged(self, page: int, sent_ms: int) -> None:
+        """Note the reply to a write. A durable shard also replies when only other members have the write on disk."""
+        node, aof = self._node, self._node.server.aof
+        if aof.state is not AofState.ON:
+            return
+        if syncs_each_write(node):
+            if aof.last_write_ok or not node.is_durable:
+                self.promise(page, is_synced=True)
+        elif aof.last_write_ok and not aof.sync_in_progress and self._syncing_ms < sent_ms:
+            self.promise(page, is_synced=False)
+
+    def before_start(self, edited: set[str]) -> None:
+        """Lower the floors for files that an operator has edited. He may have cut the end off the last one."""
+        if edited:
+            sizes = {path: len(self._node.disk.read(path) or b"") for path in edited if len(edited) == 1}
+            kept = [page for path, size, page in self._ends if 0 < size <= sizes.get(path, 0)]
+            self.written = min(self.written, max(kept, default=NO_PROMISE))
+            self.synced = min(self.synced, self.written)
+        self._ends.clear()
+
+    def ended(self, *, is_orderly: bool) -> None:
+        aof = self._node.server.aof
+        if is_orderly and aof.state is AofState.ON and aof.last_write_ok:
+            self.promise(self._diary.last_page, is_synced=True)
+        self._unsynced.clear()
+
+
+class SnapshotFloor:
+    """The promise of one server's snapshot."""
+
+    def __init__(self, node: Node, diary: Diary) -> None:
+        self._node, self._diary = node, diary
+        self.page = 0
+        self.last_write = NO_PROMISE
+        """The page of the latest write that this process has acknowledged."""
+        self._begun: dict[int, int] = {}
+        """The page of each snapshot of this process, by its number."""
+        self._received: set[Inode] = set()
+        """The files that have arrived from a master since the last complete load of one."""
+        self._loads_file = False
+        self._saving: tuple[object, int] = None, 0
+        """The last child that was seen, and the page that it saves."""
+
+    def promise(self, page: int) -> None:
+        self.page = max(self.page, page)
+
+    def look(self) -> None:
+        """Note the saves that have begun or succeeded."""
+        saver = self._node.server.saving.saver
+        self._begun.setdefault(saver.files_begun, self._diary.last_page)
+        if saver.child is not self._saving[0]:
+            self._saving = saver.child, self._diary.last_page
+        if saver.file_on_disk:
+            self.promise(self._begun.get(saver.file_on_disk, NO_PROMISE))
+            self._begun[saver.file_on_disk] = NO_PROMISE  # The server may remove the file later.
+
+    def check_changes(self) -> None:
+        """Fail if no save point would save a write that the snapshot lacks."""
+        node = self._node
+        if self.page < self.last_write and node.server.saving.saver.file_on_disk and not node.server.keyspace.dirty:
+            node.world.fail(f"{node} counts no change since its last snapshot, which lacks an acknowledged write")
+
+    def check_flush(self) -> None:
+        """Fail if a running save would put flushed items in place of the empty snapshot."""
+        node, (child, page) = self._node, self._saving
+        if node.server.saving.disk_snapshot_is_running() and node.server.saving.saver.child is child:
+            if self._diary.states[page].values:
+                node.world.fail(f"{node} answers FLUSHALL, and goes on with a save of the flushed keys")
+
+    def check_items(self, versions: Versions) -> None:
+        """Fail unless the last snapshot of the running process has these versions, or later ones."""
+        for item, version in versions.items() if self.page != NO_PROMISE else ():
+            if self._diary.states[self.page].values.get(item) not in with_absence(item.history[version:]):
+                self._node.world.fail(f"{self._node} lets the source delete {item} before a snapshot has it")
+
+    def look_at_transfer(self) -> None:
+        """Note the file that a master has sent. It becomes the snapshot before the server has loaded it."""
+        if (transfer := self._node.replication.state.transfer) is not None:
+            self._loads_file = transfer.is_received
+            if self._loads_file:
+                names = self._node.disk.find(DIR).names
+                self._received.update(names[name] for name in names if fnmatch(name, "temp-*.*.rdb"))
+
+    def copy_loaded(self) -> None:
+        if self._loads_file:
+            self._received.clear()
+            self.page = NO_PROMISE if self._node.settings.rdb_del_sync_files else self._diary.last_page
+
+    def floor_at_start(self) -> int:
+        """Return the floor. A master's file that the server has not loaded has a state that the diary lacks."""
+        is_masters = self._node.disk.find(DIR).names.get(self._node.settings.dbfilename) in self._received
+        return NO_PROMISE if is_masters else self.page
+
+    def ended(self, *, is_orderly: bool) -> None:
+        node, stopping = self._node, self._node.server.stopping
+        if is_orderly and stopping.options is not None:
+            saves = bool(node.settings.save) if stopping.options.save is None else stopping.options.save
+            if saves and (stopping.has_saved or not node.has_bad_disk):
+                self.promise(self._diary.last_page)
+        self._begun.clear()
+        self.last_write = NO_PROMISE
+
+
+class Files(Rule):
+    """The diaries and the floors of all servers."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._diaries: dict[Node, Diary] = {}
+        self._logs: dict[Node, LogFloors] = {}
+        self._snapshots: dict[Node, SnapshotFloor] = {}
+        self._manifests: dict[Node, bool] = {}
+        """Whether each server has had a manifest before its latest start."""
+        self._copies: dict[Node, Copy] = {}
+        self._confirmable: dict[Item, int | None] = {}
+        """The page of each item's latest acknowledged write."""
+
+    def __getitem__(self, node: Node) -> Diary:
+        if node not in self._diaries:
+            diary = self._diaries[node] = Diary(node)
+            self._logs[node], self._snapshots[node] = LogFloors(node, diary), SnapshotFloor(node, diary)
+        return self._diaries[node]
+
+    def shows_data(self, node: Node) -> bool:
+        """Return whether the server's memory has a complete data set."""
+        if self[node].is_replacing or not node.has_started:
+            return False
+        return not node.is_loading and not node.server.aof.failed_command
+
+    # -- the start --------------------------------------------------------------------------------------
+
+    def before_start(self, node: Node) -> None:
+        self._manifests[node] = node.disk.read(MANIFEST) is not None
+        diary, log, snapshot = self[node], self._logs[node], self._snapshots[node]
+        edited = set(filter(_is_data, node.disk.edited))
+        log.before_start(edited)
+        if edited:
+            diary.is_edited, snapshot.page = True, NO_PROMISE
+            if (copy := self._copies.get(node)) is not None and self._keeps_its_promise(copy, node):
+                log.written = log.synced = copy.written
+                snapshot.page = copy.snapshot
+
+    def _keeps_its_promise(self, copy: Copy, node: Node) -> bool:
+        """Return whether the operator has put back exactly this copy, and no slot has moved since he made it."""
+        return copy.files == _data_files(node) and copy.grants == self.world.judge.moves.grant_count
+
+    def copied(self, node: Node) -> None:
+        """Hear that an operator copies the folder of a server."""
+        if self.shows_data(node):
+            floors = self._logs[node].written, self._snapshots[node].floor_at_start()
+            self._copies[node] = Copy(_data_files(node), *floors, self.world.judge.moves.grant_count)
+
+    def started(self, node: Node) -> None:
+        diary, log, snapshot = self[node], self._logs[node], self._snapshots[node]
+        node.disk.edited.clear()
+        if node.server.aof.failed_command:
+            return
+        loads_log = node.settings.appendonly and self._manifests[node]
+        floor = log.written if loads_log else snapshot.floor_at_start()
+        # If the last process had no more than its files have promised, the start opens no window.
+        diary.is_whole &= floor != NO_PROMISE and diary.is_unchanged_since(floor)
+        diary.loaded(like=diary.states[self._check_start(node, floor)])
+
+    def _check_start(self, node: Node, floor: int) -> int:
+        """Check the data with which a server starts, and return its page, or 0 if that is unknown."""
+        diary, values = self[node], {item: item.value_on(node) for item in self.world.clients.items}
+        if floor == NO_PROMISE:
+            for item, value in values.items():
+                if value not in with_absence(item.history):
+                    self.world.fail(f"{node} starts with {item} as {short(value)}, which no client has written")
+            return 0
+        if (page := diary.find_loaded(range(floor, len(diary.states)))) is None:
+            is_older = diary.find_loaded(range(floor + 1)) is not None
+            what = "is older than its files have promised" if is_older else "it has never had"
+            promised = diary.states[floor].values
+            changed = [item for item in values if values[item] != promised.get(item)]
+            signs = [f"{item} is {short(values[item])}, not {short(promised.get(item))}" for item in changed[:2]]
+            self.world.fail(f"{node} starts with a state that {what}: {'; '.join(signs) or 'its functions differ'}")
+        return page
+
+    # -- the running server -----------------------------------------------------------------------------
+
+    def after_pass(self, node: Node) -> None:
+        diary, snapshot, is_idle = self[node], self._snapshots[node], node.process.loop.is_idle
+        snapshot.look_at_transfer()
+        if diary.is_replacing and is_idle and not node.is_loading and not node.server.exit_requested.is_set():
+            diary.loaded(like=diary.states[-1])  # The load has failed, and has left no data.
+        if self.shows_data(node):
+            diary.read_memory()
+            snapshot.look()
+            if is_idle:
+                snapshot.check_changes()
+                self._logs[node].look()
+
+    def on_log(self, node: Node, text: str) -> None:
+        diary, snapshot = self[node], self._snapshots[node]
+        if text.startswith(DROPS_DATA):
+            snapshot.look_at_transfer()
+            diary.is_replacing = True
+        elif text == HAS_COPY:
+            diary.loaded(like=diary.states[-1])
+            diary.is_whole, diary.is_edited = True, False
+            snapshot.copy_loaded()
+        elif text.startswith(_SAVES) and self.shows_data(node):
+            diary.read_memory()
+            snapshot.look()
+        elif text.endswith(_DROPS_SNAPSHOT):
+            snapshot.page = NO_PROMISE
+        elif _FAILS_IN_LOAD in text and node.settings.databases == 1:
+            node.expected_errors += 1  # The operator has configured fewer databases than the file uses.
+
+    def acknowledged(self, item: Item, node: Node, sent_ms: int) -> None:
+        diary = self[node]
+        diary.is_whole, diary.is_edited = True, False
+        page = diary.page_of_write(item, sent_ms) if node.is_master and self.shows_data(node) else None
+        self._confirmable[item] = page
+        if page is not None:
+            self._logs[node].acknowledged(page, sent_ms)
+            if not diary.has_expired_at(item, page):  # As in Redis, DEL of an expired key counts as no change.
+                self._snapshots[node].last_write = max(page, self._snapshots[node].last_write)
+
+    def confirmed(self, item: Item, node: Node, reply: Reply) -> None:
+        if isinstance(reply, list) and reply[0] == 1 and (page := self._confirmable[item]) is not None:
+            self._logs[node].promise(page, is_synced=True)
+
+    def flushed(self, node: Node) -> None:
+        """Hear the OK to FLUSHALL. With save points, the server has saved the empty data set."""
+        if node.is_master and node.settings.save and not node.has_bad_disk and not node.key_count:
+            self[node].read_memory()
+            self._snapshots[node].check_flush()
+            self._snapshots[node].promise(self[node].last_page)
+
+    def released(self, target: Node, versions: Versions, *, is_undisturbed: bool) -> None:
+        """Hear that the target of a whole move has let the source delete these items.
+
+        ``is_undisturbed``: its present process has imported them, so the judge has seen the end of each save since.
+        """
+        settings, page = target.settings, self[target].page_of_arrival(versions)
+        if target.server.aof.state is AofState.ON:
+            if promises_syncs(target):
+                self._logs[target].promise(page, is_synced=True)
+        elif settings.save and not settings.appendonly:
+            if is_undisturbed:
+                self._snapshots[target].check_items(versions)
+            self._snapshots[target].promise(page)
+
+    # -- the end ----------------------------------------------------------------------------------------
+
+    def ended(self, node: Node) -> None:
+        if shows_data := self.shows_data(node):
+            self[node].read_memory()
+        is_orderly = shows_data and node.process.exit_code == 0
+        self._logs[node].ended(is_orderly=is_orderly)
+        self._snapshots[node].ended(is_orderly=is_orderly)
+
+    def lost_power(self, node: Node) -> None:
+        if log := self._logs.get(node):
+            log.written = log.synced

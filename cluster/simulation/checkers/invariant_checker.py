@@ -1,0 +1,94 @@
+"""The judge: the list of the rules. It passes each event of rule.py on to the rules that hear it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+from cluster.simulation.checkers.durable import DurableElections
+from cluster.simulation.checkers.elections import Elections
+from cluster.simulation.checkers.exits import Exits
+from cluster.simulation.checkers.failures import Failures
+from cluster.simulation.checkers.fast_failovers import StandIns
+from cluster.simulation.checkers.files import Files
+from cluster.simulation.checkers.indexes import Indexes
+from cluster.simulation.checkers.libraries import Libraries
+from cluster.simulation.checkers.majorities import Majorities
+from cluster.simulation.checkers.members import Members
+from cluster.simulation.checkers.migrations import Moves
+from cluster.simulation.checkers.owners import Owners
+from cluster.simulation.checkers.reachability import Reach
+from cluster.simulation.checkers.records import Records
+from cluster.simulation.checkers.recovered_state import Trust
+from cluster.simulation.checkers.replica_consistency import Copies
+from cluster.simulation.checkers.replies import Replies
+from cluster.simulation.checkers.roles import Roles
+from cluster.simulation.checkers.rule import Rule
+from cluster.simulation.checkers.sentinels import SentinelElections
+from cluster.simulation.checkers.service import Service
+from cluster.simulation.checkers.sharing import Sharing
+from cluster.simulation.checkers.slot_tables import SlotTables
+from cluster.simulation.checkers.streams import Streams
+from cluster.simulation.checkers.syncs import Syncs
+from cluster.simulation.checkers.takeovers import Takeovers
+
+if TYPE_CHECKING:
+    from cluster.simulation.world import World
+
+POLL_MS: Final = 50
+_EVENTS: Final = [name for name in vars(Rule) if not name.startswith("_") and name != "unrest"]
+
+
+class Judge(Rule):
+    """The judge of one world. The rules hear each event in the order in which they stand here."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self.roles = Roles(world)
+        self.files: Files = Files(world)
+        self.replies = Replies(world)
+        self.owners = Owners(world)
+        self.stand_ins = StandIns(world)
+        self.copies = Copies(world)
+        self.streams = Streams(world)
+        self.syncs = Syncs(world)
+        self.trust = Trust(world)
+        self.exits = Exits(world)
+        self.reach = Reach(world)
+        self.service = Service(world)
+        self.failures = Failures(world)
+        self.elections = Elections(world)
+        self.slot_tables = SlotTables(world)
+        self.records = Records(world)
+        self.durable = DurableElections(world)
+        self.majorities = Majorities(world)
+        self.takeovers = Takeovers(world)
+        self.sentinels: SentinelElections = SentinelElections(world)
+        self.moves = Moves(world)
+        self.members = Members(world)
+        self.sharing = Sharing(world)
+        self.libraries = Libraries(world)
+        self.indexes = Indexes(world)
+        self._call_rules()
+        world.scheduler.after(POLL_MS, self._poll_again)
+
+    def _call_rules(self) -> None:
+        """Pass each event on to the rules among the attributes."""
+        self._rules = [rule for rule in vars(self).values() if isinstance(rule, Rule)]
+        for event in _EVENTS:
+            setattr(self, event, _to_all([getattr(rule, event) for rule in self._rules if event in vars(type(rule))]))
+
+    def unrest(self) -> str:
+        return next(filter(None, (rule.unrest() for rule in self._rules)), "")
+
+    def _poll_again(self) -> None:
+        self.poll()
+        self.world.scheduler.after(POLL_MS, self._poll_again)
+
+
+def _to_all(listeners: list[Callable[..., None]]) -> Callable[..., None]:
+    def tell(*arguments: object) -> None:
+        for listener in listeners:
+            listener(*arguments)
+
+    return tell

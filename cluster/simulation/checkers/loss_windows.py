@@ -1,0 +1,146 @@
+"""The windows of loss: the only events after which a master may lack an acknowledged write.
+
+Each window names the state that must remain. It never reaches a write that a durable shard has committed, unless a
+takeover or the loss of a majority's files has ended that promise (replies.py). A file in which a node has kept erased
+keys counts for nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from cluster.simulation.machines.node import Node
+
+if TYPE_CHECKING:
+    from cluster.simulation.checkers.invariant_checker import Judge
+
+
+class Succession(NamedTuple):
+    """A node that becomes the master in place of another one of its shard."""
+
+    judge: Judge
+    former: Node
+    heir: Node
+
+    @property
+    def has_complete_data(self) -> bool:
+        return self.judge.roles[self.heir].has_complete_data
+
+    @property
+    def is_offered(self) -> bool:
+        """True if the former master has started without keys, and asks the Sentinels to replace it."""
+        return self.former.is_ready and self.former.replication.state.is_yielding
+
+    @property
+    def was_agreed(self) -> bool:
+        """True if the former master has given its role up: in a planned failover, an orderly stop or a yield."""
+        roles, role = self.judge.roles, self.judge.roles[self.heir]
+        is_planned = roles.is_planned(self.heir) and self.former.started_ms <= role.planned_ms
+        return is_planned or self.is_offered or role.left_by == (self.former, self.former.incarnation)
+
+
+def _is_forced(change: Succession) -> bool:
+    """Return whether an operator has promoted the heir. The choice of elected Sentinels looks the same in its log."""
+    return change.judge.roles.is_forced(change.heir) and change.heir not in change.judge.sentinels.choices
+
+
+def _cannot_compare(change: Succession) -> bool:
+    """Return whether the manual lets a master yield to a replica that is behind it."""
+    former, heir = change.former, change.heir
+    if former.saves_nothing:  # Its files are leftovers, and prove nothing.
+        return True
+    # A replica that has loaded an append-only file has no offset. Its keys can be newer than the master's snapshot.
+    has_no_offset = heir.settings.appendonly and not change.judge.roles[heir].was_linked
+    return has_no_offset and not former.server.aof_adapter.has_loaded_aof
+
+
+def _is_yield(change: Succession) -> bool:
+    """Return whether a master that has just started gives way to a replica with keys that is not behind it."""
+    former, heir, judge = change.former, change.heir, change.judge
+    loaded = judge.owners.loaded[former]
+    is_fresh = change.is_offered or judge.files[former].versions == loaded
+    if not (is_fresh and change.has_complete_data and heir.key_count):
+        return False
+    if _cannot_compare(change):
+        return True
+    return all(item.has_had(item.value_on(heir), version) for item, version in loaded.items() if heir.claims(item.slot))
+
+
+def _is_backup(change: Succession) -> bool:
+    """Return whether the heir has started with an operator's keys, so soon after its end that its role is only lent."""
+    heir = change.heir
+    is_lent = heir.started_ms - heir.ended_ms <= 2 * heir.settings.cluster_node_timeout
+    return change.judge.files[heir].is_edited and is_lent and change.judge.roles[heir].has_loaded_keys
+
+
+def _is_lost_cache(change: Succession) -> bool:
+    """Return whether the heir saves nothing, and reaches no node of its shard that has a complete copy with keys."""
+    world, heir = change.judge.world, change.heir
+    others = [node for node in world.shard_of(heir) if node.is_ready and node.is_awake and node is not heir]
+    reached = [node for node in others if world.network.is_reachable(heir, node)]
+    return heir.saves_nothing and not any(
+        node.key_count and world.judge.roles[node].has_complete_data for node in reached
+    )
+
+
+AT_SUCCESSION: Final[dict[str, Callable[[Succession], bool]]] = {
+    # An operator has promoted a replica without asking its master, perhaps through a Sentinel.
+    "forced": _is_forced,
+    # A master that has lent its role returns in time with other files, which an operator has restored.
+    "backup": _is_backup,
+    # The master has failed, and its last writes have not reached the successor.
+    "failover": lambda change: change.has_complete_data and not change.was_agreed,
+    # The master has started without its last writes, and yields to a replica.
+    "yield": _is_yield,
+    # A cache has lost all its copies.
+    "lost cache": _is_lost_cache,
+    # The Sentinels have waited for ``failover-timeout``, and promote a replica without data.
+    "last resort": lambda change: change.judge.sentinels.choices.get(change.heir) == "last resort",
+}
+"""The windows of a new master. The first that applies counts.
+
+All must remain that the new master has had since it last loaded a data set.
+"""
+
+AT_START: Final[dict[str, Callable[[Judge, Node], bool]]] = {
+    # An operator has replaced, deleted or cut off its files.
+    "other files": lambda judge, node: judge.files[node].is_edited,
+    # It has no append-only file, and has ended without a snapshot.
+    "unsaved": lambda judge, node: not judge.files[node].is_whole and not node.settings.appendonly,
+    # The last writes have not reached its append-only file, or were not synced at a power cut.
+    "unsynced": lambda judge, node: not judge.files[node].is_whole,
+}
+"""The windows of a master that starts again. All must remain that it has loaded, which files.py has checked."""
+
+
+def window_of_succession(change: Succession) -> str | None:
+    """Return the window that a new master opens, or None if it must have every write."""
+    return next((name for name, applies in AT_SUCCESSION.items() if applies(change)), None)
+
+
+def _is_taken_back(judge: Judge, slot: int, target: Node, source: Node) -> bool:
+    """Return whether the source of a move has only files from before it, and the target has lost all its items.
+
+    A power cut can take the release from the source's nodes.conf. The source then asks the target about its grant.
+    """
+    has_lost_all = target in judge.owners.started_in_window and all(
+        item.value_on(target) is None for item in judge.world.clients.items if item.slot == slot
+    )
+    return has_lost_all and bool(judge.moves.older_than_grant.get(source, 0) >> slot & 1)
+
+
+def window_of_move(judge: Judge, slot: int, former: Node, heir: Node) -> str | None:
+    """Return the window of a slot that passes to another shard, or None. All must remain that ``heir`` has."""
+    if (grant := judge.moves.grants.get(slot)) is not None and grant.is_shaken:
+        return "shaken move"  # A master has failed while both shards had the keys, and either copy can win.
+    if _is_taken_back(judge, slot, former, heir):
+        return "taken back"
+    # An operator has given both shards files from before the move.
+    are_restored = (judge.owners.restored.intersection(judge.world.shard_of(node)) for node in (former, heir))
+    return "other files" if all(are_restored) else None
+
+
+def window_of_start(judge: Judge, node: Node) -> str | None:
+    """Return the window that the start of a master opens, or None if it must have every write."""
+    return next((name for name, applies in AT_START.items() if applies(judge, node)), None)

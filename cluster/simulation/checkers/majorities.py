@@ -1,0 +1,95 @@
+"""The rule about the promise of durable shards. replies.py checks that no committed write is lost later.
+
+Replies     A member shows a value only after a majority of the members has had it.
+Orders      After an OK to ``durable-writes yes`` or ``on-request``, from whichever node, the shard has that mode.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import TYPE_CHECKING
+
+from cluster.simulation.checkers.rule import Rule
+from cluster.simulation.checkers.texts import short
+from cluster.simulation.clients.items import Item, Value
+from cluster.simulation.machines.node import Node
+
+if TYPE_CHECKING:
+    from cluster.simulation.world import World
+
+
+class Majorities(Rule):
+    """The values that each member has had, and the modes that operators have been promised."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._had: dict[tuple[Node, Item], list[Value]] = defaultdict(list)
+        """A member may have lost a value since the commit, so its present data is not enough."""
+        self._promises: dict[Node, str] = {}
+        """The nodes that have accepted a mode since the world was last calm."""
+        self._open_orders: list[tuple[Node, str]] = []
+        """The requests without a reply: the node, and the mode."""
+
+    # -- replies ----------------------------------------------------------------------------------------
+
+    def after_pass(self, node: Node) -> None:
+        if node.is_durable:
+            for item, value in self.world.judge.files[node].values.items():
+                if not (had := self._had[node, item]) or value is not had[-1]:
+                    had.append(value)
+
+    def committed(self, item: Item, node: Node, value: Value, sent_ms: int) -> None:
+        charter, position = node.shard.charter, node.shard.position
+        # Until a charter is committed, a majority of the former members may be the one that has the value.
+        is_settled = position >= charter.position and node.durability.commits.committed >= charter.position[1]
+        owner = self.world.judge.owners.of.get(item.slot)
+        is_own = owner is not None and self.world.judge.roles.are_of_one_shard(owner.node, node)
+        if value is None or not is_settled or not is_own:
+            return
+        members = [other for other in self.world.nodes if other.in_cluster and other.node_id in charter.members]
+        lacking = [member for member in members if not self._has_had(member, item, item.since(value))]
+        if len(charter.members) - len(lacking) < charter.quorum:
+            self.world.fail(f"{node} shows {item} as {short(value)}, which no majority has: {lacking} lack it")
+
+    def _has_had(self, member: Node, item: Item, values: list[Value]) -> bool:
+        return any(value in values for value in (item.value_on(member), *reversed(self._had[member, item])))
+
+    # -- orders -----------------------------------------------------------------------------------------
+
+    def ordered(self, node: Node, mode: str) -> None:
+        """Note that an operator sends a mode to this node. Earlier promises of its shard end."""
+        self._open_orders.append((node, mode))
+        for other in self.world.shard_of(node):
+            self._promises.pop(other, None)
+
+    def answered(self, node: Node, mode: str, *, is_ok: bool) -> None:
+        """Check the reply to a mode. Before an OK, all replicas that the master knows have stored the mode."""
+        self._open_orders.remove((node, mode))
+        if not is_ok or mode == "no":
+            return
+        # A concurrent request for another mode may take effect after this one, even if it was sent first.
+        shard = self.world.shard_of(node)
+        if not any(other in shard and wanted != mode for other, wanted in self._open_orders):
+            self._promises[node] = mode
+        followers = [other for other in self.world.nodes if other.is_ready and other.master is node is not other]
+        replicas = [other for other in followers if other.node_id in node.state.nodes]
+        if replicas or not node.is_master:  # A master alone refuses queries until it has a replica.
+            for member in (node, *replicas):
+                self._check_mode(member, mode)
+
+    def acknowledged(self, item: Item, node: Node, sent_ms: int) -> None:
+        for promiser, mode in self._promises.items():
+            if self.world.judge.roles.are_of_one_shard(promiser, node):
+                self._check_mode(node, mode)
+
+    def unrest(self) -> str:
+        return "CONFIG SET durable-writes has no reply" if self._open_orders else ""
+
+    def calmed(self) -> None:
+        while self._promises:
+            promiser, mode = self._promises.popitem()
+            self._check_mode(promiser.master, mode)
+
+    def _check_mode(self, node: Node, mode: str) -> None:
+        if not node.is_durable or node.shard.charter.mode != mode:
+            self.world.fail(f"{node} is in no shard with durable-writes {mode}, although an operator has got an OK")

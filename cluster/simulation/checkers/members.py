@@ -1,0 +1,66 @@
+"""The rules about clusters that form themselves from ``cluster-members``.
+
+One cluster Masters whose lists have had a common entry at their starts never serve in different clusters.
+Heirs       An empty node takes slots only if no other node of its shard has keys. That node would copy the empty one.
+In the end  Each node of a list is a member, and has the present address of each other one. No node remembers
+            a node that has lost its disk.
+"""
+
+from __future__ import annotations
+
+import itertools
+from typing import TYPE_CHECKING, Final
+
+from cluster.bootstrap.node_info import Stage
+from cluster.simulation.checkers.rule import Rule
+from cluster.simulation.machines.node import NODES_CONF, Node
+
+if TYPE_CHECKING:
+    from cluster.simulation.world import World
+
+_TAKES_SLOTS: Final = "has lost its disk, and no replica has a copy"
+
+
+class Members(Rule):
+    """The judge of the nodes that have a list."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._lists: dict[Node, frozenset[object]] = {}
+        self._ids: dict[str, Node] = {}
+        """All ids that these machines have had."""
+
+    def started(self, node: Node) -> None:
+        self._lists.pop(node, None)
+        if node.server.forming is not None:
+            self._lists[node], self._ids[node.node_id] = frozenset(node.settings.cluster_members), node
+
+    def poll(self) -> None:
+        serving = [node for node in self._lists if any(map(node.serves, self.world.slots))]
+        for one, other in itertools.combinations(serving, 2):
+            if self._lists[one] & self._lists[other] and one.state.nodes.keys().isdisjoint(other.state.nodes):
+                self.world.fail(f"{one} and {other} serve in different clusters")
+
+    def on_log(self, node: Node, text: str) -> None:
+        if _TAKES_SLOTS in text:
+            for other in self.world.shard_of(node):
+                if other.has_started and other.key_count and other.disk.read(NODES_CONF):
+                    self.world.fail(f"{node} takes slots without their keys, although {other} has keys")
+
+    def unrest(self) -> str:
+        return next(filter(None, (self._trouble_of(node) for node in self.world.present if node in self._lists)), "")
+
+    def _trouble_of(self, node: Node) -> str:
+        assert node.server.forming is not None
+        forming = node.server.forming.engine
+        if forming.stage is not Stage.MEMBER:
+            return f"{node} is {forming.stage.value}: {forming.reason}"
+        if reason := node.server.forming.zones.reason_to_wait():
+            return f"{node}: {reason}"
+        for node_id in (*node.state.nodes, *node.state.durable_members):
+            if (machine := self._ids.get(node_id)) is not None and machine in self.world.present:
+                if machine.node_id != node_id:
+                    return f"{node} still knows the former self of {machine}"
+                if (peer := node.state.find(node_id)) is None or peer.ip != machine.ip:
+                    return f"{node} lacks the address of {machine}"
+        return ""

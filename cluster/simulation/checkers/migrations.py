@@ -1,0 +1,218 @@
+"""The rules of the steps at which a whole move hands slots over.
+
+Grant       The target has exactly the source's items, with their expiry times. It has each library of the source, and
+            has kept its own code of each library that it had.
+Claim       The master that takes the slots still has these items.
+Release     The source deletes its keys only after that claim. In an ordinary shard, each replica that has worked
+            throughout the import has the items then, and the master's files promise them (files.py).
+Start       A node takes the keys of a whole move for those of a move key by key only if its files are a copy.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Final
+
+import attrs
+
+from cluster.simulation.checkers.rule import Rule
+from cluster.simulation.checkers.texts import short
+from cluster.simulation.clients.items import Expiring, Item, Value, with_absence
+from cluster.simulation.machines.node import Node
+from cluster.slots import exports, imports
+from cluster.slots.ledger import Entry, Phase
+from cluster.slots.migration_context import FLUSHED
+
+if TYPE_CHECKING:
+    from cluster.simulation.world import World
+
+_ASKS_TARGET: Final = "Asking the target whether it has the keys."
+_OPENS_SLOT: Final = re.compile(r"I have keys for slot (\d+), but")
+
+
+@attrs.define
+class Arrival:
+    """One attempt at its target."""
+
+    target: Node
+    libraries: dict[bytes, bytes]
+    """The target's libraries at the beginning."""
+    replicas: list[Node]
+    """The target's replicas that have worked since then."""
+
+
+@attrs.define
+class Grant:
+    """The grant of one slot, until its release. Both shards have the keys meanwhile."""
+
+    attempt: str
+    versions: dict[Item, int]
+    masters: list[Node]
+    """The masters of the source's and of the target's shard."""
+    is_shaken: bool = False
+    """True if one of them has ended or was replaced since. The slot can then pass to a shard that lacks writes."""
+
+
+class Moves(Rule):
+    """The whole moves of one world."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self.grants: dict[int, Grant] = {}
+        self.grant_count = 0
+        self.older_than_grant: dict[Node, int] = {}
+        """The sources whose data files have lacked a grant since the world was last at rest, with its slots as bits."""
+        self._arrivals: dict[str, Arrival] = {}
+        """The attempts whose targets still run, by name."""
+        self._seen: set[tuple[str, object]] = set()
+
+    def after_pass(self, node: Node) -> None:
+        for job in node.server.moves.engine.jobs.values() if node.server.moves is not None else ():
+            if isinstance(job, exports.Export):
+                self._look_at_export(node, job.entry)
+            else:
+                self._look_at_import(node, job)
+
+    def _is_new(self, attempt: str, step: object) -> bool:
+        is_new = (attempt, step) not in self._seen
+        self._seen.add((attempt, step))
+        return is_new
+
+    def _look_at_export(self, source: Node, entry: Entry) -> None:
+        if entry.phase is Phase.GRANTED and self._is_new(entry.attempt, entry.phase):
+            self._note_grant(source, entry)
+        elif entry.phase is Phase.RELEASED:
+            for slot, grant in self._grants_of(entry.attempt).items():
+                del self.grants[slot]
+                if not entry.message:  # Otherwise the move has failed, and a third master has the slot.
+                    self._check_release(source, slot, grant)
+
+    def _look_at_import(self, target: Node, job: imports.Import) -> None:
+        name = job.entry.name
+        if job.entry.phase in (Phase.IMPORTING, Phase.COMPLETE) and self._is_new(name, Phase.IMPORTING):
+            self._arrivals[name] = Arrival(target, _libraries_of(target), self.world.shard_of(target))
+        if (arrival := self._arrivals.get(name)) and arrival.target is target:
+            arrival.replicas = [node for node in arrival.replicas if _works_for(node, target)]
+        if job.state is imports.State.CLAIMED and self._is_new(name, target):
+            for grant in self._grants_of(name).values():
+                self._require_items(target, grant, f"{target} claims a slot")
+
+    def _grants_of(self, attempt: str) -> dict[int, Grant]:
+        return {slot: grant for slot, grant in self.grants.items() if grant.attempt == attempt}
+
+    def note_promotion(self, heir: Node) -> None:
+        """Note that a replica has become a master."""
+        for grant in self.grants.values():
+            grant.is_shaken |= any(master in grant.masters for master in self.world.shard_of(heir))
+
+    def ended(self, node: Node) -> None:
+        for grant in self.grants.values():
+            grant.is_shaken |= node in grant.masters
+        self._arrivals = {name: arrival for name, arrival in self._arrivals.items() if arrival.target is not node}
+        for arrival in self._arrivals.values():
+            arrival.replicas = [other for other in arrival.replicas if other is not node]
+
+    def at_rest(self) -> None:
+        self.grants.clear()
+        self.older_than_grant.clear()
+        self._arrivals.clear()
+        for node in self.world.present:
+            if node.in_cluster and node.master not in self.world.away:
+                for item in self.world.clients.items:
+                    if item.value_on(node) is not None and item.value_on(node.master) is None:
+                        self.world.fail(f"{node} keeps {item}, which its master has deleted")
+
+    # -- the grant --------------------------------------------------------------------------------------
+
+    def _note_grant(self, source: Node, entry: Entry) -> None:
+        judge, arrival = self.world.judge, self._arrivals.get(entry.attempt)
+        job = arrival.target.moves.engine.jobs.get(entry.attempt) if arrival else None
+        diary = judge.files[source]
+        diary.read_memory()
+        # A FLUSHALL that has waited for the grant runs in the same pass.
+        is_flushed = source.moves.engine.jobs[entry.name].failure == FLUSHED
+        granted = diary.states[-2].versions if is_flushed else diary.versions
+        for slot in self.world.slots:
+            if entry.slots >> slot & 1:
+                items = [item for item in self.world.clients.items if item.slot == slot]
+                versions = {item: granted.get(item, 0) for item in items}
+                is_shaken = job is None or judge.owners.of[slot].node is not source
+                masters = [source, arrival.target] if arrival else []
+                self.grants[slot] = Grant(entry.attempt, versions, masters, is_shaken)
+                self.grant_count += 1
+        awaits_grant = job is not None and job.state is imports.State.REQUESTED and not job.failure
+        if arrival and awaits_grant and source.moves.engine.jobs[entry.name].link is not None:
+            self._compare_items(source, arrival.target, entry)
+            self._compare_libraries(source, arrival)
+
+    def _compare_items(self, source: Node, target: Node, entry: Entry) -> None:
+        """Compare the copies. Expiries and evictions during the switch do not reach the target."""
+        unix_ms = max(source.unix_ns(), target.unix_ns()) // 1_000_000
+
+        def alive(value: Value) -> Value:
+            return None if type(value) is Expiring and value.unix_ms <= unix_ms else value
+
+        for item in self.world.clients.items:
+            if entry.slots >> item.slot & 1:
+                own, copy = item.value_on(source), item.value_on(target)
+                is_evicted = own is None and type(copy) is Expiring and source.settings.maxmemory
+                if alive(own) != alive(copy) and not is_evicted:
+                    self.world.fail(f"{source} grants {item} as {short(own)}, and {target} has {short(copy)}")
+
+    def _compare_libraries(self, source: Node, arrival: Arrival) -> None:
+        target = arrival.target
+        if target.settings.shares_functions:
+            return  # The bus changes the libraries too.
+        libraries = _libraries_of(target)
+        if not libraries.items() >= arrival.libraries.items():
+            self.world.fail(f"a move has replaced a library of {target}")
+        if missing := sorted(_libraries_of(source).keys() - libraries.keys()):
+            self.world.fail(f"{source} grants slots, and {target} lacks the libraries {missing}")
+
+    # -- the claim and the release ----------------------------------------------------------------------
+
+    def _require_items(self, node: Node, grant: Grant, event: str) -> None:
+        for item, version in grant.versions.items():
+            if (value := item.value_on(node)) not in with_absence(item.history[version:]):
+                self.world.fail(f"{event}, and {node} has {item} as {short(value)}, which is older than the grant")
+
+    def _check_release(self, source: Node, slot: int, grant: Grant) -> None:
+        owner, event = self.world.judge.owners.of[slot].node, f"{source} deletes slot {slot}"
+        if owner is source:
+            self.world.fail(f"{event}, which no other master has claimed")
+        has_answered = owner.claims(slot) and grant.attempt in owner.moves.engine.finished
+        if not has_answered or owner.is_loading:
+            return  # The answer is of a former master, or the source has missed the grant and heard of the claim.
+        self._require_items(owner, grant, event)
+        arrival = self._arrivals.get(grant.attempt)
+        is_importer = arrival is not None and arrival.target is owner
+        if arrival and is_importer and not owner.is_durable:
+            for replica in arrival.replicas:
+                if _works_for(replica, owner):
+                    self._require_items(replica, grant, event)
+        self.world.judge.files.released(owner, grant.versions, is_undisturbed=is_importer and not grant.is_shaken)
+
+    # -- starts -----------------------------------------------------------------------------------------
+
+    def on_log(self, node: Node, text: str) -> None:
+        if text.endswith(_ASKS_TARGET):
+            self.older_than_grant[node] = self.older_than_grant.get(node, 0) | node.moves.engine.ledger.slots_in()
+        elif node.is_starting and (found := _OPENS_SLOT.match(text)):
+            state, engine, ledger = node.server.cluster, node.server.engine, node.moves.engine.ledger
+            assert state is not None and engine is not None
+            of_whole_moves = ledger.slots_in() | state.departed & ~ledger.departed
+            if of_whole_moves >> int(found[1]) & 1 and not engine.loaded_files.is_copy:
+                self.world.fail(f"{node} takes the whole move of slot {found[1]} for one key by key")
+
+
+def _works_for(replica: Node, master: Node) -> bool:
+    """Return whether a replica is in step, and its master has a link to it and no suspicion."""
+    if not replica.is_ready or replica.master is not master or not replica.replication.state.link_up:
+        return False
+    peer = master.state.nodes.get(replica.node_id)
+    has_link = any(link.announced.node_id == replica.node_id for link in master.replication.feed.replicas)
+    return has_link and peer in master.state.myself.replicas and not (peer.is_suspected or peer.refused_since_ms)
+
+
+def _libraries_of(node: Node) -> dict[bytes, bytes]:
+    return {name: library.code for name, library in node.server.scripting.functions.current.libraries.items()}

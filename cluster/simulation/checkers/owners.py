@@ -1,0 +1,233 @@
+"""The rightful master of each slot in use. Each change of it, and each of its starts, may open a window of loss.
+
+Owners      The claim with the greatest rank wins: the config epoch, or without cluster mode the time of the promotion.
+            A slot that passes to another shard opens a window only in the cases of ``window_of_move``.
+Empty       A master that starts without keys opens no window while a replica with later writes can reach it. That
+            replica must take over, in a cluster and under Sentinels.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import TYPE_CHECKING, NamedTuple
+
+from cluster.simulation.checkers.loss_windows import Succession, window_of_move, window_of_start, window_of_succession
+from cluster.simulation.checkers.rule import Rule
+from cluster.simulation.checkers.state_history import Versions
+from cluster.simulation.clients.items import Item
+from cluster.simulation.machines.node import Node
+
+if TYPE_CHECKING:
+    from cluster.simulation.world import World
+
+
+class Claim(NamedTuple):
+    """The role of a server at the last look. It stays after the end of the process."""
+
+    version: object = None
+    slots: frozenset[int] = frozenset()
+    rank: int = 0
+    is_master: bool = True
+
+
+class Owner(NamedTuple):
+    """The rightful master of a slot, and the time since which it is that."""
+
+    node: Node
+    since_ms: int
+
+
+class Owners(Rule):
+    """The owners of all slots in use."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self.of: dict[int, Owner] = {}
+        self.loaded: dict[Node, Versions] = {}
+        """The versions that each server has surely loaded at its last start."""
+        self.restored: set[Node] = set()
+        """The nodes that have started with an operator's files since the world was last at rest."""
+        self.started_in_window: set[Node] = set()
+        """The nodes that may have lost writes at a start since then, and that no replica must replace."""
+        self._claims: dict[Node, Claim] = defaultdict(Claim)
+        self._importers: dict[int, Node] = {}
+        """The masters that have imported slots key by key. They hold some items before they own the slot."""
+        self._emptied: dict[Node, tuple[str, list[Node]]] = {}
+        """The masters without keys, each with its postponed window and the replicas that must take over."""
+
+    # -- starts -----------------------------------------------------------------------------------------
+
+    def started(self, node: Node) -> None:
+        judge = self.world.judge
+        for item in self.world.clients.items:
+            judge.replies.end_side_line(item, node)
+            if self._may_serve_uninformed(node, item.slot):
+                judge.replies.begin_side_line(item, node)
+        self.loaded[node] = judge.files[node].versions
+        self._emptied.pop(node, None)
+        if judge.files[node].is_edited:
+            self.restored.add(node)
+        if window := window_of_start(judge, node):
+            if heirs := self._heirs_of_emptied(node):
+                self._emptied[node] = window, heirs
+                for item in self._items_of(node) if self.world.sentinels else ():
+                    judge.replies.begin_side_line(item, node)  # It answers reads meanwhile.
+            else:
+                self._open_at_start(window, node)
+
+    def _open_at_start(self, window: str, node: Node) -> None:
+        self.started_in_window.add(node)
+        self._open(window, node, self._items_of(node))
+
+    def _may_serve_uninformed(self, node: Node, slot: int) -> bool:
+        """Return whether a replaced master starts in its old role, and no majority tells it of its successor."""
+        is_replaced = slot in self.of and self.of[slot].node is not node
+        return is_replaced and node.claims(slot) and (not node.in_cluster or self.world.judge.replies.had_takeover)
+
+    def _heirs_of_emptied(self, node: Node) -> list[Node]:
+        """Return the replicas that must take over from a master that has started without keys."""
+        if node.key_count or not (node.in_cluster or self.world.sentinels):
+            return []
+        roles = self.world.judge.roles
+        replicas = [other for other in self.world.nodes if other.is_ready and other.master is node is not other]
+        heirs = [other for other in replicas if roles[other].was_linked and self._is_never_empty_since(other)]
+        return [heir for heir in heirs if roles[heir].has_complete_data and self._can_take_over(heir)]
+
+    def _is_never_empty_since(self, replica: Node) -> bool:
+        """Return whether a replica has a key that no later write has deleted. It is ahead of an empty master."""
+        versions = self.world.judge.files[replica].versions
+        return any(not item.has_had(None, versions.get(item, 0)) for item in self._items_of(replica.master))
+
+    def _can_take_over(self, heir: Node) -> bool:
+        """Return whether no fault hinders a replica. An empty master waits only for a while, and then serves."""
+        world, network = self.world, self.world.network
+        is_sound = not (network.cut or network.rejected or network.lost_percent or world.bus.late_ms)
+        voters = [owner.node for owner in self.of.values()] + world.sentinels
+        others = [machine for machine in (*voters, *world.shard_of(heir)) if machine not in world.away]
+        is_quick = network.delay_ms[1] < 100 and not heir.has_bad_disk
+        if world.sentinels and heir.settings.masterauth and not heir.master.settings.requirepass:
+            return False  # With a wrong password, it cannot tell its master of its keys.
+        return is_sound and is_quick and all(each.is_awake and not each.is_stopping for each in (heir, *others))
+
+    def poll(self) -> None:
+        """Open the postponed window of an empty master as soon as faults hinder all its heirs."""
+        for node, (window, heirs) in list(self._emptied.items()):
+            if not any(map(self._can_take_over, heirs)):
+                del self._emptied[node]
+                for item in self._items_of(node):
+                    self.world.judge.replies.adopt_side_line(item, node, window)
+                self._open_at_start(window, node)
+
+    def unrest(self) -> str:
+        return next((f"{node} has started without keys, and no replica has taken over" for node in self._emptied), "")
+
+    # -- claims -----------------------------------------------------------------------------------------
+
+    def after_pass(self, node: Node) -> None:
+        state = node.server.cluster
+        if state is not None and state.importing:
+            self._importers |= dict.fromkeys(state.importing, node)
+        version = node.incarnation, node.is_master, state and (state.routing_version, state.myself.config_epoch)
+        if version != self._claims[node].version and not node.is_loading and node in self.world.nodes:
+            self._note_claim(node, version)
+
+    def _note_claim(self, node: Node, version: object) -> None:
+        """Note a change of a node's role or slots, and let the slots pass that it wins or gives up."""
+        before = self._claims[node]
+        is_promoted = node.is_master and not before.is_master
+        rank = node.state.myself.config_epoch if node.in_cluster else self.world.now_ms if is_promoted else before.rank
+        claim = self._claims[node] = Claim(
+            version, frozenset(filter(node.claims, self.world.slots)), rank, node.is_master
+        )
+        if is_promoted:
+            self.world.judge.moves.note_promotion(node)
+        for slot in self.world.slots:
+            owner = self.of[slot].node if slot in self.of else None
+            has_forgotten = slot not in claim.slots and self.world.judge.files[node].is_edited
+            if owner is node and (not node.is_master or has_forgotten):
+                self._pass_to_rival(slot)
+            elif slot in claim.slots and owner is not node:
+                if owner is None or self._wins(node, owner, slot, is_new=slot not in before.slots):
+                    self._pass(slot, node)
+                elif is_promoted:  # It has lost against the owner, but serves until it hears of that.
+                    for item in self._items_in(slot):
+                        self.world.judge.replies.begin_side_line(item, node)
+        if is_promoted:
+            self._inherit_imports(node)
+
+    def _wins(self, node: Node, owner: Node, slot: int, *, is_new: bool) -> bool:
+        """Return whether a node's claim beats that of the owner. ``is_new``: it has not claimed the slot before."""
+        theirs, roles = self._claims[owner], self.world.judge.roles
+        # The usual case: all nodes will follow the greater rank.
+        is_greater = self._claims[node].rank > theirs.rank
+        # The owner has given the slot up. An old claim does not count while the owner is a master: it may be outdated.
+        has_left = slot not in theirs.slots and (is_new or not theirs.is_master)
+        # A taker has not heard of the epochs of its lost peers.
+        replaces_lost = roles.is_forced(node) and owner in self.world.away and roles.are_of_one_shard(node, owner)
+        # The target of a move key by key has the keys, whatever its epoch is.
+        ends_import = is_new and self._importers.get(slot) is node
+        return is_greater or has_left or replaces_lost or ends_import
+
+    def _pass_to_rival(self, slot: int) -> None:
+        """Give the slot of a master that has stepped down, or has forgotten it, to another node that claims it."""
+        if rivals := [node for node in self.world.nodes if node.is_running and slot in self._claims[node].slots]:
+            self._pass(slot, max(rivals, key=lambda node: self._claims[node].rank))
+
+    def _pass(self, slot: int, heir: Node) -> None:
+        """Make a node the owner of a slot, and open the window that the change allows, if any."""
+        judge, former = self.world.judge, self.of[slot].node if slot in self.of else None
+        self.of[slot] = Owner(heir, self.world.now_ms)
+        if former is None:
+            return
+        if is_succession := judge.roles.are_of_one_shard(former, heir):
+            self._emptied.pop(former, None)
+            window = window_of_succession(Succession(judge, former, heir))
+        else:
+            window = window_of_move(judge, slot, former, heir)
+            for node in self.world.shard_of(heir):
+                if node.is_ready and not node.is_loading:
+                    judge.files[node].take_over(self._items_in(slot))
+        self.world.trace("judge", f"slot {slot} passes from {former} to {heir}, window: {window or 'none'}")
+        for item in self._items_in(slot):
+            judge.replies.end_side_line(item, heir)
+            if window and slot in self._claims[former].slots:
+                judge.replies.leave_side_line(item, former)
+            if not is_succession and not heir.is_durable:
+                judge.replies.end_promise(item)
+        if window:
+            self._open(window, heir, self._items_in(slot))
+        judge.roles[heir].has_complete_data = True  # A master's data set is what it has.
+
+    def _inherit_imports(self, heir: Node) -> None:
+        """Treat a new master as the successor for imported keys too, although its shard does not own their slot."""
+        judge = self.world.judge
+        for slot, former in self._importers.items():
+            if former is not heir and judge.roles.are_of_one_shard(former, heir):
+                self._importers[slot] = heir
+                if window := window_of_succession(Succession(judge, former, heir)):
+                    self._open(window, heir, self._items_in(slot))
+
+    def at_rest(self) -> None:
+        self.restored.clear()
+        self.started_in_window.clear()
+        self._importers = {slot: node for slot, node in self._importers.items() if slot in node.state.importing}
+
+    # -- items ------------------------------------------------------------------------------------------
+
+    def _open(self, window: str, heir: Node, items: list[Item]) -> None:
+        """Let items have the values that ``heir`` has, unless it has had later ones."""
+        diary = self.world.judge.files[heir]
+        diary.read_memory()
+        for item in items:
+            best = diary.best.get(item, 0)
+            # No window excuses a value that the heir itself has had and dropped.
+            has_dropped = diary.versions.get(item, 0) < best
+            value = item.history[best] if has_dropped else item.value_on(heir)
+            self.world.judge.replies.open_window(item, window, value, best)
+
+    def _items_in(self, slot: int) -> list[Item]:
+        return [item for item in self.world.clients.items if item.slot == slot]
+
+    def _items_of(self, node: Node) -> list[Item]:
+        slots = [slot for slot, owner in self.of.items() if owner.node is node or self._importers.get(slot) is node]
+        return [item for item in self.world.clients.items if item.slot in slots]

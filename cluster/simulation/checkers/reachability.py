@@ -1,0 +1,53 @@
+"""The facts about the network that rules with a time limit need: who reaches a majority, and how slow news is."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+from cluster.simulation.checkers.rule import Rule
+from cluster.simulation.machines.node import Node
+from cluster.simulation.system.network import LOSS_DELAY_MS
+
+if TYPE_CHECKING:
+    from cluster.simulation.world import World
+
+TICKS_MS: Final = 500
+"""The time in which a node acts on a change, if network and disks are quick."""
+TRIPS: Final = 6
+"""News crosses the network so often at most: for a new connection, a ping, and the answers."""
+AFTERMATH_MS: Final = 10_000
+"""A delay counts for so long after its end, because what it has held back is still under way."""
+
+
+class Reach(Rule):
+    """The reach and the speed of the cluster bus."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self.news_ms = TICKS_MS
+        """The time within which a node hears of a change, and acts."""
+        self._slow_until_ms = 0
+
+    def poll(self) -> None:
+        world, network = self.world, self.world.network
+        sync_ms = max((node.disk.sync_ms for node in world.nodes), default=0)
+        trip_ms = network.delay_ms[1] + network.lost_percent * LOSS_DELAY_MS // 10 + world.bus.uneven_ms + sync_ms
+        stalled_until_ms = max((end.stalled_until_ms for node in world.nodes for end in node.endpoints), default=0)
+        news_ms = TICKS_MS + TRIPS * trip_ms + max(stalled_until_ms - world.now_ms, 0)
+        if news_ms >= self.news_ms or world.now_ms > self._slow_until_ms:
+            self.news_ms, self._slow_until_ms = news_ms, world.now_ms + AFTERMATH_MS
+
+    def hears_majority(self, node: Node) -> bool:
+        """Return whether packets of a majority of the masters that a node knows can arrive there."""
+        return self._has_majority(node, self.world.network.passes)
+
+    def talks_to_majority(self, node: Node) -> bool:
+        """Return whether packets also pass in the other direction."""
+        return self._has_majority(node, self.world.network.is_reachable)
+
+    def _has_majority(self, node: Node, is_connected: Callable[[Node, Node], bool]) -> bool:
+        voters = {peer.node_id for peer in node.state.nodes.values() if peer.slot_count and peer.is_master}
+        machines = [other for other in self.world.nodes if other.in_cluster and other.node_id in voters]
+        heard = sum(other is node or (other.is_awake and is_connected(other, node)) for other in machines)
+        return heard > len(voters) // 2

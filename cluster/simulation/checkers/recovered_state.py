@@ -1,0 +1,60 @@
+"""The rule about the trust of a durable shard's member in its files. Elections count on that trust.
+
+Intact      A member that starts and trusts its file fully has all that it has acknowledged. It cannot notice older
+            files that an operator has put back, but it does notice an end that was cut off.
+Never more  A start never makes a member trust its data more than the process before it did.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import TYPE_CHECKING
+
+import attrs
+
+from cluster.durability.records import Memory
+from cluster.simulation.checkers.rule import Rule
+from cluster.simulation.machines.node import Node
+
+if TYPE_CHECKING:
+    from cluster.simulation.world import World
+
+
+@attrs.define
+class Member:
+    """The facts about one member, at the last look."""
+
+    memory: Memory = Memory.INTACT
+    page: int = 0
+    promised_until_ms: int = 0
+    """Each acknowledgement extends the member's promise to vote for no other master."""
+    acknowledged_page: int = 0
+    """The last page of its diary that surely precedes an acknowledgement."""
+
+
+class Trust(Rule):
+    """The judge of the members' starts."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._members: dict[Node, Member] = defaultdict(Member)
+
+    def after_pass(self, node: Node) -> None:
+        if node.is_durable and node.shard.has_data and not node.is_loading:
+            member, shard = self._members[node], node.shard
+            if shard.promised_until_ms > member.promised_until_ms:
+                member.acknowledged_page = member.page
+            member.memory, member.promised_until_ms = shard.memory, shard.promised_until_ms
+            member.page = self.world.judge.files[node].last_page
+
+    def started(self, node: Node) -> None:
+        member, diary = self._members[node], self.world.judge.files[node]
+        if not node.is_durable or (diary.is_edited and not node.server.aof.was_truncated):
+            del self._members[node]
+            return
+        member.promised_until_ms = node.shard.promised_until_ms
+        if node.shard.has_data and node.shard.memory > member.memory:
+            self.world.fail(f"{node} trusts its data more than before its restart")
+        if node.shard.has_data and node.shard.memory is Memory.INTACT:
+            if diary.find_loaded(range(member.acknowledged_page, diary.last_page)) is None:
+                self.world.fail(f"{node} trusts a file that lacks writes which it has acknowledged")

@@ -1,0 +1,95 @@
+"""The rules about copies.
+
+Always      The same replication id and offset mean the same data. As many replicas have a write as WAIT says.
+At rest     No master has items of another shard's slot, except of one that has moved key by key.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from cluster.simulation.checkers.roles import HAS_COPY
+from cluster.simulation.checkers.rule import Rule
+from cluster.simulation.checkers.state_history import State
+from cluster.simulation.checkers.texts import short
+from cluster.simulation.clients.connection import Reply
+from cluster.simulation.clients.items import Item, Value
+from cluster.simulation.convergence import place_of
+from cluster.simulation.machines.node import Node
+
+if TYPE_CHECKING:
+    from cluster.simulation.world import World
+
+
+class Copies(Rule):
+    """The comparison of each server with the first one that was at its place in the stream."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._first: dict[tuple[str, int], tuple[Node, State]] = {}
+        self._places: dict[Node, tuple[str, int] | None] = {}
+        self._mended_errors: dict[Node, int] = {}
+        """The number of commands that faults had let fail in each process before its last full copy."""
+
+    def started(self, node: Node) -> None:
+        self._mended_errors[node] = 0
+
+    def on_log(self, node: Node, text: str) -> None:
+        if text == HAS_COPY:
+            self._mended_errors[node] = node.expected_errors
+
+    def after_pass(self, node: Node) -> None:
+        diary = self.world.judge.files[node]
+        lacks_a_command = node.expected_errors > self._mended_errors.get(node, 0)
+        if not node.process.loop.is_idle or node.is_loading or diary.is_replacing or lacks_a_command:
+            return
+        if (place := place_of(node)) is not None and place != self._places.get(node):
+            first, expected = self._first.setdefault(place, (node, diary.states[-1]))
+            for item in self.world.clients.items:
+                theirs, own = expected.values.get(item), diary.values.get(item)
+                if theirs != own and self._has_slot(node, item):
+                    both = f"{short(theirs)} and {short(own)}"
+                    self.world.fail(f"{first} and {node} have {item} as {both} at the offset {place[1]}")
+            is_shared = first.server.sharing is not None or node.server.sharing is not None
+            if expected.libraries != diary.states[-1].libraries and not is_shared:
+                self.world.fail(f"{first} and {node} have different functions at the offset {place[1]}")
+        self._places[node] = place
+
+    def _has_slot(self, node: Node, item: Item) -> bool:
+        """Return whether the item belongs to the node's shard. Each node deletes other keys in its own time."""
+        owner = self.world.judge.owners.of.get(item.slot)
+        return owner is not None and self.world.judge.roles.are_of_one_shard(owner.node, node)
+
+    def confirmed(self, item: Item, node: Node, reply: Reply) -> None:
+        if isinstance(reply, int) and node.claims(item.slot) and (value := item.value_on(node)) is not None:
+            servers = dict.fromkeys([*self.world.servers, *self._places])  # Also one that has just left the cluster.
+            holders = [other for other in servers if other is not node and self._has_got(other, item, value)]
+            if len(holders) < reply:
+                self.world.fail(f"WAIT on {node} counts {reply} replicas, but only {holders} have the write of {item}")
+
+    def _has_got(self, replica: Node, item: Item, value: Value) -> bool:
+        """Return whether a replica has a value, or had it in the stream that CLUSTER RESET has ended.
+
+        The reset empties the replica, while its acknowledgement can be under way.
+        """
+        if self.world.judge.files[replica].values.get(item) == value:
+            return True
+        if not replica.has_started or not replica.in_cluster or len(replica.state.nodes) > 1:
+            return False
+        stream = replica.replication.state
+        return any(
+            replid == stream.replid2 and offset < stream.second_repl_offset and state.values.get(item) == value
+            for (replid, offset), (_, state) in self._first.items()
+        )
+
+    def at_rest(self) -> None:
+        self._places.clear()  # A server may have changed its data without a word in the stream.
+        for node in self.world.servers:
+            if node.is_ready:
+                self.after_pass(node)
+        for node in self.world.present:
+            if node.in_cluster and node.state.myself.slot_count:
+                for item in self.world.clients.items:
+                    is_foreign = not node.claims(item.slot) and item.slot not in node.state.importing
+                    if is_foreign and item.value_on(node) is not None:
+                        self.world.fail(f"{node} keeps {item}, whose slot belongs to another shard")

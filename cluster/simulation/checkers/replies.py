@@ -1,0 +1,294 @@
+"""The rule about replies: a master shows the last acknowledged write, or a later one that has got no reply.
+
+Windows     Otherwise a window of loss_windows.py is open, and the master shows the value that the window names. The
+            next reply closes the window.
+Side lines  A master that was replaced may go on for a while (service.py has the limit). Its replies continue a line
+            of values of their own, which is lost.
+Promises    A durable shard commits every value that it shows. No window and no side line goes back behind such a
+            value. Only a takeover ends that promise, or a majority of members that start without complete files.
+Replicas    A replica shows a value that the item has had.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, NamedTuple
+
+import attrs
+
+from cluster.simulation.checkers.roles import TAKEOVERS
+from cluster.simulation.checkers.rule import Rule
+from cluster.simulation.checkers.texts import short
+from cluster.simulation.clients.items import Expiring, Item, Value, with_absence
+from cluster.simulation.machines.node import Node
+
+if TYPE_CHECKING:
+    from cluster.simulation.world import World
+
+
+class Window(NamedTuple):
+    """An open window, with the value that it leaves and the version of that value."""
+
+    name: str
+    value: Value
+    version: int
+
+
+@attrs.define
+class Line:
+    """The values that a master may show of one item."""
+
+    values: list[Value] = attrs.field(factory=lambda: [None])
+    """The last value that a reply has confirmed, and those of later writes without a reply."""
+    window: Window | None = None
+
+
+@attrs.define
+class Record:
+    """The judge's knowledge of one item."""
+
+    main: Line = attrs.field(factory=Line)
+    sides: dict[Node, Line] = attrs.field(factory=dict)
+    committed: int = 0
+    """The last version that a durable shard has committed; 0: no promise holds."""
+    before_takeover: int | None = None
+    """The version that was committed at a takeover in the item's shard. Nothing is promised until the world is calm."""
+
+    def window_of(self, line: Line) -> Window | None:
+        """Return the window of a line, unless it goes back behind a committed value."""
+        return line.window if line.window and line.window.version >= self.committed else None
+
+
+class Attempt(NamedTuple):
+    """A write that waits for its reply."""
+
+    item: Item
+    node: Node
+    before: Value
+    values: list[Value]
+    on_nothing: list[Value]
+    """Further values, for an item that can vanish before the write."""
+    sent_ms: int
+
+
+class Replies(Rule):
+    """The judge of the replies to all clients."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self.writes = 0
+        self.lost: Counter[str] = Counter()
+        """The number of times that an item has lost writes in each window."""
+        self.had_takeover = False
+        """True from a takeover until the world is calm. Both sides of a partition can have a majority then."""
+        self._records: dict[Item, Record] = defaultdict(Record)
+        self._forgetful: set[Node] = set()
+        """The nodes that have started without complete files, until they have synchronised with an elected master."""
+        self._unix_ms_max = 0
+
+    def _line(self, item: Item, node: Node) -> Line:
+        """Return the node's side line, or else the line of the rightful master."""
+        record = self._records[item]
+        return record.sides.get(node, record.main)
+
+    def possible(self, item: Item) -> list[Value]:
+        """Return the values that the rightful master may have now."""
+        record = self._records[item]
+        window = record.window_of(record.main)
+        return record.main.values + ([window.value] if window else [])
+
+    def items_of_shard(self, node: Node) -> list[Item]:
+        """Return the items whose rightful master is in the shard of this node."""
+        judge = self.world.judge
+        slots = [slot for slot, owner in judge.owners.of.items() if judge.roles.are_of_one_shard(owner.node, node)]
+        return [item for item in self.world.clients.items if item.slot in slots]
+
+    # -- reads ------------------------------------------------------------------------------------------
+
+    def read(self, item: Item, node: Node, value: Value, sent_ms: int) -> None:
+        """Check the value that a master has shown to the item's client."""
+        line = self._line(item, node)
+        if value not in self._as_seen(line.values, node, sent_ms):
+            window = self._records[item].window_of(line)
+            if window is None or value not in self._as_seen([window.value], node, sent_ms):
+                older = f", or after {window.name!r} {short(window.value)}" if window else ""
+                self.world.fail(f"{node} shows {item} as {short(value)}, but it must be in {short(line.values)}{older}")
+            self.lost[window.name] += 1
+        self._confirm(item, node, value)
+        self._report_commit(item, node, value, sent_ms)
+
+    def shown(self, item: Item, node: Node, value: Value, sent_ms: int) -> None:
+        """Check the value that any node has shown to another client, perhaps during a write."""
+        if value not in with_absence(item.history):
+            self.world.fail(f"{node} shows {item} as {short(value)}, which no client has written")
+        line = self._line(item, node)
+        if self._commits(item, node) and _proves_last_write(item, line, value):
+            line.values, self._records[item].committed = [value], item.history.index(value)
+        self._report_commit(item, node, value, sent_ms)
+
+    def _as_seen(self, values: Iterable[Value], node: Node, sent_ms: int) -> list[Value]:
+        """Return what a request can find of values that may expire, or that ``maxmemory`` may evict."""
+        unix_ms = node.unix_ns() // 1_000_000
+        earliest_ms = unix_ms - 2 * (self.world.now_ms - sent_ms)  # The node's clock may have run fast meanwhile.
+        times = [value.unix_ms for value in values if type(value) is Expiring]
+        alive = [value for value in values if type(value) is not Expiring or value.unix_ms >= earliest_ms]
+        if not times:
+            return alive
+        self.poll()
+        return [*alive, None] if min(times) <= self._unix_ms_max or node.settings.maxmemory else alive
+
+    def poll(self) -> None:
+        """Note the fastest clock. Any server may have deleted a key by it."""
+        self._unix_ms_max = max([self._unix_ms_max, *(node.unix_ns() // 1_000_000 for node in self.world.nodes)])
+
+    def _confirm(self, item: Item, node: Node, value: Value) -> None:
+        """Make a value the only one of its line, and close the window."""
+        record, line = self._records[item], self._line(item, node)
+        line.values, line.window = [value], None
+        item.note(value)
+        if line is record.main and self._commits(item, node):
+            record.committed = len(item.history) - 1
+
+    def _commits(self, item: Item, node: Node) -> bool:
+        """Return whether a reply of this node promises that the value stays."""
+        return _waits_for_majority(item, node) and self._records[item].before_takeover is None
+
+    def _report_commit(self, item: Item, node: Node, value: Value, sent_ms: int) -> None:
+        if _waits_for_majority(item, node):
+            self.world.judge.committed(item, node, value, sent_ms)
+
+    # -- writes -----------------------------------------------------------------------------------------
+
+    def sent(self, item: Item, node: Node, values: list[Value], on_nothing: Iterable[Value]) -> Attempt:
+        """Note a write, which may leave one of these values from now on."""
+        line = self._line(item, node)
+        before = line.values[0]
+        attempt = Attempt(item, node, before, values, list(on_nothing) * (type(before) is Expiring), self.world.now_ms)
+        line.values = line.values + attempt.on_nothing + values
+        for value in attempt.on_nothing + values:
+            item.note(value)
+        return attempt
+
+    def refused(self, attempt: Attempt) -> None:
+        """Note that a write has had no effect."""
+        line, written = self._line(attempt.item, attempt.node), attempt.on_nothing + attempt.values
+        line.values = [value for value in line.values if value not in written or value == attempt.before] or line.values
+
+    def unanswered(self, attempt: Attempt) -> None:
+        """Note that a write may have run, wholly or in part."""
+        if self._may_have_vanished(attempt):
+            self._line(attempt.item, attempt.node).values.append(None)
+
+    def acknowledged_write(self, attempt: Attempt, value: Value) -> None:
+        """Note the reply to a write."""
+        item, node = attempt.item, attempt.node
+        self.writes += 1
+        self.lost["old master"] += node in self._records[item].sides
+        has_vanished, committed = self._may_have_vanished(attempt), self._records[item].committed
+        self._confirm(item, node, value)
+        if has_vanished:  # The write may have met no key, and the reply does not tell. So it commits no known value.
+            self._line(item, node).values += attempt.on_nothing or [None]
+            self._records[item].committed = committed
+        else:
+            self._report_commit(item, node, value, attempt.sent_ms)
+        self.world.judge.acknowledged(item, node, attempt.sent_ms)
+
+    def _may_have_vanished(self, attempt: Attempt) -> bool:
+        return attempt.before is not None and None in self._as_seen([attempt.before], attempt.node, attempt.sent_ms)
+
+    # -- operators --------------------------------------------------------------------------------------
+
+    def expect(self, item: Item, values: list[Value]) -> None:
+        """Expect one of these values and no other, because an operator replaces the item. Its client must rest."""
+        self._records[item] = Record(Line(list(values)))
+        for value in values:
+            item.note(value)
+
+    def allow(self, item: Item, values: list[Value]) -> None:
+        """Accept these values too, because an operator's command may have written them."""
+        self._records[item].main.values += values
+        for value in values:
+            item.note(value)
+
+    # -- windows and side lines -------------------------------------------------------------------------
+
+    def open_window(self, item: Item, name: str, value: Value, version: int) -> None:
+        """Let the rightful master show an older value, unless a later one is committed."""
+        self._records[item].main.window = Window(name, value, version)
+
+    def leave_side_line(self, item: Item, node: Node) -> None:
+        """Let a master that was replaced go on with what it has."""
+        record = self._records[item]
+        if not self._commits(item, node):
+            record.sides.setdefault(node, Line(self.possible(item)))
+
+    def begin_side_line(self, item: Item, node: Node) -> None:
+        """Let a master that is not the rightful one begin with what it has."""
+        if not self._commits(item, node):
+            self._records[item].sides[node] = Line([item.value_on(node)])
+
+    def adopt_side_line(self, item: Item, node: Node, window: str) -> None:
+        """Make the side line of a node the main line."""
+        record = self._records[item]
+        if (line := record.sides.pop(node, None)) is not None:
+            self.lost[window] += line.values != record.main.values
+            record.main = line
+
+    def end_side_line(self, item: Item, node: Node) -> None:
+        self._records[item].sides.pop(node, None)
+
+    def calmed(self) -> None:
+        for record in self._records.values():
+            record.sides.clear()
+
+    # -- the end of a promise ---------------------------------------------------------------------------
+
+    def end_promise(self, item: Item) -> None:
+        self._records[item].committed = 0
+
+    def committed_before_takeover(self, item: Item) -> Value:
+        """Return the last value that the item's shard has committed before a takeover, or its first value."""
+        return item.history[self._records[item].before_takeover or 0]
+
+    def on_log(self, node: Node, text: str) -> None:
+        """End the promises of a shard in which a node takes over."""
+        if text.startswith(TAKEOVERS):
+            self.had_takeover = True
+            for item in self.items_of_shard(node):
+                record = self._records[item]
+                record.before_takeover, record.committed = record.before_takeover or record.committed, 0
+
+    def started(self, node: Node) -> None:
+        """End the promises of a shard in which a majority, or a node of an ordinary shard, has lost writes."""
+        if not self.world.judge.files[node].is_whole:
+            self._forgetful.add(node)
+            shard = self.world.shard_of(node)
+            voters = max((len(other.shard.charter.members) for other in shard if other.is_durable), default=0)
+            if len(self._forgetful.intersection(shard)) > voters // 2:
+                for item in self.items_of_shard(node):
+                    self.end_promise(item)
+
+    def after_pass(self, node: Node) -> None:
+        if node in self._forgetful and node.is_durable and node.shard.is_welcome:
+            self._forgetful.remove(node)
+
+    def at_rest(self) -> None:
+        """Let durable shards promise again, and end the promises of shards that have become ordinary."""
+        self.had_takeover = False
+        self._forgetful.clear()
+        for item, record in self._records.items():
+            record.before_takeover = None
+            if not self.world.judge.owners.of[item.slot].node.is_durable:
+                self.end_promise(item)
+
+
+def _proves_last_write(item: Item, line: Line, value: Value) -> bool:
+    """Return whether a shown value can only come from the last write. A repeated value, or an expiry, proves none."""
+    return value == line.values[-1] and item.history.count(value) == 1 and type(line.values[0]) is not Expiring
+
+
+def _waits_for_majority(item: Item, node: Node) -> bool:
+    """Return whether this node gives the item's client the promise of durable writes."""
+    mode = node.shard.charter.mode if node.is_durable else "no"
+    return mode == "yes" or (mode == "on-request" and item.asks_for_durability)

@@ -1,0 +1,81 @@
+"""The base class of the judge's rules, with the events that a rule can hear."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from cluster.simulation.clients.connection import Reply
+    from cluster.simulation.clients.items import Item, Value
+    from cluster.simulation.machines.node import Node
+    from cluster.simulation.machines.sentinel import Sentinel
+    from cluster.simulation.system.network import Endpoint
+    from cluster.simulation.world import World
+
+
+class Rule:
+    """One rule. It watches the world, and calls ``world.fail`` when it is broken.
+
+    A rule reads the state of the machines, and never the story. So it holds for any story, and for tests.
+    Only two rules act: exits.py repairs files and restarts servers, and indexes.py sends queries.
+    """
+
+    def __init__(self, world: World) -> None:
+        self.world = world
+
+    # -- processes --------------------------------------------------------------------------------------
+
+    def before_start(self, node: Node) -> None:
+        """Hear that a process of a server or a Sentinel is about to start."""
+
+    def started(self, node: Node) -> None:
+        """Hear that a server has loaded its files."""
+
+    def after_pass(self, node: Node) -> None:
+        """Hear that a server has run, and waits again."""
+
+    def on_log(self, node: Node, text: str) -> None:
+        """Hear a line of a server's log."""
+
+    def on_sentinel_log(self, sentinel: Sentinel, text: str) -> None:
+        """Hear a line of a Sentinel's log."""
+
+    def ended(self, node: Node) -> None:
+        """Hear of the end of a server's process, whose memory is still as it was."""
+
+    def lost_power(self, node: Node) -> None:
+        """Hear of a power cut. The process has ended before."""
+
+    # -- the network ------------------------------------------------------------------------------------
+
+    def on_packet(self, sender: Node, receiver: Node, kind: int, packet: bytes) -> None:
+        """Hear a bus message that leaves a node."""
+
+    def on_data(self, end: Endpoint, data: bytes) -> None:
+        """Hear other bytes that leave a machine."""
+
+    # -- clients ----------------------------------------------------------------------------------------
+
+    def acknowledged(self, item: Item, node: Node, sent_ms: int) -> None:
+        """Hear that a master acknowledges a write."""
+
+    def committed(self, item: Item, node: Node, value: Value, sent_ms: int) -> None:
+        """Hear that a member of a durable shard shows or acknowledges a value, to a client that has its promise."""
+
+    def confirmed(self, item: Item, node: Node, reply: Reply) -> None:
+        """Hear the reply to the WAIT or WAITAOF behind that write."""
+
+    # -- time -------------------------------------------------------------------------------------------
+
+    def poll(self) -> None:
+        """Look at the world: every 50 ms, and before the network is mended."""
+
+    def unrest(self) -> str:
+        """Return why the world is not calm yet, beyond the reasons of convergence.py."""
+        return ""
+
+    def calmed(self) -> None:
+        """Hear that the world is calm. The clients now read every item."""
+
+    def at_rest(self) -> None:
+        """Hear that they have done so, write nothing, and that all replicas are in step."""

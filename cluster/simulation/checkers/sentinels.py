@@ -1,0 +1,120 @@
+"""The rule about the Sentinels' elections. It reads their logs, their files, and the votes on the network.
+
+Votes       A Sentinel gives one vote in an epoch, a leader has a majority, and no epoch has two leaders. The exception
+            is a vote that was never on disk, and was forgotten in a restart.
+Disks       A vote is on disk before it leaves or counts, unless the disk fails. So is the epoch of a new master before
+            the Sentinel announces it.
+Stalls      A Sentinel enters TILT only after its process was stopped.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from typing import TYPE_CHECKING, Final, Literal
+
+import attrs
+
+from cluster.sentinel.election import LISTENING_MS
+from cluster.simulation.checkers.rule import Rule
+from cluster.simulation.machines.node import Node
+from cluster.simulation.machines.sentinel import Sentinel
+from cluster.simulation.system.network import Endpoint
+
+if TYPE_CHECKING:
+    from cluster.simulation.world import World
+
+_VOTE: Final = re.compile(rb"\*3\r\n:[01]\r\n\$40\r\n(\w{40})\r\n:(\d+)\r\n")
+"""The answer to SENTINEL IS-MASTER-DOWN-BY-ADDR with a candidate and an epoch."""
+
+
+@attrs.define
+class Voter:
+    """The record of one Sentinel. It outlasts restarts."""
+
+    votes: dict[int, str] = attrs.field(factory=dict)
+    """The candidate for which it has voted in each epoch."""
+    forgotten: set[int] = attrs.field(factory=set)
+    """The epochs of votes that were not on disk when a process ended."""
+    listens_until_ms: int = 0
+    """Until then, a process that could not save at its start must not repeat a forgotten vote."""
+    has_failed_to_save: bool = False
+    has_order: bool = False
+    """True from an operator's SENTINEL FAILOVER, which needs no votes, until the end of that failover."""
+
+
+class SentinelElections(Rule):
+    """The elections of all Sentinels."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self.leaders: dict[int, Sentinel] = {}
+        """The elected Sentinel of each epoch."""
+        self.choices: dict[Node, Literal["failover", "last resort"]] = {}
+        """The replicas that elected leaders have chosen. A last resort follows a wait of ``failover-timeout``."""
+        self._voters: dict[Sentinel, Voter] = defaultdict(Voter)
+
+    def before_start(self, node: Node) -> None:
+        """Note which votes a new process cannot know."""
+        if isinstance(node, Sentinel):
+            voter, saved = self._voters[node], node.saved_epoch("leader-epoch", is_synced=False)
+            voter.forgotten.update(epoch for epoch in voter.votes if epoch > saved)
+            voter.listens_until_ms = self.world.now_ms + LISTENING_MS if node.disk.is_failing else 0
+            voter.has_order = False
+
+    def on_data(self, end: Endpoint, data: bytes) -> None:
+        if isinstance(end.host, Sentinel) and not end.is_outbound:
+            for leader, epoch in _VOTE.findall(data):
+                self._check_vote(end.host, leader.decode(), int(epoch))
+
+    def on_sentinel_log(self, sentinel: Sentinel, text: str) -> None:
+        voter = self._voters[sentinel]
+        match text.split():
+            case ["WARNING:", "Sentinel", "was", "not", "able", "to", "save", *_]:
+                voter.has_failed_to_save = True
+            case ["Sentinel", "new", "configuration", "saved", *_]:
+                voter.has_failed_to_save = False
+            case ["Executing", "user", "requested", "FAILOVER", *_]:
+                voter.has_order = True
+            case [event, *_] if event.startswith(("+switch-master", "-failover-abort")):
+                voter.has_order = False
+            case ["+vote-for-leader", leader, epoch]:
+                self._check_vote(sentinel, leader, int(epoch))
+            case ["+elected-leader", *_] if not voter.has_order:
+                self._check_leader(sentinel)
+            case ["+selected-slave", _, _, ip, *_]:
+                self._note_choice(sentinel, ip)
+            case ["+promoted-slave", *_]:
+                self._check_saved(sentinel, "config-epoch", sentinel.watched.config_epoch)
+            case ["+tilt", *_] if sentinel.resumed_ms < sentinel.started_ms:
+                self.world.fail(f"{sentinel} is in TILT, although its process was never stopped")
+
+    def _check_saved(self, sentinel: Sentinel, directive: str, epoch: int) -> None:
+        if not self._voters[sentinel].has_failed_to_save and sentinel.saved_epoch(directive) < epoch:
+            self.world.fail(f"{sentinel} acts in epoch {epoch}, and its {directive} on disk is older")
+
+    def _check_vote(self, sentinel: Sentinel, leader: str, epoch: int) -> None:
+        voter = self._voters[sentinel]
+        may_vote_again = epoch in voter.forgotten and self.world.now_ms >= voter.listens_until_ms
+        if voter.votes.get(epoch, leader) != leader and not may_vote_again:
+            self.world.fail(f"{sentinel} has voted for {voter.votes[epoch]} and {leader} in epoch {epoch}")
+        voter.votes[epoch] = leader
+        self._check_saved(sentinel, "leader-epoch", epoch)
+
+    def _check_leader(self, sentinel: Sentinel) -> None:
+        epoch, voters = sentinel.watched.failover_epoch, self._voters.values()
+        votes = sum(voter.votes.get(epoch) == sentinel.run_id for voter in voters)
+        if votes <= len(self.world.sentinels) // 2:
+            self.world.fail(f"{sentinel} leads in epoch {epoch} with {votes} votes")
+        is_second = self.leaders.setdefault(epoch, sentinel) is not sentinel
+        if is_second and not any(epoch in voter.forgotten for voter in voters):
+            self.world.fail(f"epoch {epoch} has two leaders")
+
+    def _note_choice(self, sentinel: Sentinel, ip: str) -> None:
+        replica, watched = self.world.node_at(ip), sentinel.watched
+        assert replica is not None
+        if self._voters[sentinel].has_order:
+            self.choices.pop(replica, None)
+        else:
+            down_ms = sentinel.now_ms - (watched.s_down_since_ms or 0)
+            self.choices[replica] = "last resort" if down_ms >= watched.failover_timeout_ms else "failover"

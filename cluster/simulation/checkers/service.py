@@ -1,0 +1,85 @@
+"""The rule about the end of a master's service, in an ordinary shard. It limits the side lines of replies.py.
+
+Warned      A master is *warned* while packets do not pass in both directions between it and a majority of masters,
+            or while it reaches a node that knows its successor. It accepts writes for one and a half node timeouts at
+            most, whichever other nodes it reaches (gossip/failure_detection/quorum_check.py).
+Start       A master that has not heard a majority since its start accepts no write.
+Early       The others can replace a running master before the node timeout, if it refuses their connections or its
+            machine is silent. Such a master stops when they replace it.
+Spec        docs/how-it-works/failover.md, "What a failover can lose".
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from cluster.simulation.checkers.rule import Rule
+from cluster.simulation.clients.items import Item
+from cluster.simulation.machines.node import Node
+
+if TYPE_CHECKING:
+    from cluster.simulation.world import World
+
+
+class Service(Rule):
+    """The judge of the writes that a master accepts although it is cut off or replaced."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._warned_ms: dict[Node, int] = {}
+        """The masters that are warned, each with the time since which it has been so without a break."""
+        self._unheard: set[Node] = set()
+        """The masters that have not heard a majority since their start."""
+
+    def started(self, node: Node) -> None:
+        self._warned_ms.pop(node, None)
+        self._unheard.add(node)
+        self.poll()
+
+    def poll(self) -> None:
+        for node in self.world.nodes:
+            is_judged = node.is_ready and node.in_cluster and node.state.myself.slot_count and not node.is_durable
+            is_cut_off = is_judged and not self.world.judge.reach.talks_to_majority(node)
+            if not is_cut_off or self.world.judge.reach.hears_majority(node):
+                self._unheard.discard(node)
+            if is_cut_off or (is_judged and self._can_hear_of_successor(node)):
+                self._warned_ms.setdefault(node, self.world.now_ms)
+            else:
+                self._warned_ms.pop(node, None)
+
+    def _can_hear_of_successor(self, node: Node) -> bool:
+        world, myself = self.world, node.state.myself
+        lost = [slot for slot, owner in world.judge.owners.of.items() if owner.node is not node and myself.owns(slot)]
+        if not lost:
+            return False
+        peers = [other for other in world.nodes if other.is_awake and other.in_cluster]
+        tables = [other.state for other in peers if world.network.is_reachable(node, other)]
+        owners = [table.owners[slot] for table in tables if myself.node_id in table.nodes for slot in lost]
+        return any(owner is not None and owner.config_epoch > myself.config_epoch for owner in owners)
+
+    def acknowledged(self, item: Item, node: Node, sent_ms: int) -> None:
+        if node not in self._warned_ms or not node.claims(item.slot):
+            return
+        self.poll()
+        if node in self._unheard:
+            self.world.fail(f"{node} accepts a write, and has not heard a majority since its start")
+        if node in self._warned_ms:
+            self._check_time(node, sent_ms - self._warned_ms[node])
+            self._check_early_end(node, item.slot, sent_ms)
+
+    def _check_time(self, node: Node, warned_for_ms: int) -> None:
+        timeout_ms = node.settings.cluster_node_timeout
+        late_ms = max(self.world.bus.late_ms.values(), default=0)
+        # A master does not notice that it has stood still for less than a node timeout.
+        unnoticed_ms = timeout_ms if node.resumed_ms > self._warned_ms[node] else 0
+        if warned_for_ms > timeout_ms * 3 // 2 + self.world.judge.reach.news_ms + late_ms + unnoticed_ms:
+            self.world.fail(f"{node} accepts a write {warned_for_ms} ms after it was cut off or replaced")
+
+    def _check_early_end(self, node: Node, slot: int, sent_ms: int) -> None:
+        judge = self.world.judge
+        successor, replaced_ms = judge.owners.of[slot]
+        suspected_ms = judge.failures.suspected_early_ms.get(node, 0)
+        was_elected = successor is not node and not judge.replies.had_takeover and not judge.roles.is_forced(successor)
+        if was_elected and self._warned_ms[node] < suspected_ms <= replaced_ms and not judge.reach.hears_majority(node):
+            if (late_ms := sent_ms - max(replaced_ms, node.resumed_ms)) > judge.reach.news_ms:
+                self.world.fail(f"{node} was replaced before the node timeout, and accepts a write {late_ms} ms later")

@@ -1,0 +1,86 @@
+"""The rules about each node's table of slots.
+
+Epochs      A node takes a slot from its rightful master (owners.py) only for a greater config epoch.
+            A replica that lags repeats the earlier moves of its own master, as its stream has them.
+            A successor carries out the grant that its master has recorded, also if that master has ended before.
+Successors  A slot has an owner also while the node has heard only the former master, and not yet its successor.
+At rest     The masters have different config epochs.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, TypeAlias
+
+from cluster.gossip import nodes
+from cluster.simulation.checkers.rule import Rule
+from cluster.simulation.convergence import place_of
+from cluster.simulation.machines.node import Node
+from cluster.slots.exports import Export, State
+
+if TYPE_CHECKING:
+    from cluster.simulation.world import World
+
+Record: TypeAlias = nodes.Node
+"""A node's record of another node, or of itself."""
+
+
+def _carries_out_grant(node: Node, slot: int) -> bool:
+    """Return whether a new master has taken up an export of the slot from the grant in its ledger."""
+    jobs = node.moves.engine.jobs.values()
+    return any(isinstance(job, Export) and job.state is State.RESUMING and job.entry.slots >> slot & 1 for job in jobs)
+
+
+class SlotTables(Rule):
+    """The judge of changes in the tables, for the slots in use."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._versions: dict[Node, tuple[int, int]] = {}
+        self._tables: dict[Node, dict[int, Record | None]] = {}
+        self._epochs: dict[Node, dict[Record, int]] = {}
+        """The epochs in each of those tables. One pass can take a slot from a master, and then raise its epoch."""
+        self._steady: dict[tuple[str, int], int] = {}
+        """The slots that an id has claimed in all its time under a config epoch. A late message can lack the others."""
+
+    def started(self, node: Node) -> None:
+        self._versions.pop(node, None)
+        self._tables.pop(node, None)
+
+    def after_pass(self, node: Node) -> None:
+        state = node.server.cluster
+        if state is None or (version := (state.routing_version, state.myself.config_epoch)) == self._versions.get(node):
+            return
+        self._versions[node], myself = version, state.myself
+        if myself.is_master:
+            claim = myself.node_id, myself.config_epoch
+            self._steady[claim] = self._steady.get(claim, -1) & myself.slot_bits
+        before, self._tables[node] = self._tables.get(node, {}), {slot: state.owners[slot] for slot in self.world.slots}
+        for slot, former in before.items():
+            if former is not None and former.node_id in state.nodes and state.owners[slot] is not former:
+                self._check_change(node, slot, former, state.owners[slot])
+        self._epochs[node] = {owner: owner.config_epoch for owner in self._tables[node].values() if owner is not None}
+
+    def _check_change(self, node: Node, slot: int, former: Record, owner: Record | None) -> None:
+        myself = node.state.myself
+        if former is myself.master and place_of(node) != place_of(node.master) and owner is not None:
+            return
+        if owner is not None and former is not myself and _carries_out_grant(node, slot):
+            return
+        if owner is None:
+            if former.master is not None and former.master is not myself and self._keeps(former.master, slot):
+                self.world.fail(f"{node} takes slot {slot} from {former.node_id}, and not for its successor")
+        elif owner is not myself.shard_master and owner.config_epoch <= self._epochs[node][former]:
+            if self._steady.get((former.node_id, former.config_epoch), 0) >> slot & 1 and self._keeps(former, slot):
+                self.world.fail(f"{node} gives slot {slot} of {former.node_id} to {owner.node_id}, at no greater epoch")
+
+    def _keeps(self, record: Record, slot: int) -> bool:
+        """Return whether this is the rightful master of a slot, and has not given the slot up."""
+        owner = self.world.judge.owners.of.get(slot)
+        if owner is None or not owner.node.in_cluster or owner.node.node_id != record.node_id:
+            return False
+        return owner.node.state.myself.owns(slot)
+
+    def unrest(self) -> str:
+        masters = [node for node in self.world.present if node.in_cluster and node.state.myself.slot_count]
+        epochs = [node.state.myself.config_epoch for node in masters]
+        return f"two of {masters} share a config epoch: {epochs}" if len(set(epochs)) < len(epochs) else ""

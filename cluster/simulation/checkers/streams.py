@@ -1,0 +1,51 @@
+"""The rule about a server's replicas. replica_consistency.py finds the gaps in a stream.
+
+In step     A server that is not in step with its own master accepts no replica. That replica would count as up to date,
+            whatever the age of the data.
+Histories   A server that gets a new replication id or another data set disconnects its replicas. Only the answer to
+            their next PSYNC tells them of the change.
+Syntax      A replica can parse its stream. Otherwise it takes a full copy, which would hide the gap.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from cluster.replication.replica import Replica, ReplicaState
+from cluster.simulation.checkers.rule import Rule
+from cluster.simulation.machines.node import Node
+
+if TYPE_CHECKING:
+    from cluster.simulation.world import World
+
+
+class Streams(Rule):
+    """The replicas of all servers."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._told: dict[Node, dict[Replica, tuple[str, int] | None]] = {}
+        """The history that each server has named to each of its replicas; None before its answer."""
+        self._was_in_step: dict[Node, bool] = {}
+
+    def started(self, node: Node) -> None:
+        self._told[node], self._was_in_step[node] = {}, node.replication.state.serves_fresh_data
+
+    def on_log(self, node: Node, text: str) -> None:
+        if text.startswith("Protocol error") and " flags=M" in text:
+            self.world.fail(f"{node} has continued its master's stream in the middle of a command")
+
+    def after_pass(self, node: Node) -> None:
+        if not node.has_started or not node.process.loop.is_idle:
+            return
+        state, known = node.replication.state, self._told[node]
+        history, told = (state.replid, state.data_set_number), {}
+        for replica in node.replication.feed.replicas:
+            if replica.leaving:
+                continue
+            if replica not in known and not self._was_in_step[node] and not state.serves_fresh_data:
+                self.world.fail(f"{node} accepts a replica while it is not in step with its own master")
+            if known.get(replica) not in (None, history):
+                self.world.fail(f"{node} has another history or data set, and has not told its replica")
+            told[replica] = None if replica.state is ReplicaState.WAIT_BGSAVE_START else history
+        self._told[node], self._was_in_step[node] = told, state.serves_fresh_data

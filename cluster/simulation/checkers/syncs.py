@@ -1,0 +1,222 @@
+"""The rule about syncs: the disk has at once what a server claims. files.py would need a power cut to tell.
+
+Manifest    The manifest names only files that exist, and last the file to which the server appends. Earlier files are
+            synced, so that a power cut leaves no gap.
+Claims      All these files and their names are synced as far as the server says, and after an orderly stop. So is the
+            snapshot after a save or a copy.
+Replies     No write waits in the buffer when a reply leaves, except for a running sync or a failing disk. Under
+            ``appendfsync always`` it is synced. WAITAOF counts the file only after the server's claim.
+Time        Unless ``appendfsync`` is ``no``, a sound server syncs each write within FSYNC_MS.
+Start       A start leaves no open transaction at the end of the file. The next one would drop all later writes.
+Holes       A failed sync leaves a *hole*: pages that readers see and the disk lacks. As in Redis, a later process
+            cannot know of it.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections import defaultdict, deque
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import attrs
+
+from cluster.persistence.aof_adapter import AofState
+from cluster.persistence.aof_manifest import manifest_name, parse_manifest
+from cluster.simulation.checkers.roles import HAS_COPY
+from cluster.simulation.checkers.rule import Rule
+from cluster.simulation.clients.connection import Reply
+from cluster.simulation.clients.items import Item
+from cluster.simulation.machines.node import DIR, Node
+from cluster.simulation.system.disk import Inode
+
+if TYPE_CHECKING:
+    from cluster.simulation.world import World
+
+FSYNC_MS: Final = 2000
+LOG_FOLDER: Final = f"{DIR}/appendonlydir"
+MANIFEST: Final = f"{LOG_FOLDER}/{manifest_name('appendonly.aof')}"
+_MULTI: Final = b"*1\r\n$5\r\nmulti\r\n"
+_EXEC: Final = b"*1\r\n$4\r\nexec\r\n"
+
+
+@functools.lru_cache(64)
+def _paths_in(manifest: bytes | None) -> list[str]:
+    return [f"{LOG_FOLDER}/{file.name}" for file in parse_manifest(manifest).files] if manifest else []
+
+
+def log_paths(node: Node, *, is_synced: bool = False) -> list[str]:
+    """Return the files that the manifest on the disk names, in the order of their load."""
+    return _paths_in(node.disk.read(MANIFEST, is_synced=is_synced))
+
+
+def syncs_each_write(node: Node) -> bool:
+    """Return whether the settings promise a sync before each reply."""
+    return node.settings.appendfsync == "always" and promises_syncs(node)
+
+
+def promises_syncs(node: Node) -> bool:
+    """Return whether the settings promise any sync. With ``no-appendfsync-on-rewrite``, a child can suspend them."""
+    return node.settings.appendfsync != "no" and not node.settings.no_appendfsync_on_rewrite
+
+
+def has_hole(node: Node) -> bool:
+    """Return whether a failed sync has left a hole in the append-only file."""
+    return bool(node.failing_calls.last_ms) and any(file.lost_pages for file in _log_files(node))
+
+
+def _log_files(node: Node) -> list[Inode]:
+    return [node.disk.find(path) for path in log_paths(node) if node.disk.inode_at(path) is not None]
+
+
+def _is_synced(node: Node, path: str, size_bytes: int | None = None) -> bool:
+    """Return whether a power cut leaves so many bytes of a file, or all. The disk may still have an end that is cut."""
+    file, synced = node.disk.inode_at(path), node.disk.read(path, is_synced=True)
+    if file is None or synced is None:
+        return False
+    with memoryview(file.data)[:size_bytes] as content:
+        return synced.startswith(content)
+
+
+class End(NamedTuple):
+    """The end of the append-only file at one of its positions."""
+
+    position: int
+    file: Inode
+    size_bytes: int
+
+
+@attrs.define
+class Watch:
+    """The judge's notes on one process."""
+
+    has_old_hole: bool = False
+    checked: object = None
+    """The facts about the append-only file at its last check."""
+    unsynced: deque[End] = attrs.field(factory=deque)
+    snapshot: int = 0
+    """The number of the last snapshot that was checked."""
+    position: int = 0
+    position_ms: int = 0
+    """A position in the append-only file, and the time from which its sync is awaited."""
+    was_busy: bool = False
+
+
+class Syncs(Rule):
+    """The comparison of each server's claims with its disk."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._watches: dict[Node, Watch] = defaultdict(Watch)
+        self._positions: dict[Item, int] = {}
+        """The position of the file at the reply to each item's latest write."""
+
+    def before_start(self, node: Node) -> None:
+        self._watches[node] = Watch(has_hole(node), position_ms=self.world.now_ms)
+
+    def started(self, node: Node) -> None:
+        if self._keeps_log(node) and not node.server.aof.failed_command and not has_hole(node):
+            for file in _log_files(node)[-1:]:
+                if (content := file.data.lower()).rfind(_MULTI) > content.rfind(_EXEC):
+                    self.world.fail(f"{node} starts, and leaves an open transaction at the end of its append-only file")
+
+    def _keeps_log(self, node: Node) -> bool:
+        """Return whether the server appends to files that no operator has touched."""
+        is_touched = node.settings.dir != DIR or any(path.startswith(LOG_FOLDER) for path in node.disk.edited)
+        return node.server.aof.state is AofState.ON and not is_touched
+
+    def after_pass(self, node: Node) -> None:
+        watch, aof, saver = self._watches[node], node.server.aof, node.server.saving.saver
+        if not node.process.loop.is_idle:
+            watch.was_busy = True  # It waits inside a system call, so its claims can be ahead of the disk.
+            if self._keeps_log(node):
+                self._check_names(node)
+            return
+        facts = aof.position, aof.buffer_bytes, aof.folder.manifest, aof.state
+        if not self._keeps_log(node):
+            watch.unsynced.clear()
+        elif facts != watch.checked or (watch.unsynced and aof.has_synced(watch.unsynced[0].position)):
+            self._check_log(node, watch.unsynced)
+        has_new_snapshot = watch.snapshot != saver.file_on_disk
+        # A later save, or the master's copy, may have replaced the file, and has promised nothing yet.
+        may_be_replaced = saver.file_on_disk != saver.files_begun or node.replication.state.transfer is not None
+        if has_new_snapshot and not may_be_replaced:
+            self._check_snapshot(node)
+        self._check_time(node, watch)
+        watch.checked, watch.snapshot, watch.was_busy = facts, saver.file_on_disk, False
+
+    def on_log(self, node: Node, text: str) -> None:
+        if text == HAS_COPY and node.settings.repl_diskless_load == "disabled":
+            self._check_snapshot(node)
+
+    def ended(self, node: Node) -> None:
+        if node.has_started and node.process.exit_code == 0 and node.server.aof.last_write_ok and self._keeps_log(node):
+            self._require_synced(node, "has stopped in order")
+
+    # -- the files --------------------------------------------------------------------------------------
+
+    def _check_names(self, node: Node) -> None:
+        for path in log_paths(node):
+            if node.disk.inode_at(path) is None:
+                self.world.fail(f"the manifest of {node} names {path}, which is missing")
+
+    def _check_log(self, node: Node, unsynced: deque[End]) -> None:
+        """Note the present end of the file. Fail unless the disk has the last end that the server takes for synced."""
+        aof, paths = node.server.aof, log_paths(node)
+        file = node.process.files.file(aof.descriptor).inode
+        self._check_names(node)
+        if not paths or node.disk.find(paths[-1]) is not file:
+            self.world.fail(f"{node} appends to another file than the last one of its manifest: {paths}")
+        if not aof.buffer_bytes:
+            unsynced.append(End(aof.position, file, len(file.data)))
+        synced_bytes = 0
+        while unsynced and aof.has_synced(unsynced[0].position):
+            end = unsynced.popleft()
+            synced_bytes = end.size_bytes if end.file is file else 0
+        if aof.last_write_ok:
+            self._require_synced(node, "takes its append-only file for synced", synced_bytes)
+
+    def _require_synced(self, node: Node, claim: str, last_bytes: int | None = None) -> None:
+        """Fail unless a power cut leaves the manifest and its files. Of the last file it must leave so many bytes."""
+        if self._watches[node].has_old_hole and has_hole(node):
+            return
+        if log_paths(node, is_synced=True) != (paths := log_paths(node)):
+            self.world.fail(f"{node} {claim}, but a power cut can bring back an older manifest")
+        for path in paths:
+            if not _is_synced(node, path, last_bytes if path == paths[-1] else None):
+                self.world.fail(f"{node} {claim}, but a power cut can lose a part of {path}")
+
+    def _check_snapshot(self, node: Node) -> None:
+        path = node.server.saving.path()
+        if node.disk.inode_at(path) is not None and not _is_synced(node, path):
+            self.world.fail(f"{node} takes its snapshot for saved, but a power cut can lose it")
+
+    def _check_time(self, node: Node, watch: Watch) -> None:
+        """Fail if a write waits too long for its sync. Each hindrance lets the time begin again."""
+        aof, now_ms = node.server.aof, self.world.now_ms
+        must_sync = aof.state is AofState.ON and promises_syncs(node)
+        is_hindered = watch.was_busy or node.resumed_ms > watch.position_ms or not aof.last_write_ok
+        if aof.has_synced(watch.position) or not must_sync or is_hindered or node.has_bad_disk:
+            watch.position, watch.position_ms = aof.position, now_ms
+        elif now_ms - watch.position_ms > FSYNC_MS + 4 * node.slowest_sync_ms and not aof.sync_in_progress:
+            self.world.fail(f"{node} has not synced a write for {now_ms - watch.position_ms} ms")
+
+    # -- the replies ------------------------------------------------------------------------------------
+
+    def _replies_now(self, node: Node) -> bool:
+        """Return whether the reply leaves the server at this moment, in the pass that has written the file."""
+        return node.process.running is not None and not node.is_durable and self._keeps_log(node)
+
+    def acknowledged(self, item: Item, node: Node, sent_ms: int) -> None:
+        aof, settings = node.server.aof, node.settings
+        self._positions.pop(item, None)
+        if self._replies_now(node) and aof.last_write_ok:
+            self._positions[item] = aof.position
+            if aof.buffer_bytes and not (settings.appendfsync == "everysec" and aof.sync_in_progress):
+                self.world.fail(f"{node} acknowledges a write of {item} before it has written its append-only file")
+            if syncs_each_write(node):
+                self._require_synced(node, f"acknowledges a write of {item}")
+
+    def confirmed(self, item: Item, node: Node, reply: Reply) -> None:
+        counts_file = isinstance(reply, list) and reply[0] == 1 and item in self._positions
+        if counts_file and self._replies_now(node) and not node.server.aof.has_synced(self._positions[item]):
+            self.world.fail(f"WAITAOF on {node} counts a file that has not synced the write of {item}")

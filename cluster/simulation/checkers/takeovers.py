@@ -1,0 +1,90 @@
+"""The rule about takeovers in durable shards. A takeover ends the promise, but loses nothing without need.
+
+Takers      No node takes over alone while it reaches a master and a majority, or a member with a committed write that
+            it lacks itself.
+Joiners     No node joins another shard by itself if that costs a committed write.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from cluster.durability.records import Charter
+from cluster.simulation.checkers.roles import TAKES_OVER_ALONE
+from cluster.simulation.checkers.rule import Rule
+from cluster.simulation.machines.node import Node
+
+if TYPE_CHECKING:
+    from cluster.simulation.world import World
+
+QUICK_MS: Final = 100
+"""With smaller delays, each member that runs can answer within a hearing."""
+_JOINS: Final = re.compile(r"node (\w+) (?:has taken over, and has all my data|lives, so I undo)")
+
+
+class Member(NamedTuple):
+    """The state of a member after its last pass. A line of its log comes only after the change that it reports."""
+
+    charter: Charter
+    has_data: bool
+    is_stopped: bool
+
+
+class Takeovers(Rule):
+    """The members that each taker reaches."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._members: dict[Node, Member] = {}
+        self._reached: dict[Node, list[Node]] = {}
+        """For each node with an order: the members that it has reached all the time since the order."""
+
+    def after_pass(self, node: Node) -> None:
+        if node.is_durable:
+            self._members[node] = Member(node.shard.charter, node.shard.has_data, node.shard.exile is not None)
+        if node.is_durable and node.state.manual.accepts_loss:
+            self._reached[node] = self._still_reached(node)
+        else:
+            self._reached.pop(node, None)
+
+    def _still_reached(self, taker: Node) -> list[Node]:
+        return [other for other in self._reached.get(taker, self.world.nodes) if self._can_answer(other, taker)]
+
+    def _can_answer(self, member: Node, taker: Node) -> bool:
+        if member is taker or not (member.is_ready and member.is_awake and member.is_durable):
+            return False
+        charter, network, bus = self._members[taker].charter, self.world.network, self.world.bus
+        is_member = member.node_id in charter.members and member.shard.charter.shard_id == charter.shard_id
+        are_acquainted = member.node_id in taker.state.nodes and taker.node_id in member.state.nodes
+        delay_ms = max(network.delay_ms[1], bus.uneven_ms, member.disk.sync_ms, *bus.late_ms.values())
+        is_quick = delay_ms < QUICK_MS and not network.lost_percent
+        return is_member and are_acquainted and is_quick and network.is_reachable(member, taker)
+
+    def on_log(self, node: Node, text: str) -> None:
+        if node not in self._members:
+            return
+        if text.startswith(TAKES_OVER_ALONE):
+            self._check_taker(node, self._still_reached(node))
+        elif (found := _JOINS.search(text)) and self._members[node].has_data:
+            for master in self.world.nodes:
+                if master.leads and master.node_id == found[1]:
+                    self._check_loss(node, master, f"{node} joins {master} without an order")
+
+    def _check_taker(self, taker: Node, reached: list[Node]) -> None:
+        before = self._members[taker]
+        has_majority = len(reached) + 1 >= before.charter.quorum
+        if has_majority and any(member.leads for member in reached) and not before.is_stopped:
+            self.world.fail(f"{taker} takes over alone although it reaches a master and a majority")
+        for member in reached:
+            if member.shard.has_data:
+                self._check_loss(member, taker, f"{taker} takes over although it reaches {member}")
+
+    def _check_loss(self, holder: Node, heir: Node, event: str) -> None:
+        """Fail if ``holder`` has a write that was committed before the takeover, and ``heir`` lacks it."""
+        replies = self.world.judge.replies
+        for item in replies.items_of_shard(holder):
+            held = item.since(item.value_on(holder))
+            owed = item.since(replies.committed_before_takeover(item))
+            if item.value_on(heir) not in held + owed:
+                self.world.fail(f"{event}, and a committed write of {item} is lost")

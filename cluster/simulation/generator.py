@@ -1,0 +1,216 @@
+"""The story that a seed draws from the four tables.
+
+Story       A set-up and some workloads, then *episodes*. An episode is one or two chores, the faults that meet them,
+            and the step ``heal``. Each seed has few rows, so that those act often (swarm testing).
+Leads       Consecutive seeds take the chores in turn, and also the faults. The set-up must fit these two *leads*,
+            so that a row with rare needs gets its tries too. Each of the first two episodes has one of them.
+Ending      A wrong file shows only at a start. So all servers crash at the end, and the judge reads their files.
+Scenarios   ``only`` names rows. From a table in which it names some, a seed draws no others. Named options are on.
+"""
+
+from __future__ import annotations
+
+import bisect
+import itertools
+import math
+from collections.abc import Collection, Mapping, Sequence
+from random import Random
+from typing import Final, NamedTuple, Protocol
+
+from cluster.compat.table import REDIS_7_0
+from cluster.simulation.story import steps_in
+from cluster.simulation.tables.faults import FAULTS
+from cluster.simulation.tables.operations import CHORES
+from cluster.simulation.tables.row import ANY_VICTIM, Chore, Fault, is_met
+from cluster.simulation.tables.setups import FILES, OPTIONS, SHAPES, cluster_of
+from cluster.simulation.tables.workloads import WORKLOADS
+
+FAULTS_AT_ONCE: Final = (0, 1, 1, 1, 1, 1, 2, 2)
+"""An episode takes one of these numbers of faults, unless its scenario has others."""
+_CHORES_AT_ONCE: Final = (1, 1, 1, 1, 1, 1, 2)
+"""A second chore meets only the absences, and the traces of the first."""
+_DURATIONS: Final = "20|20|300|1200|2500"
+"""A blow ends before the crash timeout, before the node timeout, or after a failover."""
+_TRIES: Final = 2000
+_SETUP_TRIES: Final = 100
+_CHORE_STRIDE: Final = (math.sqrt(5) - 1) / 2
+_FAULT_STRIDE: Final = math.sqrt(2) - 1
+"""The shares of a table by which each seed goes on. Their multiples spread evenly, and do not repeat a pair."""
+_BUSY_SHARE: Final = 0.3
+"""The share of chores by hand that begin while servers save or rewrite."""
+_NEARBY_SHARE: Final = 0.6
+"""The share of further blows that hit the shard of the first one, if their row allows any node."""
+_ENDING: Final = (
+    "hurry 150 60; wait 60; slow-save any-node|any-node|nodes 20; wait 0..80;"
+    "kill|cut-power|cut-power|lose-unsynced nodes; read-files"
+)
+_COMMON: Final = "set repl-timeout 7; set repl-ping-replica-period 3"
+"""As in Redis, a replica waits for that timeout if its master's machine falls silent during a copy."""
+
+
+class Wishes(NamedTuple):
+    """The options of the command that shape a drawn story."""
+
+    dialect: str = REDIS_7_0
+    episodes: int = 2
+    nodes: int | None = None
+    """The size of the cluster, if a cluster is drawn."""
+
+
+class _Row(Protocol):
+    @property
+    def needs(self) -> str: ...
+    @property
+    def weight(self) -> float: ...
+
+
+class _Draw:
+    """The choices of one seed."""
+
+    def __init__(self, seed: int, only: Collection[str]) -> None:
+        self.rng, self._only = Random(f"story {seed}"), only
+        self.given: set[str] = set()
+        """The words that the set-up and the workloads give."""
+
+    def candidates(self, table: Mapping[str, _Row]) -> list[str]:
+        """Return the rows of a table that the scenario names. Without any, return all rows that have a weight."""
+        return [name for name in table if name in self._only] or [name for name in table if table[name].weight]
+
+    def choose(self, table: Mapping[str, _Row], names: list[str]) -> str:
+        """Draw one of these rows by its weight. A row without weight is there only if its scenario names it."""
+        return self.rng.choices(names, [table[name].weight or 1 for name in names])[0]
+
+    def one(self, table: Mapping[str, _Row]) -> str:
+        """Return a row whose needs the set-up meets, or any candidate if none fits."""
+        fitting = [name for name in self.candidates(table) if is_met(table[name].needs, self.given)]
+        return self.choose(table, fitting or self.candidates(table))
+
+    def in_turn(self, table: Mapping[str, _Row], place: float) -> str:
+        """Return the row at a place from 0 to 1. Weights make up for rare needs too, so only their roots count here."""
+        names = self.candidates(table)
+        ends = list(itertools.accumulate(math.sqrt(table[name].weight or 1) for name in names))
+        return names[bisect.bisect_left(ends, place * ends[-1])]
+
+    def setup_for(self, leads: Sequence[Chore | Fault], nodes: int | None) -> list[str]:
+        """Return a set-up that suits all leads. If no try finds one, prefer the earlier leads."""
+        common, tries = self.given, []
+        for _ in range(_SETUP_TRIES):
+            self.given = set(common)
+            steps = self.setup(nodes)
+            suited = [self._suits(lead) for lead in leads]
+            if all(suited):
+                return steps
+            tries.append((suited, steps, self.given))
+        _, steps, self.given = max(tries, key=lambda each: each[0])
+        return steps
+
+    def _suits(self, row: _Row) -> bool:
+        """Return whether the set-up meets each need of a row, or allows another row that does."""
+
+        def can_be_given(need: str) -> bool:
+            rows: list[Chore | Fault] = [*CHORES.values(), *FAULTS.values()]
+            return any(need in other.gives.split() and is_met(other.needs, self.given) for other in rows)
+
+        return all(is_met(need, self.given) or can_be_given(need) for need in row.needs.split())
+
+    def setup(self, nodes: int | None) -> list[str]:
+        """Return the steps up to the start of the clients."""
+        name = self.one(SHAPES)
+        shape = SHAPES[name]
+        if nodes is not None and shape.steps.startswith("cluster"):
+            name, shape = "", cluster_of(nodes, is_durable="ordinary" not in shape.gives)
+        self.given |= {name, *shape.gives.split()}
+        files = self.one(FILES)
+        self.given |= {files, *FILES[files].gives.split()}
+        rows = [FILES[files]]
+        for name, option in OPTIONS.items():
+            is_drawn = self.rng.random() < option.weight / 4 or name in self._only
+            if is_drawn and is_met(option.needs, self.given):
+                self.given |= {name, *option.gives.split()}
+                rows.append(option)
+        most = 2 if "votes" in self.given else 3 if "shards" in self.given else 4  # Each shard has its own clients.
+        workloads = dict.fromkeys(self.one(WORKLOADS) for _ in range(self.rng.randint(1, most)))
+        self.given |= set(workloads)
+        return [
+            *(row.steps for row in rows),
+            shape.steps,
+            *(row.then for row in rows),
+            f"clients {' '.join(workloads)}",
+        ]
+
+    def episode(self, faults_at_once: Sequence[int], chore: str = "", fault: str = "") -> list[str]:
+        """Return the steps of chores and faults that fit the set-up and each other, or none if no try finds such.
+
+        The first half of the tries have the named chore and fault.
+        """
+        all_chores, all_faults = (
+            [name for name in self.candidates(table) if self._suits(table[name])] for table in (CHORES, FAULTS)
+        )
+        for number in range(_TRIES if all_chores else 0):
+            count = self.rng.choice(faults_at_once) if all_faults else 0
+            chores = [self.choose(CHORES, all_chores) for _ in range(self.rng.choice(_CHORES_AT_ONCE))]
+            faults = [self.choose(FAULTS, all_faults) for _ in range(count)]
+            if number < _TRIES // 2:
+                chores[:1] = [chore] if chore in all_chores else chores[:1]
+                faults[:1] = [fault] if fault in all_faults else faults[:1]
+            rows: list[Chore | Fault] = [*map(CHORES.__getitem__, chores), *map(FAULTS.__getitem__, faults)]
+            if self._fit_together([*chores, *faults], rows):
+                return self._steps_of([CHORES[name] for name in chores], [FAULTS[name] for name in faults])
+        return []
+
+    def _fit_together(self, names: list[str], rows: list[Chore | Fault]) -> bool:
+        """Return whether the set-up and the other rows meet the needs of each row. So a row can forbid its double."""
+        words = [[name, *row.gives.split()] for name, row in zip(names, rows, strict=True)]
+        return all(
+            is_met(row.needs, self.given.union(*words[:place], *words[place + 1 :])) for place, row in enumerate(rows)
+        )
+
+    def _steps_of(self, chores: list[Chore], faults: list[Fault]) -> list[str]:
+        """Return the steps of an episode. Blows run in the background of the first chore; absences enclose all chores.
+
+        The machine that a row calls ``{x}`` gets the name ``x0`` for the first fault, ``x1`` for the second, and so on.
+        """
+        before, blows, after = ["hurry 200; wait 150..300", chores[0].before], [], []
+        mates = [fault for fault in faults if "mate" in fault.gives.split()]
+        for number, fault in enumerate(fault for fault in faults if "mate" not in fault.gives.split()):
+            name = f"x{number}"
+            is_nearby = number > 0 and fault.victim == ANY_VICTIM and self.rng.random() < _NEARBY_SHARE
+            naming = f"name {'master-of-x0|replica-of-x0' if is_nearby else fault.victim} ={{x}}"
+            if {"blow", "tool-blow"}.intersection(fault.gives.split()):
+                moment = chores[0].moments if self.rng.random() < 0.7 else ""
+                moment = moment or "wait 0..100|0..600; hurry 30 10; wait 2..20"
+                text = f"{moment}; {fault.begin}; wait {_DURATIONS}; {fault.end}".format(x=name)
+                if mates and "blow" in fault.gives.split():
+                    text = _beside(mates.pop(), name, text)
+                blows.append(f"meanwhile {naming.format(x=name)}, {', '.join(steps_in(text))}")
+            else:
+                before.append(f"{naming}; {fault.begin}".format(x=name))
+                after.append(fault.end.format(x=name))
+        if "durable" in self.given and len(faults) + (CHORES["full-copy"] in chores) > 1:
+            before.append("call-operator")  # A majority may lose its data. The shard then waits for a TAKEOVER.
+        if "files" in self.given and "tool" not in chores[0].gives.split() and self.rng.random() < _BUSY_SHARE:
+            before.append("slow-save masters|nodes 100|400")
+        others = (f"heal; {chore.before}; {chore.steps}" for chore in chores[1:])
+        return [*before, *blows, chores[0].steps, *others, *after, "heal"]
+
+
+def _beside(mate: Fault, victim: str, blow: str) -> str:
+    """Return the steps of a blow, inside those of a fault that hits another node of the victim's shard."""
+    begin, end = (steps.format(x="mate") for steps in (mate.begin, mate.end))
+    return f"name {mate.victim.format(x=victim)} =mate; {begin}; {blow}; {end}"
+
+
+def draw(
+    seed: int, only: Collection[str], wishes: Wishes, faults_at_once: Sequence[int] = FAULTS_AT_ONCE
+) -> tuple[str, ...]:
+    """Return the steps of a seed."""
+    choices = _Draw(seed, only)
+    choices.given.add(wishes.dialect)
+    chore, fault = choices.in_turn(CHORES, seed * _CHORE_STRIDE % 1), choices.in_turn(FAULTS, seed * _FAULT_STRIDE % 1)
+    leads: list[Chore | Fault] = [CHORES[chore], FAULTS[fault]]
+    texts = [_COMMON, *choices.setup_for(leads[::-1] if seed % 2 else leads, wishes.nodes)]
+    for number in range(wishes.episodes):
+        texts += choices.episode(faults_at_once, chore if number == 0 else "", fault if number == 1 else "")
+    if "files" in choices.given:
+        texts.append(_ENDING)
+    return steps_in("\n".join(texts))

@@ -1,0 +1,30 @@
+"""The scenarios with the real ``redis-cluster-cli``."""
+
+from typing import Final
+
+from cluster.simulation.scenario import Scenario
+from cluster.simulation.tables.cli_operations import TOOL_CHORES
+
+_CACHE: Final = """
+    # A cache puts the snapshot of a shutdown aside, within a second of its start.
+    set appendonly no; set save ''; cluster 2 1; clients log; hurry 300; wait 300
+    shutdown; tool check at:node0; expect-status 0; expect-no-loss; wait 1000
+    kill shard0; start node0; expect node0 empty
+"""
+_FAR_BACKUP: Final = """
+    # No master resumes its writes until all have forked.
+    cluster 1 1 1; clients log; wait 300
+    slow-down 25; meanwhile wait 100, hurry 700 15; backup
+    mend; restore --replace
+"""
+
+SCENARIOS: Final = {
+    "tool": Scenario(
+        "an operator uses the real redis-cluster-cli during faults, and follows the how-to pages",
+        only=" ".join(TOOL_CHORES),
+    ),
+    "tool-cache": Scenario(
+        "a cache keeps its data over shutdown, and a later crash of a shard brings no old data back", (_CACHE,)
+    ),
+    "tool-far-backup": Scenario("the masters get the orders of a backup at different times", (_FAR_BACKUP,)),
+}

@@ -1,0 +1,154 @@
+"""The scenarios in which a master of an ordinary shard crashes or its machine falls silent, or only seems to.
+
+The node timeout is long. So only the crash timeout or the silence timeout explains a master that is replaced in time.
+"""
+
+from typing import Final
+
+from cluster.simulation.scenario import Scenario
+from cluster.simulation.scripts.failovers import CLIENTS, ONE_REPLICA, TWO_REPLICAS
+
+OUTAGE_MS: Final = 1500
+"""A master that has crashed or fallen silent is replaced within this time. One that has returned serves within it."""
+_PATIENT: Final = "set cluster-node-timeout 15000"
+_WATCHFUL: Final = f"{_PATIENT}; set cluster-silence-timeout 1000; {ONE_REPLICA}"
+
+_CRASHES: Final = f"""
+    # A master is replaced after the crash timeout, and not sooner.
+    kill node0; wait 300; start node0; expect node0 serving {OUTAGE_MS}; check; wait 300
+    kill node0; expect node3 serving {OUTAGE_MS}; start node0; check; wait 300
+    kill node3; wait 500..700; start node3; wait 100; expect-service slot0 2500
+"""
+_RIVALS: Final = f"""
+    # A voter's pause between two replicas of one master ends when that master becomes a replica.
+    freeze node4; kill node0; expect node3 serving {OUTAGE_MS}
+    start node0; wait 2000
+    kill node3; expect node0 serving {OUTAGE_MS}; heal; wait 300
+    freeze node3; kill node0; expect node4 serving {OUTAGE_MS}
+"""
+_HEIR_STOPS_LATE: Final = """
+    # A master that is back and serves counts as working, also if its replica repeats an old FAIL message.
+    kill node0; wait 350; freeze node3; wait 400; start node0; expect node0 node1 node2 serving 1200
+    wait 2000; thaw node3; wait 1000; expect node0 serving
+"""
+_HEIR_STOPS_EARLY: Final = f"""
+    # A master whose replica reports nothing keeps its role.
+    freeze node3; kill node0; wait 600..2000; start node0; expect node0 node1 node2 serving {OUTAGE_MS}
+    thaw node3; wait 1000; expect node0 serving
+"""
+_WITHOUT_REPLICAS: Final = f"""
+    # A master that no node can replace is not suspected early, and does not stop early.
+    kill node0; wait 800..1500; expect node1 node2 serving; start node0; expect nodes serving {OUTAGE_MS}
+    kill node0 node1; wait 800..1500; expect node2 serving; start node0 node1; expect nodes serving {OUTAGE_MS}
+"""
+_MOST_MASTERS: Final = f"""
+    # The last master stops only after the crash timeout, and serves again as soon as the others answer.
+    kill node0 node1; wait 100..300; start node0 node1; check
+    kill node0 node1; wait 100..300; start node0 node1; check; wait 300
+    kill node0 node1; wait 400; expect-no-log node2 'state changed: fail'
+    wait 300..600; start node0 node1; expect node2 serving {OUTAGE_MS}
+"""
+_LATE_NEWS: Final = f"""
+    # A master that starts and hears of a new epoch waits for the news of a successor.
+    kill node0; expect node3 serving {OUTAGE_MS}; hurry 300; wait 300
+    cut node0 node3; delay UPDATE 1000; start node0; hurry 900; wait 900; expect node0 not-serving; wait 300
+"""
+_ENDED_PROXY: Final = f"""
+    # A master that a majority refuses stops when the others take it for crashed.
+    end-proxy node0; expect node3 serving {OUTAGE_MS}; expect node0 not-serving 300; hurry 300; wait 300
+"""
+_FIREWALL: Final = """
+    # Refused and broken connections are no crash.
+    reject node0 both; reset-links nodes; wait 1500; expect node3 not-master
+"""
+_ANY_FIREWALL: Final = """
+    # The same holds for any nodes behind any firewall.
+    reject any-node any-node both|inbound|drop; wait 300; reset-links nodes every 50; wait 300..2000; expect-no-loss
+"""
+
+_SILENT_MASTERS: Final = tuple(
+    f"""
+    # The replica of a silent master serves soon, and that master has stopped by then.
+    {silence} node0; wait {OUTAGE_MS}; expect node3 serving; expect node0 not-serving
+    """
+    for silence in ("partition", "mute", "cut-power")
+)
+_SILENT_WITHOUT_HEIR: Final = """
+    # A replica that has lost its master long before the voters is not elected early.
+    cut node0 node3; wait 2400..3000; partition node0; wait 2000; mend; wait 1500; expect node0 serving
+"""
+_FALSE_ALARMS: Final = (
+    """
+    # Silence counts only while a majority answers. After the stall of a switch, the others meet each other first.
+    partition node0; partition node1; partition node2; wait 2000; mend; partition node0; wait 500
+    """,
+    """
+    # The time in which a node has stood still is no silence of others.
+    partition node0; wait 210; freeze node1 node2 node3 2000; wait 2240
+    """,
+    """
+    # The kernel of a busy process answers.
+    freeze node0; wait 2500; thaw node0
+    """,
+    """
+    # A probe makes a new connection if TCP repeats its byte late.
+    stall-links node0 every 2500; wait 2500
+    """,
+    """
+    # Lost packets are no silence.
+    slow-down 20 5; wait 2500
+    """,
+)
+
+SCENARIOS: Final = {
+    "crashes": Scenario(
+        "a master crashes again and again, and starts again before or after its replica takes over",
+        (_CRASHES,),
+        beginning=f"{_PATIENT}; {ONE_REPLICA}",
+    ),
+    "crashes-with-rivals": Scenario(
+        "a master crashes, gets its role back, and crashes again; another replica must succeed it then",
+        (_RIVALS,),
+        beginning=f"{_PATIENT}; {TWO_REPLICAS}",
+    ),
+    "crashes-without-heir": Scenario(
+        "a master crashes and returns, and its replica cannot replace it",
+        (_HEIR_STOPS_LATE, _HEIR_STOPS_EARLY),
+        beginning=f"{_PATIENT}; {ONE_REPLICA}",
+    ),
+    "crashes-without-replicas": Scenario(
+        "some or most masters of a cluster without replicas crash and return",
+        (_WITHOUT_REPLICAS,),
+        beginning=f"{_PATIENT}; cluster 1 1 1; {CLIENTS}",
+    ),
+    "crashes-of-most": Scenario(
+        "all masters but one crash and return", (_MOST_MASTERS,), beginning=f"{_PATIENT}; cluster 2 2 2; {CLIENTS}"
+    ),
+    "late-news": Scenario(
+        "a crashed master returns, and hears late of its successor",
+        (_LATE_NEWS,),
+        beginning=f"{_PATIENT}; {ONE_REPLICA}",
+    ),
+    "firewalls": Scenario(
+        "firewalls and proxies refuse connections to processes that run",
+        (_ENDED_PROXY, _FIREWALL, _ANY_FIREWALL),
+        beginning=f"{_PATIENT}; {ONE_REPLICA}",
+    ),
+    "silent-master": Scenario(
+        "the machine of a master falls silent, in ordinary shards with a silence timeout",
+        _SILENT_MASTERS,
+        beginning=_WATCHFUL,
+    ),
+    "silent-master-without-heir": Scenario(
+        "the same, after the master has served without its replica", (_SILENT_WITHOUT_HEIR,), beginning=_WATCHFUL
+    ),
+    "false-alarms": Scenario(
+        "a switch stalls, packets are lost or processes stand still, and the silence timeout replaces no master",
+        tuple(f"{story}\nmend; wait 1700; expect node0 serving" for story in _FALSE_ALARMS),
+        beginning=_WATCHFUL,
+    ),
+    "random-silence": Scenario(
+        "any chores and faults in ordinary shards with a silence timeout",
+        only="three-shards lone-third two-replicas silence-timeout",
+    ),
+}

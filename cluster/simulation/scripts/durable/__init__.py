@@ -1,0 +1,32 @@
+"""The scenarios with durable shards. Those that draw from the tables stand here, and the fixed stories by subject."""
+
+from typing import Final
+
+from cluster.simulation.scenario import Scenario
+from cluster.simulation.scripts.durable import elections, files, members, modes, returns, takeovers
+
+_SHAPES: Final = "one-durable-shard on-request-shard five-members two-durable-shards"
+_DENSE: Final = (
+    "one-durable-shard on-request-shard strings log pairs client-durable no-chore failover rewrite full-copy "
+    "isolated-master takeover-beside-members pause-durable-writes forget-member reset-member"
+)
+"""Many faults take long to heal. So the clusters and the values are small."""
+
+SCENARIOS: Final = {
+    "durable": Scenario("random faults in durable shards with appendfsync always", only=f"{_SHAPES} aof-always"),
+    "durable-everysec": Scenario("the same with appendfsync everysec", only=f"{_SHAPES} aof-everysec"),
+    "durable-memory": Scenario("the same without files", only=f"{_SHAPES} no-files"),
+    "durable-resharding": Scenario(
+        "slots move between durable shards whose nodes fail",
+        only="two-durable-shards aof-always reshard",
+        faults_at_once=(1, 2, 2),
+    ),
+    "durable-dense": Scenario(
+        "many faults within a second, and an operator's commands", only=_DENSE, faults_at_once=(4, 5, 6)
+    ),
+    **{
+        name: scenario
+        for subject in (elections, takeovers, files, returns, members, modes)
+        for name, scenario in subject.SCENARIOS.items()
+    },
+}

@@ -1,0 +1,82 @@
+"""The stories about the files of members, and about the votes of members that have lost writes."""
+
+from typing import Final
+
+from cluster.simulation.scenario import Scenario
+from cluster.simulation.scripts.durable.setup import IN_MEMORY, PATIENT, beginning
+
+_LAG: Final = "cut node0 node2; hurry 300 40; wait 300"
+"""Only node1 gets the master's writes."""
+_NO_WITNESS: Final = "start node1; wait 1800; expect node1 node2 not-leading"
+"""node1 has lost those writes, and the master is cut off. So the two replicas must not elect a master."""
+
+_WITNESSES: Final = (
+    f"""# A member that starts without its data is no witness.
+    {_LAG}; partition node0; cut-power node1; wait 0..300; {_NO_WITNESS}""",
+    """# A master that starts without its data does not go on as the master.
+    kill node0; start node0; hurry 300; expect-commits node1 node2 2000""",
+)
+_STORAGE: Final = (
+    f"""# A member whose first rewrite has not ended is no witness.
+    send node1 CONFIG SET appendonly no; {_LAG}; child-time node1 1000
+    send node1 CONFIG SET appendonly yes; wait 100; partition node0; cut-power node1; child-time node1 20
+    {_NO_WITNESS}""",
+    f"""# A member that no longer syncs each write is no witness after a restart.
+    send node1 CONFIG SET appendfsync everysec; {_LAG}; partition node0; cut-power node1; {_NO_WITNESS}""",
+    """# A member that has failed a command acknowledges nothing until it has a full copy.
+    cut node0 node2; writes off; wait 100; misspell node1 APPEND; writes on; hurry 500
+    expect-log node1 'has failed here' 500; expect-commits node0 2500; cut-power node0; mend; wait 1000""",
+    """# A member that has failed a command disconnects its own replica, which would seem to be in step.
+    follow node1; wait 300; writes off; wait 100; misspell node1 APPEND; writes on; hurry 500
+    expect-log node1 'has failed here' 500; unfollow follower""",
+)
+_FILES: Final = (
+    f"""# A member whose files are older than its last shutdown is no witness.
+    copy-folder node1; {_LAG}; partition node0; stop node1; put-back node1 data; {_NO_WITNESS}""",
+    f"""# A member whose file has lost its end is no witness.
+    {_LAG}; partition node0; cut-power node1; cut-at-bookmark node1 node2 50; {_NO_WITNESS}""",
+    f"""# A member that starts from the file in its former dir is no witness.
+    change-dir node1; send node1 BGREWRITEAOF; wait 100; {_LAG}; partition node0; kill node1; {_NO_WITNESS}""",
+    """# A member keeps its old file until its new data has a position. A snapshot can come without one.
+    misspell node1 node2 durable-bookmark; new-history node0; until node1 node2 loading; cut-power node0
+    wait 600; cut-power node1 node2; start node1 node2; expect-commits node1 node2 3000""",
+)
+_BLACKOUTS: Final = (
+    """# A majority with synced files serves without the third member.
+    hurry 400 40; wait 200..400; cut-power all; wait 100; name any-node =late
+    start all; kill late; expect-commits all 3500""",
+    """# A member whose disk fails acknowledges nothing.
+    break-disk node1|node0 node2; hurry 400; wait 200..900; cut-power all; repair-disk all; wait 100
+    start node1 node2; expect-commits node1 node2 3500""",
+    """# Restarted members continue the stream only from a place that names exactly their data.
+    cut-power all; start all; heal; cut master0 replica0; hurry 300 40; wait 300
+    cut-power all; mend; start all; expect-commits all 3500""",
+)
+_COPIES: Final = (
+    """# A snapshot carries its position, so the replicas can elect a master as soon as they have loaded it.
+    load-time node1 node2 300; new-history node0; until node1 node2 loading; cut-power node0
+    expect-commits node1 node2 3500""",
+    """# A member with a write behind its last bookmark does not continue the stream.
+    partition node0; hurry 200 40; wait 200; cut-power node0; cut-at-bookmark node0 node1
+    expect-commits node1 node2 2500""",
+)
+_DISKS: Final = """# A master whose disk fails resigns, and counts again after the repair.
+    fill-disk|break-disk node0; hurry 300; expect-commits node1 node2 1500
+    repair-disk node0; wait 2000; name replicas0 =others; partition master0; expect-commits others 3000"""
+
+SCENARIOS: Final = {
+    "durable-witness": Scenario(
+        "the only replica with the latest writes loses them", _WITNESSES, beginning=beginning(IN_MEMORY)
+    ),
+    "durable-storage": Scenario("a replica changes its file or fails a command", _STORAGE, beginning=beginning()),
+    "durable-files": Scenario(
+        "members start from files that are outdated or cut off",
+        _FILES,
+        beginning=beginning("set rdbchecksum no; set enable-protected-configs yes; load-time 100"),
+    ),
+    "durable-blackout": Scenario("a whole durable shard loses power", _BLACKOUTS, beginning=beginning()),
+    "durable-copies": Scenario(
+        "a master loses power during full synchronisations and writes", _COPIES, beginning=beginning()
+    ),
+    "durable-disks": Scenario("the master's disk fails", (_DISKS,), beginning=beginning(PATIENT)),
+}

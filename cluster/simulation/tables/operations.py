@@ -1,0 +1,219 @@
+"""The table of chores: what an operator does. A chore begins in a calm world, and the faults come meanwhile."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.simulation.tables.cli_operations import TOOL_CHORES
+from cluster.simulation.tables.member_operations import MEMBER_CHORES
+from cluster.simulation.tables.row import FOLLOWED_MASTER, Chore
+
+USUAL_STATES: Final = (
+    "export:connecting|export:snapshotting|export:replicating|export:waiting-to-pause|export:paused|"
+    "export:recording-grant|export:granted|export:deleting|import:receiving|import:catching-up|"
+    "import:waiting-for-paused|import:recording-keys|import:requested|import:claimed|import:confirming"
+)
+"""The states of a whole move without faults."""
+_IN_A_MOVE: Final = f"until-move {USUAL_STATES}|import:requested|export:granted|import:claimed|import:confirming"
+"""A wait for one of them. Those in which the slots change hands count twice."""
+_MOVED: Final = "until-move end 3000"
+_SLOWED: Final = "until-move export:snapshotting; hold-back source moves 200..600"
+_STAYING: Final = "cluster-allow-replica-migration no"
+_MODE: Final = "yes|yes|on-request"
+_TAKEOVER: Final = "send taker CLUSTER FAILOVER TAKEOVER; until taker leading 2300"
+
+
+def _move(steps: str, needs: str = "", weight: float = 1) -> Chore:
+    """Return a chore with whole moves, whose faults wait for a state of the first move."""
+    return Chore(steps, "moving", f"shards {needs}", weight, _IN_A_MOVE)
+
+
+CHORES: Final = {
+    **TOOL_CHORES,
+    **MEMBER_CHORES,
+    "no-chore": Chore("wait 300..800", weight=3),
+    "reshard-in-a-state": _move("reshard", weight=3),
+    "failover": Chore(
+        "hurry 300; wait 20..100; send any-replica CLUSTER FAILOVER; wait 400", needs="cluster", weight=2
+    ),
+    "failover-with-lag": Chore(
+        f"name replica-of-{FOLLOWED_MASTER} =heir; stall-links heir data 100..400; delay FAILOVER_AUTH_ACK 0|100;"
+        "hurry 600 40; wait 20..100; send heir CLUSTER FAILOVER; until heir master 800",
+        needs="cluster ordinary",
+    ),
+    "forced-failover": Chore(
+        f"name replica-of-{FOLLOWED_MASTER} =heir; hurry 300; wait 20..100; send heir CLUSTER FAILOVER FORCE|TAKEOVER;"
+        "wait 400",
+        needs="cluster ordinary",
+    ),
+    # Sentinels and replicas learn the offsets within a second. A replica that saves less may have to wait.
+    "uneven-replicas": Chore(
+        "name any-replica =behind; name master-of-behind =m; cut m behind; wait 10; fill-stream m 10; wait 1200;"
+        "cut-power m; wait 20; expect-best-heir m",
+        needs="siblings !blow !absence !mixed-files !silence-timeout",
+        weight=12,
+    ),
+    "other-master": Chore(
+        "send replica-of-any-ordinary-master CLUSTER REPLICATE id:any-ordinary-master; hurry 200; wait 300",
+        needs="two-ordinary",
+        weight=0.5,
+    ),
+    # A spare replica moves to a master that has had no replica for five seconds.
+    "replica-migration": Chore("wait 4000", needs="two-replicas", weight=2),
+    "save": Chore(
+        "send masters|nodes SAVE|BGSAVE|BGSAVE; hurry 200; wait 300", moments="until {x} child|child-end 300"
+    ),
+    "rewrite": Chore(
+        "wait 20; send masters|nodes BGREWRITEAOF; hurry 200; wait 300",
+        needs="aof",
+        moments="wait 0..25",
+        weight=2,
+    ),
+    "full-copy": Chore(
+        "new-history masters; hurry 300; wait 500",
+        moments="name any-replica =y; until y received|loading|in-step 600; name y|master-of-y ={x}",
+        weight=2,
+    ),
+    "emptied-master": Chore(
+        f"name {FOLLOWED_MASTER} =m; name replicas-of-m =stale; lock-out|kill|stop stale; writes off; flush m;"
+        "send m PING|BGSAVE|BGREWRITEAOF|BGREWRITEAOF; wait 20; until m no-child; kill|stop|cut-power m; start m;"
+        "wait 0|300; start stale; let-in stale; wait 1500; writes on",
+        needs="!blow files ordinary",
+        weight=5,
+    ),
+    "restore-snapshot": Chore(
+        "restore-snapshot any-ordinary-master 0|200",
+        # As in Redis, a master that was replaced drops its backup. A Sentinel connects only once a second.
+        # The step copies the snapshot at once, so the save must take no time.
+        needs="!blow !absence files ordinary !sentinels|patiently-watched !slow-syncs",
+        weight=4,
+    ),
+    # Durable shards
+    "isolated-master": Chore(
+        "name any-leader =old; name replica-of-old =heir; writes off|on; hurry 100; wait 100; partition old;"
+        "send heir CLUSTER FAILOVER FORCE; until heir leading 700; writes on; wait 1; look old; hurry 200; wait 200;"
+        "mend",
+        needs="durable",
+        weight=2,
+    ),
+    "takeover-beside-members": Chore(
+        "name any-leader =old; name replica-of-old =taker; cut taker taker|old|replicas-of-old|shard-of-old;"
+        f"hurry 300; wait 0..300; {_TAKEOVER}; mend; call-operator",
+        needs="durable !absence",
+        weight=1.5,
+    ),
+    "takeover-before-crash": Chore(
+        "name any-leader =old; name replica-of-old =taker; partition taker; hurry 300; wait 0..300;"
+        f"{_TAKEOVER}; name shard-of-old =all-of-shard; kill all-of-shard; mend; start taker old|taker; wait 0|700;"
+        "start all-of-shard; call-operator",
+        needs="durable aof !absence",
+        weight=0.7,
+    ),
+    "pause-durable-writes": Chore(
+        "name any-leader =m; hurry 500; wait 0..100; switch m|m|replica-of-m no; wait 20..500;"
+        f"hurry 400; switch master-of-m|master-of-m|replica-of-m {_MODE}; wait 400; call-operator; heal;"
+        f"switch master-of-m {_MODE}; heal; expect master-of-m durable",
+        needs="durable !absence",
+        weight=2,
+        moments="until {x} switched-off 150",
+    ),
+    # A master without a replica would refuse all queries.
+    "try-durable-writes": Chore(
+        f"name master-of-any-replica =m; hurry 600; wait 0..100; switch m|m|replica-of-m {_MODE}; wait 600;"
+        "call-operator; heal; switch master-of-m no; heal; expect master-of-m not-durable",
+        needs="cluster !durable !absence !created-shards",
+        weight=1.5,
+        moments="until {x} switched-on 500",
+    ),
+    # Only Valkey's dialect can shorten the minute for which the other nodes ban a forgotten id.
+    "forget-member": Chore(
+        "send all CONFIG SET cluster-blacklist-ttl 1; name any-member =f; hurry 400; wait 0..100;"
+        "send master-of-f|shard-of-f CLUSTER FORGET id:f; wait 100..1100; end-faults; introduce f; wait 1000;"
+        "introduce f; send all CONFIG SET cluster-blacklist-ttl 60; call-operator",
+        needs="durable !absence redis-7.0|valkey-9.1",
+        weight=2,
+    ),
+    "reset-member": Chore(
+        "name any-leader =m; name replica-of-m =r; hurry 400; wait 0..100; send r CLUSTER RESET SOFT; wait 100..600;"
+        "end-faults; introduce r; rejoin r m; hurry 300",
+        needs="durable aof-always !absence !loses-files !listed",
+        weight=2,
+    ),
+    # Without cluster mode
+    "promote": Chore(
+        "hurry 400; wait 20..100; send any-replica REPLICAOF NO ONE; wait 0|300; end-faults; follow-latest",
+        needs="replication",
+        weight=4,
+    ),
+    "hand-over": Chore(
+        "hurry 400; wait 20..100; send masters FAILOVER TIMEOUT 1000; wait 300; end-faults; follow-latest",
+        needs="replication",
+        weight=4,
+    ),
+    "sentinel-failover": Chore(
+        "hurry 400; wait 20..100; send any-sentinel SENTINEL FAILOVER mymaster; wait 400", needs="sentinels", weight=3
+    ),
+    "coordinated-failover": Chore(
+        "hurry 400; wait 20..100; send any-sentinel SENTINEL FAILOVER mymaster COORDINATED; wait 400",
+        needs="sentinels",
+        weight=4,
+    ),
+    "shared-changes": Chore("change-shared 300..900", needs="shared", weight=4),
+    "new-library": Chore("load-library|delete-library masters 1..3; hurry 300; wait 400", needs="libraries", weight=2),
+    "new-index": Chore(
+        "send any-master FT.DROPINDEX indexed-hashes|indexed-json; hurry 500; wait 0..200; create-indexes any-master",
+        needs="indexes",
+        weight=2,
+    ),
+    # Moves by hand
+    "whole-move": _move(f"migrate; {_MOVED}", weight=2),
+    "long-move": _move(f"migrate; {_SLOWED}; {_MOVED}", weight=5),
+    "evicting-move": _move(f"migrate; {_SLOWED}; wait 100; evict source|target; {_MOVED}", "maxmemory", weight=10),
+    "there-and-back": _move(f"migrate; {_MOVED}; hurry 200 60; wait 250; migrate back; {_MOVED}", weight=3),
+    "cancelled-move": _move(f"migrate; {_IN_A_MOVE}; send source CLUSTER CANCELSLOTMIGRATIONS; {_MOVED}"),
+    "flushed-move": _move(f"migrate; {_IN_A_MOVE}; flush source|target; {_MOVED}", "!blow"),
+    # The source returns with its folder from before the move. At first it hears only its own shard.
+    "forgotten-move": _move(
+        "name master-of-any-replica =m; copy-folder m; migrate-from m; heal; stop m; put-back m;"
+        "partition shard-of-m; start m; until m ready; wait 200; mend; call-operator",
+        "files !durable !absence",
+        weight=6,
+    ),
+    # The source stays a shard of its own, because other rows count on the shape.
+    # It has no vote meanwhile, so the two other masters are no majority after a lost disk, and need a takeover.
+    "drain": _move(
+        f"set {_STAYING}; send nodes CONFIG SET {_STAYING}; migrate every-slot; heal; migrate back; {_MOVED}",
+        "!absence !lost-disk",
+        weight=0.7,
+    ),
+    "sure-move": _move("migrate; heal; expect-moved", weight=0),
+    # In the newer dialects, FORGET spreads. Once all nodes have forgotten the target, only MEET brings it back.
+    "forgetful-move": _move(
+        f"migrate; {_IN_A_MOVE}; send source CLUSTER FORGET id:target; {_MOVED}; end-faults; wait 2000;"
+        "introduce nodes; call-operator",
+        "!absence",
+        weight=0,
+    ),
+    # As in Redis, a fault can leave a key at both masters or at none, and older files keep moved keys for `fix`.
+    # MIGRATE also makes each expiry time a little later.
+    "move-keys": Chore(
+        "hurry 100 20; move-keys",
+        needs="shards !durable aof-always|no-files !blow !away-older-folder !older-folder-at-once !counters !sessions",
+    ),
+    "flush": Chore("flush any-master|masters; wait 100", moments="until {x} empty 300; wait 0..3"),
+    "flush-in-a-save": Chore(
+        "slow-save masters|nodes 200; flush masters; wait 250", needs="files", weight=2, moments="wait 0..300"
+    ),
+    "first-file": Chore(
+        "set nodes appendonly yes; wait 20; send nodes CONFIG SET appendonly yes; hurry 200; wait 300",
+        needs="snapshots",
+        moments="wait 0..60",
+    ),
+    # As in Redis, a master that reloads drops expired keys, and tells neither its replicas nor its file.
+    "reload": Chore(
+        "hurry 200; wait 50; send masters|nodes DEBUG RELOAD; wait 200",
+        needs="!counters !hashes !indexed-hashes",
+        weight=0.4,
+    ),
+    "follower": Chore("follow any-node; hurry 300; wait 500; heal; unfollow follower", needs="cluster", weight=0.5),
+}

@@ -1,0 +1,73 @@
+"""One member of a durable shard without its engine. A test sets the state, brings notes, and reads those that leave."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from cluster.causes import NO_MOTIVE
+from cluster.durability.later_owners import LaterOwners
+from cluster.durability.records import Charter, Kind, Memory, Note, Slots, decode_note
+from cluster.durability.shard import Shard
+from cluster.durability.takeover import Takeover
+from cluster.failover import manual
+from cluster.gossip.effects import Effect, Send
+from cluster.gossip.wire.messages import Module
+from cluster.replication.state import Transfer
+from cluster.slots.ranges import SlotRange
+from tests.replication.fakes import World
+from tests.support.engines import node_id, of_kind
+from tests.support.rule_harness import RuleBench
+
+ME, A, B = map(node_id, "0ab")
+"""A charter takes only ids of hexadecimal digits."""
+TERM = 3
+POSITION = (TERM, 5)
+EARLIER, LATER = (TERM, 4), (TERM, 6)
+SLOTS = Slots((SlotRange(1, 1),))
+CHARTER = Charter(node_id("1"), (TERM, 1), "yes", (A, ME, B), SLOTS)
+
+
+class MemberBench(RuleBench):
+    """A replica of ``a`` beside ``b``. It has keys, and all data up to POSITION."""
+
+    def __init__(self, charter: Charter = CHARTER) -> None:
+        super().__init__()
+        self.state.rename_node(self.myself, ME)
+        self.a = self.peer("a", slots=[1])
+        self.b = self.peer("b", of=self.a)
+        self.replicate(self.a)
+        self.data.slots_with_keys, self.data.is_link_up = {1}, False
+        self.shard = Shard(self.ctx, World().replication)
+        self.shard.join(charter)
+        self.shard.position = POSITION
+        self.shard.confirm_data()
+        self.later_owners = LaterOwners(self.shard)
+        self.takeover = Takeover(self.shard, self.later_owners)
+        self.take()
+
+    def order_takeover(self) -> None:
+        manual.start(self.ctx, NO_MOTIVE)
+        self.state.manual.accepts_loss = True
+
+    @property
+    def has_order(self) -> bool:
+        return self.state.manual.accepts_loss
+
+    def begin_load(self) -> None:
+        self.shard.replication.state.transfer = Transfer(self.now_ms, is_received=True)
+
+
+def note(kind: Kind, charter: Charter = CHARTER, **fields: Any) -> Note:
+    """Return the note of a node that is as far as the member of the bench."""
+    return Note(kind, TERM, charter, POSITION, Memory.INTACT)._replace(**fields)
+
+
+def notes(effects: Iterable[Effect]) -> list[tuple[str, Note]]:
+    """Return the sent notes, each with the letter of its receiver."""
+    return [
+        (link.node.node_id[0], decode_note(send.message.body.payload))
+        for send in of_kind(effects, Send)
+        for link in send.links
+        if isinstance(send.message.body, Module) and link.node is not None
+    ]

@@ -1,0 +1,222 @@
+"""The judge objects to data that changes behind the clients' backs, and allows a loss only in its window."""
+
+from __future__ import annotations
+
+import contextlib
+
+import pytest
+
+from cluster.simulation.checkers.loss_windows import window_of_move
+from cluster.simulation.clients.items import Item
+from cluster.simulation.machines.node import DIR
+from cluster.simulation.operator.membership import DelNode
+from cluster.simulation.story import Story, perform, steps_in, tell
+from cluster.simulation.world import World
+
+WRITES = "clients log; hurry 300 20; wait 300"
+
+
+def resting(beginning: str) -> World:
+    """Return a world whose clients have written, and only read from now on."""
+    world = World(1)
+    perform(world, f"{beginning}; {WRITES}; writes off; check")
+    return world
+
+
+@pytest.mark.parametrize(
+    ("files", "end", "windows"),
+    [
+        ("set appendfsync always", "cut-power", []),
+        ("set appendfsync everysec", "kill", []),
+        ("set appendfsync no", "cut-power", ["unsynced"]),
+        ("set appendonly no", "stop", []),
+        ("set appendonly no", "kill", ["unsaved"]),
+        ("set appendfsync always", "stop node0; erase", ["other files"]),
+    ],
+)
+@pytest.mark.slow
+def test_an_end_loses_writes_only_in_the_window_of_its_files(files: str, end: str, windows: list[str]) -> None:
+    """A power cut sometimes spares what was not synced, so the test tries some seeds."""
+    steps = steps_in(f"{files}; servers 1; {WRITES}; {end} node0")
+
+    assert {window for seed in range(4) for window in tell(Story(seed, steps)).lost} == set(windows)
+
+
+@pytest.mark.parametrize("words", [("DEL",), ("APPEND", "<1>"), ("SET", "<1>")], ids=["lost", "doubled", "older"])
+def test_a_reply_without_the_last_write_is_found(words: tuple[str, ...]) -> None:
+    world = resting("servers 1")
+    world.nodes[0].command(words[0], world.clients.items[0].keys[0], *words[1:])
+
+    with pytest.raises(AssertionError, match=r"node0 shows .* but it must be in"):
+        world.check()
+
+
+def test_a_start_without_what_the_files_have_promised_is_found() -> None:
+    world = resting("set appendfsync always; servers 1")
+    (node,) = world.nodes
+    node.kill()
+    node.disk.write(next(path for path in node.disk.files(DIR) if path.endswith(".incr.aof")), b"")
+    node.disk.edited.clear()  # No operator has done it.
+
+    with pytest.raises(AssertionError, match="node0 starts with"):
+        world.heal()
+
+
+@pytest.mark.parametrize(
+    "edit",
+    [
+        "kill node0; tear-file node0 1",
+        "copy-folder node0; writes on; hurry 100 20; wait 100; kill node0; put-back node0",
+    ],
+    ids=["cut", "older"],
+)
+def test_edited_files_still_promise_what_they_hold(edit: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    world = resting("set appendfsync always; servers 1")
+    perform(world, edit)
+    monkeypatch.setattr("cluster.keyspace.database.Database.peek", lambda _self, _key: None)  # As after an empty load.
+
+    with pytest.raises(AssertionError, match="older than its files have promised"):
+        world.heal()
+
+
+def test_other_data_at_the_same_offset_is_found() -> None:
+    world = resting("set replica-read-only no; servers 2")
+    master, replica = world.nodes
+    replica.command("DEL", world.clients.items[0].keys[0])
+
+    with pytest.raises(AssertionError, match="at the offset"):
+        master.command("SET", "other", "write")
+        world.run(50)
+
+
+def test_healing_restarts_a_frozen_node_that_ends_by_a_waiting_signal() -> None:
+    world = resting("servers 1")
+
+    perform(world, "freeze node0; terminate node0; heal; wait 1000")
+
+    assert world.nodes[0].is_running
+
+
+def test_the_judge_sees_bus_messages_that_leave_in_pieces() -> None:
+    """No connection has room for a whole packet. The judge would object to a winner whose votes it has missed."""
+    world = World(1)
+
+    perform(world, "buffers 2000; cluster 2 1 1; kill node0; expect node3 serving 5000")
+
+    assert world.nodes[3].has_logged("Failover election won")
+
+
+INDEXED = "create-indexes node0; check; clients log; hurry 100 20; wait 100"
+
+
+@pytest.mark.parametrize("beginning", ["servers 1", "cluster 2"])
+def test_an_index_that_vanishes_from_all_nodes_is_found(beginning: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.simulation.checkers.indexes._DROPS", ())  # The judge sees no order.
+    world = World(1)
+    perform(world, f"{beginning}; {INDEXED}")
+
+    with pytest.raises(AssertionError, match="has lost the index indexed-json"):
+        perform(world, "send node0 FT.DROPINDEX indexed-json; wait 100; check")
+
+
+@pytest.mark.parametrize("beginning", ["servers 1", "cluster 1"])
+@pytest.mark.parametrize("cause", ["flush node0", "send node0 FT.DROPINDEX indexed-json", "kill node0; start node0"])
+def test_an_index_may_go_by_an_order_and_outlasts_a_crash(beginning: str, cause: str) -> None:
+    world = World(1)
+
+    perform(world, f"{beginning}; {INDEXED}; {cause}; heal")
+
+    assert (b"indexed-json" in world.nodes[0].command("FT._LIST")) == cause.startswith("kill")
+
+
+def test_a_single_server_may_lose_an_index_with_its_data() -> None:
+    world = World(1)
+
+    perform(world, f"servers 1; {INDEXED}; kill node0; erase node0; heal; hurry 100 20; wait 100; heal")
+
+    assert world.nodes[0].command("FT._LIST") == []
+
+
+def test_a_winner_with_too_old_data_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.failover.election._is_data_too_old", lambda _ctx: False)
+    world = World(1, cluster_replica_validity_factor=1, repl_ping_replica_period=1)
+
+    with pytest.raises(AssertionError, match="node3 is elected, although it has lost its master"):
+        perform(world, "cluster 2 1 1; lock-out node3; wait 3000; kill node0; wait 3000")
+
+
+@pytest.mark.parametrize("is_cut_off", [False, True])
+def test_wait_may_count_a_replica_that_was_just_reset_only_if_it_had_the_write(is_cut_off: bool) -> None:
+    world = World(0)
+    perform(world, f"cluster 2; clients log; hurry 100; wait 100{'; partition node1' * is_cut_off}")
+    perform(world, "hurry 100; wait 100; writes off; wait 50; send node1 CLUSTER RESET")
+    master, replica = world.nodes
+    world.retire(replica)
+    item = max(world.clients.items, key=lambda item: len(item.history))
+
+    with pytest.raises(AssertionError, match="WAIT on node0 counts") if is_cut_off else contextlib.nullcontext():
+        world.judge.confirmed(item, master, 1)
+
+
+@pytest.mark.slow
+def test_a_source_with_older_files_may_take_back_a_slot_whose_target_has_lost_everything() -> None:
+    """A power cut sometimes spares the release in nodes.conf, so the test tries some seeds."""
+    steps = steps_in("""
+        set appendonly no; set save ''; cluster 1 1; clients log; hurry 300; wait 150; send node0 SAVE; wait 100
+        migrate node1 slot0; expect-moved; cut-power nodes; start nodes
+    """)
+
+    assert {window for seed in range(3) for window in tell(Story(seed, steps)).lost} == {"unsaved", "taken back"}
+
+
+def test_no_slot_may_be_taken_back_from_a_target_whose_replica_must_take_over() -> None:
+    world = resting("set appendonly no; set save ''; cluster 3 3")
+    slot = world.clients.items[0].slot
+    target = world.judge.owners.of[slot].node
+    source = next(node for node in world.nodes if node.is_master and node is not target)
+    perform(world, f"kill {target}; start {target}")
+    world.judge.moves.older_than_grant[source] = 1 << slot
+
+    assert target.key_count == 0
+    assert window_of_move(world.judge, slot, target, source) is None
+
+
+@pytest.mark.parametrize("has_expired", [False, True])
+def test_a_deletion_must_count_as_a_change_unless_the_key_has_expired(
+    has_expired: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world = World(0)
+    perform(world, "servers 1; send node0 DEBUG SET-ACTIVE-EXPIRE 0")
+    node, item = world.nodes[0], Item(0, (b"key",))
+    monkeypatch.setattr(type(world.clients), "items", [item])
+    node.command("SET", "key", "value", "PX", 100 if has_expired else 10_000)
+    item.note(item.value_on(node))
+    perform(world, "send node0 SAVE; wait 200")
+    item.note(None)
+    node.command("DEL", "key")
+    world.judge.files.acknowledged(item, node, world.now_ms)
+    node.server.keyspace.dirty = 0
+
+    with contextlib.nullcontext() if has_expired else pytest.raises(AssertionError, match="counts no change"):
+        node.command("PING")
+
+
+def test_concurrent_changes_of_durable_writes_may_take_effect_in_either_order() -> None:
+    """The replica answers ``yes`` with OK while the master's earlier ``no`` is still on its way."""
+    world = World(0)
+
+    perform(world, "cluster 3:yes; switch node0 no; switch node1 yes; wait 500; check")
+
+    assert not any(node.is_durable for node in world.nodes)
+
+
+def test_the_operator_repeats_a_failover_whose_replica_was_down() -> None:
+    world = World(0)
+    perform(world, "cluster 2 1 1; kill node3")
+    old, replica = world.nodes[0], world.nodes[3]
+    world.scheduler.after(200, replica.start)
+    job = DelNode(world, old, ())
+    job.is_troubled = True
+
+    assert job.words()[0] == "del-node"
+    assert old.master is replica

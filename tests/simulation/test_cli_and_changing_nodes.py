@@ -1,0 +1,102 @@
+"""The real CLI beside a master that does not know of its successor, and beside a node that loads its data."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.simulation.machines.cli import contact
+from cluster.simulation.machines.external_server import Outsider
+from cluster.simulation.story import perform
+from cluster.simulation.world import World
+
+pytestmark = pytest.mark.slow
+
+BACKUP = "send node0 SET b 1; wait 100; tool backup at:node0 /backup; send node0 DEL b; wait 100"
+WATCHED = f"servers 2; watch 1; {BACKUP}"
+RESTORE = "tool restore at:node0 /backup --overwrite"
+FROZEN = "freeze node0, until node1 master 8000, thaw node0"
+CUT_OFF = "reject node0, until node1 master 8000, mend"
+LOADING = "cluster 2 1; load-time node2 1500; new-history node0; until node2 loading 3000"
+
+
+def after(story: str) -> World:
+    world = World(1, appendonly=False)
+    perform(world, story)
+    return world
+
+
+@pytest.mark.parametrize("fault", [FROZEN, CUT_OFF])
+def test_restore_fails_if_sentinels_replace_its_target(fault: str) -> None:
+    world = after(f"{WATCHED}; meanwhile until-tool 'To restore', {fault}; {RESTORE}")
+
+    assert world.tool.status == 1
+    assert world.tool.has_printed(f"{contact(world.nodes[1])} was a replica of the target")
+
+
+@pytest.mark.parametrize("fault", [FROZEN, CUT_OFF])
+def test_import_keeps_the_keys_at_the_source_if_sentinels_replace_its_target(fault: str) -> None:
+    world = after(WATCHED)
+    source = Outsider(world)
+    source.command("SET", "b", 2)
+
+    perform(world, f"meanwhile until-tool '*** Importing', {fault}; tool import at:node0 --from {contact(source)}")
+
+    assert (world.tool.status, source.command("GET", "b")) == (1, b"2")
+    assert world.tool.has_printed("is a master now")
+
+
+def test_restore_fails_if_sentinels_have_replaced_its_target_already() -> None:
+    world = after(f"{WATCHED}; freeze node0; expect node1 master 8000; wait 200; thaw node0; wait 300; {RESTORE}")
+
+    assert world.tool.status == 1
+    assert world.tool.has_printed(f"name {contact(world.nodes[1])} as the master")
+
+
+def test_a_master_without_replicas_is_a_target_if_its_sentinels_name_it() -> None:
+    assert after(f"{WATCHED}; kill node1; wait 100; {RESTORE}").tool.status == 0
+
+
+def test_restore_names_a_replica_that_vanishes_from_a_single_master() -> None:
+    world = after(f"servers 2; {BACKUP}; meanwhile until-tool 'To restore', kill node1; {RESTORE}")
+
+    assert world.tool.status == 1
+    assert world.tool.has_printed(f"may replace its master: {contact(world.nodes[1])}")
+
+
+def test_restore_begins_again_if_a_cluster_replaces_a_master_that_is_cut_off() -> None:
+    fault = "meanwhile until-tool 'To restore', reject node0, until node3 master 8000, mend"
+
+    world = after(f"cluster 2 1 1; {BACKUP}; {fault}; {RESTORE}; expect node3 master 8000; wait 500")
+
+    assert (world.tool.status, world.nodes[3].command("GET", "b")) == (0, b"1")
+
+
+@pytest.mark.parametrize("shards", ["2 1 1", "3:yes"])
+def test_restore_succeeds_without_a_replica_that_its_cluster_gives_up(shards: str) -> None:
+    world = after(f"cluster {shards}; {BACKUP}; meanwhile until-tool 'To restore', kill replica0; {RESTORE}")
+
+    assert world.tool.status == 0
+
+
+@pytest.mark.parametrize(
+    "words", ["del-node at:node0 id:node2", "replicate at:node2 id:node0", "reshard at:node2 --to id:node1 --ranges 7"]
+)
+def test_a_command_waits_for_a_node_that_loads(words: str) -> None:
+    after(f"{LOADING}; tool {words}; expect-status 0 'is loading its data. Waiting'")
+
+
+@pytest.mark.parametrize("words", ["check at:node0", "info at:node0", "rebalance at:node0 --simulate"])
+def test_a_command_that_only_reports_does_not_wait_for_a_node_that_loads(words: str) -> None:
+    world = after(f"{LOADING}; tool {words}")
+
+    assert world.tool.has_printed("LOADING")
+    assert not world.tool.has_printed("Waiting up to")
+
+
+def test_add_node_waits_for_a_node_that_begins_to_load_during_the_join() -> None:
+    load = "meanwhile until-tool 'Send CLUSTER MEET', new-history node0"
+
+    world = after(f"cluster 2 1; load-time node2 1500; delay PONG 300; {load}; add-node node0")
+
+    assert world.tool.has_printed("is loading its data. Waiting")
+    assert world.tool.has_printed("[OK] New node added correctly.")

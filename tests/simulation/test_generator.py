@@ -1,0 +1,94 @@
+"""The tables fit each other, and seeds reach all their rows. No test here runs a story."""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.compat.table import IN_ALL
+from cluster.simulation.generator import Wishes, draw
+from cluster.simulation.scenarios import SCENARIOS
+from cluster.simulation.steps.table import STEPS
+from cluster.simulation.story import steps_in
+from cluster.simulation.tables.faults import FAULTS
+from cluster.simulation.tables.operations import CHORES
+from cluster.simulation.tables.row import is_met
+from cluster.simulation.tables.setups import FILES, OPTIONS, SHAPES
+from cluster.simulation.tables.words import WORDS
+from cluster.simulation.tables.workloads import WORKLOADS
+
+TABLES = (SHAPES, FILES, OPTIONS, WORKLOADS, CHORES, FAULTS)
+ROWS = [(name, row) for table in TABLES for name, row in table.items()]
+
+
+def test_rows_give_exactly_the_words_of_the_glossary() -> None:
+    assert {word for _, row in ROWS for word in getattr(row, "gives", "").split()} == set(WORDS)
+
+
+def test_rows_need_only_words_of_the_glossary_and_names_of_rows_or_dialects() -> None:
+    needed = {word.lstrip("!") for _, row in ROWS for word in row.needs.replace("|", " ").split()}
+
+    assert needed <= {*WORDS, *(name for name, _ in ROWS), *IN_ALL}
+
+
+def test_scenarios_name_only_rows_that_exist() -> None:
+    assert {name for scenario in SCENARIOS.values() for name in scenario.only.split()} <= {name for name, _ in ROWS}
+
+
+def test_rows_and_stories_have_only_steps_that_exist() -> None:
+    fields = ("steps", "then", "before", "moments", "begin", "end")
+    texts = [getattr(row, field, "") for _, row in ROWS for field in fields]
+    texts += [text for scenario in SCENARIOS.values() for text in (scenario.beginning, *scenario.stories)]
+    steps = [part for text in texts for step in steps_in(text) for part in _parts_of(step)]
+
+    assert {name for step in steps for name in step.split()[0].split("|")} <= set(STEPS)
+
+
+def _parts_of(step: str) -> list[str]:
+    return step.removeprefix("meanwhile ").split(", ") if step.startswith("meanwhile ") else [step]
+
+
+@pytest.mark.parametrize(
+    ("needs", "is_drawn"), [("", True), ("a", True), ("a c", False), ("c|b", True), ("!a", False), ("!a|b !c", True)]
+)
+def test_a_row_needs_all_its_words_and_one_of_each_choice(needs: str, is_drawn: bool) -> None:
+    assert is_met(needs, {"a", "b"}) == is_drawn
+
+
+def test_a_scenario_draws_only_its_rows_from_the_tables_that_it_names() -> None:
+    stories = [draw(seed, ["replication", "log", "no-chore", "kill"], Wishes()) for seed in range(20)]
+
+    assert all("servers 2|3" in steps and "clients log" in steps for steps in stories)
+    assert all("kill x" in step for steps in stories for step in steps if step.startswith("meanwhile name any-master"))
+    assert len(set(stories)) > 10
+
+
+@pytest.mark.parametrize("step", ["migrate-from m", "expect-best-heir m", "evict source|target"])
+@pytest.mark.parametrize("first", [0, 5000])
+@pytest.mark.slow
+def test_consecutive_seeds_try_a_chore_whose_set_up_is_rare(step: str, first: int) -> None:
+    assert any(step in draw(seed, [], Wishes()) for seed in range(first, first + 60))
+
+
+def test_only_a_story_with_files_ends_by_reading_them() -> None:
+    assert draw(1, ["aof-everysec"], Wishes())[-1] == "read-files"
+    assert draw(1, ["no-files"], Wishes())[-1] == "heal"
+
+
+def test_a_mate_is_down_from_before_a_blow_until_after_it() -> None:
+    steps = draw(1, ["replication", "no-chore", "freeze", "down-replica"], Wishes(), faults_at_once=(2,))
+    parts = next(_parts_of(step) for step in steps if "=mate" in step)
+
+    places = [parts.index(part) for part in ("stop|kill mate", "freeze x0", "thaw x0", "start mate")]
+    assert places == sorted(places)
+
+
+def test_a_wish_replaces_the_size_of_a_drawn_cluster() -> None:
+    assert "cluster 2 2 2 2" in draw(1, ["three-shards"], Wishes(nodes=8))
+    assert "cluster 3:yes 3:yes 3:yes" in draw(1, ["one-durable-shard"], Wishes(nodes=9))
+
+
+def test_no_disk_is_lost_while_a_drain_leaves_two_masters() -> None:
+    stories = [" ".join(draw(seed, {"drain", "lost-disk", "listed-ordinary"}, Wishes(episodes=1))) for seed in range(5)]
+
+    assert not [story for story in stories if "every-slot" in story and "erase x0" in story]
+    assert any("every-slot" in story for story in stories)
