@@ -1,4 +1,4 @@
-"""Caches at `maxmemory`, stores of sessions that expire, and queues: processor time, and the longest waits."""
+"""Caches at `maxmemory`, stores of sessions that expire, and queues: CPU time, and the longest waits."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def loads() -> dict[str, Load]:
 
 
 def measure(repetitions: int, scale: float, progress: Progress) -> Section:
-    """Measure the processor time of each load, with both servers in turn."""
+    """Measure the CPU time of each load, with both servers in turn."""
     rows = []
     for name, load in loads().items():
         with KINDS["ours"]() as ours, KINDS["real"]() as real:
@@ -72,7 +72,7 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
 
 
 def _cpu_us(server: Server, action: Callable[[], object]) -> float:
-    """Return the processor time of the server's main thread during an action."""
+    """Return the CPU time of the server's main thread during an action."""
     times = Path(f"/proc/{server.pid}/schedstat")
     before_ns = int(times.read_text().split()[0])
     action()

@@ -1,4 +1,4 @@
-"""Processor time of JSON.SET and JSON.GET with a document of 1 kB.
+"""CPU time of JSON.SET and JSON.GET with a document of 1 kB.
 
 HASHSLOT_VALKEY_JSON names the library of the module valkey-json, which no package has. Without it, the comparison is
 with Hashslot's own SET and GET.
@@ -60,7 +60,7 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
 
 
 def time_us(server: Server, request: list[str], pipeline: int, requests: int) -> float:
-    """Return the server's processor time for one request."""
+    """Return the server's CPU time for one request."""
     command = ["redis-benchmark", "-h", "127.0.0.1", "-p", str(server.port), "-c", str(CLIENTS), "-r", str(KEYS)]
     command += ["-n", str(requests), "-P", str(pipeline), "-q", *request]
     wait_for_calm()

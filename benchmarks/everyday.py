@@ -1,8 +1,8 @@
-"""Processor time of the server for the requests that applications send (everyday_cases.py), and for each
+"""CPU time of the server for the requests that applications send (everyday_cases.py), and for each
 command (command_cases.py).
 
 redis-benchmark's own tests have no transactions, scripts or blocking commands. The client here is Python and too slow
-to keep a server busy, so the figure is the server's processor time and not a rate.
+to keep a server busy, so the figure is the server's CPU time and not a rate.
 """
 
 from __future__ import annotations
@@ -151,7 +151,7 @@ def _costs_us(
     for server in servers:
         with _prepared(server, case, data) as connections:
             supply = itertools.cycle(batches)
-            requests, end, before_ns = 0, time.monotonic() + seconds, processor_ns(server)
+            requests, end, before_ns = 0, time.monotonic() + seconds, cpu_ns(server)
             try:
                 while requests < first_requests if first_requests else time.monotonic() < end:
                     requests += _exchange(connections, supply)
@@ -159,7 +159,7 @@ def _costs_us(
                 if server.kind == "ours" or not str(refusal).startswith("ERR unknown"):
                     raise
                 continue
-            yield server, (processor_ns(server) - before_ns) / 1000 / requests
+            yield server, (cpu_ns(server) - before_ns) / 1000 / requests
         first_requests = requests
 
 
@@ -190,8 +190,8 @@ def _exchange(connections: Sequence[RawConnection], batches: Iterable[Batch]) ->
     return sum(batch.requests for _, batch in pairs)
 
 
-def processor_ns(server: Server) -> int:
-    """Return the processor time of all threads. The ticks of /proc/<pid>/stat are too coarse for short samples."""
+def cpu_ns(server: Server) -> int:
+    """Return the CPU time of all threads. The ticks of /proc/<pid>/stat are too coarse for short samples."""
     return sum(int(path.read_text().split()[0]) for path in Path(f"/proc/{server.pid}/task").glob("*/schedstat"))
 
 

@@ -1,4 +1,4 @@
-"""The processor time of RESTORE for large collections, and the longest wait of others while large values arrive."""
+"""The CPU time of RESTORE for large collections, and the longest wait of others while large values arrive."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Final
 
-from benchmarks.everyday import processor_ns
+from benchmarks.everyday import cpu_ns
 from benchmarks.figures import Progress, Row, Section, medians
 from benchmarks.key_memory import store
 from tests.support.clusters import ClusterFixture
@@ -39,7 +39,7 @@ ADDITIONS: Final[Mapping[str, tuple[str, Callable[[int, bytes], tuple[Argument, 
 """The command that fills each collection, and its arguments for an element."""
 
 Wait = tuple[float, float]
-"""The longest wait for a PING, and the most processor time that the server used during a wait, in milliseconds."""
+"""The longest wait for a PING, and the most CPU time that the server used during a wait, in milliseconds."""
 
 
 def measure(repetitions: int, scale: float, progress: Progress) -> Section:
@@ -83,9 +83,9 @@ def _restore_rows(repetitions: int, payloads: Mapping[str, bytes], elements: int
         with KINDS[kind]() as server:
             for name in ADDITIONS:
                 for number in range(repetitions):
-                    before = processor_ns(server)
+                    before = cpu_ns(server)
                     _send(server, encode("RESTORE", f"{name}:{number}", 0, payloads[name]))
-                    used[name, kind].append((processor_ns(server) - before) / 1e6)
+                    used[name, kind].append((cpu_ns(server) - before) / 1e6)
                 progress(f"{kind}: RESTORE of a {name}: {statistics.median(used[name, kind]):.1f} ms")
     notes = {name: f"{statistics.median(used[name, 'valkey-9.1']):.1f}" for name in ADDITIONS}
     return [
@@ -159,10 +159,10 @@ def _longest_wait(server: Server, work: Callable[[], None]) -> Wait:
         longest_ns = most_ns = 0
         with server.raw(timeout=TIMEOUT_SECONDS) as client:
             while not done.wait(PAUSE_SECONDS):
-                before_ns, began_ns = processor_ns(server), time.perf_counter_ns()
+                before_ns, began_ns = cpu_ns(server), time.perf_counter_ns()
                 client.call("PING")
                 longest_ns = max(longest_ns, time.perf_counter_ns() - began_ns)
-                most_ns = max(most_ns, processor_ns(server) - before_ns)
+                most_ns = max(most_ns, cpu_ns(server) - before_ns)
         return longest_ns / 1e6, most_ns / 1e6
 
     with ThreadPoolExecutor(1) as pool:

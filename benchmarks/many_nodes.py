@@ -18,7 +18,7 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any, Final, TypeAlias
 
-from benchmarks.everyday import processor_ns
+from benchmarks.everyday import cpu_ns
 from benchmarks.figures import Progress, Row, Section
 from tests.support.real_servers import newer_program
 from tests.support.servers import REPOSITORY, Kind, OurNode, Server, make_server, parse_info
@@ -250,11 +250,11 @@ def _form(nodes: Sequence[Server]) -> float:
 
 
 def _idle(nodes: Sequence[Server], idle_s: float, traffic: list[float]) -> float:
-    """Return a node's processor time in ms/s. Add its kB/s on the bus to ``traffic``, if the system tells them."""
+    """Return a node's CPU time in ms/s. Add its kB/s on the bus to ``traffic``, if the system tells them."""
     sent_before, sent_began = _bus_bytes(nodes), time.monotonic()
-    spent_ns, began = sum(map(processor_ns, nodes)), time.monotonic()
+    spent_ns, began = sum(map(cpu_ns, nodes)), time.monotonic()
     time.sleep(idle_s)
-    spent_ns, seconds = sum(map(processor_ns, nodes)) - spent_ns, time.monotonic() - began
+    spent_ns, seconds = sum(map(cpu_ns, nodes)) - spent_ns, time.monotonic() - began
     if sent := sum(count - sent_before.get(ends, 0) for ends, count in _bus_bytes(nodes).items()):
         traffic.append(sent / 1000 / (time.monotonic() - sent_began) / len(nodes))
     return spent_ns / 1e6 / seconds / len(nodes)

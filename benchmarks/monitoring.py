@@ -1,11 +1,11 @@
-"""Processor time of the server for being watched: INFO, and one scrape of its metrics."""
+"""CPU time of the server for being watched: INFO, and one scrape of its metrics."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from benchmarks.everyday import CONNECTIONS, processor_ns
+from benchmarks.everyday import CONNECTIONS, cpu_ns
 from benchmarks.figures import Progress, Row, Section, ratio
 from benchmarks.throughput import own_all_slots
 from tests.support.metrics import exporter_of, get, metrics_ports
@@ -64,7 +64,7 @@ def _scrape(target: Server | int) -> int:
 def _cost_us(server: Server, run: Callable[[], int], count: int) -> float:
     """Return the server's time for one request. ``run`` makes some requests, and returns their number."""
     run()
-    done, before_ns = 0, processor_ns(server)
+    done, before_ns = 0, cpu_ns(server)
     while done < count:
         done += run()
-    return round((processor_ns(server) - before_ns) / 1000 / done, 1)
+    return round((cpu_ns(server) - before_ns) / 1000 / done, 1)

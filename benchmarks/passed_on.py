@@ -1,4 +1,4 @@
-"""Processor time of a request that a replica's plain port passes on, beside one through HAProxy to the same master."""
+"""CPU time of a request that a replica's plain port passes on, beside one through HAProxy to the same master."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Processor time of PUBLISH in a cluster, on the node that sends a message and on a node that receives it."""
+"""CPU time of PUBLISH in a cluster, on the node that sends a message and on a node that receives it."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections import defaultdict
 from contextlib import ExitStack
 from typing import Final
 
-from benchmarks.everyday import processor_ns
+from benchmarks.everyday import cpu_ns
 from benchmarks.figures import Progress, Row, Section, ratio
 from tests.support.clusters import ClusterFixture
 from tests.support.servers import Kind
@@ -48,12 +48,12 @@ def _costs_us(cluster: ClusterFixture, payload_bytes: int, batches: int) -> dict
         for subscriber in subscribers:
             subscriber.call("SUBSCRIBE", "news")
         batch = encode("PUBLISH", "news", b"x" * payload_bytes) * PIPELINE
-        before_ns = list(map(processor_ns, cluster.nodes))
+        before_ns = list(map(cpu_ns, cluster.nodes))
         for _ in range(batches):
             publisher.sendall(batch)
             for connection in (publisher, *subscribers):
                 for _ in range(PIPELINE):
                     connection.reply()
-        spent_ns = [processor_ns(node) - before for node, before in zip(cluster.nodes, before_ns, strict=True)]
+        spent_ns = [cpu_ns(node) - before for node, before in zip(cluster.nodes, before_ns, strict=True)]
     sender, *receivers = (spent / 1000 / batches / PIPELINE for spent in spent_ns)
     return {"sender": sender, "receiver": sum(receivers) / len(receivers)}

@@ -281,10 +281,10 @@ def our_build() -> str:
 def conditions(build: str, when: str) -> dict[str, object]:
     """Return the machine, the versions, the build of our nodes and the date, for the files."""
     redis = subprocess.run(["redis-server", "--version"], capture_output=True, text=True, check=False).stdout.split()
-    processors = [line for line in Path("/proc/cpuinfo").read_text().splitlines() if line.startswith("model name")]
+    cpus = [line for line in Path("/proc/cpuinfo").read_text().splitlines() if line.startswith("model name")]
     return {
         "measured": when,
-        "machine": f"{os.cpu_count()} cores of {processors[0].partition(':')[2].strip() if processors else '?'}",
+        "machine": f"{os.cpu_count()} cores of {cpus[0].partition(':')[2].strip() if cpus else '?'}",
         "system": f"{platform.system()} {platform.release()}, {platform.machine()}",
         "python": str(pythons.ask()),
         "redis_server": next((word.partition("=")[2] for word in redis if word.startswith("v=")), "?"),

@@ -145,9 +145,9 @@ def measure_whole_moves(repetitions: int, scale: float, progress: Progress) -> S
 
 def _there_and_back(first: Server, second: Server) -> tuple[float, float, float]:
     """Return the processor seconds and the seconds of one move, and a writer's longest wait in ms during the other."""
-    before = _processor_seconds(first) + _processor_seconds(second)
+    before = _cpu_seconds(first) + _cpu_seconds(second)
     seconds = _move_whole(first, second)
-    used = _processor_seconds(first) + _processor_seconds(second) - before
+    used = _cpu_seconds(first) + _cpu_seconds(second) - before
     with _writes(second, first, MOVING_KEY) as moving, _writes(second, first, STAYING_KEY) as staying:
         _move_whole(second, first)
     return used, seconds, max(*moving, *staying)
@@ -176,7 +176,7 @@ def _is_idle(server: Server) -> bool:
     return server.info("memory")["lazyfree_pending_objects"] == "0" and not has_child
 
 
-def _processor_seconds(server: Server) -> float:
+def _cpu_seconds(server: Server) -> float:
     """Return the user and system time of the server's process and of its ended children."""
     fields = Path(f"/proc/{server.pid}/stat").read_text().rpartition(")")[2].split()
     return sum(map(int, fields[11:15])) / TICKS_PER_SECOND

@@ -1,4 +1,4 @@
-"""Processor time of CLUSTER SETSLOT, in the sequence that ``redis-cli --cluster reshard`` sends for each slot."""
+"""CPU time of CLUSTER SETSLOT, in the sequence that ``redis-cli --cluster reshard`` sends for each slot."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
 
 
 def _move(cluster: ClusterFixture, slots: int) -> tuple[int, int]:
-    """Move the first slots to the second master. Return the processor time and the elapsed time in nanoseconds."""
+    """Move the first slots to the second master. Return the CPU time and the elapsed time in nanoseconds."""
     source_id, target_id = map(cluster.node_id, cluster.nodes[:2])
     with ExitStack() as stack:
         source, target, other = (stack.enter_context(node.raw(timeout=60)) for node in cluster.nodes)
@@ -56,5 +56,5 @@ def _move(cluster: ClusterFixture, slots: int) -> tuple[int, int]:
 
 
 def _cpu_ns(servers: Iterable[Server]) -> int:
-    """Return the processor time of the servers' main threads."""
+    """Return the CPU time of the servers' main threads."""
     return sum(int(Path(f"/proc/{server.pid}/schedstat").read_text().split()[0]) for server in servers)

@@ -67,7 +67,7 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
 
 
 def throughput_rows(rates: Measured, cpu: Measured) -> list[Row]:
-    """Return a row for each test and depth of pipelines, with the processor time."""
+    """Return a row for each test and depth of pipelines, with the CPU time."""
     return [
         Row(
             f"{name}, -P {pipeline}",

@@ -32,7 +32,7 @@ class _Source:
         self.monotonic_ns: Callable[[], int] = time.monotonic_ns
         self.unix_ns: Callable[[], int] = time.time_ns
         self.thread_s: Callable[[], float] = time.thread_time
-        """The processor time of the calling thread."""
+        """The CPU time of the calling thread."""
         self.sleep: Callable[[float], None] = time.sleep
 
 

@@ -273,14 +273,14 @@ def filter_system_calls(program: object) -> bool:
     return _prctl(_PR_SET_NO_NEW_PRIVS, 1) and _prctl(_PR_SET_SECCOMP, _SECCOMP_MODE_FILTER, program)
 
 
-def set_processors(pid: int, cpus: Collection[int]) -> None:
+def set_cpus(pid: int, cpus: Collection[int]) -> None:
     """Let process ``pid`` run on these processors only. 0 stands for the calling thread."""
     if sys.platform == "linux":
         with contextlib.suppress(OSError):  # The machine has none of the processors, or the process has ended.
             os.sched_setaffinity(pid, cpus)
 
 
-def allowed_processors() -> set[int]:
+def allowed_cpus() -> set[int]:
     """Return the processors on which the calling thread may run. The set is empty if the system does not tell."""
     allowed: set[int] = set()
     if sys.platform == "linux":
@@ -288,7 +288,7 @@ def allowed_processors() -> set[int]:
     return allowed
 
 
-def present_processor() -> int | None:
+def present_cpu() -> int | None:
     """Return the processor on which the calling thread runs, or None if the system does not tell."""
     try:
         with open("/proc/thread-self/stat", "rb") as file:

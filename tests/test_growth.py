@@ -160,20 +160,20 @@ GROWTH_MAX = 30
 
 @pytest.mark.parametrize("name", GROWING)
 def test_ten_times_the_input_takes_ten_times_the_work(name: str) -> None:
-    """Processor time is compared, because most quadratic work is within single calls. Other processes add little."""
+    """CPU time is compared, because most quadratic work is within single calls. Other processes add little."""
     size, prepare = GROWING[name]
     usual, large = prepare(size), prepare(10 * size)
     usual()
-    quickest = min(_processor_time(usual) for _ in range(3))
+    quickest = min(_cpu_time(usual) for _ in range(3))
     taken = 0.0
     for _ in range(3):
-        taken = _processor_time(large)
+        taken = _cpu_time(large)
         if taken < GROWTH_MAX * quickest:
             return
     pytest.fail(f"{taken / quickest:.0f} times as long")
 
 
-def _processor_time(action: Callable[[], object]) -> float:
+def _cpu_time(action: Callable[[], object]) -> float:
     began = time.process_time()
     action()
     return time.process_time() - began

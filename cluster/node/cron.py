@@ -1,6 +1,6 @@
 """The cron: periodic jobs, of which the most frequent run ``hz`` times a second (serverCron in server.c).
 
-While the server is idle, they run once a second, which costs an idle node a fifth of the processor time. The next
+While the server is idle, they run once a second, which costs an idle node a fifth of the CPU time. The next
 request ends that.
 
 Each job is a row of a table, with its period. If a job raises an exception, it is logged and the other jobs run. A job

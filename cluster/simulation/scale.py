@@ -6,7 +6,7 @@ Role        Starts clusters whose nodes are connected already, counts the bytes 
             kills masters at the same moment, or silences their machines.
             Half of the nodes are masters, each with one replica.
 Columns     ``detect``  from the failure until the first node marks a killed master as FAIL; ``elect`` until all killed
-            masters are replaced; ``agree`` until all nodes know that and serve. ``cpu`` is the processor time for a
+            masters are replaced; ``agree`` until all nodes know that and serve. ``cpu`` is the CPU time for a
             virtual second without events. Below 1000, the simulation is faster than real time.
 """
 
@@ -43,13 +43,13 @@ class Measurement:
     detect_ms: int
     elect_ms: int
     agree_ms: int
-    processor_ms: int
-    """The processor time that a virtual second takes while nothing happens."""
+    cpu_ms: int
+    """The CPU time that a virtual second takes while nothing happens."""
 
     def __str__(self) -> str:
         return (
             f"{self.nodes:5} {self.killed:6} {self.bytes_per_second:10,} B/s {self.detect_ms:7} {self.elect_ms:7} "
-            f"{self.agree_ms:7} {self.processor_ms:7}"
+            f"{self.agree_ms:7} {self.cpu_ms:7}"
         )
 
 
@@ -68,13 +68,13 @@ def start(nodes: int, seed: int, node_timeout_ms: int) -> LargeWorld:
 def measure(nodes: int, killed: int, seed: int, node_timeout_ms: int, quiet_ms: int, *, is_silent: bool) -> Measurement:
     """Start a cluster, measure it for ``quiet_ms`` without events, kill masters, and measure their replacement."""
     world = start(nodes, seed, node_timeout_ms)
-    bytes_per_second, processor_ms = measure_quiet(world, quiet_ms)
+    bytes_per_second, cpu_ms = measure_quiet(world, quiet_ms)
     times_ms = measure_failover(world, killed, is_silent=is_silent) if killed else (0, 0, 0)
-    return Measurement(nodes, killed, bytes_per_second, *times_ms, processor_ms)
+    return Measurement(nodes, killed, bytes_per_second, *times_ms, cpu_ms)
 
 
 def measure_quiet(world: LargeWorld, quiet_ms: int) -> tuple[int, int]:
-    """Return the bytes that a node sends in a second, and the processor time in ms for a virtual second."""
+    """Return the bytes that a node sends in a second, and the CPU time in ms for a virtual second."""
     sent: list[Message] = []
 
     def count(message: Message) -> Message:
@@ -84,9 +84,9 @@ def measure_quiet(world: LargeWorld, quiet_ms: int) -> tuple[int, int]:
     uncounted, world.carry = world.carry, count
     began_s = os.times().user
     world.run(quiet_ms)
-    processor_ms = round((os.times().user - began_s) * 1_000_000 / quiet_ms)
+    cpu_ms = round((os.times().user - began_s) * 1_000_000 / quiet_ms)
     world.carry = uncounted
-    return sum(len(encode(message)) for message in sent) * 1000 // quiet_ms // len(world.nodes), processor_ms
+    return sum(len(encode(message)) for message in sent) * 1000 // quiet_ms // len(world.nodes), cpu_ms
 
 
 def measure_failover(world: LargeWorld, killed: int, *, is_silent: bool = False) -> tuple[int, int, int]:

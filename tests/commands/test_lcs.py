@@ -95,6 +95,6 @@ def test_what_would_need_too_much_memory_is_refused(node: OurNode) -> None:
 def test_long_strings_do_not_hold_up_the_server(node: OurNode) -> None:
     first, second = b"ab" * 5000, b"ba" * 5000
     node.call("MSET", "a", first, "b", second)
-    before_s = float(node.info("cpu")["used_cpu_user"])  # Processor time does not depend on other processes.
+    before_s = float(node.info("cpu")["used_cpu_user"])  # CPU time does not depend on other processes.
     assert node.call("LCS", "a", "b", "LEN") == 9999
     assert float(node.info("cpu")["used_cpu_user"]) - before_s < 2

@@ -22,7 +22,7 @@ import pytest
 from tests.conditions.mutants import SWITCH, Change, Mutant, Switch
 
 SPARE_S: Final = 2.0
-"""A mutant counts as an endless loop after this processor time, plus three times that of its tests."""
+"""A mutant counts as an endless loop after this CPU time, plus three times that of its tests."""
 
 
 class _Run(NamedTuple):

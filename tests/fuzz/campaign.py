@@ -1,6 +1,6 @@
 """Runs a parser with damaged input, and reports each different failure once, shortened.
 
-A failure is any exception that a target's functions let through, more than CPU_S of processor time for an input (twice
+A failure is any exception that a target's functions let through, more than CPU_S of CPU time for an input (twice
 as much at most), or more than MEMORY_BYTES of new memory.
 
 The search keeps inputs that lead to something new, and changes them further: input that the parser refuses at a new
@@ -44,7 +44,7 @@ _checked = 0
 
 
 class TooSlow(Exception):
-    """An input that takes too much processor time."""
+    """An input that takes too much CPU time."""
 
 
 @attrs.frozen
@@ -220,7 +220,7 @@ def _place(refusal: BaseException) -> tuple[str, int]:
 
 @contextmanager
 def limits() -> Iterator[None]:
-    """Let the process fail in the block if it needs much more memory, or too much processor time for an input."""
+    """Let the process fail in the block if it needs much more memory, or too much CPU time for an input."""
 
     last = -1
 

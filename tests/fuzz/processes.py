@@ -23,7 +23,7 @@ from tests.fuzz.target import Target
 PATIENCE_S: Final = 600
 """The time after which a child without a report is killed: a function in C does not end."""
 ENDLESS_S: Final = 30
-"""The processor time after which a child with a single input ends."""
+"""The CPU time after which a child with a single input ends."""
 CRASHES_MAX: Final = 10
 _BATCH_BYTES: Final = 16 << 20
 _FORK: Final = multiprocessing.get_context("fork")

@@ -1,4 +1,4 @@
-"""The costs of a master's slots: their keys, their memory, and the processor time of their requests."""
+"""The costs of a master's slots: their keys, their memory, and the CPU time of their requests."""
 
 from __future__ import annotations
 
@@ -71,11 +71,11 @@ def _sample_memory(node: ClusterNode, slots: Sequence[int]) -> dict[int, int]:
 
 
 def _requests(context: Context, masters: Sequence[ClusterNode]) -> dict[int, int]:
-    before = _processor_time(masters)
+    before = _cpu_time(masters)
     context.console.info(f">>> Measuring requests for {SAMPLE_S} seconds")
     context.console.flush()
     context.sleep_s(SAMPLE_S)
-    after = _processor_time(masters)
+    after = _cpu_time(masters)
     costs = {slot: max(total - before.get(slot, 0), 0) for slot, total in after.items()}
     if any(costs.values()):
         return costs
@@ -83,7 +83,7 @@ def _requests(context: Context, masters: Sequence[ClusterNode]) -> dict[int, int
     return after
 
 
-def _processor_time(masters: Sequence[ClusterNode]) -> dict[int, int]:
+def _cpu_time(masters: Sequence[ClusterNode]) -> dict[int, int]:
     costs: dict[int, int] = {}
     for node in masters:
         found = _statistic(node, b"cpu-usec") if node.slots else {}

@@ -28,7 +28,7 @@ def parse_cpu_list(text: str) -> frozenset[int]:
 def confine(text: str, pid: int = 0) -> None:
     """Let process ``pid``, or the calling thread, run on these processors only; an empty list changes nothing."""
     if cpus := parse_cpu_list(text):
-        system.set_processors(pid, cpus)
+        system.set_cpus(pid, cpus)
 
 
 def _small(digits: str) -> int:

@@ -23,7 +23,7 @@ _ENONET: Final = 64
 _CALLS: Final = {"x86_64": (0xC000003E, (42, 44, 46, 307)), "aarch64": (0xC00000B7, (203, 206, 211, 269))}
 """For each processor, its AUDIT_ARCH and the numbers of connect, sendto, sendmsg and sendmmsg."""
 _LOAD, _JUMP_IF_EQUAL, _RETURN = 0x20, 0x15, 0x06
-_NUMBER_OFFSET, _PROCESSOR_OFFSET = 0, 4
+_NUMBER_OFFSET, _CPU_OFFSET = 0, 4
 _ALLOW, _FAIL = 0x7FFF0000, 0x00050000
 _IS_POSSIBLE: Final = sys.platform == "linux" and sys.maxsize > 1 << 32 and os.uname().machine in _CALLS
 
@@ -54,10 +54,10 @@ def _libc() -> Any:
 @functools.cache
 def _program() -> _Program:
     """Return the filter. An instruction has a code, the numbers of instructions to skip if true or false, a value."""
-    processor, calls = _CALLS[os.uname().machine]
+    cpu, calls = _CALLS[os.uname().machine]
     instructions = [
-        (_LOAD, 0, 0, _PROCESSOR_OFFSET),
-        (_JUMP_IF_EQUAL, 0, len(calls) + 1, processor),
+        (_LOAD, 0, 0, _CPU_OFFSET),
+        (_JUMP_IF_EQUAL, 0, len(calls) + 1, cpu),
         (_LOAD, 0, 0, _NUMBER_OFFSET),
         *((_JUMP_IF_EQUAL, len(calls) - index, 0, call) for index, call in enumerate(calls)),
         (_RETURN, 0, 0, _ALLOW),

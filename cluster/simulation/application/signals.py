@@ -15,7 +15,7 @@ from cluster.simulation.application.scheduling import ApplicationThread
 from cluster.simulation.application.sockets import descriptor_of
 from cluster.simulation.system.descriptors import os_error
 
-PROCESSORS: Final = 4
+CPUS: Final = 4
 """The number of processors decides the size of a pool of threads, so it is the same everywhere."""
 
 
@@ -107,7 +107,7 @@ def _not_at_exit(thread: ApplicationThread, real: Callable[[object], None], call
 
 NAMES: Final[Names] = {
     "os:getpid": instead(lambda thread: thread.process.pid()),
-    **dict.fromkeys(("os:cpu_count", "os:process_cpu_count"), instead(lambda _thread: PROCESSORS)),
+    **dict.fromkeys(("os:cpu_count", "os:process_cpu_count"), instead(lambda _thread: CPUS)),
     "os:kill": instead(_kill),
     "os:_exit": instead(_exit),
     "atexit:register": around(_at_exit),

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from cluster.simulation.world import World
 
 PAUSE_MS_MAX: Final = 1200
-"""Clients are slow, because requests cost processor time. They hurry at the moments that matter."""
+"""Clients are slow, because requests cost CPU time. They hurry at the moments that matter."""
 SHORT_PAUSE_MS_MAX: Final = 120
 
 

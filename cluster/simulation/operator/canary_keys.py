@@ -28,7 +28,7 @@ _FAR_MS: Final = 1_800_000_000_000
 _DAY_MS: Final = 86_400_000
 _KIND: Final = re.compile(rb"\r\n((?:CLUSTER\r\n\$\d+\r\n)?[A-Z]+)\r\n")
 _STEPS_MAX: Final = 8
-"""The number of steps of each kind that get writes in one run. Requests cost processor time."""
+"""The number of steps of each kind that get writes in one run. Requests cost CPU time."""
 _CHANGES_MAX: Final = 2
 """The number of changes of one key in a run. ``import`` gives up a key that changes too often."""
 

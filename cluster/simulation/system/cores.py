@@ -1,4 +1,4 @@
-"""One processor core for a simulation. Only Linux lets a process choose; elsewhere nothing changes.
+"""One CPU core for a simulation. Only Linux lets a process choose; elsewhere nothing changes.
 
 Only one thread of a simulation runs at a time. The kernel would wake each one on an idle core, whose caches are cold.
 """
@@ -13,8 +13,8 @@ from cluster import system
 
 def stay_on_one_core() -> Callable[[], None]:
     """Keep this thread, and the threads that it starts, on one core. Return the function that frees this thread."""
-    allowed = system.allowed_processors()
+    allowed = system.allowed_cpus()
     select.select([], [], [], 0.001)  # The kernel wakes the thread on the core that has the least to do.
-    if (core := system.present_processor()) is not None:
-        system.set_processors(0, {core})
-    return lambda: system.set_processors(0, allowed)
+    if (core := system.present_cpu()) is not None:
+        system.set_cpus(0, {core})
+    return lambda: system.set_cpus(0, allowed)

@@ -5,7 +5,7 @@ Words       Each row *gives* its own name, and the words in ``gives``. It *needs
             ``files !durable|aof-always`` needs files, and beside a durable shard those of the row ``aof-always``.
 Weights     A weight is a row's chance beside the other rows that fit. Weights are estimates, and follow four reasons:
             0          Only a scenario that names the row draws it.
-            below 1    The row costs much processor time, or seldom touches data.
+            below 1    The row costs much CPU time, or seldom touches data.
             up to 3    The event is common in production, or has many moments at which it can go wrong.
             above 3    Few seeds meet the row's needs, so those seeds must draw it often.
 """

@@ -44,7 +44,7 @@ def test_without_a_list_everything_stays_as_it_is() -> None:
 
 
 @pytest.mark.linux
-def test_a_node_keeps_to_its_processors() -> None:
+def test_a_node_keeps_to_its_cpus() -> None:
     one = min(os.sched_getaffinity(0))
     with OurNode(arguments=["--server_cpulist", str(one)]) as node:
         assert eventually(lambda: os.sched_getaffinity(node.pid) == {one})

@@ -5,7 +5,7 @@ Role        Each row of :data:`MUTATIONS` replaces a piece of source by a wrong 
             A row that names a test runs that test instead.
 Tables      The rows are in ``subjects/``, one module for each subject.
 Use         ``make mutations MINUTES=10 ONLY=second-vote``, or ``python -m tests.simulation.mutations --list``.
-Units       Minutes and seconds of processor time, so that a busy machine finds as much as an idle one.
+Units       Minutes and seconds of CPU time, so that a busy machine finds as much as an idle one.
 """
 
 import importlib
