@@ -35,7 +35,7 @@ LARGE_KEY = "{06S}large"
 WHOLE_KEYS = 200_000
 VALUE_BYTES = 100
 MOVING_KEY, STAYING_KEY = "{06S}written", "{a}written"
-"""The keys that a client writes during a whole move: of slot 0, and of slot 15495."""
+"""The keys that a client writes during an atomic slot migration: of slot 0, and of slot 15495."""
 
 
 _KINDS: tuple[Kind, ...] = ("ours", "real")
@@ -80,7 +80,7 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
     )
 
 
-def measure_whole_reshard(repetitions: int, scale: float, progress: Progress) -> Section:
+def measure_atomic_reshard(repetitions: int, scale: float, progress: Progress) -> Section:
     """Move slots with redis-cluster-cli, and between nodes of Valkey with valkey-cli's atomic migration."""
     keys = int(WHOLE_KEYS * scale)
     rates: dict[Kind, list[float]] = defaultdict(list)
@@ -112,7 +112,7 @@ def _agree(cluster: ClusterFixture) -> bool:
     return len(set(cluster.each(lambda node: repr(sorted(node.call("CLUSTER", "SLOTS")))))) == 1
 
 
-def measure_whole_moves(repetitions: int, scale: float, progress: Progress) -> Section:
+def measure_atomic_migrations(repetitions: int, scale: float, progress: Progress) -> Section:
     """Move slots with CLUSTER MIGRATESLOTS between our nodes, and between nodes of Valkey."""
     rows = []
     for keys, count in ((int(WHOLE_KEYS * scale), repetitions), (int(10 * WHOLE_KEYS * scale), 1)):
@@ -146,14 +146,14 @@ def measure_whole_moves(repetitions: int, scale: float, progress: Progress) -> S
 def _there_and_back(first: Server, second: Server) -> tuple[float, float, float]:
     """Return the processor seconds and the seconds of one move, and a writer's longest wait in ms during the other."""
     before = _cpu_seconds(first) + _cpu_seconds(second)
-    seconds = _move_whole(first, second)
+    seconds = _migrate_atomically(first, second)
     used = _cpu_seconds(first) + _cpu_seconds(second) - before
     with _writes(second, first, MOVING_KEY) as moving, _writes(second, first, STAYING_KEY) as staying:
-        _move_whole(second, first)
+        _migrate_atomically(second, first)
     return used, seconds, max(*moving, *staying)
 
 
-def _move_whole(source: Server, target: Server) -> float:
+def _migrate_atomically(source: Server, target: Server) -> float:
     """Move the first slots, and return the seconds until the source has deleted their keys."""
     target_id, expected = target.call("CLUSTER", "MYID"), source.call("DBSIZE") - 1  # STAYING_KEY may be among them.
     with source.raw(timeout=TIMEOUT_SECONDS) as client:

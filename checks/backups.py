@@ -152,7 +152,7 @@ class Load:
             node.call("CLUSTER", "SETSLOT", slot, "NODE", self._cluster.node_id(target))
         self._finish("moves key by key", slot, target)
 
-    def move_whole(self) -> None:
+    def migrate_atomically(self) -> None:
         slot, source, target = self._choose_move()
 
         def has_begun() -> bool:
@@ -286,9 +286,9 @@ def main(argv: Sequence[str] | None = None) -> int:
         print(f"Longest wait of a write: {wait * 1000:.0f} ms in {few} backups, {calm * 1000:.0f} ms without backups")
         caught = sum(_control_is_wrong(cluster, load, root / f"control-{number}") for number in range(few))
         print(f"Control: {caught} of {few} backups of redis-cli are no moment")
-        moves = [load.move_whole] * is_ours + [load.move_key_by_key] * (not options.durable)
+        migrations = [load.migrate_atomically] * is_ours + [load.move_key_by_key] * (not options.durable)
         # In other shards than ours, a crash can lose an acknowledged number, which would count against the backup.
-        with repeating(*moves * 4, load.fail_over, *moves * 4, load.crash if is_ours else load.fail_over):
+        with repeating(*migrations * 4, load.fail_over, *migrations * 4, load.crash if is_ours else load.fail_over):
             wrong = _count_faults(cluster, load, root, options.backups, f"{options.backups} backups")
         print("Meanwhile:", ", ".join(f"{count} {name}" for name, count in load.disturbances.items()))
     return int(bool(wrong or not caught or (is_ours and wait > WAIT_MAX)))

@@ -115,8 +115,8 @@ class Example:
         """Rename the folders of the stopped servers, and write the new ports into their files."""
         former = self.first_port
         new_ports = dict(zip(self.ports_from(former).values(), self.ports_from(first).values(), strict=True))
-        moves = list(zip(self.folders_from(former), self.folders_from(first), strict=True))
-        for old, new in reversed(moves) if first > former else moves:  # The two ranges can overlap.
+        migrations = list(zip(self.folders_from(former), self.folders_from(first), strict=True))
+        for old, new in reversed(migrations) if first > former else migrations:  # The two ranges can overlap.
             if directories.is_own(old):
                 old.rename(new)
                 readdress(new, new_ports)

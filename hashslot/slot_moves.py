@@ -33,12 +33,12 @@ class SlotMove:
     def run(self) -> None:
         """Move the slot with all its keys."""
         if b"durable_writes:" in self.source.call("CLUSTER", "INFO"):
-            self._move_whole()
+            self._migrate_atomically()
         else:
             self.open()
             self.finish()
 
-    def _move_whole(self) -> None:
+    def _migrate_atomically(self) -> None:
         earlier = _jobs(self.source)
         where = ("SLOTSRANGE", self.slot, self.slot, "NODE", self.ids[self.target.name])
         self.source.call("CLUSTER", "MIGRATESLOTS", *where)

@@ -22,7 +22,7 @@ from cluster.admin.nodes.view import ClusterView, load_view, report_absent, requ
 from cluster.machine import MACHINE
 
 if TYPE_CHECKING:
-    from cluster.admin.slots.key_migration import MoveOptions
+    from cluster.admin.slots.key_migration import MigrationOptions
 
 _DIGITS_MAX: Final = 19
 _INVALID_CONTACT: Final = (
@@ -369,15 +369,15 @@ def _address(text: str) -> Address:
     return address
 
 
-def _move_options(arguments: argparse.Namespace) -> MoveOptions:
-    from cluster.admin.slots.key_migration import MoveOptions
+def _move_options(arguments: argparse.Namespace) -> MigrationOptions:
+    from cluster.admin.slots.key_migration import MigrationOptions
 
     if arguments.timeout < 1:
         raise UsageError("[ERR] The time-out must be at least 1 millisecond.")
     if arguments.pipeline < 1:
         raise UsageError("[ERR] The pipeline must be at least 1 key.")
     key_by_key = getattr(arguments, "key_by_key", False)
-    return MoveOptions(arguments.timeout, arguments.pipeline, arguments.replace, key_by_key)
+    return MigrationOptions(arguments.timeout, arguments.pipeline, arguments.replace, key_by_key)
 
 
 def runner_of(name: str) -> _Runner:

@@ -148,7 +148,7 @@ class EvenZones:
         assert master is not None
         if ctx.age_ms(self._tried_ms) < RETRY_MS or ctx.hooks.objection_to_failover(False) or self._builds_index():
             return False
-        if state.health is not ClusterHealth.OK or state.importing or state.migrating or state.moves.moving:
+        if state.health is not ClusterHealth.OK or state.importing or state.migrating or state.recent_migrations.moving:
             return False
         if not facts.is_in_sync() or facts.has_missed_command() or facts.replication_offset() < master.repl_offset:
             return False

@@ -307,8 +307,8 @@ def flushall(client: Session, argv: list[bytes]) -> bytes | None:
 def _empty(client: Session, databases: list[Database], *, lazily: bool) -> None:
     counts_as_lazy = lazily or (client.server.settings.dialect.counts_sync_as_lazy and may_block(client))
     client.db.keyspace.was_flushed = True
-    if client.server.moves is not None:
-        client.server.moves.engine.data_flushed()
+    if client.server.migrations is not None:
+        client.server.migrations.engine.data_flushed()
     for db in databases:
         client.server.watches.database_emptied(db)
         db.keyspace.count_changes(db.clear(lazily=counts_as_lazy))
@@ -332,8 +332,8 @@ def swapdb(client: Session, argv: list[bytes]) -> bytes:
     check_plain_database(client, max(first, second))
     watches = client.server.watches
     if first != second:
-        if client.server.moves is not None:
-            client.server.moves.engine.data_flushed()
+        if client.server.migrations is not None:
+            client.server.migrations.engine.data_flushed()
         watches.database_emptied(databases[first], databases[second])
         watches.database_emptied(databases[second], databases[first])
         databases[first].swap_contents(databases[second])

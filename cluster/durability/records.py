@@ -23,7 +23,7 @@ Position: TypeAlias = tuple[int, int]
 """A term, and the index of a mark in the stream of that term's master."""
 NOWHERE: Final[Position] = (0, 0)
 Ranges: TypeAlias = tuple[SlotRange, ...]
-Moves: TypeAlias = tuple[tuple[str, Ranges], ...]
+Migrations: TypeAlias = tuple[tuple[str, Ranges], ...]
 """Slots that are being moved, by the id of the master at the other end."""
 
 
@@ -41,8 +41,8 @@ class Slots(NamedTuple):
     """The slots of a shard."""
 
     owned: Ranges = ()
-    migrating: Moves = ()
-    importing: Moves = ()
+    migrating: Migrations = ()
+    importing: Migrations = ()
 
 
 class Charter(NamedTuple):
@@ -132,12 +132,12 @@ def format_charter(charter: Charter) -> str:
     """Return the charter as one word."""
     (term, index), slots = charter.position, charter.slots
     parents = [word for name, (high, low) in charter.parents for word in (name, f"{high:020}{low:020}")]
-    moves = [
+    migrations = [
         "+".join([f"{node_id}={_format_ranges(ranges)}" for node_id, ranges in table] + [f"{word}=" for word in words])
         for table, words in ((slots.migrating, charter.removed), (slots.importing, tuple(parents)))
     ]
     head = f"{charter.shard_id}/{term}/{index}/{charter.mode}"
-    return "/".join([head, ",".join(charter.members), _format_ranges(slots.owned), *moves])
+    return "/".join([head, ",".join(charter.members), _format_ranges(slots.owned), *migrations])
 
 
 def parse_charter(text: str) -> Charter:
@@ -187,8 +187,8 @@ def _parse_ranges(text: str) -> Ranges:
     return tuple(map(parse_range, text.split(","))) if text else ()
 
 
-def _parse_moves(text: str) -> tuple[Moves, tuple[str, ...]]:
+def _parse_moves(text: str) -> tuple[Migrations, tuple[str, ...]]:
     """Return the moves, and the ids without slots."""
     pairs = [move.split("=") for move in text.split("+") if move]
-    moves = [(_parse_id(node_id), _parse_ranges(ranges)) for node_id, ranges in pairs]
-    return tuple(move for move in moves if move[1]), tuple(node_id for node_id, ranges in moves if not ranges)
+    migrations = [(_parse_id(node_id), _parse_ranges(ranges)) for node_id, ranges in pairs]
+    return tuple(move for move in migrations if move[1]), tuple(node_id for node_id, ranges in migrations if not ranges)

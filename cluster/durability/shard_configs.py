@@ -40,7 +40,7 @@ class Charters:
     def review(self, now_ms: int) -> None:
         """Issue a charter if the present one is outdated. Call this before the replies of a pass get their ticket."""
         shard, state, old = self._shard, self._shard.ctx.state, self._shard.charter
-        is_first, version = not shard.position[1], (state.routing_version, state.moves.granted)
+        is_first, version = not shard.position[1], (state.routing_version, state.recent_migrations.granted)
         if not (is_first or self.is_review_due or version != self._version):
             return
         self.is_review_due = False

@@ -3,14 +3,15 @@
 Invariants  A new master has the slots of the charter, with their marks for migration and import. So a move goes on
             after a failover on either side. A shard gives up a slot on an operator's order, or if the slot is marked
             as migrating and has no key left. Any other claim is answered with a greater config epoch.
-Whole moves Only the ledger (slots/ledger.py) has the grant. A charter spreads on the bus, and can outlive an entry
+Atomic slot migrations Only the ledger (slots/ledger.py) has the grant. A charter spreads on the bus, and can outlive an
+entry
             that was never committed. So it keeps granted slots until their release, which follows a committed grant.
             A new master claims the slots of the charter, without those that its ledger has granted.
 """
 
 from __future__ import annotations
 
-from cluster.durability.records import Moves, Slots
+from cluster.durability.records import Migrations, Slots
 from cluster.durability.shard import Shard
 from cluster.gossip.nodes import Node
 from cluster.gossip.state import ClusterState
@@ -29,7 +30,7 @@ from cluster.slots.ranges import (
 def describe(shard: Shard) -> Slots:
     """Return the slots of this master, for a charter."""
     state = shard.ctx.state
-    return Slots(tuple(bits_to_ranges(_held(shard))), _moves(state.migrating), _moves(state.importing))
+    return Slots(tuple(bits_to_ranges(_held(shard))), _migrations(state.migrating), _migrations(state.importing))
 
 
 def is_described(shard: Shard) -> bool:
@@ -39,12 +40,12 @@ def is_described(shard: Shard) -> bool:
 
 def _held(shard: Shard) -> int:
     """Return the slots that this master claims, and those of the charter that it has granted but not released."""
-    granted = shard.ctx.state.moves.granted
+    granted = shard.ctx.state.recent_migrations.granted
     kept = granted & ranges_to_bits(shard.charter.slots.owned) if granted and shard.is_active else 0
     return shard.ctx.state.myself.slot_bits | kept
 
 
-def _moves(table: dict[int, Node]) -> Moves:
+def _migrations(table: dict[int, Node]) -> Migrations:
     by_peer: dict[str, list[int]] = {}
     for slot in sorted(table):
         by_peer.setdefault(table[slot].node_id, []).append(slot)
@@ -67,7 +68,7 @@ def inherit(shard: Shard) -> None:
     ctx, state, slots = shard.ctx, shard.ctx.state, shard.charter.slots
     state.close_slots()
     surplus = set(bitmap_to_slots(state.myself.slots)).difference(expand(slots.owned))
-    assign(shard, state.myself, ~state.moves.leaving)
+    assign(shard, state.myself, ~state.recent_migrations.leaving)
     for node_id, ranges in slots.importing:
         for slot in expand(ranges):
             owner = state.owners[slot]

@@ -17,7 +17,7 @@ from functools import reduce
 from operator import or_
 from typing import Final
 
-from cluster.durability.records import Moves, Slots
+from cluster.durability.records import Migrations, Slots
 from cluster.durability.shard import Shard
 from cluster.gossip import outgoing
 from cluster.gossip.effects import DeleteKeysInSlots
@@ -190,7 +190,7 @@ class TakerSlots:
             self._claims[node.node_id][0] for node in self._heard() if node.is_master and not self._is_of_my_shard(node)
         )
         # Slots that only this node's own table gives it are in no charter, so no majority has agreed to them.
-        excluded = state.myself.slot_bits | state.not_claimed | state.moves.leaving | claimed_elsewhere
+        excluded = state.myself.slot_bits | state.not_claimed | state.recent_migrations.leaving | claimed_elsewhere
         return held & ~excluded & ~self._owned
 
     # -- after the takeover -----------------------------------------------------------------------------
@@ -222,7 +222,9 @@ class TakerSlots:
         """Delete the keys of slots that other shards have. A master without slots keeps all keys, as in _all_left."""
         ctx, state = self._shard.ctx, self._state
         theirs = _union(node.slot_bits for node in state.nodes.values() if not self._is_of_my_shard(node))
-        moved = (slot for slot in bits_to_slots(theirs & ~state.moves.moving) if slot not in state.importing)
+        moved = (
+            slot for slot in bits_to_slots(theirs & ~state.recent_migrations.moving) if slot not in state.importing
+        )
         if state.myself.slot_count and (slots := tuple(filter(ctx.facts.keys_in_slot, moved))):
             state.outdated_slots |= sum(1 << slot for slot in slots)  # For a start from an older snapshot.
             ctx.emit(DeleteKeysInSlots(slots))
@@ -232,7 +234,7 @@ class TakerSlots:
     @property
     def _owned(self) -> int:
         """The slots of the charter, without those that the ledger has granted. Their move ends by its own rules."""
-        return ranges_to_bits(self._shard.charter.slots.owned) & ~self._state.moves.leaving
+        return ranges_to_bits(self._shard.charter.slots.owned) & ~self._state.recent_migrations.leaving
 
     def _heard(self) -> list[Node]:
         return [node for node in map(self._state.find, self._claims) if node is not None]
@@ -247,9 +249,9 @@ def _union(sets: Iterable[int]) -> int:
     return reduce(or_, sets, 0)
 
 
-def _without(moves: Moves, slots: int) -> Moves:
+def _without(migrations: Migrations, slots: int) -> Migrations:
     """Return the open moves, without those of slots that have changed their shard."""
-    rests = [(node_id, ranges_to_bits(ranges) & ~slots) for node_id, ranges in moves]
+    rests = [(node_id, ranges_to_bits(ranges) & ~slots) for node_id, ranges in migrations]
     return tuple((node_id, tuple(bits_to_ranges(rest))) for node_id, rest in rests if rest)
 
 

@@ -16,12 +16,12 @@ from cluster.gossip.engine_context import Context
 from cluster.gossip.nodes import Node
 from cluster.gossip.state import Todo
 
-_WHOLE_MOVES: Final = "Use redis-cluster-cli reshard or CLUSTER MIGRATESLOTS"
+_ATOMIC_MIGRATIONS: Final = "Use redis-cluster-cli reshard or CLUSTER MIGRATESLOTS"
 KEY_BY_KEY: Final = (
-    f"ERR Slots of a durable shard do not move key by key. {_WHOLE_MOVES}. "
+    f"ERR Slots of a durable shard do not move key by key. {_ATOMIC_MIGRATIONS}. "
     "If the other node lacks that command, set durable-writes no for the time of the move"
 ).encode()
-CLAIMED: Final = f"ERR Slot {{}} belongs to the durable shard of {{}}, which is up. {_WHOLE_MOVES}"
+CLAIMED: Final = f"ERR Slot {{}} belongs to the durable shard of {{}}, which is up. {_ATOMIC_MIGRATIONS}"
 
 
 def check_opening(ctx: Context, slot: int, other: Node, *, is_import: bool) -> None:

@@ -274,7 +274,7 @@ class ClusterEngine:
         populated = ctx.facts.populated_slots()
         files = self.loaded_files
         stale_keys.note_start(ctx, populated, is_backup=files.is_copy and not files.is_leftover)
-        accounted_for = state.moves.moving | state.moves.undeleted
+        accounted_for = state.recent_migrations.moving | state.recent_migrations.undeleted
         for slot in populated:
             owner = state.owners[slot]
             if owner is state.myself or slot in state.importing or accounted_for >> slot & 1:

@@ -182,7 +182,7 @@ class ClusterOperations:
             # another master takes the same epoch at this moment, epochs.resolve_collision makes them differ.
             if epochs.bump_without_consensus(ctx):
                 ctx.log(LogLevel.WARNING, f"configEpoch updated after importing slot {slot}")
-            state.moves.note_imported([slot], state.importing[slot], ctx.now_ms, ctx.node_timeout_ms)
+            state.recent_migrations.note_imported([slot], state.importing[slot], ctx.now_ms, ctx.node_timeout_ms)
             state.set_importing(slot, None)
             ctx.todo(Todo.ANNOUNCE)
         return self._done_with_open_slot()

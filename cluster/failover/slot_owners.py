@@ -1,5 +1,5 @@
-"""The owners of slots in a whole move: the answers and the changes that cluster.slots.migration_engine needs of cluster
-state.
+"""The owners of slots in an atomic slot migration: the answers and the changes that cluster.slots.migration_engine
+needs of cluster state.
 
 Invariants  Slots that this node has given away count as not claimed until their new owner claims them.
 Units       Sets of slots are numbers with one bit for each slot.
@@ -17,7 +17,10 @@ from cluster.slots.ranges import bits_to_slots, lowest_slot
 
 
 class SlotOwners:
-    """The part of one cluster engine that whole moves use. Its effects leave with the next ``before_sleep``."""
+    """The part of one cluster engine that atomic slot migrations use.
+
+    Its effects leave with the next ``before_sleep``.
+    """
 
     def __init__(self, ctx: Context) -> None:
         self._ctx = ctx
@@ -117,7 +120,7 @@ class SlotOwners:
             return
         ctx.assign_slots(slots, target if target is not None and target.is_master else None)
         if target is not None and target.is_master:
-            ctx.state.moves.note_given(slots, epoch, ctx.state.not_claimed, ctx.now_ms, ctx.node_timeout_ms)
+            ctx.state.recent_migrations.note_given(slots, epoch, ctx.state.not_claimed, ctx.now_ms, ctx.node_timeout_ms)
             ctx.state.not_claimed |= slots
         # The target's claim follows at once, so only note_departed decides whether a sync delays it.
         ctx.todo(SAVE_UPDATE)
@@ -134,12 +137,12 @@ class SlotOwners:
             ctx.take_next_epoch()
             ctx.todo(Todo.ANNOUNCE)
             if former is not None and (source := self._master(former)) is not None:
-                ctx.state.moves.note_imported(bits_to_slots(slots), source, ctx.now_ms, ctx.node_timeout_ms)
+                ctx.state.recent_migrations.note_imported(bits_to_slots(slots), source, ctx.now_ms, ctx.node_timeout_ms)
 
-    def note_moves(self, granted: int, released: int, moving: int) -> None:
+    def note_migrations(self, granted: int, released: int, moving: int) -> None:
         """Note the slots that the shard has granted or released, and those of all its open moves."""
-        moves = self._ctx.state.moves
-        moves.granted, moves.leaving, moves.moving = granted, granted | released, moving
+        migrations = self._ctx.state.recent_migrations
+        migrations.granted, migrations.leaving, migrations.moving = granted, granted | released, moving
 
     def departed(self) -> int:
         return self._ctx.state.departed
@@ -148,7 +151,8 @@ class SlotOwners:
         return self._ctx.state.grants
 
     def note_departed(self, slots: int, grants: str) -> None:
-        """Record in nodes.conf that whole moves have taken these slots away, and which moves await their answer.
+        """Record in nodes.conf that atomic slot migrations have taken these slots away, and which moves await their
+        answer.
 
         Without a synced append-only file, only nodes.conf tells after a power cut that a grant has outdated the keys.
         """

@@ -56,7 +56,10 @@ class NodeFacts(Protocol):
         """Return whether database 0 holds no key."""
 
     def has_visible_keys(self) -> bool:
-        """Return whether a key lies outside the slots that a whole move hides. DBSIZE counts only such keys."""
+        """Return whether a key lies outside the slots that an atomic slot migration hides.
+
+        DBSIZE counts only such keys.
+        """
 
     def slots_under_way(self) -> int:
         """Return a bit for each slot from which a MIGRATE has sent keys that it has not deleted yet."""

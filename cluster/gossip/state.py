@@ -17,7 +17,7 @@ from typing import Final
 
 from cluster.causes import NO_MOTIVE, Motive, Promotion
 from cluster.gossip.nodes import NO_SLOTS, ClusterHealth, Node, NodeFlags
-from cluster.gossip.ownership.recent_migrations import MoveMemory
+from cluster.gossip.ownership.recent_migrations import RecentMigrations
 from cluster.gossip.wire.pong_table import PongTable, members_of
 from cluster.native.records import field, record
 from cluster.shard_rules import DURABLE, ORDINARY, ShardRules
@@ -172,13 +172,16 @@ class ClusterState:
     """The slots that this node migrates, with the node they go to. Written only by set_migrating/close_slots."""
     import_began_ms: int = 0
     """The time of the last CLUSTER SETSLOT IMPORTING."""
-    moves: MoveMemory = field(factory=MoveMemory, repr=False)
+    recent_migrations: RecentMigrations = field(factory=RecentMigrations, repr=False)
     not_claimed: int = field(default=0, repr=False)
     """Bit set of slots that their owner no longer claims. UPDATE messages leave them out."""
     awaited: int = field(default=0, repr=False)
     """Bit set of the importing slots that this node takes as soon as their durable source gives them up."""
     departed: int = field(default=0, repr=False)
-    """Bit set of the slots that whole moves have taken from this node's shard (slots/stale_files.py). It is saved."""
+    """Bit set of the slots that atomic slot migrations have taken from this node's shard (slots/stale_files.py).
+
+    It is saved.
+    """
     outdated_slots: int = field(default=0, repr=False)
     """Bit set of the slots that this master has lost while it had keys in them (ownership/stale_keys.py).
 
@@ -364,7 +367,7 @@ class ClusterState:
     def needs_master(self) -> bool:
         """True if this node's shard has slots or takes part in a move. Only then is its master replaced."""
         master = self.myself.shard_master
-        return master is not None and (master.slot_count > 0 or bool(self.importing or self.moves.moving))
+        return master is not None and (master.slot_count > 0 or bool(self.importing or self.recent_migrations.moving))
 
     def set_replica_of(self, replica: Node, master: Node) -> None:
         """Move ``replica`` into the shard of ``master``. Its flags do not change."""
@@ -395,7 +398,7 @@ class ClusterState:
             return False
         node.former_master = node.master
         if node.master is not None:
-            self.moves.note_failover(node.master)
+            self.recent_migrations.note_failover(node.master)
             self.remove_replica(node)
             if node is not self.myself:
                 node.flags |= NodeFlags.MIGRATE_TO  # It replaces a master that had replicas.
@@ -451,9 +454,9 @@ class ClusterState:
             if not node.slot_count and self._masters_have_replicas():
                 node.flags |= NodeFlags.MIGRATE_TO
             self._flip_slots(node, bits)
-        if self.moves.imported:
+        if self.recent_migrations.imported:
             for slot in bits_to_slots(bits):
-                self.moves.imported.pop(slot, None)
+                self.recent_migrations.imported.pop(slot, None)
         self.not_claimed &= ~bits
         self.routing_version += 1
 
@@ -467,7 +470,7 @@ class ClusterState:
 
     def hand_over_slots(self, owner: Node, heir: Node) -> bool:
         """Give all slots of ``owner`` to ``heir``, which has none. Return False if one of them is being moved."""
-        if heir.slot_count or self.importing or self.migrating or self.moves.imported or self.not_claimed:
+        if heir.slot_count or self.importing or self.migrating or self.recent_migrations.imported or self.not_claimed:
             return False
         edges = sorted(owner.slot_edges)
         for first, end in zip(edges[::2], edges[1::2], strict=True):
@@ -492,7 +495,7 @@ class ClusterState:
         owner.slot_edges ^= {slot, slot + 1}
         owner.slots_text = owner.known_bits = None
         self.routing_version += 1
-        self.moves.imported.pop(slot, None)
+        self.recent_migrations.imported.pop(slot, None)
         if self.not_claimed:
             self.not_claimed &= ~(1 << slot)  # It applies to this owner, not to the next. Redis 7.0.15 leaves it set.
         return True
@@ -513,14 +516,14 @@ class ClusterState:
             self.migrating.pop(slot, None)
         else:
             self.migrating[slot] = target
-            self.moves.imported.pop(slot, None)
+            self.recent_migrations.imported.pop(slot, None)
         self.routing_version += 1
 
     def close_slots(self) -> None:
         """End every import and migration."""
         self.importing.clear()
         self.awaited = 0
-        self.moves.imported.clear()
+        self.recent_migrations.imported.clear()
         self.migrating.clear()
         self.routing_version += 1
 

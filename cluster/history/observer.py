@@ -58,7 +58,7 @@ class Observer:
         self._owners = {node.node_id: _owner(node, node.slot_bits) for node in state.nodes.values() if node.slot_count}
         self._slots_version = state.routing_version
         self._promotions = state.promotions
-        self._moves: dict[tuple[Party | None, Party], tuple[Event, int]] = {}
+        self._migrations: dict[tuple[Party | None, Party], tuple[Event, int]] = {}
         """The events of the moves that can still grow, with their slots."""
         self._joined_ms: int | None = None
         self._lacked_data = self._has_led = False
@@ -176,10 +176,12 @@ class Observer:
 
     def _note_move(self, source: Party | None, target: Node, bits: int, now_ms: int) -> None:
         unix_ms, party = self._state.to_unix_ms(now_ms), party_of(target)
-        self._moves = {ends: move for ends, move in self._moves.items() if unix_ms - move[0].until_ms < SAME_MOVE_MS}
-        event, earlier = self._moves.get((source, party)) or (Event(Kind.SLOTS, unix_ms, party, source), 0)
+        self._migrations = {
+            ends: move for ends, move in self._migrations.items() if unix_ms - move[0].until_ms < SAME_MOVE_MS
+        }
+        event, earlier = self._migrations.get((source, party)) or (Event(Kind.SLOTS, unix_ms, party, source), 0)
         event = _with_slots(attrs.evolve(event, until_ms=unix_ms), earlier | bits)
-        self._moves[source, party] = event, earlier | bits
+        self._migrations[source, party] = event, earlier | bits
         self._journal.put(event)
 
     # -- failovers ------------------------------------------------------------------------------------

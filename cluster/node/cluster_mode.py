@@ -31,7 +31,7 @@ from cluster.machine import MACHINE
 from cluster.node.clients.poller import new_poller
 from cluster.node.durable.adapter import DurableMode
 from cluster.node.erase_guard.evidence import Evidence
-from cluster.node.migration.adapter import MoveAdapter
+from cluster.node.migration.adapter import MigrationAdapter
 from cluster.node.monitoring.event_log import EventLog
 from cluster.node.persistence.file_digests import left_files, loaded_files
 from cluster.node.process.system_checks import warn_of_open_bus
@@ -83,11 +83,11 @@ class ClusterAdapter(ReplicationFacts):
         return self._server.keyspace.was_flushed
 
     def populated_slots(self) -> list[int]:
-        """Return the slots that have keys, without those whose keys belong to an open whole move."""
+        """Return the slots that have keys, without those whose keys belong to an open atomic slot migration."""
         tables = [database.table for database in self._server.keyspace.databases if len(database.table)]
         slots = {slot for table in tables for slot in range(SLOT_COUNT) if table.slot_size(slot)}
-        moves = self._server.moves
-        moving = 0 if moves is None else moves.engine.ledger.slots_in()
+        migrations = self._server.migrations
+        moving = 0 if migrations is None else migrations.engine.ledger.slots_in()
         return sorted(slots.difference(bits_to_slots(moving)))
 
     # Actions ------------------------------------------------------------------------------------------------
@@ -114,7 +114,9 @@ class ClusterAdapter(ReplicationFacts):
                 case local.DeleteKeysInSlots(slots):
                     self._between_requests(partial(self._delete_keys_in_slots, slots))
                 case local.DropShardChannels(slots):
-                    server.channels.close_slots(server.moves.spare_subscribers(slots) if server.moves else slots)
+                    server.channels.close_slots(
+                        server.migrations.spare_subscribers(slots) if server.migrations else slots
+                    )
                     server.slot_usage.reset(slots)
                 case local.EmptyDatabase(has_living_master):
                     evidence = Evidence.LIVING_MASTER if has_living_master else Evidence.NONE
@@ -157,25 +159,25 @@ class ClusterAdapter(ReplicationFacts):
             server.replication.perform([UnblockClients()])
 
     def _start_replication(self, host: str, port: int) -> None:
-        if self._server.moves is not None:
-            self._server.moves.role_changes(is_master=False)
+        if self._server.migrations is not None:
+            self._server.migrations.role_changes(is_master=False)
         self._server.blocking.redirect(at_once=True)  # Otherwise clients that wait for a key get an error.
         self._server.replication.follow(host, port)
         self._server.conditions.refresh()
 
     def _stop_replication(self) -> None:
         self._server.replication.become_master()
-        if self._server.moves is not None:
-            self._server.moves.role_changes(is_master=True)
+        if self._server.migrations is not None:
+            self._server.migrations.role_changes(is_master=True)
         self._server.conditions.refresh()
 
     def _delete_keys_in_slots(self, slots: tuple[int, ...]) -> None:
         """Delete the keys of slots that another master now owns. Replicas get a DEL for each key (delKeysInSlot)."""
         server = self._server
         server.kept.before_erasing(Reason.LOST_SLOTS, Evidence.NONE, slots)
-        if server.moves is not None:
-            server.moves.engine.slots_lost(sum(1 << slot for slot in set(slots)))
-            server.moves.wake()
+        if server.migrations is not None:
+            server.migrations.engine.slots_lost(sum(1 << slot for slot in set(slots)))
+            server.migrations.wake()
         for database, slot in product(server.keyspace.databases, slots):
             for key in database.table.slot_keys(slot, -1):
                 server.keyspace.propagate(database.index, Housekeeping((b"DEL", key)))
@@ -224,7 +226,7 @@ async def start_cluster(server: Server, nursery: trio.Nursery) -> None:
     server.engine = engine
     secret = MACHINE.process.random_bytes(16).hex()
     host.durable = DurableMode(server, Durability(engine.context, server.replication.engine, secret))
-    server.moves = MoveAdapter(server, engine.context, host.durable.engine)
+    server.migrations = MigrationAdapter(server, engine.context, host.durable.engine)
     poller = new_poller()
     server.bus = ClusterBus(engine, settings, nodes_conf, host, listeners, poller, partial(encrypt_link, server))
     server.bus.around_input = partial(server.reactor.bus_input.read, poller.fileno())
@@ -260,19 +262,21 @@ def join_cluster(server: Server) -> None:
         server.engine.loaded_files = loaded_files(server)
         if server.events is not None:
             server.events.note_start()
-        if server.moves is not None:
+        if server.migrations is not None:
             is_copy = server.engine.loaded_files.is_copy  # An operator may be restoring a backup from before a move.
             is_backup = _is_restored_master(server.engine)
-            server.moves.engine.files_loaded(lambda: not is_copy or save_replaced_data(server), is_backup=is_backup)
+            server.migrations.engine.files_loaded(
+                lambda: not is_copy or save_replaced_data(server), is_backup=is_backup
+            )
         server.bus.data_loaded()
         if server.forming is not None:
             server.forming.tick()  # An empty node must refuse replicas from its first request on.
             server.bus.before_sleep()
         if server.sharing is not None:
             server.sharing.start()
-        if server.moves is not None and server.moves.engine.is_busy:
-            server.moves.advance()  # No request may see the keys of an open move.
-            server.moves.wake()
+        if server.migrations is not None and server.migrations.engine.is_busy:
+            server.migrations.advance()  # No request may see the keys of an open move.
+            server.migrations.wake()
 
 
 def _is_restored_master(engine: ClusterEngine) -> bool:

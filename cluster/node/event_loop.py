@@ -30,8 +30,8 @@ class Passes:
         """The monotonic time at which the pass began."""
         self.has_changes = True
         """True when the cluster bus or replication has work to do before the event loop sleeps."""
-        self.has_moves = False
-        """True while the engine for whole moves of slots must see the end of each pass."""
+        self.has_migrations = False
+        """True while the engine for atomic slot migrations must see the end of each pass."""
         self.export_writes: Callable[[list[tuple[int, list[bytes]]]], None] | None = None
         """The function that takes all effects while slots move to another node."""
         self.rests = False
@@ -67,11 +67,11 @@ class Passes:
                 server.tracking.broadcast()
             if server.client_limit.limit_bytes:
                 server.client_limit.enforce()
-        moves = server.moves
-        if moves is not None and (self.has_moves or (self.has_changes and moves.engine.is_busy)):
-            moves.advance()
+        migrations = server.migrations
+        if migrations is not None and (self.has_migrations or (self.has_changes and migrations.engine.is_busy)):
+            migrations.advance()
             self._save_and_replicate()
-            moves.flush()
+            migrations.flush()
         elif self.has_changes or self._keyspace.collects_effects or server.durable is not None:
             self._save_and_replicate()
         elif self._aof.wants_effects:

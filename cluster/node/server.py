@@ -81,7 +81,7 @@ if TYPE_CHECKING:
     from cluster.node.config.live import Config
     from cluster.node.durable.adapter import DurableMode
     from cluster.node.metrics.port import MetricsPort
-    from cluster.node.migration.adapter import MoveAdapter
+    from cluster.node.migration.adapter import MigrationAdapter
     from cluster.node.monitoring.event_log import EventLog
     from cluster.node.monitoring.log import Log
     from cluster.node.sharing.adapter import Sharing
@@ -161,8 +161,8 @@ class Server:
         self.orders: DurableMode | None = None
         """The same adapter at all times in cluster mode, for the orders that turn durable writes on."""
         self.shard: ShardHooks = ShardHooks()
-        self.moves: MoveAdapter | None = None
-        """The adapter for whole moves of slots; None when cluster mode is off."""
+        self.migrations: MigrationAdapter | None = None
+        """The adapter for atomic slot migrations; None when cluster mode is off."""
         self.forming: FormingAdapter | None = None
         """The adapter for ``cluster-members``; None without that list."""
         self.sharing: Sharing | None = None

@@ -56,7 +56,7 @@ class SnapshotScheduler:
     origin: Callable[[], str] = str
     """Returns the replication histories from which the data comes, or nothing."""
     ledger: Callable[[], Sequence[Entry]] = tuple
-    """Returns the entries about whole moves of slots, which are part of every snapshot."""
+    """Returns the entries about atomic slot migrations, which are part of every snapshot."""
     indexes: Callable[[], Sequence[Sequence[bytes]]] = tuple
     """Returns the commands that create the search indexes, which are part of every snapshot."""
     offset: Callable[[], int] = int

@@ -1,4 +1,4 @@
-"""The snapshot of some slots for a whole move: their keys as commands.
+"""The snapshot of some slots for an atomic slot migration: their keys as commands.
 
 Invariants  The commands begin and end in database 0, and name no other one without keys. Redis and Valkey both know
             them, except for those of added types. Expired keys are included: their deletions follow as writes.

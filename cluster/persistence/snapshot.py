@@ -82,7 +82,7 @@ class SnapshotOptions:
     origin: str = ""
     """The replication histories from which the data comes (replication/history.py)."""
     ledger: Sequence[Entry] = ()
-    """The whole moves of slots that the shard knows."""
+    """The atomic slot migrations that the shard knows."""
     indexes: Sequence[Sequence[bytes]] = ()
     """The commands that create the search indexes and their aliases."""
     written_offset: int | None = None

@@ -144,7 +144,7 @@ class ReplicationFeed:
         self.state.master_repl_offset += len(data)
 
     def note_imported(self, first_offset: int) -> None:
-        """Note that the stream from this offset to its end has only commands of a whole move's source."""
+        """Note that the stream from this offset to its end has only commands of an atomic slot migration's source."""
         if first_offset <= self.state.master_repl_offset:
             self.notes.note_imported(first_offset, self.state.master_repl_offset + 1)
 

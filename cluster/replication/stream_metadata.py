@@ -2,7 +2,8 @@
 
 Databases   The last SELECT can have left the backlog, so each change of the database is noted with its offset.
 Deletions   The DEL for an expired or evicted key looks like a client's, so the offset of each such deletion is noted.
-Imports     The source of a whole move still has the keys that it has sent, so these parts of the stream are noted.
+Imports     The source of an atomic slot migration still has the keys that it has sent, so these parts of the stream are
+            noted.
 Memory      Notes about bytes that have left the backlog are dropped whenever the number of notes has doubled.
 """
 
@@ -64,7 +65,9 @@ class StreamNotes:
         self._count_note()
 
     def note_imported(self, offset: int, end_offset: int) -> None:
-        """Note that the commands from ``offset`` to before ``end_offset`` come from the source of a whole move."""
+        """Note that the commands from ``offset`` to before ``end_offset`` come from the source of an atomic slot
+        migration.
+        """
         if self._import_ends and self._import_ends[-1] == offset:
             self._import_ends[-1] = end_offset
         else:
@@ -95,7 +98,7 @@ class StreamNotes:
         return self._change_databases[count - 1] if count else 0
 
     def is_imported(self, end_offset: int) -> bool:
-        """Return whether the command that ends before this offset comes from the source of a whole move."""
+        """Return whether the command that ends before this offset comes from the source of an atomic slot migration."""
         index = bisect_left(self._import_ends, end_offset)
         return index < len(self._import_ends) and self._import_starts[index] < end_offset
 

@@ -58,12 +58,12 @@ def has_foreign_data(server: Server) -> bool:
 def reads_from_replica(client: Session, key: bytes) -> bool:
     """Return whether the client has sent READONLY, and this node's copy of the key's slot may be read.
 
-    It may not if the data is of another shard, or while a whole move hides the slot.
+    It may not if the data is of another shard, or while an atomic slot migration hides the slot.
     """
     if not client.readonly or has_foreign_data(client.server):
         return False
-    moves = client.server.moves
-    hidden = 0 if moves is None else moves.engine.restriction.hidden
+    migrations = client.server.migrations
+    hidden = 0 if migrations is None else migrations.engine.restriction.hidden
     return not (hidden and hidden >> key_slot(key) & 1)
 
 

@@ -346,7 +346,7 @@ def command(
     return register
 
 
-_WHOLE_MOVES: Final = (
+_ATOMIC_MIGRATIONS: Final = (
     b"cluster|cancelslotmigrations",
     b"cluster|getslotmigrations",
     b"cluster|migrateslots",
@@ -408,12 +408,12 @@ class CommandTable:
         row.acl_names = tuple(needed.encode() for needed in declaration.metadata.permissions)
         self._add_subcommand(row)
 
-    def offer_whole_moves(self) -> None:
-        """Add Valkey's subcommands for whole moves of slots, in a dialect that lacks them.
+    def offer_atomic_migrations(self) -> None:
+        """Add Valkey's subcommands for atomic slot migrations, in a dialect that lacks them.
 
         ACL rules cannot name them there, because Redis could not read such rules. They count as CLUSTER SETSLOT.
         """
-        for name in _WHOLE_MOVES:
+        for name in _ATOMIC_MIGRATIONS:
             self._borrow(name, b"cluster|setslot")
 
     def offer_slot_stats(self) -> None:

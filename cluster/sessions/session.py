@@ -118,9 +118,9 @@ class BlockedState:
         ``wait``, ``list``, ``zset``, ``stream`` (CLIENT_UNBLOCK_KINDS); ``shutdown``; ``migrate`` (until the target has
         loaded large values); ``postponed`` (until CLIENT PAUSE or a MIGRATE ends); ``resuming`` (unblocked or put
         off: its queued requests run before the loop sleeps); ``late reply`` (DEBUG FAULT); ``import`` (the
-        connection is the link of a whole move); ``backup`` (until a child has written more of its snapshot);
-        ``sharing`` (until other nodes have a change of users, functions or indexes); ``shards`` (until the other
-        masters have answered a query); ``query`` (until the last piece of a long query).
+        connection is the link of an atomic slot migration); ``backup`` (until a child has written more of its
+        snapshot); ``sharing`` (until other nodes have a change of users, functions or indexes); ``shards`` (until the
+        other masters have answered a query); ``query`` (until the last piece of a long query).
         """
         self.deadline_ms = deadline_ms
         self.on_timeout = on_timeout

@@ -82,7 +82,7 @@ def _troubles_in_cluster(world: World, node: Node) -> dict[str, object]:
         "is down": state.health is not ClusterHealth.OK,
         "misses a node": any(peer is None or peer.is_fail or peer.is_pfail for peer in peers),
         "waits for a failover": state.manual.end_ms,
-        "has an open move": state.moves.moving or node.moves.engine.is_busy,
+        "has an open move": state.recent_migrations.moving or node.migrations.engine.is_busy,
         "has not begun durable writes": wants_durability and not node.is_durable,
     }
 

@@ -1,4 +1,4 @@
-"""The source's part of a whole move.
+"""The source's part of an atomic slot migration.
 
 Steps       The source sends a snapshot of the slots and their later writes, and pauses these writes at the target's
             request. It records the grant, and sends it when every successor has that entry. It deletes the keys when
@@ -21,9 +21,9 @@ from typing import Final
 
 from cluster.slots import migration_effects as wire
 from cluster.slots.ledger import Entry, Phase
-from cluster.slots.migration_context import Job, MoveContext
+from cluster.slots.migration_context import Job, MigrationContext
 from cluster.slots.migration_effects import Connect, Link, SendSnapshot
-from cluster.slots.migration_errors import MoveError
+from cluster.slots.migration_errors import MigrationError
 from cluster.slots.ranges import bits_to_ranges
 
 RETRY_MS: Final = 100
@@ -60,7 +60,7 @@ _BEFORE_GRANT: Final = tuple(State)[: tuple(State).index(State.GRANTED)]
 class Export(Job):
     """The move of some slots to another shard."""
 
-    def __init__(self, ctx: MoveContext, entry: Entry) -> None:
+    def __init__(self, ctx: MigrationContext, entry: Entry) -> None:
         """Begin a move, or take up one from the ledger."""
         super().__init__(ctx, entry)
         self.state = State.CONNECTING
@@ -181,7 +181,7 @@ class Export(Job):
             ctx.effects.append(SendSnapshot(self.link))
             self.copies, self.began_ms, self.problem = self.copies + 1, ctx.now_ms, ""
             self._enter(State.SNAPSHOTTING)
-        elif reply and not MoveError.TARGET_NOT_READY.matches(reply):
+        elif reply and not MigrationError.TARGET_NOT_READY.matches(reply):
             self._fail(self.problem)
         elif ctx.owners.master_of(self.entry.peer) is None:
             self._fail("The target has left the cluster")
@@ -203,7 +203,7 @@ class Export(Job):
         problem = link.failure or self._loss_of_link() or ("The target does not answer" if is_late else "")
         if link.reply:
             problem = f"The target refuses: {link.reply[1:300].decode('utf-8', 'replace')}"
-            if MoveError.TARGET_WANTS_LOGIN.matches(link.reply):
+            if MigrationError.TARGET_WANTS_LOGIN.matches(link.reply):
                 problem = f"{problem.rstrip('.')}. Set masterauth at the source"
         if problem:
             self.problem, self._connect_ms = problem, ctx.now_ms + RETRY_MS
@@ -291,7 +291,7 @@ class Export(Job):
             return
         is_foreign = master.is_working and not master.is_hashslot
         reply = b"" if is_foreign else self._greet(wire.RESUME)
-        if is_foreign or reply == b"+OK" or MoveError.TARGET_LACKS_RESUME.matches(reply):
+        if is_foreign or reply == b"+OK" or MigrationError.TARGET_LACKS_RESUME.matches(reply):
             self._goes_by_claims = reply != b"+OK"
             self._enter(State.GRANTED)
 

@@ -8,16 +8,16 @@ from __future__ import annotations
 from typing import Final
 
 from cluster.slots.ledger import Entry
-from cluster.slots.migration_context import MoveContext
+from cluster.slots.migration_context import MigrationContext
 
 UNCLAIMED_MS: Final = 500
 """The time for which no master may claim the slots of a source of Valkey, before they count as granted."""
 
 
-class GrantGuesses:
+class GrantInference:
     """The claims on the bus to the slots of one import. ``age_ms`` is the time for which they have not changed."""
 
-    def __init__(self, ctx: MoveContext, entry: Entry) -> None:
+    def __init__(self, ctx: MigrationContext, entry: Entry) -> None:
         self._ctx, self._slots, self._peer = ctx, entry.slots, entry.peer
         self._is_claimed = True
 

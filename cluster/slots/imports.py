@@ -1,4 +1,4 @@
-"""The target's part of a whole move.
+"""The target's part of an atomic slot migration.
 
 Steps       The target runs the source's commands, and keeps the keys hidden. It asks for the grant when every successor
             has the keys and the entry COMPLETE. It claims the slots at the grant, and answers DONE when every successor
@@ -20,9 +20,9 @@ from collections.abc import Callable
 from typing import Final
 
 from cluster.slots import migration_effects as wire
-from cluster.slots.grant_inference import GrantGuesses
+from cluster.slots.grant_inference import GrantInference
 from cluster.slots.ledger import Entry, Phase
-from cluster.slots.migration_context import Job, MoveContext
+from cluster.slots.migration_context import Job, MigrationContext
 from cluster.slots.migration_effects import Link
 
 FRESH_MS: Final = 250
@@ -52,12 +52,12 @@ _LINKED: Final = tuple(State)[: tuple(State).index(State.IN_DOUBT)]
 class Import(Job):
     """The move of some slots from another shard."""
 
-    def __init__(self, ctx: MoveContext, entry: Entry, link: Link | None = None) -> None:
+    def __init__(self, ctx: MigrationContext, entry: Entry, link: Link | None = None) -> None:
         """Begin a move with its link, or take up one from the ledger."""
         super().__init__(ctx, entry)
         self.state = State.RECEIVING
         self._is_granted = self._has_probed = False
-        self._guesses = GrantGuesses(ctx, entry)
+        self._guesses = GrantInference(ctx, entry)
         self._check_save: Callable[[], bool] | None = None
         self._source_needs_done = bool(entry.peer.node_id) if link is None else link.is_extended
         if link is not None:

@@ -1,4 +1,4 @@
-"""The ledger of a shard: one entry for each whole move of slots, with the phase that the move has reached.
+"""The ledger of a shard: one entry for each atomic slot migration, with the phase that the move has reached.
 
 Role        The ledger belongs to the data. A master appends each changed entry to its stream and its append-only file,
             and snapshots carry the entries. So a successor knows the phase that fits its keys.

@@ -1,4 +1,4 @@
-"""The context that the jobs of whole moves share: the ledger, the effects, and the facts that they read.
+"""The context that the jobs of atomic slot migrations share: the ledger, the effects, and the facts that they read.
 
 Units       Monotonic milliseconds. Sets of slots are numbers with one bit for each slot.
 """
@@ -99,7 +99,7 @@ class DebugHolds:
 
 
 @attrs.define(eq=False)
-class MoveContext:
+class MigrationContext:
     """The state and the services that a job may use."""
 
     settings: Settings
@@ -132,7 +132,7 @@ class MoveContext:
 class Job:
     """A master's work on one move."""
 
-    def __init__(self, ctx: MoveContext, entry: Entry) -> None:
+    def __init__(self, ctx: MigrationContext, entry: Entry) -> None:
         self._ctx = ctx
         self.entry = entry
         self.link: Link | None = None

@@ -1,4 +1,5 @@
-"""The links and the effects of the engine for whole moves (migration_engine.py): what it shares with its adapter.
+"""The links and the effects of the engine for atomic slot migrations (migration_engine.py): what it shares with its
+adapter.
 
 Order       The adapter performs effects in their order. A :class:`Send` leaves after the end of the present pass, as a
             reply does. On a link, messages and data keep the order in which they arose.
@@ -65,7 +66,7 @@ class Link:
     lost: str = ""
     """The cause for which the link has ended. The source makes another attempt."""
     failure: str = ""
-    """A cause that ends the whole move, such as a lack of memory."""
+    """A cause that ends the atomic slot migration, such as a lack of memory."""
     messages: set[bytes] = attrs.field(factory=set)
 
     def hear(self, words: list[bytes]) -> None:

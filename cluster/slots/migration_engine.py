@@ -1,4 +1,4 @@
-"""The engine for whole moves of slots, which speaks Valkey's protocol. See docs/reference/whole-moves.md.
+"""The engine for atomic slot migrations, which speaks Valkey's protocol. See docs/reference/whole-moves.md.
 
 Usage       While ``is_busy``, each pass ends with ``while effects := moves.advance(now_ms): perform(effects)``, before
             cluster state is saved and the stream is marked or sent. A pass must also end every TICK_MS, and after
@@ -21,11 +21,11 @@ from cluster.settings import Settings
 from cluster.slots.exports import CANCELLED, Export
 from cluster.slots.imports import Import
 from cluster.slots.ledger import ENDED_MAX, ENDS, Entry, Ledger, Peer, Phase
-from cluster.slots.migration_context import FLUSHED, Copies, DataFacts, MoveContext, Size
+from cluster.slots.migration_context import FLUSHED, Copies, DataFacts, MigrationContext, Size
 from cluster.slots.migration_effects import Effect, Link, Restrict
 from cluster.slots.migration_requests import Greeting
 from cluster.slots.ranges import lowest_slot
-from cluster.slots.stale_files import OldFiles
+from cluster.slots.stale_files import StaleFiles
 
 if TYPE_CHECKING:
     from cluster.failover.slot_owners import SlotOwners
@@ -38,13 +38,13 @@ _HIDDEN: Final = (Phase.GRANTED, Phase.RELEASED, Phase.IMPORTING, Phase.DISCARDE
 _DOOMED: Final = (Phase.RELEASED, Phase.DISCARDED)
 
 
-class Moves:
-    """The whole moves of one node."""
+class MigrationEngine:
+    """The atomic slot migrations of one node."""
 
     def __init__(
         self, settings: Settings, owners: SlotOwners, copies: Copies, data: DataFacts, rng: random.Random
     ) -> None:
-        self._ctx = MoveContext(settings, owners, copies, data, rng)
+        self._ctx = MigrationContext(settings, owners, copies, data, rng)
         self.jobs: dict[str, Export | Import] = {}
         """The work of a master, by the name of the move."""
         self.finished: dict[str, Export | Import] = {}
@@ -52,7 +52,7 @@ class Moves:
         self.ended_exports: Counter[Phase] = Counter()
         """The moves that this process has ended as their source, by their last phase."""
         self.restriction = Restrict()
-        self._old_files = OldFiles(self._ctx)
+        self._old_files = StaleFiles(self._ctx)
         self.debug = self._ctx.debug
         owners.hooks.on_promotion.append(self._on_promotion)
 
@@ -130,15 +130,15 @@ class Moves:
         if leads:
             doomed = ledger.slots_in(*_DOOMED) & ~ctx.deleted
             unconfirmed = doomed & ledger.released_by_failures()
-        self._note_moves()
+        self._note_migrations()
         restriction = Restrict(hidden, paused, closed, doomed, unconfirmed, closed and closed & self._old_files.overdue)
         if restriction != self.restriction:
             self.restriction = restriction
             ctx.effects.append(restriction)
 
-    def _note_moves(self) -> None:
+    def _note_migrations(self) -> None:
         granted, released = self.ledger.slots_in(Phase.GRANTED), self.ledger.slots_in(Phase.RELEASED)
-        self._ctx.owners.note_moves(granted, released, self.ledger.slots_in() | self._old_files.slots)
+        self._ctx.owners.note_migrations(granted, released, self.ledger.slots_in() | self._old_files.slots)
 
     def _on_promotion(self) -> None:
         """Give up the slots that a former master has granted, before this node claims those of its shard."""
@@ -282,7 +282,7 @@ class Moves:
         owners, former = self._ctx.owners, self.ledger.open.get(entry.name)
         self.ledger.put(entry)
         self._old_files.claims.pop(entry.name, None)  # The stream brings the keys that the files lack.
-        self._note_moves()
+        self._note_migrations()
         if self._ctx.data.is_loading():
             return
         # The bus tells the same, but a failover can come first.
@@ -309,7 +309,7 @@ class Moves:
         ``is_backup``: an operator restores this shard from the files, so the keys of finished moves stay in any case.
         """
         self._old_files.files_loaded(may_delete, is_backup=is_backup)
-        self._note_moves()
+        self._note_migrations()
         return bool(self._old_files.slots)
 
     def data_replaced(self, entries: Iterable[Entry]) -> None:
@@ -319,7 +319,7 @@ class Moves:
         self._old_files.outdated, self._old_files.grants, self._old_files.claims = 0, [], {}
         for entry in entries:
             ledger.put(entry)
-        self._note_moves()
+        self._note_migrations()
 
     def data_flushed(self) -> None:
         """Note FLUSHALL, FLUSHDB or SWAPDB, of a client or of the stream. A copy that is under way is wrong then."""

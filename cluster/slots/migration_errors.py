@@ -1,4 +1,4 @@
-"""The error texts on which decisions about whole moves depend. Valkey's protocol has no codes for them."""
+"""The error texts on which decisions about atomic slot migrations depend. Valkey's protocol has no codes for them."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import enum
 import re
 
 
-class MoveError(enum.Enum):
+class MigrationError(enum.Enum):
     """The kinds of errors, each with the pattern of its texts."""
 
     # The target's reply to ESTABLISH or RESUME, as the source reads it.

@@ -26,7 +26,9 @@ class Greeting(NamedTuple):
     """None from a source of Valkey."""
 
 
-def parse_orders(words: list[bytes], refusal_of: Callable[[int], bytes] = lambda _slots: b"") -> list[tuple[int, str]]:
+def parse_migrate_slots(
+    words: list[bytes], refusal_of: Callable[[int], bytes] = lambda _slots: b""
+) -> list[tuple[int, str]]:
     """Return the slots and the target of each move. ``words`` follow MIGRATESLOTS.
 
     As in Valkey, the error that ``refusal_of`` returns for the slots precedes errors in the later words.

@@ -27,15 +27,15 @@ from operator import or_
 from urllib.parse import quote, unquote
 
 from cluster.slots.ledger import Entry, Phase, format_entry, parse_entry
-from cluster.slots.migration_context import MoveContext
+from cluster.slots.migration_context import MigrationContext
 from cluster.slots.migration_effects import Log, Record
 from cluster.slots.ranges import bits_to_ranges
 
 
-class OldFiles:
+class StaleFiles:
     """The outdated keys of one node, and the record in nodes.conf by which the next start finds such keys."""
 
-    def __init__(self, ctx: MoveContext) -> None:
+    def __init__(self, ctx: MigrationContext) -> None:
         self._ctx = ctx
         self.outdated = 0
         """The slots whose keys are outdated, until the ledger has their release."""

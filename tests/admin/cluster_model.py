@@ -70,7 +70,7 @@ class ModelNode:
     zone: str = ""
     debug_allowed: bool = True
     takes_several_slots: bool = False  # In one CLUSTER SETSLOT or GETKEYSINSLOT, unlike Redis.
-    whole_moves: list[dict[str, str]] | None = None  # None: it knows none, like Redis.
+    atomic_migrations: list[dict[str, str]] | None = None  # None: it knows none, like Redis.
     outdated_roles: dict[str, str | None] = attrs.field(factory=dict)  # node id → its master, as this node believes.
     is_down: bool = False
     lost_elections: int = 0  # So many failovers of this node find too few votes.
@@ -128,9 +128,9 @@ class ModelNode:
         return int(self.data.pop(command[1], None) is not None)
 
     def do_cluster_getslotmigrations(self, _command: Sequence[bytes]) -> Reply:
-        if self.whole_moves is None:
+        if self.atomic_migrations is None:
             return ErrorReply("ERR unknown subcommand 'GETSLOTMIGRATIONS'. Try CLUSTER HELP.")
-        return [[word.encode() for pair in move.items() for word in pair] for move in self.whole_moves]
+        return [[word.encode() for pair in move.items() for word in pair] for move in self.atomic_migrations]
 
     def do_debug(self, command: Sequence[bytes]) -> Reply:
         if not self.debug_allowed:

@@ -223,28 +223,28 @@ def test_a_card_gives_only_an_entry_that_the_own_calls_do_not_give(
 
 
 @pytest.mark.parametrize(
-    ("is_heard", "address_of", "moves"), [(False, "z", True), (True, "z", False), (False, "a", False)]
+    ("is_heard", "address_of", "migrations"), [(False, "z", True), (True, "z", False), (False, "a", False)]
 )
 def test_a_silent_node_is_sought_at_the_address_of_its_card(
-    node: NodeHarness, is_heard: bool, address_of: str, moves: bool
+    node: NodeHarness, is_heard: bool, address_of: str, migrations: bool
 ) -> None:
     node.heard("a") if is_heard else node.peer("a")
 
     show(node, node.upkeep(), member("a", knows=ME), address_of)
 
-    assert [effect.host for effect in of_kind(node.ctx.take_bus(), OpenLink)] == [stranger("z").ip] * moves
+    assert [effect.host for effect in of_kind(node.ctx.take_bus(), OpenLink)] == [stranger("z").ip] * migrations
 
 
-@pytest.mark.parametrize(("address_of", "moves"), [("z", True), ("a", False)])
+@pytest.mark.parametrize(("address_of", "migrations"), [("z", True), ("a", False)])
 def test_a_silent_node_gets_a_link_at_once_if_it_answers_a_call_at_a_new_address(
-    node: NodeHarness, address_of: str, moves: bool
+    node: NodeHarness, address_of: str, migrations: bool
 ) -> None:
     peer, call = node.peer("a"), node.link_from(stranger(address_of).ip)
     peer.link, call.inbound = None, False
 
     node.upkeep().on_card(call, node.header(stranger(address_of), MessageType.MODULE), member("a", knows=ME))
 
-    assert (peer.ip, peer.link is not None) == (call.peer_ip, moves)
+    assert (peer.ip, peer.link is not None) == (call.peer_ip, migrations)
 
 
 @pytest.mark.parametrize(

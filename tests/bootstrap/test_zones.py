@@ -115,13 +115,13 @@ def test_a_replica_acts_only_if_the_zones_gain(zones: str, onward: str, acts: bo
         ("state.health", ClusterHealth.FAIL, False),
         ("state.importing", {5: None}, False),
         ("state.migrating", {0: None}, False),
-        ("moves.moving", 1, False),
+        ("recent_migrations.moving", 1, False),
         ("hooks.objection_to_failover", lambda _is_takeover: "no member", False),
     ],
 )
 def test_obstacles_withdraw_the_claim(path: str, value: Any, is_ready: bool) -> None:
     bench = Bench("xxxz")
-    bench.moves, bench.hooks = bench.state.moves, bench.ctx.hooks
+    bench.recent_migrations, bench.hooks = bench.state.recent_migrations, bench.ctx.hooks
     bench.step()
 
     bench.change(path, value)

@@ -1,4 +1,4 @@
-"""Whole moves of slots between real processes: the replies to clients at the switch, and failures in each phase."""
+"""Atomic slot migrations between real processes: the replies to clients at the switch, and failures in each phase."""
 
 from __future__ import annotations
 
@@ -181,7 +181,7 @@ def test_clients_wait_at_the_switch_and_get_one_redirection(cluster: ClusterFixt
     move.assert_moved()
 
 
-def test_an_open_move_refuses_harmful_commands_and_can_be_cancelled(cluster: ClusterFixture) -> None:
+def test_an_open_migration_refuses_harmful_commands_and_can_be_cancelled(cluster: ClusterFixture) -> None:
     move = Move(cluster)
     slot = move.slot
     with move.relayed() as relay:

@@ -1,4 +1,4 @@
-"""The commands for whole moves of slots: their place in the table, their errors, and the report of a move."""
+"""The commands for atomic slot migrations: their place in the table, their errors, and the report of a move."""
 
 from __future__ import annotations
 

@@ -54,7 +54,7 @@ def rows_of(dialect: str) -> dict[str, Command]:
     table = load_command_table(dialect)
     for name in OFFERED:
         table.offer(name)
-    table.offer_whole_moves()
+    table.offer_atomic_migrations()
     table.offer_slot_stats()
     return {row.name.decode(): row for row in table.all_rows() if row.handler is not None}
 

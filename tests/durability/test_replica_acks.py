@@ -1,4 +1,4 @@
-"""The replicas for which a whole move waits in an ordinary shard."""
+"""The replicas for which an atomic slot migration waits in an ordinary shard."""
 
 from __future__ import annotations
 

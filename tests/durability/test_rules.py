@@ -349,8 +349,8 @@ def test_a_member_that_fails_stays_a_member_until_it_is_forgotten() -> None:
 
 def test_a_charter_is_one_word_of_nodes_conf() -> None:
     charter = ShardHarness(2).nodes[0].shard.charter
-    moves = (("a" * 40, (SlotRange(1, 2), SlotRange(5, 5))), ("b" * 40, (SlotRange(7, 7),)))
-    charter = charter._replace(slots=Slots((SlotRange(0, 9), SlotRange(20, 30)), moves, moves))
+    migrations = (("a" * 40, (SlotRange(1, 2), SlotRange(5, 5))), ("b" * 40, (SlotRange(7, 7),)))
+    charter = charter._replace(slots=Slots((SlotRange(0, 9), SlotRange(20, 30)), migrations, migrations))
     text = format_charter(charter)
     assert not set(text) & set(" \"';\n") and parse_charter(text) == charter
 
@@ -445,7 +445,7 @@ def test_without_a_file_a_member_acknowledges_what_it_has_received() -> None:
 # -- slots and config epochs ------------------------------------------------------------------------------
 
 
-def test_a_new_master_has_the_slots_and_the_open_moves_of_the_charter() -> None:
+def test_a_new_master_has_the_slots_and_the_open_migrations_of_the_charter() -> None:
     shard = ShardHarness(2, shards=2)
     source, target, heir, _ = shard.nodes
     shard.write(source, 1)

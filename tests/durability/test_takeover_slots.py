@@ -49,7 +49,7 @@ class Story(ShardHarness):
     def move(self, slot: int, source: Node, target: Node) -> None:
         self.until(lambda: source.admits_clients() if source.is_durable else accepts_queries(source))
         order(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.node_id)
-        self.until(lambda: target.state.myself.owns(slot) and not source.moves.engine.ledger.open)
+        self.until(lambda: target.state.myself.owns(slot) and not source.migrations.engine.ledger.open)
         self.run(200)
 
     def miss_loss(self, absent: Node, *also_absent: Node) -> None:
@@ -146,24 +146,24 @@ def test_add_node_and_fix_give_a_taker_the_slot_of_which_no_node_could_tell_it()
 
 
 @pytest.mark.parametrize("is_export", [True, False])
-def test_a_taker_that_has_missed_the_end_of_a_whole_move_follows_its_outcome(is_export: bool) -> None:
+def test_a_taker_that_has_missed_the_end_of_an_atomic_migration_follows_its_outcome(is_export: bool) -> None:
     story = Story()
     taker, slot = story.taker, SLOT if is_export else THEIRS
     source, target = (story.master, story.other) if is_export else (story.other, story.master)
     source.order("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.node_id)
-    story.until(lambda: taker.moves.engine.ledger.open and has_synced_file(taker))
+    story.until(lambda: taker.migrations.engine.ledger.open and has_synced_file(taker))
     taker.kill()
-    story.until(lambda: target.state.myself.owns(slot) and not source.moves.engine.ledger.open)
+    story.until(lambda: target.state.myself.owns(slot) and not source.migrations.engine.ledger.open)
     story.run(200)
     story.lose_all_but(taker)
-    assert taker.moves.engine.ledger.open
+    assert taker.migrations.engine.ledger.open
 
     assert not story.take_over(taker)
 
     spare, name = story.world.add_node(), contact(taker)
     story.until(lambda: spare.has_started)
     assert story.world.tool.call("add-node", contact(spare), name, "--master-id", name) == 0
-    story.until(lambda: taker.admits_clients() and not taker.moves.engine.ledger.open)
+    story.until(lambda: taker.admits_clients() and not taker.migrations.engine.ledger.open)
     if is_export:
         story.assert_slot_has_left(taker)
     else:

@@ -58,13 +58,13 @@ def test_replicas_with_greater_ids_stay() -> None:
     assert bench.my_master is bench.rich
 
 
-@pytest.mark.parametrize(("barrier", "moves"), [(1, True), (2, True), (3, False)])
-def test_the_barrier_keeps_replicas_at_home(barrier: int, moves: bool) -> None:
+@pytest.mark.parametrize(("barrier", "migrations"), [(1, True), (2, True), (3, False)])
+def test_the_barrier_keeps_replicas_at_home(barrier: int, migrations: bool) -> None:
     bench = Scene(cluster_migration_barrier=barrier)
 
     bench.wait(2 * DELAY_MS)
 
-    assert (bench.my_master is bench.poor) is moves
+    assert (bench.my_master is bench.poor) is migrations
 
 
 def test_a_replica_of_a_failed_master_stays_if_no_other_master_has_replicas() -> None:

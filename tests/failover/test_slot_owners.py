@@ -1,4 +1,4 @@
-"""Tests of the owner of a slot after a whole move, as a replica of the source sees it."""
+"""Tests of the owner of a slot after an atomic slot migration, as a replica of the source sees it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,9 @@ from tests.support.engines import TIMEOUT_MS, EngineHarness
 
 
 @pytest.mark.parametrize(("epoch", "returns"), [(1, False), (3, True)])
-def test_slots_of_a_whole_move_return_to_a_replicas_master_only_under_a_new_epoch(epoch: int, returns: bool) -> None:
+def test_slots_of_an_atomic_migration_return_to_a_replicas_master_only_under_a_new_epoch(
+    epoch: int, returns: bool
+) -> None:
     bench = EngineHarness()
     master, target = bench.peer("a", slots=[5, 6], epoch=1), bench.peer("b", slots=[7], epoch=2)
     bench.replicate(master)

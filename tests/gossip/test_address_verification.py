@@ -32,9 +32,11 @@ def answer_at(bench: EngineHarness, link: Link, host: str, node: Node) -> None:
     bench.do(bench.engine.on_message(link, bench.message(node, MessageType.PONG), bench.now_ms))
 
 
-@pytest.mark.parametrize(("answerer", "answers_at_home", "moves"), [("a", 0, True), ("a", 1, False), ("b", 0, False)])
+@pytest.mark.parametrize(
+    ("answerer", "answers_at_home", "migrations"), [("a", 0, True), ("a", 1, False), ("b", 0, False)]
+)
 def test_a_node_moves_only_if_it_answers_at_its_source_alone(
-    bench: EngineHarness, answerer: str, answers_at_home: int, moves: bool
+    bench: EngineHarness, answerer: str, answers_at_home: int, migrations: bool
 ) -> None:
     node, other = bench.peer("a"), bench.peer("b")
     effects = call(bench, node, OTHER)
@@ -46,7 +48,7 @@ def test_a_node_moves_only_if_it_answers_at_its_source_alone(
         bench.answer(node)
     answer_at(bench, trial.link, OTHER, bench.find(answerer))
 
-    assert (node.ip, other.ip) == (OTHER if moves else stranger("a").ip, stranger("b").ip)
+    assert (node.ip, other.ip) == (OTHER if migrations else stranger("a").ip, stranger("b").ip)
     assert not trial.link.is_open
 
 

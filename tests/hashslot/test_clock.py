@@ -250,7 +250,7 @@ def test_replicas_agree_and_take_over_under_a_stopped_clock(set_name: str, clock
         assert master.call("DBSIZE") == 1
 
 
-def test_slots_move_whole_under_a_stopped_clock(clock: hashslot.Clock) -> None:
+def test_slots_migrate_atomically_under_a_stopped_clock(clock: hashslot.Clock) -> None:
     with hashslot.Cluster(2, 0) as cluster:
         clock.set("2020-01-01")
         client = cluster.client()

@@ -202,7 +202,7 @@ RESTORE new 0 {damaged} REPLACE
 RESTORE new 0 {future} REPLACE
 GET new
 """.strip().splitlines()
-WHOLE_MOVES = [b"MIGRATESLOTS", b"GETSLOTMIGRATIONS", b"CANCELSLOTMIGRATIONS"]
+ATOMIC_MIGRATIONS = [b"MIGRATESLOTS", b"GETSLOTMIGRATIONS", b"CANCELSLOTMIGRATIONS"]
 """The subcommands that CLUSTER HELP lists after those of Redis 7.0."""
 
 
@@ -233,7 +233,7 @@ def answers(server: Server, commands: list[str], words: dict[str, bytes], protoc
             if command.startswith("TTL ") and isinstance(reply, int) and 40 < reply <= 100:
                 reply = "<100, less what has passed>"
             if command == "CLUSTER HELP" and isinstance(server, OurNode):
-                assert [line.split()[0] for line in reply[-8:-2:2]] == WHOLE_MOVES
+                assert [line.split()[0] for line in reply[-8:-2:2]] == ATOMIC_MIGRATIONS
                 del reply[-8:-2]
             after = connection.call("CLUSTER", "MYID").decode()
             found.append((command, anonymous(anonymous(reply, server, node_id.decode()), server, after)))

@@ -138,7 +138,7 @@ class TestOpenSlots:
                 node.call("CONFIG", "SET", "cluster-node-timeout", CALM_NODE_TIMEOUT)
             yield source, target
 
-    def test_the_whole_move(self, nodes: tuple[Server, Server]) -> None:
+    def test_the_atomic_migration(self, nodes: tuple[Server, Server]) -> None:
         source, target = nodes
         source_id, target_id = (node.call("CLUSTER", "MYID").decode() for node in nodes)
         source.call("MSET", "{foo}1", "1", "{foo}2", "2")

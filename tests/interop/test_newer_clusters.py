@@ -13,7 +13,7 @@ from cluster.admin.address import Address
 from cluster.admin.connection import Credentials, connect
 from cluster.admin.errors import Refused
 from cluster.admin.nodes.view import ClusterView, read_myself
-from cluster.admin.slots.key_migration import MoveOptions, SlotMover
+from cluster.admin.slots.key_migration import KeyMigrator, MigrationOptions
 from tests.admin.cluster_model import ModelCluster
 from tests.admin.fake_user import person_at
 from tests.support.clusters import NOT_YET, ClusterFixture, key_slot, nodes_seen_by
@@ -172,7 +172,7 @@ def test_a_move_leaves_no_key_behind() -> None:
     with cluster, ExitStack() as stack:
         links = [connect(Address("127.0.0.1", node.port), Credentials()) for node in cluster.calm().nodes]
         source, target = (read_myself(stack.enter_context(closing(link))) for link in links)
-        mover = SlotMover(person_at(ModelCluster()).context, ClusterView([source, target]), MoveOptions())
+        mover = KeyMigrator(person_at(ModelCluster()).context, ClusterView([source, target]), MigrationOptions())
 
         group = mover.group([SLOT, SLOT + 1], source, target)
         first.call("SET", "06S", "written after the empty slots were listed")

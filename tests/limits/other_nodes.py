@@ -25,7 +25,7 @@ from cluster.resp.replies import NESTING_MAX, InvalidReply, ReplyReader
 from cluster.sentinel.hello_message import parse as parse_hello
 from cluster.settings import Settings
 from cluster.sharing.records import LimitError, Records
-from cluster.slots.migration_engine import Moves
+from cluster.slots.migration_engine import MigrationEngine
 from tests.limits.rows import MIB, capped, error_in, raises, row
 from tests.node.config.config_support import loaded
 from tests.support.cluster_bus import PEER, message
@@ -159,12 +159,14 @@ def _hello_message() -> None:
 
 
 @row("open [moves of slots](whole-moves.md) at one master")
-def _open_moves() -> None:
+def _open_migrations() -> None:
     copies = Mock(**{"refusal.return_value": b""})
     owners = Mock(**{"open_slots_error.return_value": b""})
-    moves = Moves(Settings(), owners, copies, Mock(**{"is_loading.return_value": False}), random.Random(0))
+    migrations = MigrationEngine(
+        Settings(), owners, copies, Mock(**{"is_loading.return_value": False}), random.Random(0)
+    )
     with pytest.raises(CommandError, match=error_in("open [moves of slots](whole-moves.md) at one master")):
-        capped(lambda: moves.start([(1 << slot, "a" * 40) for slot in range(257)], 0))
+        capped(lambda: migrations.start([(1 << slot, "a" * 40) for slot in range(257)], 0))
 
 
 @row("[events](monitoring.md#events) of a node")

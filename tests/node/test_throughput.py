@@ -117,7 +117,7 @@ def test_a_busy_target_of_a_migration_reads_in_proportion_to_its_clients(
     bench: ServerHarness, messages: set[bytes], reads: int
 ) -> None:
     server: Any = bench.server
-    server.moves = SimpleNamespace(wake=lambda: None, engine=SimpleNamespace(is_busy=False))
+    server.migrations = SimpleNamespace(wake=lambda: None, engine=SimpleNamespace(is_busy=False))
     session, move = bench.connect().session, Link("name", 1, "peer", is_extended=True, takes_data=True)
     move.messages |= messages
     session.sock = sock = BufferedSocket(fileno=session.sock.detach())

@@ -1,4 +1,4 @@
-"""The commands that a whole move sends for the keys of its slots."""
+"""The commands that an atomic slot migration sends for the keys of its slots."""
 
 from __future__ import annotations
 

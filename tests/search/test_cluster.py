@@ -175,7 +175,7 @@ def test_results_have_each_document_once_if_a_slot_leaves_during_pauses(way: str
     queries = source.server.search.queries
     world.run_until(lambda: len(queries.paused) == 2)
     world.run(15)
-    held, queries.paused = queries.paused, []  # The pause lasts for the whole move.
+    held, queries.paused = queries.paused, []  # The pause lasts for the atomic slot migration.
     assert len(held) == 2
     if way == "whole":
         ask(source, ["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", FULL_SLOT, FULL_SLOT, "NODE", target.node_id])

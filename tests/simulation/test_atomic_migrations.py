@@ -1,4 +1,7 @@
-"""Whole moves of slots in orders of events that have shown faults. The scenario ``moves-stories`` has further ones."""
+"""Atomic slot migrations in orders of events that have shown faults.
+
+The scenario ``moves-stories`` has further ones.
+"""
 
 from __future__ import annotations
 

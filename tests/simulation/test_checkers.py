@@ -175,7 +175,7 @@ def test_no_slot_may_be_taken_back_from_a_target_whose_replica_must_take_over() 
     target = world.judge.owners.of[slot].node
     source = next(node for node in world.nodes if node.is_master and node is not target)
     perform(world, f"kill {target}; start {target}")
-    world.judge.moves.older_than_grant[source] = 1 << slot
+    world.judge.migrations.older_than_grant[source] = 1 << slot
 
     assert target.key_count == 0
     assert window_of_move(world.judge, slot, target, source) is None

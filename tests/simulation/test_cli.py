@@ -11,7 +11,7 @@ from cluster.admin.loading.key_loader import KeyLoader
 from cluster.admin.loading.key_router import KeyRouter
 from cluster.admin.membership import removal
 from cluster.admin.slots import reshard
-from cluster.admin.slots.key_migration import SlotMover
+from cluster.admin.slots.key_migration import KeyMigrator
 from cluster.simulation.operator.routines import Shutdown
 from cluster.simulation.story import Story, perform, steps_in, tell
 from cluster.simulation.world import World
@@ -109,8 +109,8 @@ def test_a_restore_that_does_not_wait_for_replicas_is_found(monkeypatch: pytest.
 
 
 def test_a_move_that_misses_keys_which_a_client_creates_meanwhile_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(SlotMover, "move_keys", lambda *_: 0)
-    monkeypatch.setattr(SlotMover, "_move_keys_together", lambda *_: {})
+    monkeypatch.setattr(KeyMigrator, "move_keys", lambda *_: 0)
+    monkeypatch.setattr(KeyMigrator, "_move_keys_together", lambda *_: {})
 
     with pytest.raises(AssertionError, match="keys are lost or too many"):
         statuses("set appendonly no; cluster 1 1; reshard --key-by-key")

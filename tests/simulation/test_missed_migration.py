@@ -88,7 +88,7 @@ def test_a_master_with_a_folder_from_before_the_move_keeps_its_other_keys(files:
     story.check_return_of_slot(master)
 
 
-def test_a_master_that_takes_its_role_back_with_an_old_snapshot_drops_the_keys_of_a_whole_move() -> None:
+def test_a_master_that_takes_its_role_back_with_an_old_snapshot_drops_the_keys_of_an_atomic_migration() -> None:
     """The file is so young that it does not look like a backup."""
     story = Story("snapshot", "whole")
     master, backup = story.master, story.master.disk.read(f"{DIR}/dump.rdb")
@@ -171,7 +171,7 @@ def test_the_same_for_a_replica_that_has_seen_the_move_begin(how: str) -> None:
         master.command("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", MOVED_SLOT, MOVED_SLOT, "NODE", target.node_id)
     else:
         perform(story.world, f"open-slot node1 {MOVED_SLOT}")
-    story.world.run_until(lambda: bool(replica.state.moves.moving or replica.state.migrating))
+    story.world.run_until(lambda: bool(replica.state.recent_migrations.moving or replica.state.migrating))
     story.stop(replica)
     story.world.run(GONE_MS)
     if how == "whole":

@@ -8,7 +8,7 @@ from typing import Any
 from cluster.settings import Settings
 from cluster.shard_rules import ORDINARY
 from cluster.slots.ledger import Entry, Phase
-from cluster.slots.migration_context import Master, MoveContext
+from cluster.slots.migration_context import Master, MigrationContext
 from cluster.slots.migration_effects import Link, Log, Send
 from tests.slots.migration_harness import NAME, PEER, SLOTS, TIMEOUT_MS, Bench
 
@@ -22,7 +22,7 @@ class JobBench(Bench):
         super().__init__(own)
         settings = Settings()
         settings.cluster_node_timeout = TIMEOUT_MS
-        self.ctx = MoveContext(settings, self.owners, self, self, random.Random(1), now_ms=self.now_ms)
+        self.ctx = MigrationContext(settings, self.owners, self, self, random.Random(1), now_ms=self.now_ms)
         self.entry = Entry(NAME, is_export, phase, SLOTS, PEER, 0, NAME)._replace(**fields)
         self.ctx.ledger.put(self.entry)
         self.logs: list[Log] = []

@@ -1,4 +1,7 @@
-"""An engine for whole moves with stand-ins for cluster state, replicas and data. A test plays the other shard."""
+"""An engine for atomic slot migrations with stand-ins for cluster state, replicas and data.
+
+A test plays the other shard.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from cluster.shard_rules import ORDINARY, ShardRules
 from cluster.slots.ledger import Entry, Peer, Phase
 from cluster.slots.migration_context import Master, Size
 from cluster.slots.migration_effects import ACK, Connect, Link, Record, Send
-from cluster.slots.migration_engine import Moves
+from cluster.slots.migration_engine import MigrationEngine
 from cluster.slots.migration_requests import Greeting
 
 SLOTS = 0b1100
@@ -72,7 +75,7 @@ class Owners:
     def take(self, slots: int, _former: Peer | None) -> None:
         self.own, self.of_peer = self.own | slots, self.of_peer & ~slots
 
-    def note_moves(self, _granted: int, _released: int, _moving: int) -> None:
+    def note_migrations(self, _granted: int, _released: int, _moving: int) -> None:
         """Ignore it."""
 
     def departed(self) -> int:
@@ -102,7 +105,7 @@ class Bench:
         self.owners, self.now_ms = Owners(own), 1000
         settings = Settings()
         settings.cluster_node_timeout = TIMEOUT_MS
-        self.engine = Moves(settings, cast(SlotOwners, self.owners), self, self, random.Random(1))
+        self.engine = MigrationEngine(settings, cast(SlotOwners, self.owners), self, self, random.Random(1))
         self.engine.data_replaced([Entry(NAME, is_export, phase, SLOTS, PEER, 0, NAME) for phase in phases])
         self.link = Link("", 0, "", is_extended=False)
         self.sent: list[bytes] = []

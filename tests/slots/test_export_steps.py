@@ -1,4 +1,4 @@
-"""Single steps of the source in a whole move. test_exports.py has whole moves."""
+"""Single steps of the source in an atomic slot migration. test_exports.py has atomic slot migrations."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The rules of the source in a whole move."""
+"""The rules of the source in an atomic slot migration."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Single steps of the target in a whole move. test_imports.py has whole moves."""
+"""Single steps of the target in an atomic slot migration. test_imports.py has atomic slot migrations."""
 
 from __future__ import annotations
 

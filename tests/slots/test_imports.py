@@ -1,4 +1,4 @@
-"""The rules of the target in a whole move."""
+"""The rules of the target in an atomic slot migration."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The ledger of whole moves, and the text of its entries."""
+"""The ledger of atomic slot migrations, and the text of its entries."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def test_a_damaged_entry_raises_value_error(old: str, new: str) -> None:
         parse_entry(format_entry(ENTRY).replace(old, new))
 
 
-def test_a_snapshot_has_the_open_moves_and_the_successful_ones() -> None:
+def test_a_snapshot_has_the_open_migrations_and_the_successful_ones() -> None:
     ledger = Ledger()
     for phase in Phase:
         ledger.put(ENTRY._replace(name=phase.value, phase=phase))

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.errors import CommandError
 from cluster.slots.migration_context import Size
-from cluster.slots.migration_requests import Greeting, parse_greeting, parse_orders
+from cluster.slots.migration_requests import Greeting, parse_greeting, parse_migrate_slots
 
 ID, NAME = "a" * 40, "b" * 40
 GREETING = f"SOURCE {ID} NAME {NAME} SLOTSRANGE 0 1"
@@ -14,7 +14,7 @@ GREETING = f"SOURCE {ID} NAME {NAME} SLOTSRANGE 0 1"
 
 def test_an_order_has_several_moves_with_several_ranges() -> None:
     words = f"slotsrange 0 1 3 3 NODE {ID} SLOTSRANGE\0 4 4 node {NAME}".encode().split()
-    assert parse_orders(words) == [(0b1011, ID), (0b10000, NAME)]
+    assert parse_migrate_slots(words) == [(0b1011, ID), (0b10000, NAME)]
 
 
 @pytest.mark.parametrize(
@@ -34,7 +34,7 @@ def test_an_order_has_several_moves_with_several_ranges() -> None:
 )
 def test_a_wrong_order_is_refused(words: str, error: str) -> None:
     with pytest.raises(CommandError) as refusal:
-        parse_orders(words.encode().split())
+        parse_migrate_slots(words.encode().split())
     assert refusal.value.message.decode() == f"ERR {error}"
 
 

@@ -26,7 +26,7 @@ def plain(value: Any) -> Any:
 def test_a_copy_equals_a_new_table_although_a_server_has_changed_another(dialect: str, is_strict: bool) -> None:
     used = copied_table(dialect, is_strict=is_strict)
     used.rename(b"get", b"fetch")
-    used.offer_whole_moves()
+    used.offer_atomic_migrations()
     for row in used.all_rows():
         row.latencies.append(1)
         row.calls += 1

@@ -2,8 +2,9 @@
 
 Invariants  Every slot is in ``slots`` of exactly one shard. The backup of a single server has one shard with all slots.
             A name is that of a file in the folder itself, never a path.
-Keys        A key counts if its slot is in ``slots`` or ``importing`` of its shard. The others are copies that a whole
-            move has hidden. If both ends of an open slot have a key, the owner's copy counts, because clients see it.
+Keys        A key counts if its slot is in ``slots`` or ``importing`` of its shard. The others are copies that an atomic
+            slot migration has hidden. If both ends of an open slot have a key, the owner's copy counts, because clients
+            see it.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """``check``: whether the nodes agree and the masters serve, and whether a slot is open, uncovered, or has two owners.
 
-An open whole move is named, and is no error: it ends by itself. The other checks leave its slots out.
+An open atomic slot migration is named, and is no error: it ends by itself. The other checks leave its slots out.
 
 Source      clusterManagerCheckCluster in redis-cli.c. Slots are listed in ascending order; there the order is random.
 """
@@ -21,7 +21,7 @@ from cluster.admin.nodes import durable_shards, failing_replicas
 from cluster.admin.nodes.databases import selected, used_databases
 from cluster.admin.nodes.node_table import ALL_SLOTS
 from cluster.admin.nodes.view import ClusterNode, ClusterView, describe_node, nodes_agree, read_myself, read_nodes
-from cluster.admin.slots.open_migrations import read_open_moves, slots_in
+from cluster.admin.slots.open_migrations import read_open_migrations, slots_in
 from cluster.admin.slots.slot_costs import count_in_database
 from cluster.slots.hashing import SLOT_COUNT
 
@@ -40,7 +40,7 @@ class Findings:
     uncovered: set[int] = attrs.field(factory=set)
     multiple_owners: dict[int, list[ClusterNode]] = attrs.field(factory=dict)
     moving: frozenset[int] = frozenset()
-    """The slots of open whole moves."""
+    """The slots of open atomic slot migrations."""
     is_one_sided: bool = False
     """True if the membership needs a CLUSTER MEET or FORGET, which ``fix`` does not send."""
 
@@ -71,7 +71,7 @@ def check_cluster(
     """Run all checks. ``quiet`` leaves out the list of nodes."""
     findings = Findings()
     announce_check(context, view, quiet)
-    check_whole_moves(context, view, findings)
+    check_atomic_migrations(context, view, findings)
     check_agreement(context, view, findings)
     check_open_slots(context, view, findings)
     check_coverage(context, view, findings)
@@ -87,9 +87,9 @@ def announce_check(context: Context, view: ClusterView, quiet: bool) -> None:
             context.console.line(describe_node(node))
 
 
-def check_whole_moves(context: Context, view: ClusterView, findings: Findings) -> None:
-    """Name the whole moves that have not ended."""
-    moves = read_open_moves(view)
+def check_atomic_migrations(context: Context, view: ClusterView, findings: Findings) -> None:
+    """Name the atomic slot migrations that have not ended."""
+    moves = read_open_migrations(view)
     findings.moving = slots_in(moves)
     for move in moves:
         context.console.finding(f"*** {move}")
@@ -108,7 +108,7 @@ def agree_outside(view: ClusterView, moving: Set[int]) -> bool:
 def uncovered_slots(view: ClusterView, moving: Set[int]) -> set[int]:
     """Return the slots that no master claims, and that are not ``moving``."""
     missing = set(ALL_SLOTS - view.covered_slots() - moving)
-    if missing:  # A whole move may have ended after the view was loaded.
+    if missing:  # An atomic slot migration may have ended after the view was loaded.
         for node in view.masters:
             missing -= read_myself(node.link).slots
     return missing

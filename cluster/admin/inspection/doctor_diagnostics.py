@@ -53,7 +53,7 @@ class Facts:
     cluster_info: str
     rows: tuple[NodeRow, ...]
     has_open_bus: bool = False  # The bus accepts connections from other machines, without a certificate.
-    moving: frozenset[int] = frozenset()  # The slots of its open whole moves.
+    moving: frozenset[int] = frozenset()  # The slots of its open atomic slot migrations.
     settings: Mapping[str, str] = attrs.field(factory=dict, repr=False)  # With passwords.
     users: Mapping[str, str] | None = attrs.field(default=None, repr=False)  # None: the node does not tell.
     libraries: Mapping[str, str] | None = None

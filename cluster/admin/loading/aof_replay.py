@@ -1,7 +1,8 @@
 """A kept append-only file as a snapshot. Only a server can run its commands, so a temporary one loads a copy.
 
 Invariants  The kept folder does not change. The server has no TCP port, and its files are in a private folder.
-Limits      The server needs the memory of all keys. It runs without cluster mode, so it hides no key of a whole move.
+Limits      The server needs the memory of all keys. It runs without cluster mode, so it hides no key of an atomic slot
+            migration.
 """
 
 from __future__ import annotations

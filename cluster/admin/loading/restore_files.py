@@ -41,7 +41,7 @@ _CHECKSUM_BYTES: Final = 8
 _IGNORED, _STRAY, _IMPORTING, _OWNED = range(4)
 """The ranks of a key in a file, by the state of its slot on the node that has written the file."""
 _COPIES: Final = (Phase.RELEASED, Phase.IMPORTING, Phase.DISCARDED)
-"""The phases of a whole move in which the other shard is known to have the keys."""
+"""The phases of an atomic slot migration in which the other shard is known to have the keys."""
 
 Portion: TypeAlias = list[tuple[int, Entry]]
 """Some keys of one database, each with its slot."""
@@ -91,7 +91,7 @@ class Files:
     """The unreadable files that are left out, with the reasons."""
     skipped_slots: set[int] = attrs.field(factory=set)
     skips_bare_file: bool = False  # Nothing tells the slots of such a file.
-    takes_hidden_keys: bool = False  # The copies that a whole move has left in a kept file count too.
+    takes_hidden_keys: bool = False  # The copies that an atomic slot migration has left in a kept file count too.
     held: HeldFiles = attrs.field(factory=HeldFiles)
     _verified: set[str] = attrs.field(factory=set)
     _shared_slots: set[int] = attrs.field(factory=set)
@@ -263,7 +263,10 @@ class Files:
                 self.indexes = by_name(index_commands(parser.aux)) | self.indexes
 
     def _ignore_copies(self, file: RdbFile, ledger: bytes) -> None:
-        """Ignore the keys that a whole move had hidden. They would bring back what clients have deleted elsewhere."""
+        """Ignore the keys that an atomic slot migration had hidden.
+
+        They would bring back what clients have deleted elsewhere.
+        """
         hidden: set[int] = set()
         for line in ledger.splitlines():
             with contextlib.suppress(ValueError):

@@ -20,13 +20,13 @@ from cluster.admin.membership.forget import forget
 from cluster.admin.nodes.durable_shards import remove_member
 from cluster.admin.nodes.node_table import NodeRow
 from cluster.admin.nodes.view import SHORTEST_ID_PREFIX, ClusterNode, ClusterView, load_view, read_nodes
-from cluster.admin.slots.key_migration import MoveOptions
+from cluster.admin.slots.key_migration import MigrationOptions
 from cluster.admin.slots.migration_jobs import jobs_of
 from cluster.admin.slots.rebalance import after_open_jobs, carry_out, lowest_slots, share_out
 from cluster.admin.slots.transfers import describe_job
 
 
-def delete_node(context: Context, contact: Address, name: str, moving: MoveOptions | None = None) -> bool:
+def delete_node(context: Context, contact: Address, name: str, moving: MigrationOptions | None = None) -> bool:
     """Make every other node forget a node without slots, and reset that node if it answers.
 
     With ``moving``, the other masters get the node's slots first.
@@ -93,7 +93,7 @@ def _report_untold(context: Context, rows: list[NodeRow]) -> None:
         context.console.result({"silent_nodes": given_up})
 
 
-def _empty(context: Context, view: ClusterView, name: str, options: MoveOptions) -> None:
+def _empty(context: Context, view: ClusterView, name: str, options: MigrationOptions) -> None:
     """Give the slots of a node to the masters that have the fewest, but some."""
     node = view.find(name)
     if node is None or not node.slots:

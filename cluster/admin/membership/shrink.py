@@ -30,7 +30,7 @@ from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.databases import total_keys
 from cluster.admin.nodes.node_config import read_setting
 from cluster.admin.nodes.view import ZONE_FIELD, ClusterNode, ClusterView, load_view, read_myself, read_nodes
-from cluster.admin.slots.key_migration import MoveOptions
+from cluster.admin.slots.key_migration import MigrationOptions
 from cluster.admin.slots.rebalance import after_open_jobs, carry_out, lowest_slots
 from cluster.admin.slots.transfers import Transfers
 
@@ -50,7 +50,7 @@ class ShrinkRequest:
     ignores_maxmemory: bool = False
 
 
-def shrink(context: Context, contact: Address, request: ShrinkRequest, moving: MoveOptions) -> bool:
+def shrink(context: Context, contact: Address, request: ShrinkRequest, moving: MigrationOptions) -> bool:
     """Run the command ``shrink``."""
     console = context.console
     view = _complete_view(context, contact)
@@ -117,7 +117,7 @@ def _complete_view(context: Context, contact: Address) -> ClusterView:
 
 
 def _checked_plan(
-    context: Context, view: ClusterView, leaving: Sequence[ClusterNode], replicas: int | None, moving: MoveOptions
+    context: Context, view: ClusterView, leaving: Sequence[ClusterNode], replicas: int | None, moving: MigrationOptions
 ) -> ShrinkPlan:
     """Return the plan, after the checks of all its steps. Raises AdminError."""
     link = view.contact.link
@@ -178,7 +178,7 @@ class _Shrinking:
         self._staying = [node for node in view.nodes if node not in leaving]
         self._hand_over = HandOver(context, list(view.nodes), [], [], [])
 
-    def carry_out(self, halfway: Sequence[ClusterNode], moving: MoveOptions) -> None:
+    def carry_out(self, halfway: Sequence[ClusterNode], moving: MigrationOptions) -> None:
         """Execute all steps. ``halfway`` are the nodes that an earlier run has reset."""
         plan = self._plan
         for node in halfway:

@@ -36,7 +36,7 @@ class Report:
     fields: Mapping[str, str]  # INFO, INFO unsaved and CLUSTER INFO.
     files: tuple[str | None, ...] = (None, None, None)  # The values of FILE_SETTINGS; None if CONFIG is refused.
     refusal: str = ""  # The reason why the node would refuse SHUTDOWN.
-    moving: frozenset[int] = frozenset()  # The slots of its open whole moves.
+    moving: frozenset[int] = frozenset()  # The slots of its open atomic slot migrations.
     save_points: str | None = None
 
     @property

@@ -103,11 +103,13 @@ def rules_in(field: Callable[[str], str | None]) -> ShardRules:
     return DURABLE if field("durable_writes") or field("durable_state") else ORDINARY
 
 
-def check_key_by_key(context: Context, node: ClusterNode, cause: str, remedy: str, *, has_whole_moves: bool) -> None:
-    """Raise Refused if the shard of ``node`` needs a whole move. Only warn if that node has none."""
+def check_key_by_key(
+    context: Context, node: ClusterNode, cause: str, remedy: str, *, has_atomic_migrations: bool
+) -> None:
+    """Raise Refused if the shard of ``node`` needs an atomic slot migration. Only warn if that node has none."""
     if _field(node, "writes") is None:
         return
-    if has_whole_moves:
+    if has_atomic_migrations:
         raise Refused(
             f"[ERR] The shard of {node.address} is durable and needs whole moves, but {cause}.",
             hint=f"{remedy}\nOr give up durable writes in this shard:\n"

@@ -1,4 +1,4 @@
-"""Whole moves: the source copies slots to the target by itself, and the tool starts and follows that job.
+"""Atomic slot migrations: the source copies slots to the target by itself, and the tool starts and follows that job.
 
 Invariants  A job belongs to two shards, and the tool looks for their present masters. It starts a job again only if the
             source's master has the slots and lists no open job for them.
@@ -22,7 +22,7 @@ from cluster.admin.nodes.durable_shards import lacks_majority
 from cluster.admin.nodes.node_table import slot_ranges
 from cluster.admin.nodes.view import ClusterNode, ClusterView, read_myself, read_nodes
 from cluster.admin.slots.migration_jobs import Job, read_jobs
-from cluster.slots.migration_errors import MoveError
+from cluster.slots.migration_errors import MigrationError
 
 PATIENCE_MS = 90_000
 """The time for which a shard may have no master. With the default node timeout, a failover takes a quarter of it."""
@@ -39,7 +39,7 @@ _OWNERS_STATUS = "cluster_config_save_status"
 
 
 class Obstacle(Refused):
-    """A cause that prevents a whole move, but not a move key by key. The text is a part of a sentence."""
+    """A cause that prevents an atomic slot migration, but not a move key by key. The text is a part of a sentence."""
 
 
 def stray_keys(target: ClusterNode) -> Obstacle:
@@ -87,7 +87,7 @@ class Shard:
 
 
 @attrs.define
-class WholeMove:
+class AtomicMigration:
     """The move of some slots between two shards."""
 
     context: Context
@@ -203,29 +203,29 @@ class WholeMove:
         pair = f"from {source} to {target}"
         if job.state == "cancelled":
             raise Refused(f"[ERR] The move {pair} was cancelled.")
-        if MoveError.NO_PERMISSION.matches(job.message):
+        if MigrationError.NO_PERMISSION.matches(job.message):
             raise Obstacle(
                 f"the masteruser of {source} lacks permissions at {target} ({job.message})",
                 "Allow that user CLUSTER SYNCSLOTS, SELECT, FUNCTION LIST, FUNCTION LOAD and writes to all keys, "
                 "with ACL SETUSER.",
             )
-        if MoveError.LOGIN_FAILED.matches(job.message):
+        if MigrationError.LOGIN_FAILED.matches(job.message):
             raise Obstacle(
                 f"{source} cannot log in at {target} ({job.message})",
                 "Set masterauth, and masteruser if needed, on all nodes.",
             )
-        if MoveError.MODULE_FORBIDS.matches(job.message):
+        if MigrationError.MODULE_FORBIDS.matches(job.message):
             raise _module_obstacle(self.target.master)
-        if MoveError.STRAY_KEYS.matches(job.message):
+        if MigrationError.STRAY_KEYS.matches(job.message):
             raise stray_keys(self.target.master)
-        if MoveError.NO_ROOM.matches(job.message):
+        if MigrationError.NO_ROOM.matches(job.message):
             raise Refused(
                 f"[ERR] The move {pair} has failed: {job.message}",
                 hint=f"Raise maxmemory of {target}, or move fewer slots at a time. "
                 "If it is a cache, --key-by-key lets it evict the keys that it gets too.",
             )
         # A source of Hashslot, which counts keys, has tried again by itself.
-        if job.keys_total >= 0 or not MoveError.LOST_PEER.matches(job.message) or self._starts >= _STARTS_MAX:
+        if job.keys_total >= 0 or not MigrationError.LOST_PEER.matches(job.message) or self._starts >= _STARTS_MAX:
             raise Refused(f"[ERR] The move {pair} has failed: {job.message}")
         self._name = ""
         raise NodeError(self.source.master.address, f"The move {pair} was interrupted: {job.message}")
@@ -240,11 +240,11 @@ class WholeMove:
             call(source.link, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *bounds, "NODE", target.node_id)
         except ReplyError as error:
             self._starts -= 1
-            if MoveError.SOURCE_FORBIDS.matches(error.text):
+            if MigrationError.SOURCE_FORBIDS.matches(error.text):
                 raise Obstacle(f"{source.address} refuses them ({error.text})", "Log in as another user.") from None
-            if MoveError.MODULE_FORBIDS.matches(error.text):
+            if MigrationError.MODULE_FORBIDS.matches(error.text):
                 raise _module_obstacle(source) from None
-            if MoveError.SOURCE_NOT_READY.matches(error.text):
+            if MigrationError.SOURCE_NOT_READY.matches(error.text):
                 raise
             raise Refused(str(error)) from None
         known = {job.name for job in earlier}
@@ -327,7 +327,7 @@ class WholeMove:
         return True
 
 
-def wait_for_agreement(context: Context, nodes: Iterable[ClusterNode], moves: Sequence[WholeMove]) -> None:
+def wait_for_agreement(context: Context, nodes: Iterable[ClusterNode], moves: Sequence[AtomicMigration]) -> None:
     """Wait until the nodes name the new owners after these moves."""
     waiting = list(nodes) if moves else []
     targets = {member.node_id for move in moves for member in move.target.members}

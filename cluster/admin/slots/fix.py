@@ -2,9 +2,10 @@
 
 Steps       Check, read the evidence, plan (fix_plan.py), ask, and only then change nodes. All slots get their owner
             before any key moves, because a cluster with an uncovered slot refuses MIGRATE.
-Invariants  The value that clients see is never deleted or overwritten. Slots of open whole moves are left alone.
-            If masters with slots are unreachable, these slots look uncovered and would get other owners. So nothing is
-            repaired then, unless the user insists. A master that was replaced has no slots, and may be unreachable.
+Invariants  The value that clients see is never deleted or overwritten. Slots of open atomic slot migrations are left
+            alone. If masters with slots are unreachable, these slots look uncovered and would get other owners. So
+            nothing is repaired then, unless the user insists. A master that was replaced has no slots, and may be
+            unreachable.
 Source      The lines are those of clusterManagerFixOpenSlot, clusterManagerFixSlotsCoverage and
             clusterManagerFixMultipleSlotOwners in redis-cli.c.
 """
@@ -28,8 +29,8 @@ from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view, read_m
 from cluster.admin.printable import printable_name
 from cluster.admin.slots.fix_evidence import has_changed, read_evidence
 from cluster.admin.slots.fix_plan import Node, Obstacle, Repair, plan_repairs
-from cluster.admin.slots.key_migration import NOT_A_MASTER, MoveOptions, SlotMover, set_slot
-from cluster.admin.slots.open_migrations import read_open_moves, slots_in
+from cluster.admin.slots.key_migration import NOT_A_MASTER, KeyMigrator, MigrationOptions, set_slot
+from cluster.admin.slots.open_migrations import read_open_migrations, slots_in
 
 _SETTLE_TIMEOUT_MS = 5_000
 _SETTLE_POLL_MS = 100
@@ -48,7 +49,7 @@ class FixOptions:
 
     search_multiple_owners: bool = False
     with_unreachable_masters: bool = False
-    move: MoveOptions = attrs.field(factory=MoveOptions)
+    move: MigrationOptions = attrs.field(factory=MigrationOptions)
 
 
 def fix_cluster(context: Context, view: ClusterView, options: FixOptions, rng: random.Random) -> bool:
@@ -60,7 +61,7 @@ def fix_cluster(context: Context, view: ClusterView, options: FixOptions, rng: r
     if findings.is_healthy:
         return True
     # In a migration, clients get the source's copy of a key that both ends have. So that copy replaces the other.
-    fixer = _Fixer(context, view, SlotMover(context, view, attrs.evolve(options.move, replace=True)))
+    fixer = _Fixer(context, view, KeyMigrator(context, view, attrs.evolve(options.move, replace=True)))
     fixer.run(_checked_repairs(context, view, findings, options, rng), findings)
     return _is_repaired(context, view)
 
@@ -88,7 +89,7 @@ def _checked_repairs(
         raise _refusal(plan.obstacles)
     unowned = [repair for repair in plan.repairs if _is_uncovered(repair, findings)]
     declined = _declined_slots(context, unowned)
-    if has_changed(view, nodes, slots) or slots & slots_in(read_open_moves(view)):
+    if has_changed(view, nodes, slots) or slots & slots_in(read_open_migrations(view)):
         raise Refused(
             "[ERR] The slots have changed while fix looked at them. Nothing was changed by fix.",
             hint="Wait until no reshard and no failover is running. Then run fix.",
@@ -143,7 +144,7 @@ def _is_repaired(context: Context, view: ClusterView) -> bool:
     console = context.console
 
     def agree(nodes: ClusterView) -> bool:
-        return agree_outside(nodes, slots_in(read_open_moves(nodes)))
+        return agree_outside(nodes, slots_in(read_open_migrations(nodes)))
 
     with console.progress("Waiting for the nodes to agree", 1):
         context.wait_until(lambda: agree(view), _SETTLE_TIMEOUT_MS, _SETTLE_POLL_MS)
@@ -151,7 +152,7 @@ def _is_repaired(context: Context, view: ClusterView) -> bool:
     open_slots = sorted({slot for node in fresh.nodes for slot in (*node.migrating, *node.importing)})
     if open_slots:
         console.error(f"[ERR] Still open: {slots_text(open_slots)}")
-    missing = uncovered_slots(fresh, slots_in(read_open_moves(fresh)))
+    missing = uncovered_slots(fresh, slots_in(read_open_migrations(fresh)))
     if missing:
         console.error(f"[ERR] Still not covered: {slots_text(missing)}")
     is_agreed = agree(fresh)
@@ -166,7 +167,7 @@ class _Fixer:
 
     context: Context
     view: ClusterView
-    mover: SlotMover
+    mover: KeyMigrator
 
     def run(self, repairs: Sequence[Repair], findings: Findings) -> None:
         undisputed: dict[Node, list[int]] = {}

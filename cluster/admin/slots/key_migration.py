@@ -66,13 +66,13 @@ _FRUITLESS_ROUNDS_MAX = 100
 
 
 @attrs.frozen
-class MoveOptions:
+class MigrationOptions:
     """The options for moving keys."""
 
     timeout_ms: int = MIGRATE_TIMEOUT_MS
     pipeline: int = MIGRATE_PIPELINE  # Keys per MIGRATE.
     replace: bool = False  # Overwrite a key that the target has with another value.
-    key_by_key: bool = False  # Use no whole moves, even if both nodes have them.
+    key_by_key: bool = False  # Use no atomic slot migrations, even if both nodes have them.
 
     @property
     def reply_timeout_s(self) -> float:
@@ -81,12 +81,12 @@ class MoveOptions:
 
 
 @attrs.define
-class SlotMover:
+class KeyMigrator:
     """The mover of slots within one cluster."""
 
     context: Context
     view: ClusterView
-    options: MoveOptions
+    options: MigrationOptions
     _silent_masters: set[str] = attrs.field(factory=set)
     _one_by_one: set[str] = attrs.field(factory=set)
     """The ids of nodes that take only one slot in a command, as Redis does."""

@@ -40,7 +40,7 @@ def require_readable(source: ClusterNode, target: ClusterNode, slots: Set[int], 
     if _product(giver) == _product(taker):
         return
     refusal = _refusal(source, giver, target, taker)
-    # A whole move sends commands, and MIGRATE sends payloads in the source's format.
+    # An atomic slot migration sends commands, and MIGRATE sends payloads in the source's format.
     if not is_whole and not _reads_format(source, giver, target, taker) and any(keys_by_slot(source, slots).values()):
         raise Refused(
             f"{refusal}: their formats differ.",

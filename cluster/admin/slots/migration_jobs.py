@@ -1,4 +1,4 @@
-"""The reply of CLUSTER GETSLOTMIGRATIONS as values: the whole moves that a master gives to other shards."""
+"""The reply of CLUSTER GETSLOTMIGRATIONS as values: the atomic slot migrations that a master gives to other shards."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _UNKNOWN = -1
 
 @attrs.frozen
 class Job:
-    """A whole move, as its source lists it. Valkey lists no keys, bytes or time; unknown numbers are -1."""
+    """An atomic slot migration, as its source lists it. Valkey lists no keys, bytes or time; unknown numbers are -1."""
 
     name: str
     source_id: str
@@ -47,7 +47,9 @@ class Job:
 
 
 def progress_text(job: Job) -> str:
-    """Return the keys, the bytes and the time left of a whole move, or its state if the source tells no more."""
+    """Return the keys, the bytes and the time left of an atomic slot migration, or its state if the source tells no
+    more.
+    """
     if job.keys_total < 0 or job.keys_done < 0:
         return job.state
     parts = [f"{short_count(job.keys_done)}/{short_count(job.keys_total)} keys"]
@@ -89,7 +91,10 @@ def _parse_job(fields: dict[bytes, Reply]) -> Job:
 
 
 def read_jobs(link: Link) -> list[Job] | None:
-    """Ask a node for its exports. Return None if the node has no whole moves, or does not let this user see them."""
+    """Ask a node for its exports.
+
+    Return None if the node has no atomic slot migrations, or does not let this user see them.
+    """
     link.send("CLUSTER", "GETSLOTMIGRATIONS")
     return parse_jobs(link.receive(_TIMEOUT_S))
 

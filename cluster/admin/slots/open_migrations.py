@@ -1,4 +1,4 @@
-"""The whole moves that have not ended, according to CLUSTER GETSLOTMIGRATIONS."""
+"""The atomic slot migrations that have not ended, according to CLUSTER GETSLOTMIGRATIONS."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ _RANGE = re.compile(r"(\d{1,5})(?:-(\d{1,5}))?")
 
 
 @attrs.frozen
-class OpenMove:
-    """One whole move, as one of its ends reports it."""
+class OpenMigration:
+    """One atomic slot migration, as one of its ends reports it."""
 
     slots: frozenset[int]
     is_export: bool
@@ -30,19 +30,19 @@ class OpenMove:
         return f"Slots {slots_text(self.slots)} are moving as a whole from {self.source} to {self.target} ({state})."
 
 
-def read_open_moves(view: ClusterView) -> list[OpenMove]:
+def read_open_migrations(view: ClusterView) -> list[OpenMigration]:
     """Ask all masters for their open moves. A move that both ends report is listed once, as its source reports it."""
     moves = [move for node in view.masters for move in moves_of(view, node)]
     exported = slots_in([move for move in moves if move.is_export])
     return [move for move in moves if move.is_export or not move.slots <= exported]
 
 
-def slots_in(moves: list[OpenMove]) -> frozenset[int]:
+def slots_in(moves: list[OpenMigration]) -> frozenset[int]:
     """Return the slots of all these moves."""
     return frozenset(slot for move in moves for slot in move.slots)
 
 
-def moves_of(view: ClusterView, node: ClusterNode) -> list[OpenMove]:
+def moves_of(view: ClusterView, node: ClusterNode) -> list[OpenMigration]:
     """Ask one node for its open moves."""
     node.link.send("CLUSTER", "GETSLOTMIGRATIONS")
     reply = node.link.receive()
@@ -61,7 +61,7 @@ def moves_of(view: ClusterView, node: ClusterNode) -> list[OpenMove]:
         )
         source, target = (_name(view, fields.get(end, "")) for end in ("source_node", "target_node"))
         is_export = fields.get("operation") == "EXPORT"
-        moves.append(OpenMove(slots, is_export, source, target, state, fields.get("message", "")))
+        moves.append(OpenMigration(slots, is_export, source, target, state, fields.get("message", "")))
     return moves
 
 

@@ -19,7 +19,7 @@ from cluster.admin.interrupt import StopAtNextStep
 from cluster.admin.nodes.view import ClusterView, load_view, report_absent
 from cluster.admin.slots.atomic_migration import Cancelled
 from cluster.admin.slots.cost_plan import loads_of, plan_by_cost
-from cluster.admin.slots.key_migration import MoveOptions, SlotMover
+from cluster.admin.slots.key_migration import KeyMigrator, MigrationOptions
 from cluster.admin.slots.migration_jobs import jobs_of
 from cluster.admin.slots.reshard import maybe_open
 from cluster.admin.slots.slot_costs import MEASURES
@@ -110,7 +110,7 @@ def _is_off(slot_count: int, expected: int, threshold_percent: float) -> bool:
     return abs(100 - 100.0 * expected / slot_count) > threshold_percent
 
 
-def rebalance(context: Context, view: ClusterView, options: RebalanceOptions, move_options: MoveOptions) -> bool:
+def rebalance(context: Context, view: ClusterView, options: RebalanceOptions, move_options: MigrationOptions) -> bool:
     """Run the command ``rebalance``."""
     console = context.console
     weights = _weights_by_id(view, options.weights)
@@ -152,8 +152,8 @@ def rebalance(context: Context, view: ClusterView, options: RebalanceOptions, mo
     return True
 
 
-def after_open_jobs(context: Context, view: ClusterView, options: MoveOptions) -> ClusterView:
-    """Wait for the whole moves that are under way, and return the cluster as it is afterwards."""
+def after_open_jobs(context: Context, view: ClusterView, options: MigrationOptions) -> ClusterView:
+    """Wait for the atomic slot migrations that are under way, and return the cluster as it is afterwards."""
     jobs = [job for job in jobs_of(view.masters) if job.is_open]
     if not jobs:
         return view
@@ -205,10 +205,12 @@ def _show_costs(
         console.line(line)
 
 
-def carry_out(context: Context, view: ClusterView, plan: Plan, options: MoveOptions, *, simulate: bool = False) -> None:
+def carry_out(
+    context: Context, view: ClusterView, plan: Plan, options: MigrationOptions, *, simulate: bool = False
+) -> None:
     """Check all transfers of a plan, and then make one after the other."""
     console = context.console
-    transfers, mover = Transfers(context, view, options), SlotMover(context, view, options)
+    transfers, mover = Transfers(context, view, options), KeyMigrator(context, view, options)
     routes = [transfers.route(source_id, target_id, slots) for (source_id, target_id), slots in plan.items()]
     with StopAtNextStep(console) as stop:
         for route in routes:
@@ -219,7 +221,7 @@ def carry_out(context: Context, view: ClusterView, plan: Plan, options: MoveOpti
                 console.line("#" * count)
                 continue
             with console.progress("Moving slots", count) as bar:
-                if not _move_whole(transfers, route, bar, stop):
+                if not _migrate_atomically(transfers, route, bar, stop):
                     _move_key_by_key(mover, route, bar, stop)
                 elif not bar.replaces_lines:
                     console.part("#" * count)
@@ -228,9 +230,9 @@ def carry_out(context: Context, view: ClusterView, plan: Plan, options: MoveOpti
         transfers.settle()
 
 
-def _move_whole(transfers: Transfers, route: Route, bar: ProgressBar, stop: StopAtNextStep) -> bool:
+def _migrate_atomically(transfers: Transfers, route: Route, bar: ProgressBar, stop: StopAtNextStep) -> bool:
     try:
-        return transfers.move_whole(route, bar, 0, stop)
+        return transfers.migrate_atomically(route, bar, 0, stop)
     except Cancelled:
         raise _stopped(route, 0) from None
     except KeyboardInterrupt:
@@ -240,7 +242,7 @@ def _move_whole(transfers: Transfers, route: Route, bar: ProgressBar, stop: Stop
         raise
 
 
-def _move_key_by_key(mover: SlotMover, route: Route, bar: ProgressBar, stop: StopAtNextStep) -> None:
+def _move_key_by_key(mover: KeyMigrator, route: Route, bar: ProgressBar, stop: StopAtNextStep) -> None:
     source, target, done = route.source.master, route.target.master, 0
     while done < len(route.slots):
         if stop.is_requested:

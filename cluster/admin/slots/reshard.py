@@ -22,7 +22,7 @@ from cluster.admin.interrupt import StopAtNextStep
 from cluster.admin.nodes.node_table import slot_ranges
 from cluster.admin.nodes.view import ClusterNode, ClusterView, describe_node
 from cluster.admin.slots.atomic_migration import Cancelled, OutOfSight
-from cluster.admin.slots.key_migration import MoveOptions, SlotMover
+from cluster.admin.slots.key_migration import KeyMigrator, MigrationOptions
 from cluster.admin.slots.migration_jobs import Job, jobs_of
 from cluster.admin.slots.slot_costs import keys_by_slot
 from cluster.admin.slots.transfers import Route, Transfers, describe_job
@@ -84,7 +84,7 @@ def choose_slots(slots_of: Mapping[str, Set[int]], count: int) -> tuple[SlotMove
     return tuple(moves)
 
 
-def reshard(context: Context, view: ClusterView, request: ReshardRequest, options: MoveOptions) -> bool:
+def reshard(context: Context, view: ClusterView, request: ReshardRequest, options: MigrationOptions) -> bool:
     """Run the command ``reshard``."""
     console = context.console
     jobs = jobs_of(view.masters)
@@ -286,14 +286,17 @@ def show_plan(
 
 
 def carry_out(transfers: Transfers, plan: ReshardPlan, routes: Sequence[Route]) -> bool:
-    """Move the slots. The first Ctrl-C cancels a whole move, or stops between two slots, so that none is left open."""
+    """Move the slots.
+
+    The first Ctrl-C cancels an atomic slot migration, or stops between two slots, so that none is left open.
+    """
     context = transfers.context
     console = context.console
     started_ms = context.now_ms()
     with console.progress("Moving slots", len(plan.moves)) as bar, StopAtNextStep(console) as stop:
-        work = _Work(transfers, plan, SlotMover(context, transfers.view, transfers.options), bar, stop)
+        work = _Work(transfers, plan, KeyMigrator(context, transfers.view, transfers.options), bar, stop)
         for route in routes:
-            if not work.move_whole(route):
+            if not work.migrate_atomically(route):
                 work.move_key_by_key(route)
         transfers.settle()
         bar.show(len(plan.moves))
@@ -310,19 +313,19 @@ class _Work:
 
     transfers: Transfers
     plan: ReshardPlan
-    mover: SlotMover
+    mover: KeyMigrator
     bar: ProgressBar
     stop: StopAtNextStep
     done: int = 0
     key_count: int = 0
 
-    def move_whole(self, route: Route) -> bool:
+    def migrate_atomically(self, route: Route) -> bool:
         """Move the slots in one job. Return False if they must go key by key."""
         view, plan = self.transfers.view, self.plan
         try:
             self.transfers.begin(route)
             counts = keys_by_slot(route.source.master, route.slots) if route.is_whole else {}
-            if not self.transfers.move_whole(route, self.bar, self.done, self.stop):
+            if not self.transfers.migrate_atomically(route, self.bar, self.done, self.stop):
                 return False
         except Cancelled:
             plan = attrs.evolve(plan, target_id=route.target.master.node_id)

@@ -21,8 +21,8 @@ from cluster.admin.nodes.plain_shards import require_port_unused
 from cluster.admin.nodes.versions import is_hashslot, is_valkey, release
 from cluster.admin.nodes.view import ClusterNode, ClusterView, read_myself
 from cluster.admin.printable import printable_name
-from cluster.admin.slots.atomic_migration import Obstacle, Shard, WholeMove, stray_keys, wait_for_agreement
-from cluster.admin.slots.key_migration import MoveOptions
+from cluster.admin.slots.atomic_migration import AtomicMigration, Obstacle, Shard, stray_keys, wait_for_agreement
+from cluster.admin.slots.key_migration import MigrationOptions
 from cluster.admin.slots.migration_checks import require_readable
 from cluster.admin.slots.migration_jobs import Job, progress_text, read_jobs
 from cluster.admin.slots.slot_costs import keys_by_slot
@@ -46,12 +46,12 @@ class Transfers:
 
     context: Context
     view: ClusterView
-    options: MoveOptions
+    options: MigrationOptions
     _shards: list[Shard] = attrs.field(factory=list)
     _named: set[str] = attrs.field(factory=set)
     """The nodes of which the user has been warned."""
     _warnings: set[str] = attrs.field(factory=set)
-    _moved: list[WholeMove] = attrs.field(factory=list)
+    _moved: list[AtomicMigration] = attrs.field(factory=list)
     """The finished moves of which some nodes may not have heard."""
 
     def route(self, source_id: str, target_id: str, slots: Sequence[int]) -> Route:
@@ -93,7 +93,7 @@ class Transfers:
 
     def _go_key_by_key(self, route: Route, cause: str, lacking: Sequence[ClusterNode], remedy: str) -> None:
         for node in (route.source.master, route.target.master):
-            check_key_by_key(self.context, node, cause, remedy, has_whole_moves=node not in lacking)
+            check_key_by_key(self.context, node, cause, remedy, has_atomic_migrations=node not in lacking)
         route.is_whole = False
 
     def _give_way(self, route: Route, obstacle: Obstacle) -> None:
@@ -109,7 +109,7 @@ class Transfers:
         return shard
 
     def begin(self, route: Route) -> None:
-        """Find the present masters for a whole move. Wait until both shards know of the earlier moves."""
+        """Find the present masters for an atomic slot migration. Wait until both shards know of the earlier moves."""
         if route.is_whole:
             self._move(route).find_masters()  # It also replaces broken connections, which the wait would skip.
         if any(move.source is route.target for move in self._moved):
@@ -118,10 +118,10 @@ class Transfers:
         if route.is_whole:
             self._move(route).find_masters()  # A master may have failed during the wait.
 
-    def _move(self, route: Route) -> WholeMove:
-        return WholeMove(self.context, self.view, route.source, route.target, set(route.slots))
+    def _move(self, route: Route) -> AtomicMigration:
+        return AtomicMigration(self.context, self.view, route.source, route.target, set(route.slots))
 
-    def move_whole(self, route: Route, bar: ProgressBar, done: int, stop: StopAtNextStep) -> bool:
+    def migrate_atomically(self, route: Route, bar: ProgressBar, done: int, stop: StopAtNextStep) -> bool:
         """Bring the functions to the target, and move the slots as a whole. Return False if they must go key by key.
 
         The bar counts slots, of which ``done`` have moved earlier.
@@ -189,7 +189,10 @@ class Transfers:
 
 
 def _loses_writes(source: ClusterNode) -> bool:
-    """Return whether the source leaves MSETEX out of a whole move. Valkey has that command and this fault from 9.1."""
+    """Return whether the source leaves MSETEX out of an atomic slot migration.
+
+    Valkey has that command and this fault from 9.1.
+    """
     info = read_info(source.link, "server")
     return is_valkey(info) and release(info) >= (9, 1)
 

@@ -51,7 +51,7 @@ class Answer:
     rows: tuple[NodeRow, ...] = ()  # Empty outside of cluster mode.
     sentinel_id: str = ""
     monitored: tuple[Monitored, ...] = ()
-    jobs: tuple[Job, ...] | None = None  # The whole moves of a master; None: it was not asked.
+    jobs: tuple[Job, ...] | None = None  # The atomic slot migrations of a master; None: it was not asked.
     testimony: Testimony | None = None  # None: the node gives no events.
 
     @classmethod

@@ -125,7 +125,7 @@ class Picture:
     open_slots: frozenset[int]  # Slots that are being migrated.
     is_serving: bool
     groups: tuple[Group, ...] | None = None  # None for a cluster.
-    moves: tuple[Job, ...] = ()  # The whole moves that are under way.
+    moves: tuple[Job, ...] = ()  # The atomic slot migrations that are under way.
 
     def masters(self) -> list[NodeState]:
         """Return the masters that hold data: in a cluster, those with slots."""
@@ -361,7 +361,7 @@ class LiveModel:
             *self._membership(before, after),
             *self._health(before, after),
             *self._roles(before, after),
-            *self._whole_moves(before, after, answers),
+            *self._atomic_migrations(before, after, answers),
         ]
         if before.is_serving != after.is_serving:
             events.append(
@@ -425,10 +425,10 @@ class LiveModel:
             elif now.master_id in after.nodes and not _follows_takeover(then, now, before):
                 yield Severity.NOTE, f"{now.address} is a replica of {after.nodes[now.master_id].address}"
 
-    def _whole_moves(
+    def _atomic_migrations(
         self, before: Picture, after: Picture, answers: Mapping[Address, Answer]
     ) -> Iterator[tuple[Severity, str]]:
-        """Yield the beginnings and the failures of whole moves. A success appears as moved slots."""
+        """Yield the beginnings and the failures of atomic slot migrations. A success appears as moved slots."""
         were_open = {job.name for job in before.moves}
         for address, answer in answers.items():
             earlier = self._earlier.get(address)

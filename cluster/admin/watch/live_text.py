@@ -194,7 +194,7 @@ _LEFT_OUT_FIRST = ("slots", "keys", "memory", "clients", "req/s", "maxmemory")
 
 
 def node_table(picture: Picture, width: int, height: int) -> list[Line]:
-    """Return a line for each whole move, and one for each node. If these do not fit, each shard gets one."""
+    """Return a line for each atomic slot migration, and one for each node. If these do not fit, each shard gets one."""
     shards = picture.shards()
     labels = _labels(picture.nodes.values())
     moves = [_move_line(picture, job, labels, width) for job in picture.moves]

@@ -154,10 +154,10 @@ def cluster_count_failure_reports(client: Session, argv: list[bytes]) -> bytes:
 @command("cluster|help")
 def cluster_help(client: Session, argv: list[bytes]) -> bytes:
     cluster_state(client)
-    has_moves = client.server.commands.resolve([argv[0], b"migrateslots"]) is not None
+    has_migrations = client.server.commands.resolve([argv[0], b"migrateslots"]) is not None
     dialect = client.server.settings.dialect
     later = (_MYSHARDID_HELP if dialect.has_myshardid else []) + (_SLOT_STATS_HELP if dialect.has_slot_stats else [])
-    return help_reply(client, b"CLUSTER", _HELP + later + (_MOVES_HELP if has_moves else []))
+    return help_reply(client, b"CLUSTER", _HELP + later + (_MOVES_HELP if has_migrations else []))
 
 
 # --- keys and slots --------------------------------------------------------------------------------------------------
@@ -176,9 +176,13 @@ def cluster_countkeysinslot(client: Session, argv: list[bytes]) -> bytes:
     slot = parse_integer(argv[2])
     if not 0 <= slot < SLOT_COUNT:
         raise CommandError(b"ERR Invalid slot")
-    moves = client.server.moves
-    if client.db.keyspace.hides_slots and client.server.settings.dialect.counts_imported_keys and moves is not None:
-        if moves.engine.ledger.slots_in(Phase.IMPORTING, Phase.COMPLETE) >> slot & 1:
+    migrations = client.server.migrations
+    if (
+        client.db.keyspace.hides_slots
+        and client.server.settings.dialect.counts_imported_keys
+        and migrations is not None
+    ):
+        if migrations.engine.ledger.slots_in(Phase.IMPORTING, Phase.COMPLETE) >> slot & 1:
             return integer(client.db.stored_slot_size(slot))
     return integer(client.db.visible_slot_size(slot))
 

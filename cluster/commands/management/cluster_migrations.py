@@ -1,4 +1,4 @@
-"""CLUSTER MIGRATESLOTS, GETSLOTMIGRATIONS and CANCELSLOTMIGRATIONS: an operator's commands for whole moves of slots.
+"""CLUSTER MIGRATESLOTS, GETSLOTMIGRATIONS and CANCELSLOTMIGRATIONS: an operator's commands for atomic slot migrations.
 
 Source: cluster_migrateslots.c of Valkey 9.1. The fields from ``keys_total`` on are Hashslot's own.
 """
@@ -17,53 +17,53 @@ from cluster.sessions.registry import Flag, command
 from cluster.sessions.session import Session
 from cluster.slots.exports import Export
 from cluster.slots.ledger import ENDED_MAX, Entry, Phase
-from cluster.slots.migration_requests import parse_orders
+from cluster.slots.migration_requests import parse_migrate_slots
 from cluster.slots.ranges import bits_to_ranges
 
 if TYPE_CHECKING:
-    from cluster.node.migration.adapter import MoveAdapter
+    from cluster.node.migration.adapter import MigrationAdapter
     from cluster.slots.migration_context import Job
-    from cluster.slots.migration_engine import Moves
+    from cluster.slots.migration_engine import MigrationEngine
 
 _UNKNOWN: Final = -1
 
 
-def _moves(client: Session) -> MoveAdapter:
-    moves = client.server.moves
-    if moves is None or client.is_plain:
+def _migrations(client: Session) -> MigrationAdapter:
+    migrations = client.server.migrations
+    if migrations is None or client.is_plain:
         raise CommandError(errors.CLUSTER_DISABLED)
-    return moves
+    return migrations
 
 
 @command("cluster|migrateslots", Flag.MAY_REPLICATE, Flag.NOSCRIPT)
 def cluster_migrateslots(client: Session, argv: list[bytes]) -> bytes | None:
     """Handle CLUSTER MIGRATESLOTS (SLOTSRANGE (<start> <end>)... NODE <node-id>)..."""
-    moves, now_ms = _moves(client), clock.monotonic_ms()
-    moves.engine.require_master(1, now_ms)
-    moves.engine.start(parse_orders(argv[2:], moves.engine.refusal_of_slots), now_ms)
-    return _ordered(client, moves)
+    migrations, now_ms = _migrations(client), clock.monotonic_ms()
+    migrations.engine.require_master(1, now_ms)
+    migrations.engine.start(parse_migrate_slots(argv[2:], migrations.engine.refusal_of_slots), now_ms)
+    return _ordered(client, migrations)
 
 
 @command("cluster|cancelslotmigrations", Flag.MAY_REPLICATE, Flag.NOSCRIPT)
 def cluster_cancelslotmigrations(client: Session, argv: list[bytes]) -> bytes | None:
-    moves = _moves(client)
-    moves.engine.cancel()
-    return _ordered(client, moves)
+    migrations = _migrations(client)
+    migrations.engine.cancel()
+    return _ordered(client, migrations)
 
 
-def _ordered(client: Session, moves: MoveAdapter) -> bytes | None:
+def _ordered(client: Session, migrations: MigrationAdapter) -> bytes | None:
     """Answer an order when the working replicas have its entries; in a durable shard, when a majority has them."""
-    moves.wake()
+    migrations.wake()
     if client.server.shard.holds_reply(client) or client.in_exec:
         return OK
-    moves.orders.hold(client)
+    migrations.orders.hold(client)
     return None
 
 
 @command("cluster|getslotmigrations")
 def cluster_getslotmigrations(client: Session, argv: list[bytes]) -> bytes:
     """List the open moves, then the ended ones. In both groups, the latest is first."""
-    engine, myself = _moves(client).engine, cluster_state(client).myself
+    engine, myself = _migrations(client).engine, cluster_state(client).myself
     my_id = (myself.master or myself).node_id
     reports = []
     ended = islice(reversed(engine.ledger.ended.values()), client.server.settings.cluster_slot_migration_log_max_len)
@@ -74,7 +74,7 @@ def cluster_getslotmigrations(client: Session, argv: list[bytes]) -> bytes:
     return array(reports)
 
 
-def _encode(engine: Moves, entry: Entry, my_id: str) -> tuple[int, bytes]:
+def _encode(engine: MigrationEngine, entry: Entry, my_id: str) -> tuple[int, bytes]:
     """Return the number of a report's fields, and their names and values."""
     report, parts = _report(engine, entry, my_id), []
     for name, value in report.items():
@@ -86,7 +86,7 @@ _encode_final: Final = lru_cache(maxsize=ENDED_MAX)(_encode)
 """Tools ask many times a second, and the reports of ended moves do not change."""
 
 
-def _report(engine: Moves, entry: Entry, my_id: str) -> dict[str, str | int]:
+def _report(engine: MigrationEngine, entry: Entry, my_id: str) -> dict[str, str | int]:
     job = engine.jobs.get(entry.name) or engine.finished.get(entry.name)
     link = None if job is None else job.link
     peer_id = entry.peer.node_id if link is None else link.peer_id

@@ -54,16 +54,18 @@ def carry_out(client: Session, order: Callable[[], list[LocalEffect]], scope: Sc
 
 
 def refuse_during_move(client: Session, ranges: Iterable[tuple[int, int]] = ((0, SLOT_COUNT - 1),)) -> None:
-    """Raise CommandError on a master if an open whole move has one of the slots in these inclusive ranges."""
-    moves = client.server.moves
-    if moves is None or not (moves.engine.ledger.open or moves.engine.unfilled):
+    """Raise CommandError on a master if an open atomic slot migration has one of the slots in these inclusive
+    ranges.
+    """
+    migrations = client.server.migrations
+    if migrations is None or not (migrations.engine.ledger.open or migrations.engine.unfilled):
         return
     if not cluster_state(client).myself.is_master:
         return
     slots = ranges_to_bits(ranges)
-    if moves.engine.unfilled & slots:  # The source would find the slots at a third node, and delete the only copy.
+    if migrations.engine.unfilled & slots:  # The source would find the slots at a third node, and delete the only copy.
         raise CommandError(b"ERR Slot import in progress.")
-    for entry in moves.engine.ledger.open.values():
+    for entry in migrations.engine.ledger.open.values():
         if entry.slots & slots:
             raise CommandError(b"ERR Slot %b in progress." % (b"export" if entry.is_export else b"import"))
 

@@ -1,4 +1,5 @@
-"""CLUSTER SYNCSLOTS: the greeting of the source of a whole move, and the records of Valkey's masters and files.
+"""CLUSTER SYNCSLOTS: the greeting of the source of an atomic slot migration, and the records of Valkey's masters and
+files.
 
 The messages on an established link do not come here: node/migration/import_link.py reads them.
 Source: cluster_migrateslots.c of Valkey, for the error texts.
@@ -27,17 +28,17 @@ _ONLY_ON_LINKS: Final = (
 
 @command("cluster|syncslots")
 def cluster_syncslots(client: Session, argv: list[bytes]) -> bytes:
-    moves, word = client.server.moves, argv[2].upper()
+    migrations, word = client.server.migrations, argv[2].upper()
     if client.is_master_link and not client.is_script:
         _follow(client, word, argv[3:])
-    elif moves is None:
+    elif migrations is None:
         raise CommandError(errors.CLUSTER_DISABLED)
     elif word in (wire.ESTABLISH, wire.RESUME):
         greeting = parse_greeting(argv[3:])
         if not may_block(client) or client.replica is not None:
             raise CommandError(b"ERR CLUSTER SYNCSLOTS %b needs a connection of its own" % word)
-        begin = moves.engine.establish if word == wire.ESTABLISH else moves.engine.resume
-        moves.imports.adopt(client, begin(greeting, clock.monotonic_ms()))
+        begin = migrations.engine.establish if word == wire.ESTABLISH else migrations.engine.resume
+        migrations.imports.adopt(client, begin(greeting, clock.monotonic_ms()))
     elif word in _ONLY_ON_LINKS:
         raise CommandError(b"ERR CLUSTER SYNCSLOTS %b should only be used by slot migration clients" % word)
     elif word != b"CAPA":

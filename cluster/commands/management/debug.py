@@ -439,16 +439,18 @@ def _clusterlink(client: Session, arguments: list[bytes]) -> bytes:
 
 @subcommand(b"slotmigration", 2)
 def _slotmigration(client: Session, arguments: list[bytes]) -> bytes:
-    """Keep whole moves open: at their source before the pause of writes, or at their target before the claim."""
-    moves, option = client.server.moves, arguments[0].lower()
+    """Keep atomic slot migrations open: at their source before the pause of writes, or at their target before the
+    claim.
+    """
+    migrations, option = client.server.migrations, arguments[0].lower()
     if option not in (b"prevent-pause", b"prevent-failover"):
         raise _UnknownSubcommand
-    if moves is not None:
+    if migrations is not None:
         if option == b"prevent-pause":
-            moves.engine.debug.prevents_pause = arguments[1] != b"0"
+            migrations.engine.debug.prevents_pause = arguments[1] != b"0"
         else:
-            moves.engine.debug.prevents_claim = arguments[1] != b"0"
-        moves.wake()
+            migrations.engine.debug.prevents_claim = arguments[1] != b"0"
+        migrations.wake()
     return OK
 
 

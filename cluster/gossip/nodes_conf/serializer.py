@@ -190,9 +190,9 @@ def persistent_fields(state: ClusterState, settings: Settings | None = None) -> 
     )
     records = (state.durable_record, state.lender_id, state.stop_record, state.has_foreign_data, state.invited)
     whole_stop = (state.in_step_files, state.stopped_replicas)
-    moves = (state.departed, state.grants, state.outdated_slots, state.has_foreign_master)
+    migrations = (state.departed, state.grants, state.outdated_slots, state.has_foreign_master)
     epochs = (state.current_epoch, state.last_vote_epoch)
-    return nodes, moving_slots, state.myself.shard_id, epochs, moves, state.members_record, records, whole_stop
+    return nodes, moving_slots, state.myself.shard_id, epochs, migrations, state.members_record, records, whole_stop
 
 
 @functools.lru_cache(maxsize=4096)  # Each save needs the addresses of all nodes.

@@ -20,11 +20,14 @@ ALL_SLOTS: Final = (1 << SLOT_COUNT) - 1
 
 
 @attrs.define(eq=False)
-class MoveMemory:
-    """The open whole moves of this node's shard as its ledger has them, and its latest moves. Nothing is saved."""
+class RecentMigrations:
+    """The open atomic slot migrations of this node's shard as its ledger has them, and its latest moves.
+
+    Nothing is saved.
+    """
 
     moving: int = 0
-    """The slots of all open whole moves, in either direction."""
+    """The slots of all open atomic slot migrations, in either direction."""
     leaving: int = 0
     """The moving slots that this shard has granted."""
     granted: int = 0
@@ -32,7 +35,7 @@ class MoveMemory:
     imported: dict[int, tuple[Node, int]] = attrs.field(factory=dict)
     """The slots that were moved to this node lately, each with its former owner and the time, in order of time."""
     given: int = 0
-    """The slots that this shard has given away in a whole move, until another master claims them."""
+    """The slots that this shard has given away in an atomic slot migration, until another master claims them."""
     undeleted: int = 0
     """The slots whose outdated keys this master still has. stale_keys.py writes this and the next four fields."""
     undeleted_since_ms: int = 0

@@ -42,9 +42,9 @@ def _may_save_later(ctx: Context, node: Node) -> bool:
 def epoch_for_pings(ctx: Context, sender: Node, header: Header) -> int:
     """Return the epoch that pings go on naming although ``header`` raises the current one; 0: they name the new one.
 
-    A message names only an epoch that is on disk. So each whole move would cost every node a save before its next ping.
-    But a master that takes an epoch for itself tells all nodes, and this node can pass it on after the next save.
-    The epoch of an election is passed on at once, because a returning master looks for it in the answers
+    A message names only an epoch that is on disk. So each atomic slot migration would cost every node a save before its
+    next ping. But a master that takes an epoch for itself tells all nodes, and this node can pass it on after the next
+    save. The epoch of an election is passed on at once, because a returning master looks for it in the answers
     (failure_detection/health.py).
     """
     state = ctx.state
@@ -63,7 +63,7 @@ def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots:
     note_claims(ctx, claimant, config_epoch, claimed_slots)
     news = claimed & ~held
     if claimant is my_master:  # After a message from before a grant, a successor would serve the slots without keys.
-        news &= ~state.moves.given_since(config_epoch, ctx.now_ms)
+        news &= ~state.recent_migrations.given_since(config_epoch, ctx.now_ms)
     is_done = not news or _assign_at_once(ctx, claimant, config_epoch, news)
     slots_with_my_keys, imported_slots = ([], []) if is_done else _assign_one_by_one(ctx, claimant, config_epoch, news)
     won = claimant.slot_bits & ~held
@@ -80,8 +80,8 @@ def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots:
     if imported_slots:
         _keep_imported_slots(ctx, claimant, imported_slots)
     if not state.rules.is_durable:  # Only its own elections give a durable shard another master.
-        # A shard that gives its last slots away in a whole move stays together until the move has ended.
-        is_leaving = bool(claimed & ~held & state.moves.leaving)
+        # A shard that gives its last slots away in an atomic slot migration stays together until the move has ended.
+        is_leaving = bool(claimed & ~held & state.recent_migrations.leaving)
         _adapt_role(ctx, claimant, claimed, won & of_my_shard, is_leaving=is_leaving)
         if slots_with_my_keys and state.myself.is_master:
             stale_keys.note_lost_slots(ctx, claimant, slots_with_my_keys, had_slots=bool(held))
@@ -103,7 +103,7 @@ def _assign_at_once(ctx: Context, claimant: Node, config_epoch: int, slots: int)
         return True  # The usual failover.
     if former is state.myself or state.importing or state.migrating:
         return False  # Each slot can have keys or a mark.
-    ctx.assign_slots(slots, claimant)  # The usual whole move.
+    ctx.assign_slots(slots, claimant)  # The usual atomic slot migration.
     return True
 
 
@@ -118,7 +118,7 @@ def _assign_one_by_one(ctx: Context, claimant: Node, config_epoch: int, slots: i
         if owner is myself:
             if state.rules.commits_slots and ctx.hooks.keeps_slot(slot, claimant):
                 continue  # The charter wins over epochs.
-            is_new_here = state.moves.is_newly_imported(slot, ctx.now_ms, ctx.node_timeout_ms)
+            is_new_here = state.recent_migrations.is_newly_imported(slot, ctx.now_ms, ctx.node_timeout_ms)
             if is_new_here and claimant.shard_id != myself.shard_id:
                 imported.append(slot)
                 continue
@@ -135,7 +135,7 @@ def _keep_imported_slots(ctx: Context, claimant: Node, slots: list[int]) -> None
     Redis 7.0.15 gives the slots back and deletes their keys, though their former owner no longer claims them.
     """
     for slot in slots:  # Once for each move, so two nodes cannot go on taking a slot from each other.
-        ctx.state.moves.imported.pop(slot, None)
+        ctx.state.recent_migrations.imported.pop(slot, None)
     ctx.take_next_epoch()
     ctx.log(
         LogLevel.WARNING,
@@ -167,12 +167,12 @@ def _adapt_role(ctx: Context, claimant: Node, claimed: int, lost: int, *, is_lea
 
 
 def _heir_of(ctx: Context, master: Node) -> Node | None:
-    """Return the node that has replaced ``master``, if that has no slots left but those of open whole moves.
+    """Return the node that has replaced ``master``, if that has no slots left but those of open atomic slot migrations.
 
     After a move, a successor has other slots than its predecessor. So the shard's id identifies the successor.
     """
     state = ctx.state
-    if master.slot_bits & ~state.moves.moving:
+    if master.slot_bits & ~state.recent_migrations.moving:
         return None
     heirs = [
         node
@@ -226,7 +226,7 @@ def note_claims(ctx: Context, owner: Node, config_epoch: int, claimed_slots: byt
     """
     state = ctx.state
     claimed, held = int.from_bytes(claimed_slots, "little"), owner.slot_bits
-    state.moves.given &= state.not_claimed
+    state.recent_migrations.given &= state.not_claimed
     if config_epoch >= owner.config_epoch:  # Otherwise it is an old message.
         state.not_claimed |= held & ~claimed
     state.not_claimed &= ~(claimed & held)
@@ -321,7 +321,7 @@ def set_my_master(ctx: Context, master: Node, *, is_successor: bool = False) -> 
     release_slots(ctx, myself)
     if not myself.is_replica:
         state.turn_into_replica(myself)
-        state.moves.imported.clear()
+        state.recent_migrations.imported.clear()
         # A successor of Redis would never say that the slots are closed.
         if not is_successor or master.reads is not Extensions.VALKEY:
             state.close_slots()
@@ -411,7 +411,7 @@ def _leave_sub_replica_position(ctx: Context, my_master: Node) -> None:
         LogLevel.WARNING,
         f"I'm a sub-replica! Reconfiguring myself as a replica of grandmaster {ctx.named(grandmaster)}",
     )
-    is_moving = bool(ctx.state.importing or ctx.state.moves.moving)  # See successor_by_shard_id.py.
+    is_moving = bool(ctx.state.importing or ctx.state.recent_migrations.moving)  # See successor_by_shard_id.py.
     has_replaced = my_master in (grandmaster.master, grandmaster.former_master)
     set_my_master(ctx, grandmaster, is_successor=is_moving and has_replaced)
     ctx.todo(SAVE_UPDATE_FSYNC)

@@ -8,9 +8,10 @@ Replicas    A replica deletes nothing, because its master's stream does. If it i
             the stream, it deletes the keys itself. A replica of Redis does not, because it knows of no imports.
 Record      nodes.conf names these slots until they return, so a start from an older snapshot deletes the keys again.
 Backups     A backup keeps its keys of slots that had left before the start, because the operator may restore their new
-            owner too. These slots are marked as importing, as in Redis. slots/stale_files.py decides for whole moves.
+            owner too. These slots are marked as importing, as in Redis. slots/stale_files.py decides for atomic slot
+            migrations.
 Invariants  Keys wait while no working master claims their slot, because they may be the only copy. Keys of a slot that
-            this node imports, or that is in an open whole move, are not deleted here.
+            this node imports, or that is in an open atomic slot migration, are not deleted here.
 Units       Monotonic milliseconds. Sets of slots are numbers with one bit for each slot.
 """
 
@@ -67,7 +68,10 @@ def note_start(ctx: Context, populated: Iterable[int], *, is_backup: bool) -> No
     state = ctx.state
     if state.outdated_slots and not state.rules.is_durable and not is_backup:
         _forget_returned_slots(ctx)
-        state.moves.undeleted, state.moves.undeleted_since_ms = state.outdated_slots & _bits(populated), ctx.now_ms
+        state.recent_migrations.undeleted, state.recent_migrations.undeleted_since_ms = (
+            state.outdated_slots & _bits(populated),
+            ctx.now_ms,
+        )
 
 
 def mark_as_importing(ctx: Context, slot: int, owner: Node) -> None:
@@ -79,31 +83,39 @@ def mark_as_importing(ctx: Context, slot: int, owner: Node) -> None:
 
 def delete_before_order(ctx: Context, slots: Iterable[int]) -> None:
     """Delete waiting keys now, because an operator's order can bring their slots back to this master."""
-    if ctx.state.moves.undeleted:
-        _delete(ctx, ctx.state.moves.undeleted & _bits(slots) & _served_elsewhere(ctx, by_my_shard=True))
+    if ctx.state.recent_migrations.undeleted:
+        _delete(ctx, ctx.state.recent_migrations.undeleted & _bits(slots) & _served_elsewhere(ctx, by_my_shard=True))
 
 
 def has_deleted_keys_of(ctx: Context, master: Node) -> bool:
     """Return whether this node has deleted keys of slots that ``master`` serves. Its copy is incomplete then."""
-    return bool(ctx.state.outdated_slots & ~ctx.state.moves.undeleted & master.slot_bits)
+    return bool(ctx.state.outdated_slots & ~ctx.state.recent_migrations.undeleted & master.slot_bits)
 
 
 def forget(ctx: Context) -> None:
     """Drop the record, because this node is about to follow a new master, or leaves its cluster."""
     if ctx.state.myself.is_master:
-        ctx.state.moves.unconfirmed, ctx.state.has_foreign_master = ALL_SLOTS, False
-    ctx.state.outdated_slots = ctx.state.moves.undeleted = 0
-    ctx.state.moves.master_report = None
+        ctx.state.recent_migrations.unconfirmed, ctx.state.has_foreign_master = ALL_SLOTS, False
+    ctx.state.outdated_slots = ctx.state.recent_migrations.undeleted = 0
+    ctx.state.recent_migrations.master_report = None
 
 
 def _delete_due_keys(ctx: Context) -> None:
     state = ctx.state
-    if not state.moves.undeleted or state.backup is not Backup.NONE or state.rules.is_durable:
+    if not state.recent_migrations.undeleted or state.backup is not Backup.NONE or state.rules.is_durable:
         return
     # Within a node timeout, a master hears of every slot that it has lost. If it still serves, it stays a master.
-    stays_master = state.health is ClusterHealth.OK and ctx.age_ms(state.moves.undeleted_since_ms) > ctx.node_timeout_ms
+    stays_master = (
+        state.health is ClusterHealth.OK
+        and ctx.age_ms(state.recent_migrations.undeleted_since_ms) > ctx.node_timeout_ms
+    )
     _forget_returned_slots(ctx)
-    _delete(ctx, state.moves.undeleted & _served_elsewhere(ctx, by_my_shard=stays_master) & ~state.moves.moving)
+    _delete(
+        ctx,
+        state.recent_migrations.undeleted
+        & _served_elsewhere(ctx, by_my_shard=stays_master)
+        & ~state.recent_migrations.moving,
+    )
 
 
 def _served_elsewhere(ctx: Context, *, by_my_shard: bool) -> int:
@@ -119,14 +131,14 @@ def _served_elsewhere(ctx: Context, *, by_my_shard: bool) -> int:
 def _record(ctx: Context, slots: int) -> None:
     state = ctx.state
     state.outdated_slots |= slots
-    state.moves.undeleted |= slots
-    state.moves.undeleted_since_ms = ctx.now_ms
+    state.recent_migrations.undeleted |= slots
+    state.recent_migrations.undeleted_since_ms = ctx.now_ms
     ctx.todo(SAVE)
 
 
 def _delete(ctx: Context, slots: int) -> None:
     if slots:
-        ctx.state.moves.undeleted &= ~slots
+        ctx.state.recent_migrations.undeleted &= ~slots
         ctx.emit(DeleteKeysInSlots(tuple(bits_to_slots(slots))))
 
 
@@ -135,7 +147,7 @@ def _forget_returned_slots(ctx: Context) -> None:
     state = ctx.state
     if state.outdated_slots and (returned := state.outdated_slots & (state.myself.slot_bits | _bits(state.importing))):
         state.outdated_slots &= ~returned
-        state.moves.undeleted &= ~returned
+        state.recent_migrations.undeleted &= ~returned
         ctx.todo(SAVE)
 
 
@@ -146,7 +158,7 @@ def note_backup(ctx: Context) -> None:
     """Note the slots outside this shard in which a lender has keys, if it has just started with a backup."""
     state, master = ctx.state, ctx.state.myself.master
     if state.backup is Backup.SURE and master is not None:
-        state.moves.restored = _bits(ctx.facts.populated_slots()) & ~master.slot_bits
+        state.recent_migrations.restored = _bits(ctx.facts.populated_slots()) & ~master.slot_bits
 
 
 def note_promotion(ctx: Context) -> None:
@@ -155,14 +167,14 @@ def note_promotion(ctx: Context) -> None:
     Its other keys in foreign slots stay, because its master had them too. A master of Redis does not tell its replicas
     which slots it imports, so after such a master all of them stay: they can be the only copy.
     """
-    state, moves = ctx.state, ctx.state.moves
+    state, migrations = ctx.state, ctx.state.recent_migrations
     _confirm_report(ctx)
-    foreign = ~(state.myself.slot_bits | moves.moving | _bits(state.importing))
-    restored = moves.restored if state.backup is Backup.SURE else 0
+    foreign = ~(state.myself.slot_bits | migrations.moving | _bits(state.importing))
+    restored = migrations.restored if state.backup is Backup.SURE else 0
     for slot in bits_to_slots(restored & foreign & ~state.departed):
         if (owner := state.owners[slot]) is not None and ctx.facts.keys_in_slot(slot):
             mark_as_importing(ctx, slot, owner)
-    departed = moves.unconfirmed & foreign & ~restored
+    departed = migrations.unconfirmed & foreign & ~restored
     had_foreign_master, state.has_foreign_master = state.has_foreign_master, False
     if not departed or had_foreign_master or ctx.facts.is_database_empty():
         return
@@ -187,20 +199,20 @@ def _note_kind_of_master(ctx: Context, *, is_foreign: bool) -> None:
 
 def _note_report(ctx: Context, header: Header) -> None:
     """Note the slots that this replica's master claims, and the offset at which it had deleted the keys of others."""
-    moves, claimed = ctx.state.moves, int.from_bytes(header.slots, "little")
+    migrations, claimed = ctx.state.recent_migrations, int.from_bytes(header.slots, "little")
     _confirm_report(ctx)
-    moves.unconfirmed |= claimed
-    if moves.master_report is not None:
-        offset, slots = moves.master_report
-        moves.master_report = (offset, slots | claimed)
+    migrations.unconfirmed |= claimed
+    if migrations.master_report is not None:
+        offset, slots = migrations.master_report
+        migrations.master_report = (offset, slots | claimed)
     elif ctx.facts.is_in_sync():  # Otherwise the two offsets can be of different histories.
-        moves.master_report = (header.repl_offset, claimed)
+        migrations.master_report = (header.repl_offset, claimed)
 
 
 def _confirm_report(ctx: Context) -> None:
-    moves = ctx.state.moves
-    if moves.master_report is not None and ctx.facts.replication_offset() >= moves.master_report[0]:
-        moves.unconfirmed, moves.master_report = moves.master_report[1], None
+    migrations = ctx.state.recent_migrations
+    if migrations.master_report is not None and ctx.facts.replication_offset() >= migrations.master_report[0]:
+        migrations.unconfirmed, migrations.master_report = migrations.master_report[1], None
 
 
 def _bits(slots: Iterable[int]) -> int:

@@ -1,4 +1,5 @@
-"""Pauses of clients' requests: CLIENT PAUSE, a manual failover, a shutdown, a backup, MIGRATE, and whole moves.
+"""Pauses of clients' requests: CLIENT PAUSE, a manual failover, a shutdown, a backup, MIGRATE, and atomic slot
+migrations.
 
 The checks block a client whose request must wait as "postponed". The request goes through the checks again when a
 pause may have ended. While writes are paused, no key expires and none is evicted.
@@ -33,9 +34,9 @@ class ClientPauses:
         self._held_slots: list[set[int]] = []
         """The slots from which a MIGRATE is moving keys. Writes to them wait."""
         self.paused_slots = 0
-        """A bit for each slot whose writes wait for the switch of a whole move."""
+        """A bit for each slot whose writes wait for the switch of an atomic slot migration."""
         self.closed_slots = 0
-        """A bit for each slot whose requests wait until the target of a whole move has claimed it."""
+        """A bit for each slot whose requests wait until the target of an atomic slot migration has claimed it."""
 
     def pause(self, until_ms: int, *, writes_only: bool) -> None:
         """Pause requests until ``until_ms`` (CLIENT PAUSE).

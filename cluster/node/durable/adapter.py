@@ -65,7 +65,7 @@ class DurableMode(ShardHooks):
         self._set_mode()
         if not server.settings.strict_compatibility or server.settings.durable_writes != "no":
             server.commands.offer(b"client|durable")
-            server.commands.offer_whole_moves()
+            server.commands.offer_atomic_migrations()
         if not server.settings.strict_compatibility:
             server.commands.offer_slot_stats()
         server.config.on_change("durable-writes", self._apply_setting)
@@ -83,7 +83,7 @@ class DurableMode(ShardHooks):
         self._is_look_due = True
         if self.engine.is_wanted:
             if self._server.durable is None:
-                self._server.commands.offer_whole_moves()  # A durable shard has no other way to move slots.
+                self._server.commands.offer_atomic_migrations()  # A durable shard has no other way to move slots.
             self._server.durable = self._server.shard = self
         if self._is_loaded and (self.engine.is_wanted or self._has_unconfirmed_order):
             self._refresh(clock.monotonic_ms())

@@ -140,7 +140,8 @@ class CommandChecks:
             self._check_permission(client, row, argv)
 
         # 3. Place. A request for another node is redirected whatever the state of this one: a replica answers MOVED,
-        # not READONLY. The wait for a whole move comes first, because its switch decides which node serves the slot.
+        # not READONLY. The wait for an atomic slot migration comes first, because its switch decides which node serves
+        # the slot.
         if not conditions.is_ordinary and self._waits_for_move(client, row, argv):
             return self._postpone(client, argv)
         # A replica runs all that its master sends, for any slot.
@@ -258,7 +259,9 @@ class CommandChecks:
         )
 
     def _waits_for_move(self, client: Client, row: Command, argv: list[bytes]) -> bool:
-        """Return whether a request must wait for the switch of a whole move. Raises CommandError after too long a wait.
+        """Return whether a request must wait for the switch of an atomic slot migration.
+
+        Raises CommandError after too long a wait.
 
         Only the declared keys of a script count. cluster.node.execution.script_calls refuses its other late writes.
         """
@@ -273,8 +276,8 @@ class CommandChecks:
             if one.is_write or (one.runs_script and self._flags_of(one, words) & _MAY_REPLICATE):
                 held |= pauses.paused_slots
         slots = {key_slot(key) for key in self._keys_of(client, row, argv)}
-        moves = self._server.moves
-        if moves is not None and any(moves.refused_slots >> slot & 1 for slot in slots):
+        migrations = self._server.migrations
+        if migrations is not None and any(migrations.refused_slots >> slot & 1 for slot in slots):
             raise self._rejected(row, Refusal.SLOT_NOT_SERVED.value)
         return any(held >> slot & 1 for slot in slots)
 

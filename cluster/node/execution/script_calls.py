@@ -156,7 +156,10 @@ class ScriptCalls:
         return ScriptFailure(message, is_counted=True)
 
     def _writes_paused_slot(self, row: Command, argv: list[bytes]) -> bool:
-        """Return whether a command writes to a slot that a whole move is about to give away. A script cannot wait."""
+        """Return whether a command writes to a slot that an atomic slot migration is about to give away.
+
+        A script cannot wait.
+        """
         pauses = self._server.pauses
         if pauses.holds_keyless(row):
             return True

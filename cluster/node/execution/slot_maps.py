@@ -71,7 +71,7 @@ class SlotMaps:
                 self._server.plain.on_slots_change()
 
     def restrict(self, slots: int) -> None:
-        """Take these slots, one bit each, out of the maps. A whole move restricts them."""
+        """Take these slots, one bit each, out of the maps. An atomic slot migration restricts them."""
         self._restricted, self._version = slots, -1
         self.refresh()
 

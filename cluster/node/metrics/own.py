@@ -53,14 +53,14 @@ def add_own_metrics(page: Page, server: Server) -> None:
 
 
 def _add_changes(page: Page, server: Server, state: ClusterState) -> None:
-    assert server.events is not None and server.moves is not None
-    promotions, moves = server.events.promotions, server.moves.engine
+    assert server.events is not None and server.migrations is not None
+    promotions, migrations = server.events.promotions, server.migrations.engine
     failovers = {name: promotions[cause] for name, cause in _CAUSES.items()}
     page.add("hashslot_failovers_total", "Failovers that this node has won, by cause.", failovers, "counter")
-    exports = sum(entry.is_export for entry in moves.ledger.open.values())
-    open_moves = {_OUT: exports, _IN: len(moves.ledger.open) - exports}
-    page.add("hashslot_open_moves", "Whole moves of this shard that have not ended.", open_moves)
-    ended = {name: moves.ended_exports[phase] for name, phase in _RESULTS.items()}
+    exports = sum(entry.is_export for entry in migrations.ledger.open.values())
+    open_migrations = {_OUT: exports, _IN: len(migrations.ledger.open) - exports}
+    page.add("hashslot_open_moves", "Whole moves of this shard that have not ended.", open_migrations)
+    ended = {name: migrations.ended_exports[phase] for name, phase in _RESULTS.items()}
     page.add("hashslot_moves_total", "Whole moves that this node has ended as their source.", ended, "counter")
     open_slots = {_OUT: len(state.migrating), _IN: len(state.importing)}
     page.add("hashslot_open_slots", "Slots that move key by key.", open_slots)

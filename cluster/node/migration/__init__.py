@@ -1,1 +1,1 @@
-"""Whole moves of slots on a node: the adapter of the engine, its links, and the deletion of moved keys."""
+"""Atomic slot migrations on a node: the adapter of the engine, its links, and the deletion of moved keys."""

@@ -1,8 +1,8 @@
-"""The adapter of the engine for whole moves (cluster/slots/migration_engine.py): connects it with passes, links and
-keys.
+"""The adapter of the engine for atomic slot migrations (cluster/slots/migration_engine.py): connects it with passes,
+links and keys.
 
-Order       :meth:`MoveAdapter.advance` runs at the end of a pass, before nodes.conf, the append-only file and the
-            stream are written. :meth:`MoveAdapter.flush` runs after them, and only then do bytes leave on a link.
+Order       :meth:`MigrationAdapter.advance` runs at the end of a pass, before nodes.conf, the append-only file and the
+            stream are written. :meth:`MigrationAdapter.flush` runs after them, and only then do bytes leave on a link.
 Invariants  Without an open move, no timer runs, and the bus calls nothing here.
 Units       Monotonic milliseconds. Sets of slots are numbers with one bit for each slot.
 """
@@ -21,12 +21,12 @@ from cluster.node.migration import ledger_records
 from cluster.node.migration.cached_keys import invalidate_slots
 from cluster.node.migration.export_link import ExportLinks
 from cluster.node.migration.headroom import room_bytes
-from cluster.node.migration.held_replies import HeldOrders
+from cluster.node.migration.held_replies import HeldReplies
 from cluster.node.migration.import_link import ImportLinks
 from cluster.node.migration.trimming import Trimming
 from cluster.persistence.aof_adapter import AofState
 from cluster.slots.migration_effects import Close, Connect, Effect, Link, Log, Record, Restrict, Send, SendSnapshot
-from cluster.slots.migration_engine import TICK_MS, Moves
+from cluster.slots.migration_engine import TICK_MS, MigrationEngine
 from cluster.slots.ranges import bits_to_slots
 
 if TYPE_CHECKING:
@@ -70,8 +70,8 @@ class ServerData:
             aof.hurry_sync()  # The source's writers may be waiting.
             return False
 
-        if not is_synced() and self._server.moves is not None:
-            self._server.moves.wake()
+        if not is_synced() and self._server.migrations is not None:
+            self._server.migrations.wake()
         return is_synced
 
     def has_saved_owners(self) -> bool:
@@ -79,8 +79,8 @@ class ServerData:
         assert server.cluster is not None and server.bus is not None
         if Todo.SAVE_CONFIG not in server.cluster.todo:
             return not server.bus.cannot_save
-        if server.moves is not None:
-            server.moves.wake()  # The save follows in this pass.
+        if server.migrations is not None:
+            server.migrations.wake()  # The save follows in this pass.
         return False
 
     def ask_for_save(self) -> Callable[[], bool]:
@@ -101,18 +101,20 @@ class ServerData:
         return clock.system_unix_ms() // 1000
 
 
-class MoveAdapter:
+class MigrationAdapter:
     """The adapter of one node in cluster mode."""
 
     def __init__(self, server: Server, ctx: Context, durability: Durability) -> None:
         self._server = server
         self._owners = SlotOwners(ctx)
         copies = StreamCopies(ctx, server.replication.engine, durability)
-        self.engine: Moves = Moves(server.settings, self._owners, copies, ServerData(server), server.rng)
+        self.engine: MigrationEngine = MigrationEngine(
+            server.settings, self._owners, copies, ServerData(server), server.rng
+        )
         self.exports: ExportLinks = ExportLinks(server)
         self.imports: ImportLinks = ImportLinks(server)
         self.trimming: Trimming = Trimming(server)
-        self.orders: HeldOrders = HeldOrders(server, copies)
+        self.orders: HeldReplies = HeldReplies(server, copies)
         self._tick: Timer | None = None
         self._has_acted = False
         self._has_new_role = False
@@ -125,7 +127,7 @@ class MoveAdapter:
 
     def wake(self) -> None:
         """Let a pass end soon, so that the engine takes its next steps. Any task may call this."""
-        self._server.passes.has_moves = True
+        self._server.passes.has_migrations = True
         self._server.reactor.request_flush()
 
     def role_changes(self, *, is_master: bool) -> None:
@@ -159,7 +161,7 @@ class MoveAdapter:
         server = self._server
         attempt(server.report_exception, self.exports.flush)
         attempt(server.report_exception, self.imports.flush)
-        is_busy = server.passes.has_moves = self.engine.is_busy or bool(self.orders.waiting)
+        is_busy = server.passes.has_migrations = self.engine.is_busy or bool(self.orders.waiting)
         assert server.bus is not None
         server.bus.on_input = self.wake if is_busy else None
         if is_busy and (self._tick is None or not self._tick.is_pending):

@@ -1,4 +1,4 @@
-"""The source's links in whole moves: the connections to the targets, and the order of their output.
+"""The source's links in atomic slot migrations: the connections to the targets, and the order of their output.
 
 Order       A link sends its first messages, libraries, the snapshot, and then writes and messages as they arose.
             Only ACK and ABORT overtake the snapshot. Writes and messages leave with the flush of their pass.
@@ -159,8 +159,8 @@ class _Connection:
         return self._queued.size + self._behind_snapshot.size + self._ready.size
 
     def _wake(self) -> None:
-        assert self._server.moves is not None
-        self._server.moves.wake()
+        assert self._server.migrations is not None
+        self._server.migrations.wake()
 
     # The end of a pass --------------------------------------------------------------------------------------
 

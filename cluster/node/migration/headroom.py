@@ -1,4 +1,6 @@
-"""The memory that the target of a whole move has for the keys: below maxmemory, and by evictions of its own keys."""
+"""The memory that the target of an atomic slot migration has for the keys: below maxmemory, and by evictions of its own
+keys.
+"""
 
 from __future__ import annotations
 

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 WAIT_MS: Final = 1000
 
 
-class HeldOrders:
+class HeldReplies:
     """The clients that wait for the reply to an order."""
 
     def __init__(self, server: Server, copies: Copies) -> None:

@@ -1,4 +1,4 @@
-"""The links of whole moves at their target: connections of sources, which began as those of clients.
+"""The links of atomic slot migrations at their target: connections of sources, which began as those of clients.
 
 Role        The reactor keeps the socket, and hands its input to the link. import_stream.py runs the commands. For all
             other parts, the connection is a blocked client, so it has no timeout and CLIENT KILL ends it.
@@ -89,8 +89,8 @@ class _Connection:
         self._wake()
 
     def _wake(self) -> None:
-        assert self._server.moves is not None
-        self._server.moves.wake()
+        assert self._server.migrations is not None
+        self._server.migrations.wake()
 
     def _on_disconnect(self) -> None:
         self._link.lost = self._link.lost or LOST

@@ -1,4 +1,4 @@
-"""The commands of a link at the target of a whole move: parses, checks and runs them.
+"""The commands of a link at the target of an atomic slot migration: parses, checks and runs them.
 
 Role        They run as a master's stream does: without routing and limits, and expired keys are shown. Unlike such a
             stream, they go to this node's replicas and append-only file.

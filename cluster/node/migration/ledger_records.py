@@ -36,35 +36,35 @@ class LedgerRecords:
 
     def to_save(self) -> list[Entry]:
         """Return the entries for a snapshot, or for the base of an append-only file."""
-        moves = self._server.moves
-        return [] if moves is None else moves.engine.ledger.to_save()
+        migrations = self._server.migrations
+        return [] if migrations is None else migrations.engine.ledger.to_save()
 
     # The stream and the commands of a file ------------------------------------------------------------------
 
     def follow(self, text: bytes) -> None:
         """Take the text of an entry from the master's stream or from the append-only file."""
-        if (moves := self._server.moves) is not None:
+        if (migrations := self._server.migrations) is not None:
             for entry in self._parse([text]):
-                moves.engine.follow(entry)
+                migrations.engine.follow(entry)
                 self._followed(entry.name)
 
     def follow_establish(self, name: str, slots: int) -> None:
         """Take CLUSTER SYNCSLOTS ESTABLISH from the stream or the append-only file of Valkey."""
-        if (moves := self._server.moves) is not None:
-            moves.engine.follow_establish(name, slots)
+        if (migrations := self._server.migrations) is not None:
+            migrations.engine.follow_establish(name, slots)
             self._followed(name)
 
     def follow_finish(self, name: str, message: str, *, is_success: bool) -> None:
         """Take CLUSTER SYNCSLOTS FINISH from the stream or the append-only file of Valkey."""
-        if (moves := self._server.moves) is not None:
-            moves.engine.follow_finish(name, message, is_success=is_success)
+        if (migrations := self._server.migrations) is not None:
+            migrations.engine.follow_finish(name, message, is_success=is_success)
             self._followed(name)
 
     def _followed(self, name: str) -> None:
         """Pass an entry on to this replica's append-only file, and apply it."""
         server = self._server
-        assert server.moves is not None
-        entry = server.moves.engine.ledger.find(name)
+        assert server.migrations is not None
+        entry = server.migrations.engine.ledger.find(name)
         if entry is not None and not server.loader.is_loading:
             server.keyspace.dirty += 1
             server.keyspace.propagate(0, entry_command(entry))
@@ -72,10 +72,10 @@ class LedgerRecords:
 
     def _apply(self) -> None:
         """Hide or show keys at once. The engine takes no other step on a replica, in a load or before the start."""
-        moves = self._server.moves
-        assert moves is not None
-        moves.advance()
-        moves.wake()
+        migrations = self._server.migrations
+        assert migrations is not None
+        migrations.advance()
+        migrations.wake()
 
     def _parse(self, texts: Iterable[bytes]) -> list[Entry]:
         entries = []
@@ -91,22 +91,22 @@ class LedgerRecords:
     def snapshot_loaded(self, parser: RdbParser) -> None:
         """Take the ledger of a snapshot that has replaced the data set."""
         server, entries = self._server, self._entries_of(parser)
-        if server.moves is not None:
-            server.moves.engine.data_replaced(entries)
+        if server.migrations is not None:
+            server.migrations.engine.data_replaced(entries)
             self._apply()
         elif any(entry.phase is not Phase.SUCCESS for entry in entries):
             server.log.warning("The RDB file was saved during a slot migration. It may lack keys of the moving slots.")
 
     def snapshot_reloaded(self, parser: RdbParser) -> None:
         """Note DEBUG RELOAD. The ledger stays, because the replicas have it too. Copies that are under way end."""
-        if (moves := self._server.moves) is None:
+        if (migrations := self._server.migrations) is None:
             return
-        ledger, saved = moves.engine.ledger, self._entries_of(parser)
+        ledger, saved = migrations.engine.ledger, self._entries_of(parser)
         if all(entry in saved for entry in ledger.open.values()):
-            moves.engine.data_replaced([*ledger.ended.values(), *ledger.open.values()])
+            migrations.engine.data_replaced([*ledger.ended.values(), *ledger.open.values()])
         else:
-            moves.engine.data_flushed()
-        moves.wake()
+            migrations.engine.data_flushed()
+        migrations.wake()
 
     def _entries_of(self, parser: RdbParser) -> list[Entry]:
         unix_s = clock.system_unix_ms() // 1000
@@ -115,14 +115,14 @@ class LedgerRecords:
 
     def data_dropped(self) -> None:
         """Drop the ledger, because the data set is emptied for a load."""
-        if (moves := self._server.moves) is not None:
-            moves.engine.data_replaced(())
-            moves.wake()
+        if (migrations := self._server.migrations) is not None:
+            migrations.engine.data_replaced(())
+            migrations.wake()
 
     def shard_left(self) -> None:
         """Drop the ledger, as after CLUSTER RESET. The append-only file gets an end for each open move."""
-        if (moves := self._server.moves) is not None:
-            for entry in moves.engine.ledger.open.values():
+        if (migrations := self._server.migrations) is not None:
+            for entry in migrations.engine.ledger.open.values():
                 ended = entry._replace(phase=Phase.FAILED, message="The node was reset")
                 self._server.keyspace.propagate(0, entry_command(ended))
             self.data_dropped()

@@ -1,4 +1,4 @@
-"""The libraries of functions in a whole move: the target gets those that it lacks, and keeps its own.
+"""The libraries of functions in an atomic slot migration: the target gets those that it lacks, and keeps its own.
 
 Reason      The target's library may be the newer one, and it serves the target's other slots.
 Source      A target of 0.1 or of Valkey runs FUNCTION LOAD as it comes. So the source first asks for the target's

@@ -1,4 +1,4 @@
-"""The forked child that writes the snapshot of a whole move, and its connection to the parent.
+"""The forked child that writes the snapshot of an atomic slot migration, and its connection to the parent.
 
 Frames      The child's output consists of frames that end where a command ends. The link can therefore send a message
             between two frames. The last frame tells the outcome.

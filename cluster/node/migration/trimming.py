@@ -82,9 +82,9 @@ class Trimming:
         if server.keyspace.effects:
             server.dispatcher.end_unit(is_atomic=False)
         server.reactor.request_flush()
-        if not self._left and server.moves is not None:
-            server.moves.engine.keys_deleted(self._doomed)
-            server.moves.wake()
+        if not self._left and server.migrations is not None:
+            server.migrations.engine.keys_deleted(self._doomed)
+            server.migrations.wake()
 
     def _delete_until(self, deadline_us: int) -> None:
         databases, left = list(self._server.keyspace.used.values()), self._left

@@ -76,8 +76,8 @@ class ServerAofAdapter:
         async def run() -> None:
             with trio.CancelScope(shield=True):
                 done(await in_thread(sync))
-                if (moves := self._server.moves) is not None and moves.engine.is_busy:
-                    moves.wake()
+                if (migrations := self._server.migrations) is not None and migrations.engine.is_busy:
+                    migrations.wake()
                 if self._server.aof_waits.waiters:
                     self._server.reactor.request_flush()
 

@@ -144,7 +144,7 @@ class Sharing:
         """Run a command that changes libraries. Return its reply, or block the client. Raises CommandError."""
         libraries = self.libraries
         if libraries is None or client.is_master_link or self._server.sessions.by_id.get(client.id) is not client:
-            return run(client, argv)  # The command comes from the master, from a file or from a whole move.
+            return run(client, argv)  # The command comes from the master, from a file or from an atomic slot migration.
         self._refuse_uncommitted(client)
         libraries.begin_change()
         repeated = libraries.repeated_reply(argv)

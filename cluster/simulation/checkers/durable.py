@@ -72,7 +72,7 @@ class DurableElections(Rule):
         has_had_items = any(None not in with_absence(self.world.judge.replies.possible(item)) for item in items)
         has_keys = has_had_items or master.engine.context.facts.keys_in_slot(slot) > 0
         is_deleted_by_order = master.state.owners[slot] is None
-        is_moved = master.moves.engine.ledger.slots_in() >> slot & 1
+        is_moved = master.migrations.engine.ledger.slots_in() >> slot & 1
         has_missed_a_move = is_unused(master.shard.charter)  # A taker gives way until it has a replica.
         if has_keys and not (is_deleted_by_order or is_moved or has_missed_a_move):
             self.world.fail(f"{master} has given up slot {slot}, of which it has the keys")

@@ -4,12 +4,13 @@ Floors      A *floor* is the page of the oldest such state in the server's diary
             ``written``   a reply, or the end of a pass whose writes are in the append-only file
             ``synced``    a sync that the server reports, a reply under ``appendfsync always``, WAITAOF, an orderly stop
             ``snapshot``  a saved or received snapshot, FLUSHALL with save points, an orderly stop that saves
-            The target of a whole move promises the moved items before the source deletes them.
+            The target of an atomic slot migration promises the moved items before the source deletes them.
             A power cut lowers ``written`` to ``synced``. A hole in the file (syncs.py) keeps ``synced`` from rising.
 Start       With ``appendonly yes`` and a manifest, ``written`` counts. Otherwise the server must load its snapshot.
 Edits       A copy of the folder promises what the files did at the time of the copy, unless slots have moved since. A
             file whose end is cut off promises what lies before the cut. Other edits promise only written values.
-At once     The snapshot has the items of a whole move at their release. No save of older data outlasts FLUSHALL.
+At once     The snapshot has the items of an atomic slot migration at their release. No save of older data outlasts
+            FLUSHALL.
 Save points A server that counts no change has all acknowledged writes in its snapshot.
 """
 
@@ -48,7 +49,7 @@ class Copy(NamedTuple):
     written: int
     snapshot: int
     grants: int
-    """The number of slots that whole moves had granted by then. A start deletes the keys of a later one."""
+    """The number of slots that atomic slot migrations had granted by then. A start deletes the keys of a later one."""
 
 
 def _is_data(path: str) -> bool:
@@ -238,13 +239,13 @@ class Files(Rule):
 
     def _keeps_its_promise(self, copy: Copy, node: Node) -> bool:
         """Return whether the operator has put back exactly this copy, and no slot has moved since he made it."""
-        return copy.files == _data_files(node) and copy.grants == self.world.judge.moves.grant_count
+        return copy.files == _data_files(node) and copy.grants == self.world.judge.migrations.grant_count
 
     def copied(self, node: Node) -> None:
         """Hear that an operator copies the folder of a server."""
         if self.shows_data(node):
             floors = self._logs[node].written, self._snapshots[node].floor_at_start()
-            self._copies[node] = Copy(_data_files(node), *floors, self.world.judge.moves.grant_count)
+            self._copies[node] = Copy(_data_files(node), *floors, self.world.judge.migrations.grant_count)
 
     def started(self, node: Node) -> None:
         diary, log, snapshot = self[node], self._logs[node], self._snapshots[node]
@@ -327,7 +328,7 @@ class Files(Rule):
             self._snapshots[node].promise(self[node].last_page)
 
     def released(self, target: Node, versions: Versions, *, is_undisturbed: bool) -> None:
-        """Hear that the target of a whole move has let the source delete these items.
+        """Hear that the target of an atomic slot migration has let the source delete these items.
 
         ``is_undisturbed``: its present process has imported them, so the judge has seen the end of each save since.
         """

@@ -15,7 +15,7 @@ from cluster.simulation.checkers.indexes import Indexes
 from cluster.simulation.checkers.libraries import Libraries
 from cluster.simulation.checkers.majorities import Majorities
 from cluster.simulation.checkers.members import Members
-from cluster.simulation.checkers.migrations import Moves
+from cluster.simulation.checkers.migrations import Migrations
 from cluster.simulation.checkers.owners import Owners
 from cluster.simulation.checkers.reachability import Reach
 from cluster.simulation.checkers.records import Records
@@ -64,7 +64,7 @@ class Judge(Rule):
         self.majorities = Majorities(world)
         self.takeovers = Takeovers(world)
         self.sentinels: SentinelElections = SentinelElections(world)
-        self.moves = Moves(world)
+        self.migrations = Migrations(world)
         self.members = Members(world)
         self.sharing = Sharing(world)
         self.libraries = Libraries(world)

@@ -127,12 +127,12 @@ def _is_taken_back(judge: Judge, slot: int, target: Node, source: Node) -> bool:
     has_lost_all = target in judge.owners.started_in_window and all(
         item.value_on(target) is None for item in judge.world.clients.items if item.slot == slot
     )
-    return has_lost_all and bool(judge.moves.older_than_grant.get(source, 0) >> slot & 1)
+    return has_lost_all and bool(judge.migrations.older_than_grant.get(source, 0) >> slot & 1)
 
 
 def window_of_move(judge: Judge, slot: int, former: Node, heir: Node) -> str | None:
     """Return the window of a slot that passes to another shard, or None. All must remain that ``heir`` has."""
-    if (grant := judge.moves.grants.get(slot)) is not None and grant.is_shaken:
+    if (grant := judge.migrations.grants.get(slot)) is not None and grant.is_shaken:
         return "shaken move"  # A master has failed while both shards had the keys, and either copy can win.
     if _is_taken_back(judge, slot, former, heir):
         return "taken back"

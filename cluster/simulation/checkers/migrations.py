@@ -1,11 +1,12 @@
-"""The rules of the steps at which a whole move hands slots over.
+"""The rules of the steps at which an atomic slot migration hands slots over.
 
 Grant       The target has exactly the source's items, with their expiry times. It has each library of the source, and
             has kept its own code of each library that it had.
 Claim       The master that takes the slots still has these items.
 Release     The source deletes its keys only after that claim. In an ordinary shard, each replica that has worked
             throughout the import has the items then, and the master's files promise them (files.py).
-Start       A node takes the keys of a whole move for those of a move key by key only if its files are a copy.
+Start       A node takes the keys of an atomic slot migration for those of a move key by key only if its files are a
+            copy.
 """
 
 from __future__ import annotations
@@ -53,8 +54,8 @@ class Grant:
     """True if one of them has ended or was replaced since. The slot can then pass to a shard that lacks writes."""
 
 
-class Moves(Rule):
-    """The whole moves of one world."""
+class Migrations(Rule):
+    """The atomic slot migrations of one world."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -67,7 +68,7 @@ class Moves(Rule):
         self._seen: set[tuple[str, object]] = set()
 
     def after_pass(self, node: Node) -> None:
-        for job in node.server.moves.engine.jobs.values() if node.server.moves is not None else ():
+        for job in node.server.migrations.engine.jobs.values() if node.server.migrations is not None else ():
             if isinstance(job, exports.Export):
                 self._look_at_export(node, job.entry)
             else:
@@ -126,11 +127,11 @@ class Moves(Rule):
 
     def _note_grant(self, source: Node, entry: Entry) -> None:
         judge, arrival = self.world.judge, self._arrivals.get(entry.attempt)
-        job = arrival.target.moves.engine.jobs.get(entry.attempt) if arrival else None
+        job = arrival.target.migrations.engine.jobs.get(entry.attempt) if arrival else None
         diary = judge.files[source]
         diary.read_memory()
         # A FLUSHALL that has waited for the grant runs in the same pass.
-        is_flushed = source.moves.engine.jobs[entry.name].failure == FLUSHED
+        is_flushed = source.migrations.engine.jobs[entry.name].failure == FLUSHED
         granted = diary.states[-2].versions if is_flushed else diary.versions
         for slot in self.world.slots:
             if entry.slots >> slot & 1:
@@ -141,7 +142,7 @@ class Moves(Rule):
                 self.grants[slot] = Grant(entry.attempt, versions, masters, is_shaken)
                 self.grant_count += 1
         awaits_grant = job is not None and job.state is imports.State.REQUESTED and not job.failure
-        if arrival and awaits_grant and source.moves.engine.jobs[entry.name].link is not None:
+        if arrival and awaits_grant and source.migrations.engine.jobs[entry.name].link is not None:
             self._compare_items(source, arrival.target, entry)
             self._compare_libraries(source, arrival)
 
@@ -180,7 +181,7 @@ class Moves(Rule):
         owner, event = self.world.judge.owners.of[slot].node, f"{source} deletes slot {slot}"
         if owner is source:
             self.world.fail(f"{event}, which no other master has claimed")
-        has_answered = owner.claims(slot) and grant.attempt in owner.moves.engine.finished
+        has_answered = owner.claims(slot) and grant.attempt in owner.migrations.engine.finished
         if not has_answered or owner.is_loading:
             return  # The answer is of a former master, or the source has missed the grant and heard of the claim.
         self._require_items(owner, grant, event)
@@ -196,12 +197,12 @@ class Moves(Rule):
 
     def on_log(self, node: Node, text: str) -> None:
         if text.endswith(_ASKS_TARGET):
-            self.older_than_grant[node] = self.older_than_grant.get(node, 0) | node.moves.engine.ledger.slots_in()
+            self.older_than_grant[node] = self.older_than_grant.get(node, 0) | node.migrations.engine.ledger.slots_in()
         elif node.is_starting and (found := _OPENS_SLOT.match(text)):
-            state, engine, ledger = node.server.cluster, node.server.engine, node.moves.engine.ledger
+            state, engine, ledger = node.server.cluster, node.server.engine, node.migrations.engine.ledger
             assert state is not None and engine is not None
-            of_whole_moves = ledger.slots_in() | state.departed & ~ledger.departed
-            if of_whole_moves >> int(found[1]) & 1 and not engine.loaded_files.is_copy:
+            of_atomic_migrations = ledger.slots_in() | state.departed & ~ledger.departed
+            if of_atomic_migrations >> int(found[1]) & 1 and not engine.loaded_files.is_copy:
                 self.world.fail(f"{node} takes the whole move of slot {found[1]} for one key by key")
 
 

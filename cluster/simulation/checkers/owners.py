@@ -140,7 +140,7 @@ class Owners(Rule):
             version, frozenset(filter(node.claims, self.world.slots)), rank, node.is_master
         )
         if is_promoted:
-            self.world.judge.moves.note_promotion(node)
+            self.world.judge.migrations.note_promotion(node)
         for slot in self.world.slots:
             owner = self.of[slot].node if slot in self.of else None
             has_forgotten = slot not in claim.slots and self.world.judge.files[node].is_edited

@@ -26,7 +26,7 @@ Record: TypeAlias = nodes.Node
 
 def _carries_out_grant(node: Node, slot: int) -> bool:
     """Return whether a new master has taken up an export of the slot from the grant in its ledger."""
-    jobs = node.moves.engine.jobs.values()
+    jobs = node.migrations.engine.jobs.values()
     return any(isinstance(job, Export) and job.state is State.RESUMING and job.entry.slots >> slot & 1 for job in jobs)
 
 

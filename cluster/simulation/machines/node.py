@@ -17,7 +17,7 @@ from cluster.failover.engine import ClusterEngine
 from cluster.gossip.nodes import BUS_PORT_INCREMENT, ClusterHealth
 from cluster.gossip.state import ClusterState
 from cluster.node.cluster_mode import ClusterAdapter
-from cluster.node.migration.adapter import MoveAdapter
+from cluster.node.migration.adapter import MigrationAdapter
 from cluster.node.monitoring.log import NOTICE
 from cluster.node.process.start import run_process
 from cluster.node.server import Server
@@ -335,9 +335,9 @@ class Node(Host):
         return self.state.myself.node_id
 
     @property
-    def moves(self) -> MoveAdapter:
-        assert self.server.moves is not None
-        return self.server.moves
+    def migrations(self) -> MigrationAdapter:
+        assert self.server.migrations is not None
+        return self.server.migrations
 
     @property
     def durability(self) -> Durability:

@@ -69,17 +69,17 @@ class Reshard(Job):
 def reshard(world: World, nodes: list[Node], *options: int | str) -> None:
     """Move one or two slots in use to the shard of a node, or to any other. A shard with an absent node takes part."""
     masters = [node for node in _masters(world) if not (node.is_durable and "--key-by-key" in options)]
-    moves = [
+    migrations = [
         (slot, target)
         for slot in world.slots
         for target in nodes or masters
         if owner_of(world, slot) in masters and owner_of(world, slot) is not target
     ]
     lacking = [node for absent in world.away for node in world.shard_of(absent)]
-    near = [(slot, target) for slot, target in moves if target in lacking or owner_of(world, slot) in lacking]
-    if moves:
-        slot, target = world.rng.choice(near or moves)
-        others = [other for other, taker in moves if taker is target]
+    near = [(slot, target) for slot, target in migrations if target in lacking or owner_of(world, slot) in lacking]
+    if migrations:
+        slot, target = world.rng.choice(near or migrations)
+        others = [other for other, taker in migrations if taker is target]
         neighbours = [other for other in others if other != slot and owner_of(world, other) is owner_of(world, slot)]
         second = world.rng.choice(world.rng.choice((others, neighbours, neighbours)) or [slot])
         Reshard(world, sorted({slot, second}), target, options).carry_out()
@@ -150,9 +150,11 @@ class Fix(Job):
 def _ordinary_move(world: World) -> tuple[int, Node, Node] | None:
     """Draw a slot in use, its master, and another master, both of ordinary shards."""
     masters = [node for node in _masters(world) if not node.is_durable]
-    moves = [(slot, owner_of(world, slot), target) for slot in world.slots for target in masters]
-    moves = [(slot, source, target) for slot, source, target in moves if source in masters and source is not target]
-    return world.rng.choice(moves) if moves else None
+    migrations = [(slot, owner_of(world, slot), target) for slot in world.slots for target in masters]
+    migrations = [
+        (slot, source, target) for slot, source, target in migrations if source in masters and source is not target
+    ]
+    return world.rng.choice(migrations) if migrations else None
 
 
 def _set_slot(node: Node, slot: int, *words: str) -> None:

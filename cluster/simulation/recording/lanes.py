@@ -104,7 +104,7 @@ def _state_of_server(node: Node) -> State:
             epoch = ", ".join(filter(None, (f"term {node.shard.term}", epoch)))
             notes += ["not elected"] * (node.is_master and not node.leads)
         notes += ["CLUSTERDOWN"] * (node.state.health is not ClusterHealth.OK)
-        for job in node.moves.engine.jobs.values():
+        for job in node.migrations.engine.jobs.values():
             notes.append(f"{'export' if job.entry.is_export else 'import'}: {job.state.name.lower().replace('_', ' ')}")
     master = "" if node.is_master or node.master is node else node.master.name
     return State("master" if node.is_master else "replica", master, epoch, slots, ", ".join(notes))

@@ -56,7 +56,7 @@ def _flush(world: World, node: Node, options: tuple[str, ...]) -> None:
         if replies[-1] == b"OK":
             judge.files.flushed(node)
             for attempt in attempts:
-                if node.claims(attempt.item.slot):  # FLUSHALL waits for the switch of a whole move.
+                if node.claims(attempt.item.slot):  # FLUSHALL waits for the switch of an atomic slot migration.
                     judge.replies.acknowledged_write(attempt, None)
 
     connection = Connection(node, node.settings.port)

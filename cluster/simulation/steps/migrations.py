@@ -86,11 +86,11 @@ def _draw_slot(world: World, targets: list[Node]) -> int:
     return world.rng.choice(slots or world.slots)
 
 
-# -- whole moves ----------------------------------------------------------------------------------------
+# -- atomic slot migrations ----------------------------------------------------------------------------------------
 
 
 def migrate(world: World, nodes: list[Node], what: int | str = "") -> None:
-    """Begin a whole move with CLUSTER MIGRATESLOTS."""
+    """Begin an atomic slot migration with CLUSTER MIGRATESLOTS."""
     if order := _plan(world, nodes, what):
         _send(world, order)
 
@@ -109,7 +109,7 @@ def _send(world: World, order: Order) -> None:
 
 def _jobs(world: World) -> list[tuple[Node, Export | Import]]:
     nodes = [node for node in world.nodes if node.is_running and node.in_cluster]
-    return [(node, job) for node in nodes for job in node.moves.engine.jobs.values()]
+    return [(node, job) for node in nodes for job in node.migrations.engine.jobs.values()]
 
 
 def _rouse_clients(world: World, slots: int, end_ms: int) -> None:
@@ -126,7 +126,7 @@ def _rouse_clients(world: World, slots: int, end_ms: int) -> None:
 
 
 def until_move(world: World, _nodes: list[Node], name: str, limit_ms: int = PATIENCE_MS) -> Iterator[Wait]:
-    """Wait until a whole move has reached or passed one of the STATES, or until the ``end`` of all moves.
+    """Wait until an atomic slot migration has reached or passed one of the STATES, or until the ``end`` of all moves.
 
     Go on after the limit in any case.
     """
@@ -168,7 +168,7 @@ def expect_moved(world: World, _nodes: list[Node], within_ms: int = 5000) -> Non
 
 
 def _has_lost_order(source: Node, order: Order) -> bool:
-    entries = source.moves.engine.ledger.open | source.moves.engine.ledger.ended
+    entries = source.migrations.engine.ledger.open | source.migrations.engine.ledger.ended
     return not any(entry.slots == order.slots and entry.phase is not Phase.SUCCESS for entry in entries.values())
 
 
@@ -199,7 +199,7 @@ def hold_back(world: World, nodes: list[Node], links: str, duration_ms: int) -> 
 
 
 def reset_moves(world: World, nodes: list[Node]) -> None:
-    """Break the links of the nodes' whole moves."""
+    """Break the links of the nodes' atomic slot migrations."""
     for end in _ends(world, nodes, "moves"):
         world.network.reset(end)
 

@@ -128,7 +128,7 @@ FAULTS: Final = {
         needs="votes files",
         weight=2,
     ),
-    # Whole moves
+    # Atomic slot migrations
     "held-back-link": Fault("hold-back {x} moves|stream 100..1500", "wait 0", "any-master", needs="moving", weight=3),
     "lagging-successor": Fault(
         "hold-back {x} stream 1500; wait 5|50|200; kill {x}", "start {x}", "any-master", needs="moving", weight=2

@@ -13,7 +13,7 @@ USUAL_STATES: Final = (
     "export:recording-grant|export:granted|export:deleting|import:receiving|import:catching-up|"
     "import:waiting-for-paused|import:recording-keys|import:requested|import:claimed|import:confirming"
 )
-"""The states of a whole move without faults."""
+"""The states of an atomic slot migration without faults."""
 _IN_A_MOVE: Final = f"until-move {USUAL_STATES}|import:requested|export:granted|import:claimed|import:confirming"
 """A wait for one of them. Those in which the slots change hands count twice."""
 _MOVED: Final = "until-move end 3000"
@@ -24,7 +24,7 @@ _TAKEOVER: Final = "send taker CLUSTER FAILOVER TAKEOVER; until taker leading 23
 
 
 def _move(steps: str, needs: str = "", weight: float = 1) -> Chore:
-    """Return a chore with whole moves, whose faults wait for a state of the first move."""
+    """Return a chore with atomic slot migrations, whose faults wait for a state of the first move."""
     return Chore(steps, "moving", f"shards {needs}", weight, _IN_A_MOVE)
 
 

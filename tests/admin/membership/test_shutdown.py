@@ -151,7 +151,7 @@ OBSTACLES: dict[str, Callable[[Stoppable], object]] = {
     "10.0.0.2:7001 rewrites": lambda n: setattr(
         n, "on_pause", lambda: n.processes[4].info.update(aof_rewrite_in_progress="1")
     ),
-    "as a whole.*--wait": lambda n: setattr(n.cluster.nodes[0], "whole_moves", [MOVE]),
+    "as a whole.*--wait": lambda n: setattr(n.cluster.nodes[0], "atomic_migrations", [MOVE]),
     "10.0.0.3:7001 does not catch up": lambda n: n.processes[0].info.update(master_repl_offset="5"),
 }
 
@@ -179,10 +179,10 @@ def test_a_failed_trial_does_not_make_a_node_refuse_writes(nodes: Stoppable) -> 
     assert f"redis-cli -h 10.0.0.2 -p 7000 CONFIG SET {STOPS_WRITES} yes" in nodes.person.complaints
 
 
-def test_a_whole_move_is_awaited(nodes: Stoppable) -> None:
+def test_an_atomic_migration_is_awaited(nodes: Stoppable) -> None:
     source = nodes.cluster.nodes[0]
-    source.whole_moves = [MOVE]
-    nodes.person.context.sleep_s = lambda _seconds: setattr(source, "whole_moves", [])
+    source.atomic_migrations = [MOVE]
+    nodes.person.context.sleep_s = lambda _seconds: setattr(source, "atomic_migrations", [])
     assert nodes.run() and "Waiting: slots are moving as a whole: [7]" in nodes.person.seen
 
 

@@ -9,7 +9,7 @@ from cluster.admin.connection import Credentials, ErrorReply, Link
 from cluster.admin.errors import CannotConnect, Refused
 from cluster.admin.membership.removal import delete_node
 from cluster.admin.nodes.view import load_view
-from cluster.admin.slots.key_migration import MoveOptions
+from cluster.admin.slots.key_migration import MigrationOptions
 from cluster.admin.slots.rebalance import RebalanceOptions, rebalance
 from tests.admin.cluster_model import ModelNode
 from tests.admin.fake_user import person_at
@@ -31,7 +31,7 @@ def test_a_silent_master_without_slots(monkeypatch: pytest.MonkeyPatch, command:
     if command == "del-node":
         assert delete_node(context, A, replica.node_id)
     else:
-        assert rebalance(context, load_view(context, A), RebalanceOptions(use_empty_masters=True), MoveOptions())
+        assert rebalance(context, load_view(context, A), RebalanceOptions(use_empty_masters=True), MigrationOptions())
 
     assert (f"Left out: node {NEW}" in person.complaints) is context.console.has_left_out is not has_failed
     assert any("WARNING" in line and str(NEW) in line for line in person.complaints.splitlines()) is has_failed

@@ -1,4 +1,6 @@
-"""Whole moves in ``reshard``, ``rebalance`` and ``del-node``, against a model whose jobs end after a few looks."""
+"""Atomic slot migrations in ``reshard``, ``rebalance`` and ``del-node``, against a model whose jobs end after a few
+looks.
+"""
 
 from __future__ import annotations
 
@@ -16,8 +18,8 @@ from cluster.admin.errors import Aborted, AdminError, ConnectionLost, Refused
 from cluster.admin.membership.removal import delete_node
 from cluster.admin.nodes.view import load_view
 from cluster.admin.slots import transfers
-from cluster.admin.slots.atomic_migration import Shard, WholeMove
-from cluster.admin.slots.key_migration import MoveOptions
+from cluster.admin.slots.atomic_migration import AtomicMigration, Shard
+from cluster.admin.slots.key_migration import MigrationOptions
 from cluster.admin.slots.rebalance import RebalanceOptions, rebalance
 from cluster.admin.slots.reshard import ReshardRequest, reshard
 from cluster.slots.hashing import key_slot
@@ -30,12 +32,12 @@ LOOKS = 3
 
 @attrs.define(eq=False)
 class MovingNode(ModelNode):
-    """A node with whole moves. With ``failure``, its jobs end with that message."""
+    """A node with atomic slot migrations. With ``failure``, its jobs end with that message."""
 
     jobs: list[dict[str, Any]] = attrs.field(factory=list)
     failure: str = ""
     is_durable: bool = False
-    has_moves: bool = True
+    has_migrations: bool = True
     version: bytes = b""
     cluster_fields: bytes = b""
     libraries: dict[bytes, bytes] = attrs.field(factory=dict)
@@ -71,7 +73,7 @@ class MovingNode(ModelNode):
         return b"OK"
 
     def do_cluster_getslotmigrations(self, _command: Sequence[bytes]) -> Reply:
-        if not self.has_moves:
+        if not self.has_migrations:
             return ErrorReply("ERR unknown subcommand")
         for job in self.jobs:
             job["looks"] += 1
@@ -112,10 +114,10 @@ class Scene:
         nodes[0].data[b"{06S}key"] = b"value"  # Slot 0.
         return cls(cluster, nodes, person_at(cluster))
 
-    def reshard(self, options: MoveOptions | None = None, **request: Any) -> bool:
+    def reshard(self, options: MigrationOptions | None = None, **request: Any) -> bool:
         request = {"slot_count": 3, "sources": A, "target": B, "accept": True} | request
         view = load_view(self.person.context, self.nodes[2].address)
-        return reshard(self.person.context, view, ReshardRequest(**request), options or MoveOptions())
+        return reshard(self.person.context, view, ReshardRequest(**request), options or MigrationOptions())
 
     def during_job(self, node: MovingNode, action: Callable[[], object]) -> None:
         """Act once, at the first look at a job of this node."""
@@ -174,9 +176,9 @@ def test_a_user_without_permissions_is_named_as_the_obstacle() -> None:
     assert "ACL SETUSER" in refused.value.hint
 
 
-def test_a_replica_without_whole_moves_is_named_once() -> None:
+def test_a_replica_without_atomic_migrations_is_named_once() -> None:
     scene = Scene.make(5)
-    scene.nodes[4].has_moves = False
+    scene.nodes[4].has_migrations = False
 
     assert scene.reshard(slot_count=100, sources="all")
     assert scene.person.complaints.count(f"{B2} has no whole moves") == 1
@@ -196,10 +198,10 @@ def test_any_other_failure_ends_the_command() -> None:
 def test_a_durable_shard_opens_no_slot(cause: str) -> None:
     scene = Scene.make()
     scene.nodes[0].is_durable, scene.nodes[0].failure = True, "WRONGPASS"
-    scene.nodes[1].has_moves = cause != "does not have them"
+    scene.nodes[1].has_migrations = cause != "does not have them"
 
     with pytest.raises(Refused, match=f"is durable and needs whole moves, but .*{cause}"):
-        scene.reshard(MoveOptions(key_by_key="--key-by-key" in cause))
+        scene.reshard(MigrationOptions(key_by_key="--key-by-key" in cause))
     assert not scene.sent(b"SETSLOT")
 
 
@@ -293,7 +295,7 @@ def test_rebalance_waits_for_an_open_job_before_it_plans() -> None:
     context = scene.person.context
     scene.nodes[0].execute([b"CLUSTER", b"MIGRATESLOTS", b"SLOTSRANGE", b"0", b"999", b"NODE", b"2" * 40])
 
-    assert rebalance(context, load_view(context, scene.nodes[2].address), RebalanceOptions(), MoveOptions())
+    assert rebalance(context, load_view(context, scene.nodes[2].address), RebalanceOptions(), MigrationOptions())
     assert sorted(scene.sizes()) == [5461, 5461, 5462]
     assert scene.person.complaints == f"*** A move of 1000 slots from {A} to {B} is under way. Waiting for its end.\n"
     assert f"from {B} to {A}\n{'#' * 1000}\n" in scene.person.seen
@@ -333,7 +335,7 @@ def test_a_master_whose_connection_broke_is_awaited_on_a_new_one() -> None:
     scene.cluster.before = before
     request = ReshardRequest(slot_count=4, sources=f"{B},{A}", target=C, accept=True)
 
-    assert reshard(scene.person.context, view, request, MoveOptions())
+    assert reshard(scene.person.context, view, request, MigrationOptions())
     assert owners == [target.node_id]
 
 
@@ -359,7 +361,7 @@ def test_the_next_source_may_fail_over_during_the_wait_between_two_moves(monkeyp
 def test_del_node_can_move_the_slots_first() -> None:
     scene = Scene.make()
 
-    assert delete_node(scene.person.context, scene.nodes[2].address, A, MoveOptions())
+    assert delete_node(scene.person.context, scene.nodes[2].address, A, MigrationOptions())
     assert (scene.sizes(), scene.sent(b"MIGRATESLOTS")) == ([0, 8192, 8192], 2)
     assert scene.nodes[0].node_id not in scene.nodes[1].known
 
@@ -389,7 +391,7 @@ def test_the_target_gets_missing_libraries_and_keeps_its_own(key_by_key: bool) -
     scene.nodes[0].libraries = {b"shop": b"shop 1", b"same": b"same 1", b"new": b"new 1"}
     scene.nodes[1].libraries = {b"shop": b"shop 2", b"same": b"same 1"}
 
-    assert scene.reshard(MoveOptions(key_by_key=key_by_key))
+    assert scene.reshard(MigrationOptions(key_by_key=key_by_key))
     assert scene.nodes[1].libraries == {b"shop": b"shop 2", b"same": b"same 1", b"new": b"new 1"}
     (warning,) = scene.person.complaints.splitlines()
     assert "different code in the library" in warning and "shop" in warning
@@ -400,7 +402,7 @@ def test_a_refused_library_is_left_out() -> None:
     scene = Scene.make()
     scene.nodes[0].libraries = {b"shop": b"shop unfit"}
 
-    scene.reshard(MoveOptions(key_by_key=True))
+    scene.reshard(MigrationOptions(key_by_key=True))
     assert scene.person.context.console.has_left_out
 
 
@@ -413,7 +415,7 @@ def test_a_source_that_loses_msetex_is_named(version: bytes, key_by_key: bool, w
     for node in scene.nodes:
         node.version = b"valkey_version:%b\r\n" % version
 
-    assert scene.reshard(MoveOptions(key_by_key=key_by_key))
+    assert scene.reshard(MigrationOptions(key_by_key=key_by_key))
     assert scene.person.complaints.count("loses the writes of MSETEX") == warnings
 
 
@@ -495,7 +497,7 @@ def test_a_shard_without_a_master_before_the_move_is_awaited_once(monkeypatch: p
     scene.nodes[1].is_down = True
 
     with pytest.raises(Refused, match=f"Gave up after 3 seconds. The shard of {B} has no master"):
-        WholeMove(context, view, source, target, {0}).find_masters()
+        AtomicMigration(context, view, source, target, {0}).find_masters()
 
 
 def test_the_search_for_a_master_keeps_no_connection_to_a_node_that_refuses(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -517,5 +519,5 @@ def test_the_search_for_a_master_keeps_no_connection_to_a_node_that_refuses(monk
     monkeypatch.setattr(ModelLink, "close", lambda link: closed.append(link.address))
 
     with pytest.raises(Refused, match="has no master"):
-        WholeMove(context, view, source, target, {0}).find_masters()
+        AtomicMigration(context, view, source, target, {0}).find_masters()
     assert len(closed) > 10

@@ -11,7 +11,7 @@ from cluster.admin.errors import Refused
 from cluster.admin.inspection.check import run_check
 from cluster.admin.nodes.view import load_view
 from cluster.admin.slots.fix import FixOptions, fix_cluster
-from cluster.admin.slots.key_migration import MoveOptions
+from cluster.admin.slots.key_migration import MigrationOptions
 from cluster.slots.hashing import key_slot
 from tests.admin.cluster_model import ModelCluster, ModelNode
 from tests.admin.fake_user import Person, person_at
@@ -256,7 +256,7 @@ def test_stale_copies_get_neither_the_slot_nor_the_keys_and_are_named(replace: b
     one, two, _ = cluster.nodes
     two.importing = {} if search else {SLOT: one.node_id}
     one.data, two.data = keys(0, 1, 11), {**keys(*range(12)), KEYS[0]: b"old", KEYS[11]: b"old"}
-    fixed, person = fix(cluster, move=MoveOptions(replace=replace), search_multiple_owners=search)
+    fixed, person = fix(cluster, move=MigrationOptions(replace=replace), search_multiple_owners=search)
 
     assert fixed and person.context.console.has_left_out
     assert_whole(cluster, A)
@@ -343,19 +343,19 @@ def test_a_plan_that_the_cluster_has_outdated_does_not_run() -> None:
     assert not changes(cluster)
 
 
-# Whole moves
+# Atomic slot migrations
 
 
 def granted(cluster: ModelCluster, state: str = "failover-granted") -> None:
     """Let the source give the slot away, which the target has not claimed yet."""
     one, two, _ = cluster.nodes
     move = {"slot_ranges": f"{SLOT}-{SLOT}", "source_node": one.node_id, "target_node": two.node_id, "state": state}
-    one.whole_moves, two.whole_moves = [{**move, "operation": "EXPORT"}], [{**move, "operation": "IMPORT"}]
+    one.atomic_migrations, two.atomic_migrations = [{**move, "operation": "EXPORT"}], [{**move, "operation": "IMPORT"}]
     one.owners[SLOT], one.data, two.data = two.node_id, keys(*range(12)), keys(*range(12))
 
 
 @pytest.mark.parametrize(("state", "is_open"), [("failover-granted", True), ("failed", False)])
-def test_check_names_an_open_whole_move_and_finds_no_fault_in_its_slots(state: str, is_open: bool) -> None:
+def test_check_names_an_open_atomic_migration_and_finds_no_fault_in_its_slots(state: str, is_open: bool) -> None:
     cluster = three_masters()
     granted(cluster, state)
     person = person_at(cluster)
@@ -366,7 +366,7 @@ def test_check_names_an_open_whole_move_and_finds_no_fault_in_its_slots(state: s
 
 
 @pytest.mark.slow
-def test_fix_repairs_other_slots_and_leaves_those_of_a_whole_move_alone() -> None:
+def test_fix_repairs_other_slots_and_leaves_those_of_an_atomic_migration_alone() -> None:
     cluster = three_masters()
     granted(cluster)
     cluster.nodes[2].importing = {0: cluster.nodes[0].node_id}

@@ -17,7 +17,7 @@ from cluster.admin.errors import ReplyError as RefusedByNode
 from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view
 from cluster.admin.slots import key_migration
 from cluster.admin.slots.fix import FixOptions, fix_cluster
-from cluster.admin.slots.key_migration import MoveOptions, SlotMover, migrate_command
+from cluster.admin.slots.key_migration import KeyMigrator, MigrationOptions, migrate_command
 from cluster.slots.hashing import key_slot
 from tests.admin.cluster_model import ModelCluster, ModelNode
 from tests.admin.fake_user import person_at
@@ -40,13 +40,13 @@ class Scene:
     def view(self) -> ClusterView:
         return load_view(person_at(self.cluster).context, self.other.address)
 
-    def move(self, options: MoveOptions | None = None, credentials: Credentials | None = None) -> int:
+    def move(self, options: MigrationOptions | None = None, credentials: Credentials | None = None) -> int:
         person = person_at(self.cluster, credentials=credentials)
         view = load_view(person.context, self.other.address)
         source, target = view.by_id(self.source.node_id), view.by_id(self.target.node_id)
         assert source is not None and target is not None
         self.cluster.trace.clear()
-        return SlotMover(person.context, view, options or MoveOptions()).move(SLOT, source, target)
+        return KeyMigrator(person.context, view, options or MigrationOptions()).move(SLOT, source, target)
 
     def everything_is_readable(self) -> bool:
         return all(self.cluster.read(key, node) == key for key in KEYS for node in self.cluster.nodes)
@@ -103,7 +103,7 @@ def test_every_key_is_readable_through_every_node_after_every_step() -> None:
     scene = given_scene()
     looks: list[bool] = []
     scene.cluster.after = lambda _node, _command: looks.append(scene.everything_is_readable())
-    scene.move(MoveOptions(pipeline=3))
+    scene.move(MigrationOptions(pipeline=3))
 
     assert len(looks) > 20
     assert all(looks)
@@ -126,7 +126,7 @@ def test_a_tool_that_dies_at_any_step_loses_nothing_and_fix_finishes_its_work(
     scene.view()
     scene.cluster.before = dies
     try:
-        scene.move(MoveOptions(pipeline=pipeline))
+        scene.move(MigrationOptions(pipeline=pipeline))
     except KeyboardInterrupt:
         pass
     scene.cluster.before = lambda _node, _command: None
@@ -160,7 +160,7 @@ def test_a_node_that_dies_at_any_step_is_reported_as_such(victim: str, at_step: 
     assert source is not None and target is not None
     scene.cluster.after = dies
     try:
-        SlotMover(person.context, view, MoveOptions()).move(SLOT, source, target)
+        KeyMigrator(person.context, view, MigrationOptions()).move(SLOT, source, target)
     except NodeError as error:
         assert str(getattr(scene, victim).address) in str(error) or "IOERR" in str(error)
     else:
@@ -176,7 +176,7 @@ def test_a_dead_bystander_stops_nothing() -> None:
     assert source is not None and target is not None
     scene.other.is_down = True
 
-    assert SlotMover(person.context, view, MoveOptions()).move(SLOT, source, target) == 25
+    assert KeyMigrator(person.context, view, MigrationOptions()).move(SLOT, source, target) == 25
     assert "Going on without 10.0.0.3:7000" in person.complaints
 
 
@@ -235,7 +235,7 @@ def test_replace_takes_the_sources_value() -> None:
     scene = given_scene()
     scene.target.data[BUSYKEY] = b"another value"
 
-    assert scene.move(MoveOptions(replace=True)) == 25
+    assert scene.move(MigrationOptions(replace=True)) == 25
     assert scene.target.data[BUSYKEY] == BUSYKEY
 
 
@@ -316,7 +316,7 @@ def move_together(scene: Scene, slots: list[int]) -> dict[int, int] | None:
     source, target = view.by_id(scene.source.node_id), view.by_id(scene.target.node_id)
     assert source is not None and target is not None
     scene.cluster.trace.clear()
-    return SlotMover(person_at(scene.cluster).context, view, MoveOptions()).move_together(slots, source, target)
+    return KeyMigrator(person_at(scene.cluster).context, view, MigrationOptions()).move_together(slots, source, target)
 
 
 def test_many_slots_need_as_many_commands_as_one() -> None:
@@ -364,7 +364,7 @@ def test_a_group_of_slots_has_a_limited_number_of_keys(
     view = scene.view()
     source, target = view.by_id(scene.source.node_id), view.by_id(scene.target.node_id)
     assert source is not None and target is not None
-    mover = SlotMover(person_at(scene.cluster).context, view, MoveOptions())
+    mover = KeyMigrator(person_at(scene.cluster).context, view, MigrationOptions())
 
     assert mover.group(slots, source, target) == slots[:expected]
     if expected > 1:
@@ -388,7 +388,7 @@ def test_a_tool_that_dies_while_it_moves_many_slots_loses_nothing(steps_done: in
     view = scene.view()
     source, target = view.by_id(scene.source.node_id), view.by_id(scene.target.node_id)
     assert source is not None and target is not None
-    mover = SlotMover(person_at(scene.cluster).context, view, MoveOptions())
+    mover = KeyMigrator(person_at(scene.cluster).context, view, MigrationOptions())
     scene.cluster.trace.clear()
     scene.cluster.before = dies
     slots = mover.group([SLOT, 9000, 9001], source, target)

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from cluster.admin.errors import Refused
 from cluster.admin.nodes.view import load_view
-from cluster.admin.slots.key_migration import MoveOptions
+from cluster.admin.slots.key_migration import MigrationOptions
 from cluster.admin.slots.rebalance import RebalanceOptions, Transfer, parse_weights, plan_rebalance, rebalance
 from cluster.slots.hashing import SLOT_COUNT
 from tests.admin.cluster_model import ModelCluster
@@ -31,7 +31,7 @@ def given_cluster(sizes: tuple[int, int, int]) -> ModelCluster:
 
 def run(person: Person, cluster: ModelCluster, options: RebalanceOptions) -> bool:
     view = load_view(person.context, cluster.nodes[0].address)
-    return rebalance(person.context, view, options, MoveOptions())
+    return rebalance(person.context, view, options, MigrationOptions())
 
 
 def sizes_of(cluster: ModelCluster) -> list[int]:

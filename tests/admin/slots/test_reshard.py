@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from cluster.admin.errors import Aborted, AdminError, NodeError, UsageError
 from cluster.admin.nodes.view import load_view
-from cluster.admin.slots.key_migration import MoveOptions
+from cluster.admin.slots.key_migration import MigrationOptions
 from cluster.admin.slots.reshard import ReshardRequest, SlotMove, choose_slots, reshard
 from tests.admin.cluster_model import ModelCluster, ModelNode
 from tests.admin.fake_user import Person, person_at
@@ -31,7 +31,7 @@ def three_masters() -> ModelCluster:
 
 def run(person: Person, cluster: ModelCluster, **request: object) -> bool:
     view = load_view(person.context, cluster.nodes[0].address)
-    return reshard(person.context, view, ReshardRequest(**request), MoveOptions())  # type: ignore[arg-type]
+    return reshard(person.context, view, ReshardRequest(**request), MigrationOptions())  # type: ignore[arg-type]
 
 
 def test_slots_are_taken_in_proportion_lowest_first() -> None:

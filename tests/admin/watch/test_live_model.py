@@ -108,7 +108,7 @@ def texts(lines: list[list[tuple[str, str]]]) -> list[str]:
     return ["".join(part for part, _style in line).rstrip() for line in lines]
 
 
-def test_a_whole_move_is_shown_as_it_goes(watched: Watched) -> None:
+def test_an_atomic_migration_is_shown_as_it_goes(watched: Watched) -> None:
     source, target = watched.nodes[:2]
     job = Job("name", "", target.node_id, ((0, 999),), "snapshotting", "", 0, 2000, 1000, 3 << 20, 4200)
     source.jobs = (job,)

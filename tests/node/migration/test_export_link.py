@@ -40,7 +40,7 @@ class Source:
         for database in self.server.keyspace.databases:
             database.table = database._new_table()
         self.links = ExportLinks(self.server)
-        self.server.moves = SimpleNamespace(
+        self.server.migrations = SimpleNamespace(
             exports=self.links, wake=lambda: None, engine=SimpleNamespace(is_busy=False)
         )
         self.link = Link("name", ALL_SLOTS, "peer", is_extended=True)

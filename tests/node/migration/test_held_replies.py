@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from cluster import clock
-from cluster.node.migration.held_replies import WAIT_MS, HeldOrders
+from cluster.node.migration.held_replies import WAIT_MS, HeldReplies
 from tests.support.fake_clock import StillTime
 from tests.support.sessions import ServerHarness
 
@@ -19,7 +19,7 @@ def test_the_reply_is_ok_after_the_acknowledgements_or_the_time_limit(
 ) -> None:
     acknowledgements: list[bool] = []
     copies: Any = SimpleNamespace(ask=lambda _now_ms: lambda _later_ms: bool(acknowledgements))
-    orders, client = HeldOrders(bench.server, copies), bench.connect()
+    orders, client = HeldReplies(bench.server, copies), bench.connect()
     orders.hold(client.session)
     still_time.pass_ms(WAIT_MS - 1)
     orders.answer()

@@ -1,4 +1,7 @@
-"""Tests of the target of a whole move, and of its replica and files. The test plays the source's end of the link."""
+"""Tests of the target of an atomic slot migration, and of its replica and files.
+
+The test plays the source's end of the link.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests of the records about whole moves in append-only files and snapshots, also in those of Valkey."""
+"""Tests of the records about atomic slot migrations in append-only files and snapshots, also in those of Valkey."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The choice of the writes that a link of a whole move gets."""
+"""The choice of the writes that a link of an atomic slot migration gets."""
 
 from __future__ import annotations
 

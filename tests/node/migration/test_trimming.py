@@ -28,12 +28,12 @@ class Master:
         self.database = self.server.keyspace.databases[0]
         self.reports: list[Any] = []
         engine = SimpleNamespace(keys_deleted=self.reports.append)
-        moves = SimpleNamespace(engine=engine, wake=lambda: self.reports.append("wake"))
+        migrations = SimpleNamespace(engine=engine, wake=lambda: self.reports.append("wake"))
         self.units: list[list[tuple[int, list[bytes]]]] = []
         dispatcher = SimpleNamespace(end_unit=lambda is_atomic: self._end_unit())
         parts = ("keyspace", "timers", "replication", "loader", "pauses", "scripting", "reactor", "kept")
         view: Any = SimpleNamespace(**{name: getattr(self.server, name) for name in parts})
-        view.moves, view.dispatcher = moves, dispatcher
+        view.migrations, view.dispatcher = migrations, dispatcher
         self.trimming = Trimming(view)
         for tag in (b"{a}", b"{b}", b"{c}"):
             for number in range(COUNT):

@@ -199,7 +199,7 @@ def test_a_restore_at_the_plain_port_gives_every_node_the_users(
     assert [node.call("ACL", "DELUSER", "restored") for node in (shard.master, shard.replica)] == [1, 1]
 
 
-def test_a_whole_move_ends_the_sessions_before_it_copies(shard: Shard, plain: RawConnection) -> None:
+def test_an_atomic_migration_ends_the_sessions_before_it_copies(shard: Shard, plain: RawConnection) -> None:
     """The target would run a plain client's SORT … BY without the keys of other slots."""
     master, spare_id = shard.master, shard.spare.call("CLUSTER", "MYID")
     shard.spare.pause()

@@ -344,7 +344,7 @@ def test_a_promoted_replica_does_not_wait_for_its_lost_master() -> None:
     assert world.now_ms - began_ms < 100
 
 
-def test_a_whole_move_needs_no_masterauth() -> None:
+def test_an_atomic_migration_needs_no_masterauth() -> None:
     world = start(masters=2, replicas=0, requirepass="secret")
     source, target = world.nodes
 

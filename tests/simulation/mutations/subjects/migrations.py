@@ -1,4 +1,4 @@
-"""Errors in whole moves of slots."""
+"""Errors in atomic slot migrations."""
 
 from tests.simulation.mutations.mutation import Mutation
 
@@ -144,11 +144,11 @@ MUTATIONS = [
     Mutation(
         "move-splits-shard",
         "cluster/gossip/ownership/slot_config.py",
-        "if master.slot_bits & ~state.moves.moving:",
+        "if master.slot_bits & ~state.recent_migrations.moving:",
         "if True:",
         "a former master does not follow a successor that has other slots",
         test="tests/gossip/ownership/test_successor_by_shard_id.py"
-        "::test_a_master_follows_its_successor_if_it_keeps_only_slots_of_a_whole_move",
+        "::test_a_master_follows_its_successor_if_it_keeps_only_slots_of_an_atomic_migration",
     ),
     Mutation(
         "move-leaves-slots-with-former-master",
@@ -188,8 +188,10 @@ MUTATIONS = [
     Mutation(
         "move-trusts-old-snapshot",
         "cluster/node/cluster_mode.py",
-        "files_loaded(lambda: not is_copy or save_replaced_data(server),",
-        "files_loaded(lambda: False,",
+        "            server.migrations.engine.files_loaded(\n"
+        "                lambda: not is_copy or save_replaced_data(server), is_backup=is_backup\n"
+        "            )\n",
+        "            server.migrations.engine.files_loaded(lambda: False, is_backup=is_backup)\n",
         "deleted keys return when the source starts from its old snapshot",
         "moves-stories",
         20,
