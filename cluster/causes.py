@@ -16,7 +16,7 @@ class Cause(enum.Enum):
     CRASH = "crash"
     SILENCE = "silence"
     SILENT_MACHINE = "silent-machine"  # Its kernel has not answered either.
-    PLANNED_STOP = "planned-stop"
+    GRACEFUL_SHUTDOWN = "planned-stop"
     SHUTDOWN = "shutdown"  # A stop without a successor.
     COMMAND = "command"
     EMPTY_MASTER = "empty-master"

@@ -1,4 +1,5 @@
-"""The rule of the whole stop: a replica that was in step when all nodes stopped replaces a master that stays away.
+"""The rule of the cluster-wide shutdown: a replica that was in step when all nodes stopped replaces a master that stays
+away.
 
 Reason      After a start, a replica does not know the age of its data, and Redis does not elect it. So one missing
             master keeps the cluster down, although its replica has every key.
@@ -9,8 +10,8 @@ Proof       The replica proves that it had every write at the stop: nodes.conf h
 Invariants  A master serves only after a majority of masters has heard it. These have struck its replicas out, and have
             saved that. So no majority vouches for a replica that has slept through later writes.
             Only a master of the time of the stop vouches. A node that is promoted later may have slept too.
-            A second whole stop renews no old proof. The replica drops its proof, and the masters note a replica only if
-            its master ran too.
+            A second cluster-wide shutdown renews no old proof. The replica drops its proof, and the masters note a
+            replica only if its master ran too.
             A master that loads its data is not replaced by this rule, because the data may be a backup.
 Units       Monotonic ms.
 """
@@ -35,7 +36,7 @@ HELD_MS: Final = 200
 """A connection that stays open for this long shows a process. A proxy without one closes it sooner."""
 
 
-class WholeStop:
+class ClusterShutdown:
     """The memory of a stop of the whole cluster, on a replica and on its witnesses."""
 
     def __init__(self, ctx: Context) -> None:

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from cluster.failover.graceful_shutdown import PlannedStop
+from cluster.failover.graceful_shutdown import GracefulShutdown
 from cluster.failover.successor_search import SuccessorSearch
 from cluster.gossip.engine_context import Context
 from cluster.gossip.nodes import Node
@@ -25,8 +25,8 @@ RETRY_MS: Final = 60_000
 class DiskFailover:
     """The decision when to ask which replica."""
 
-    def __init__(self, ctx: Context, planned_stop: PlannedStop) -> None:
-        self._ctx, self._planned_stop = ctx, planned_stop
+    def __init__(self, ctx: Context, graceful_shutdown: GracefulShutdown) -> None:
+        self._ctx, self._graceful_shutdown = ctx, graceful_shutdown
         self._search: SuccessorSearch | None = None
         self._search_due_ms: int | None = None
 
@@ -41,7 +41,7 @@ class DiskFailover:
         if self._search_due_ms is None:
             self._search_due_ms = now_ms + self._ctx.node_timeout_ms
         if now_ms >= self._search_due_ms:
-            self._search, self._search_due_ms = SuccessorSearch(self._planned_stop, now_ms), now_ms + RETRY_MS
+            self._search, self._search_due_ms = SuccessorSearch(self._graceful_shutdown, now_ms), now_ms + RETRY_MS
         if self._search is None or state.manual.end_ms:
             return None
         return self._search.advance(replicas, now_ms)

@@ -19,7 +19,7 @@ from collections.abc import Iterable, Sequence
 
 from cluster.errors import CommandError
 from cluster.failover import election, epochs, graceful_shutdown, manual, replica_migration, voting
-from cluster.failover.cluster_shutdown import WholeStop
+from cluster.failover.cluster_shutdown import ClusterShutdown
 from cluster.failover.empty_foreign_master import EmptyForeignMaster
 from cluster.failover.failback import NO_FILES, Files, LentRole
 from cluster.failover.lost_data_wait import LostDataWait
@@ -59,7 +59,7 @@ class ClusterEngine:
         self._ctx = Context(state, settings, facts, rng, now_ms, report_exception=report_exception)
         self._gossip = GossipEngine(self._ctx)
         self.operations = ClusterOperations(self._ctx)
-        self.planned_stop = graceful_shutdown.PlannedStop(self._ctx)
+        self.graceful_shutdown = graceful_shutdown.GracefulShutdown(self._ctx)
         voting.register(self._ctx)
         manual.register(self._ctx)
         graceful_shutdown.register(self._ctx)
@@ -67,7 +67,7 @@ class ClusterEngine:
         self.loaded_files = NO_FILES
         """The files that the start has loaded. The adapter sets this before ``verify_config_with_data``."""
         self._lent_role = LentRole(self._ctx)
-        self._whole_stop = WholeStop(self._ctx)
+        self._cluster_shutdown = ClusterShutdown(self._ctx)
         self._lost_data_wait = LostDataWait(self._ctx)
         self._empty_foreign_master = EmptyForeignMaster(self._ctx)
         stale_keys.register(self._ctx)
@@ -243,11 +243,11 @@ class ClusterEngine:
             self._lost_data_wait.note_answer(peer, has_keys=has_keys)
         return self._ctx.take_local()
 
-    def note_exit(self, files: Sequence[Files], now_ms: int, *, is_whole_stop: bool = False) -> None:
+    def note_exit(self, files: Sequence[Files], now_ms: int, *, is_cluster_shutdown: bool = False) -> None:
         """Record the data files at the end of a shutdown. The next ``before_sleep`` saves the record and all news."""
         self._ctx.now_ms = now_ms
-        self._lent_role.note_stop(files, was_master=self.planned_stop.was_master)
-        self._whole_stop.note_stop(files, is_whole=is_whole_stop)
+        self._lent_role.note_stop(files, was_master=self.graceful_shutdown.was_master)
+        self._cluster_shutdown.note_stop(files, is_whole=is_cluster_shutdown)
         if self.state.has_unsaved_news:
             self._ctx.todo(SAVE_FSYNC)
 
@@ -262,7 +262,7 @@ class ClusterEngine:
         """
         ctx, state = self._ctx, self.state
         ctx.now_ms = now_ms
-        self._whole_stop.note_start(self.loaded_files)
+        self._cluster_shutdown.note_start(self.loaded_files)
         if ctx.hooks.wanted_rules().can_lose_data:
             rivals = self._lent_role.note_start(self.loaded_files)
             self._lost_data_wait.begin(self.loaded_files, rivals)

@@ -1,4 +1,4 @@
-"""Planned stops: a master that shuts down passes its role to a replica first.
+"""Graceful shutdowns: a master that shuts down passes its role to a replica first.
 
 Role        On the master: say who could take over, and order a replica to do it. On the replica: begin a manual
             failover (manual.py) on that order. successor_search.py decides when, and which replica.
@@ -28,7 +28,7 @@ TURN_MS: Final = 2000
 """The longest wait for each master whose turn is before."""
 
 
-class PlannedStop:
+class GracefulShutdown:
     """The part of the cluster engine that a node uses when it shuts down."""
 
     def __init__(self, ctx: Context) -> None:
@@ -106,7 +106,7 @@ def on_order(ctx: Context, master: Node) -> None:
             return
         cause, reason = Cause.STEPPED_DOWN, "cannot write to its disk"
     else:
-        cause, reason = Cause.PLANNED_STOP, "is shutting down"
+        cause, reason = Cause.GRACEFUL_SHUTDOWN, "is shutting down"
     ctx.log(LogLevel.WARNING, f"Master {master.node_id} {reason} and wants me to replace it.")
     manual.start(ctx, Motive(cause))
     election.abandon(ctx)

@@ -6,7 +6,8 @@ Default     Without a value, only a node whose data outlasts SIGKILL waits, beca
             It does not listen first, so it delays neither a stop that its shard can bear, nor a stop of all nodes.
 Order       A waiting node sets the flag WAITS_TO_STOP. Of several such nodes, replicas go before masters, and smaller
             ids first. So each counts on those that go later, and two stops at once do not wait for each other.
-Whole stop  If all running nodes wait or stop, no partner returns. Then the masters stop first, without a handover. They
+Cluster-wide shutdown  If all running nodes wait or stop, no partner returns. Then the masters stop first, without a
+                       handover. They
             keep the flag, which tells their replicas that the announced offset is the last one (cluster_shutdown.py).
 Units       Monotonic ms.
 """
@@ -49,7 +50,7 @@ def limit_in_seconds(settings: Settings, *, has_working_aof: bool) -> int:
     return min(DEFAULT_S, settings.shutdown_timeout)
 
 
-class StopWait:
+class ShutdownDelay:
     """The wait of one node after one signal."""
 
     def __init__(self, ctx: Context, now_ms: int) -> None:
@@ -59,7 +60,7 @@ class StopWait:
         self._offset = ctx.facts.replication_offset()
         self.reason = LISTENING
         """The cause for which this node serves on; empty when it may stop."""
-        self.is_whole_stop = False
+        self.is_cluster_shutdown = False
         """True if all running nodes wait or stop."""
         ctx.state.myself.waits_to_stop = True
         ctx.todo(Todo.ANNOUNCE)
@@ -80,7 +81,7 @@ class StopWait:
         elif reason and reason != self.reason:
             ctx.log(LogLevel.WARNING, f"Serving on before the stop: {reason}. The limit is {limit_s} seconds.")
         self.reason = reason
-        ctx.state.myself.waits_to_stop = bool(reason) or self.is_whole_stop
+        ctx.state.myself.waits_to_stop = bool(reason) or self.is_cluster_shutdown
         return bool(reason)
 
     def give_up(self) -> None:
@@ -91,8 +92,8 @@ class StopWait:
     def _reason_to_stay(self) -> str:
         ctx, state = self._ctx, self._ctx.state
         running = [node for node in state.nodes.values() if not node.in_handshake and self._runs(node)]
-        self.is_whole_stop = all(node.waits_to_stop or node.is_stopping for node in running)
-        if self.is_whole_stop:
+        self.is_cluster_shutdown = all(node.waits_to_stop or node.is_stopping for node in running)
+        if self.is_cluster_shutdown:
             return MASTER_FIRST if self._awaits_last_writes() else ""
         if not state.needs_master:
             return ""

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from cluster.failover.graceful_shutdown import PlannedStop
+from cluster.failover.graceful_shutdown import GracefulShutdown
 from cluster.gossip.nodes import Condition, Node
 from cluster.replication.replica import Replica, ReplicaState
 
@@ -25,8 +25,8 @@ ATTEMPTS_MAX: Final = 2
 class SuccessorSearch:
     """The search during one shutdown."""
 
-    def __init__(self, planned_stop: PlannedStop, now_ms: int) -> None:
-        self._planned_stop = planned_stop
+    def __init__(self, graceful_shutdown: GracefulShutdown, now_ms: int) -> None:
+        self._graceful_shutdown = graceful_shutdown
         self._began_ms = now_ms
         self._attempt_until_ms = 0
         self.tried: list[Node] = []
@@ -36,13 +36,13 @@ class SuccessorSearch:
 
     def advance(self, replicas: Iterable[Replica], now_ms: int) -> Node | None:
         """Return the node that must get an order now, or None. ``replicas`` are those that receive the stream."""
-        successors = self._planned_stop.successors()
+        successors = self._graceful_shutdown.successors()
         # The winner of a durable shard can be heard as a master before this node follows it.
         if now_ms < self._attempt_until_ms and (self.tried[-1] in successors or self.tried[-1].is_master):
             return None
         chosen = self._choose([node for node in successors if self.tried.count(node) < ATTEMPTS_MAX], replicas)
         self.has_candidate = chosen is not None
-        if chosen is None or now_ms - self._began_ms < GRACE_MS + self._planned_stop.wait_for_turn_ms():
+        if chosen is None or now_ms - self._began_ms < GRACE_MS + self._graceful_shutdown.wait_for_turn_ms():
             return None
         self.tried.append(chosen)
         self._attempt_until_ms = now_ms + ATTEMPT_MS

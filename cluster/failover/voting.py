@@ -21,7 +21,7 @@ from cluster.gossip.wire.messages import EMPTY, Header, Message, MessageFlags, M
 
 VOTE_INTERVAL_FACTOR: Final = 2
 """The node timeouts between two votes for replicas of one failed master. Earlier votes for another replica could split
-them. The time begins anew for a master that was a replica since. A planned failover need not wait: only one replica was
+them. The time begins anew for a master that was a replica since. A manual failover need not wait: only one replica was
 ordered to take over. The replica that got the last vote need not wait either."""
 
 

@@ -232,7 +232,7 @@ class ClusterState:
     stop_record: str = ""
     """The time of this node's stop and digests of its data files, as one word for nodes.conf."""
     in_step_files: tuple[str, ...] = ()
-    """Digests of the files that this replica left in step at a whole stop (failover/cluster_shutdown.py).
+    """Digests of the files that this replica left in step at a cluster-wide shutdown (failover/cluster_shutdown.py).
 
     It is saved.
     """

@@ -230,7 +230,7 @@ class Observer:
         """Return what this node knows of the cause of its replacement."""
         state, shard = self._state, self._shard
         if state.myself.is_stopping:
-            return self.stop_motive._replace(cause=Cause.PLANNED_STOP)
+            return self.stop_motive._replace(cause=Cause.GRACEFUL_SHUTDOWN)
         if self._lacked_data:
             return Motive(Cause.EMPTY_MASTER)
         if shard is not None and shard.is_active and (shard.has_resigned or not self._has_led):
@@ -245,7 +245,7 @@ def party_of(node: Node) -> Party:
 
 def _cause_in_view(former: Node) -> Cause:
     if former.is_stopping and not former.is_fail:
-        return Cause.PLANNED_STOP
+        return Cause.GRACEFUL_SHUTDOWN
     if former.is_suspected or former.is_absent:
         return cause_of_absence(former)
     return Cause.EMPTY_MASTER if Condition.LACKS_DATA in former.condition else Cause.UNKNOWN

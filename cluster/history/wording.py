@@ -13,7 +13,7 @@ CAUSES: Final = {
     Cause.CRASH: "crash (the master's port refused connections)",
     Cause.SILENCE: "silence (the master hung, or was cut off)",
     Cause.SILENT_MACHINE: "silent machine (the master's machine was off, frozen or cut off)",
-    Cause.PLANNED_STOP: "planned stop (the master passed its role on)",
+    Cause.GRACEFUL_SHUTDOWN: "planned stop (the master passed its role on)",
     Cause.SHUTDOWN: "shutdown (the master stopped without passing its role on)",
     Cause.COMMAND: "command",
     Cause.EMPTY_MASTER: "empty master (the master restarted without its data)",

@@ -291,8 +291,8 @@ def leave_cluster(server: Server) -> None:
     if server.engine is not None and server.bus is not None:
         if server.bus.has_started:
             files = left_files(server, has_saved=server.stopping.has_saved)
-            is_whole_stop = server.stopping.is_whole_stop and server.aof.last_write_ok
-            server.engine.note_exit(files, clock.monotonic_ms(), is_whole_stop=is_whole_stop)
+            is_cluster_shutdown = server.stopping.is_cluster_shutdown and server.aof.last_write_ok
+            server.engine.note_exit(files, clock.monotonic_ms(), is_cluster_shutdown=is_cluster_shutdown)
             server.bus.before_sleep()
         if server.events is not None:
             server.events.close()

@@ -67,7 +67,7 @@ class Cron:
             (100, self._reclaim),
             (1000, self._drop_idle_clients),
             (100, server.saving.check_save_points),
-            (100, server.stop_snapshot.check),
+            (100, server.shutdown_snapshot.check),
             (100, server.kept.tick),
             (1000, server.aof.retry_write),
             (100, FailingDisk(server).tick),

@@ -48,7 +48,7 @@ from cluster.node.peer_requests import PeerRequests
 from cluster.node.persistence.aof import ServerAofAdapter
 from cluster.node.persistence.aof_waits import AofWaits
 from cluster.node.persistence.backups import Backups
-from cluster.node.persistence.shutdown_snapshot import StopSnapshot
+from cluster.node.persistence.shutdown_snapshot import ShutdownSnapshot
 from cluster.node.persistence.snapshot_loader import SnapshotLoader
 from cluster.node.persistence.snapshot_sender import SnapshotSender
 from cluster.node.persistence.snapshots import Snapshots
@@ -211,7 +211,7 @@ class Server:
         self.saving: Snapshots = Snapshots(self)
         self.sender: SnapshotSender = SnapshotSender(self)
         self.loader: SnapshotLoader = SnapshotLoader(self)
-        self.stop_snapshot: StopSnapshot = StopSnapshot(self)
+        self.shutdown_snapshot: ShutdownSnapshot = ShutdownSnapshot(self)
         self.backups: Backups = Backups(self)
         self.ignored_files: IgnoredFiles = IgnoredFiles(self)
         self.aof_adapter = ServerAofAdapter(self)

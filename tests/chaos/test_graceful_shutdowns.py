@@ -17,7 +17,7 @@ from tests.support.writers import ContinuousWriter
 
 @pytest.fixture
 def cluster() -> Iterator[ClusterFixture]:
-    """With this node timeout, only a planned failover happens in time."""
+    """With this node timeout, only a manual failover happens in time."""
     with ClusterFixture(masters=3, replicas=1, shutdown_timeout=600) as running:
         yield running.calm()
 

@@ -57,7 +57,7 @@ def _ports(shard: hashslot.Shard) -> list[int]:
 
 
 def _lose_master(shard: hashslot.Shard, loss: signal.Signals) -> None:
-    """Send the master a signal. After a planned stop, wait until its process has ended."""
+    """Send the master a signal. After a graceful shutdown, wait until its process has ended."""
     master = shard.master
     if loss is signal.SIGTERM:
         os.kill(master.pid, loss)

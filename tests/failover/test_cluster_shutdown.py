@@ -1,4 +1,4 @@
-"""The rule of the whole stop: only a replica that was in step at it replaces a master that stays away."""
+"""The rule of the cluster-wide shutdown: only a replica that was in step at it replaces a master that stays away."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class Bench(EngineHarness):
 
     def stop(self, *, is_whole: bool = True) -> list[Effect]:
         self.do([])
-        self.engine.note_exit(LEFT, self.now_ms, is_whole_stop=is_whole)
+        self.engine.note_exit(LEFT, self.now_ms, is_cluster_shutdown=is_whole)
         return self.do([])
 
     def vouch(self, letters: str = "ab") -> bool:
@@ -205,7 +205,7 @@ def test_a_witness_that_has_lost_its_slots_does_not_vouch() -> None:
     assert bench.vouched() == set()
 
 
-def test_a_second_whole_stop_ends_the_proof() -> None:
+def test_a_second_cluster_shutdown_ends_the_proof() -> None:
     bench = Bench()
     bench.stop_and_start()
 

@@ -24,7 +24,7 @@ def stopped(left: Files = LEFT, *, forgets_stop: bool = False) -> EngineHarness:
     successor = bench.peer("r", of=bench.myself)
     bench.data.slots_with_keys = {1}
     if not forgets_stop:
-        bench.engine.planned_stop.announce(bench.now_ms, is_stopping=True)
+        bench.engine.graceful_shutdown.announce(bench.now_ms, is_stopping=True)
         bench.hear(successor, MessageType.PONG, master_id=None, config_epoch=2, current_epoch=2)
         bench.engine.note_exit([left], bench.now_ms)
     return bench

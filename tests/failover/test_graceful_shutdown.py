@@ -40,7 +40,7 @@ def given_replica() -> EngineHarness:
 
 
 def stop(bench: EngineHarness, *, is_stopping: bool = True) -> list[object]:
-    bench.engine.planned_stop.announce(bench.now_ms, is_stopping=is_stopping)
+    bench.engine.graceful_shutdown.announce(bench.now_ms, is_stopping=is_stopping)
     return bench.do([])  # type: ignore[return-value]
 
 
@@ -74,9 +74,9 @@ def test_a_successor_keeps_data_as_well(appendonly: bool, saves: bool, replica_r
     bench.settings.appendonly, bench.settings.save = appendonly, []
     bench.hear(replica, MessageType.PING, risk=replica_risk)
 
-    bench.engine.planned_stop.announce(bench.now_ms, is_stopping=True, saves=saves)
+    bench.engine.graceful_shutdown.announce(bench.now_ms, is_stopping=True, saves=saves)
 
-    assert bool(bench.engine.planned_stop.successors()) is is_successor
+    assert bool(bench.engine.graceful_shutdown.successors()) is is_successor
 
 
 def test_a_replica_whose_persistence_was_just_turned_off_ignores_the_order_and_reports_its_risk() -> None:
@@ -93,7 +93,7 @@ def test_the_order_does_not_pause_writes_yet() -> None:
     """The replica may not react to it."""
     bench, replica = given_master()
 
-    bench.engine.planned_stop.order(replica, bench.now_ms)
+    bench.engine.graceful_shutdown.order(replica, bench.now_ms)
     effects = bench.do([])
     assert receivers(effects, MessageType.MFSTART) == {replica}
     assert not of_kind(effects, PauseClients)
@@ -104,7 +104,7 @@ def test_the_order_does_not_pause_writes_yet() -> None:
 @pytest.mark.parametrize("reason", ["stops too", "nofailover", "suspected", "no link"])
 def test_not_every_replica_can_succeed(reason: str) -> None:
     bench, replica = given_master()
-    assert bench.engine.planned_stop.successors() == [replica]
+    assert bench.engine.graceful_shutdown.successors() == [replica]
 
     if reason == "stops too":
         bench.hear(replica, MessageType.PONG, mflags=MessageFlags.STOPPING)
@@ -115,29 +115,29 @@ def test_not_every_replica_can_succeed(reason: str) -> None:
     else:
         replica.link = None
 
-    assert bench.engine.planned_stop.successors() == []
+    assert bench.engine.graceful_shutdown.successors() == []
 
 
 def test_a_replica_that_started_again_can_succeed() -> None:
     bench, replica = given_master()
     bench.hear(replica, MessageType.PONG, mflags=MessageFlags.STOPPING)
     bench.hear(replica, MessageType.PONG)
-    assert bench.engine.planned_stop.successors() == [replica]
+    assert bench.engine.graceful_shutdown.successors() == [replica]
 
 
 def test_without_a_majority_of_masters_there_is_no_successor() -> None:
     bench, _ = given_master()
     bench.find("b").link = None
-    assert bench.engine.planned_stop.successors()
+    assert bench.engine.graceful_shutdown.successors()
     bench.find("z").link = None
-    assert not bench.engine.planned_stop.successors()
+    assert not bench.engine.graceful_shutdown.successors()
 
 
 def test_a_master_waits_for_a_successor_that_has_won_and_not_yet_claimed_the_slots() -> None:
     """In a durable shard, these are two messages."""
     bench, replica = given_master()
     link = Replica(Mock(address="10.0.0.7:50000"), Announcement(), ReplicaState.ONLINE, since_ms=0, ack_ms=0)
-    search = SuccessorSearch(bench.engine.planned_stop, bench.now_ms - GRACE_MS)
+    search = SuccessorSearch(bench.engine.graceful_shutdown, bench.now_ms - GRACE_MS)
     assert search.advance([link], bench.now_ms) is replica
 
     bench.state.turn_into_master(replica)
@@ -149,15 +149,15 @@ def test_a_master_waits_for_a_successor_that_has_won_and_not_yet_claimed_the_slo
 def test_masters_that_stop_together_take_turns() -> None:
     """``b`` comes before this node (``m``), and ``z`` after it."""
     bench, _ = given_master()
-    assert bench.engine.planned_stop.wait_for_turn_ms() == 0
+    assert bench.engine.graceful_shutdown.wait_for_turn_ms() == 0
     for letter in "bz":
         bench.hear(bench.find(letter), MessageType.PONG, mflags=MessageFlags.STOPPING)
-    assert bench.engine.planned_stop.wait_for_turn_ms() == 2000
+    assert bench.engine.graceful_shutdown.wait_for_turn_ms() == 2000
 
     link = bench.find("b").link
     assert isinstance(link, Link)
     link.is_open = False  # It has ended.
-    assert bench.engine.planned_stop.wait_for_turn_ms() == 0
+    assert bench.engine.graceful_shutdown.wait_for_turn_ms() == 0
 
 
 # -- the replica --------------------------------------------------------------------------------------------------

@@ -14,7 +14,7 @@ from cluster.failover.shutdown_delay import (
     LAST_MEMBERS,
     LISTENING,
     MASTER_FIRST,
-    StopWait,
+    ShutdownDelay,
     limit_in_seconds,
 )
 from cluster.gossip.nodes import ClusterHealth, Condition
@@ -41,7 +41,7 @@ class Bench(EngineHarness):
             self.state.durable_members = (MY_ID, *map(node_id, partners))
         self.be_ok()
         self.data.offset = 100
-        self.wait = StopWait(self.engine.context, self.now_ms)
+        self.wait = ShutdownDelay(self.engine.context, self.now_ms)
         self.now_ms += HEARING_MS
         self.data.acknowledgements_ms = (self.now_ms,) * len(partners)
         self.change("ab" + partners, answered_ms=self.now_ms, repl_offset=100, health=ClusterHealth.OK)
@@ -185,7 +185,7 @@ def test_the_wait_ends_at_its_limit() -> None:
     assert logged(bench.do([]))[-1] == f"cluster-stop-wait is over. Stopping although {LAST_COPY}."
 
 
-def test_in_a_whole_stop_a_master_goes_at_once_and_keeps_its_flag() -> None:
+def test_in_a_cluster_shutdown_a_master_goes_at_once_and_keeps_its_flag() -> None:
     bench = Bench("r")
     bench.change("r", link=None)
     bench.change("a", is_stopping=True)
@@ -193,10 +193,10 @@ def test_in_a_whole_stop_a_master_goes_at_once_and_keeps_its_flag() -> None:
 
     bench.change("b", waits_to_stop=True)
 
-    assert (bench.reason(), bench.wait.is_whole_stop, bench.myself.waits_to_stop) == ("", True, True)
+    assert (bench.reason(), bench.wait.is_cluster_shutdown, bench.myself.waits_to_stop) == ("", True, True)
 
 
-def test_in_a_whole_stop_a_replica_waits_for_the_last_write() -> None:
+def test_in_a_cluster_shutdown_a_replica_waits_for_the_last_write() -> None:
     bench = Bench("c", is_master=False)
     bench.change("abc", waits_to_stop=True)
     assert bench.reason() == MASTER_FIRST

@@ -82,7 +82,7 @@ def test_each_failover_of_a_shard_is_listed_once_with_its_cause_also_without_the
     first.start()
     cluster.wait_for_master(second)
 
-    assert cluster.causes() == [Cause.CRASH, Cause.SILENCE, Cause.PLANNED_STOP, Cause.COMMAND, Cause.SHUTDOWN]
+    assert cluster.causes() == [Cause.CRASH, Cause.SILENCE, Cause.GRACEFUL_SHUTDOWN, Cause.COMMAND, Cause.SHUTDOWN]
     facts = [(event.votes > 0, event.loss) for event in cluster.events(Kind.FAILOVER)]
     assert facts[:4] == [(True, Loss.POSSIBLE), (True, Loss.POSSIBLE), (True, Loss.NONE), (False, Loss.POSSIBLE)]
 

@@ -109,7 +109,7 @@ def _failover(views: list[_Seen]) -> Event:
         return event
     if event.cause is Cause.STEPPED_DOWN and own.cause in (Cause.RESTART, Cause.NO_MAJORITY):
         event = attrs.evolve(event, cause=own.cause)
-    if event.cause is own.cause is Cause.PLANNED_STOP:
+    if event.cause is own.cause is Cause.GRACEFUL_SHUTDOWN:
         event = attrs.evolve(event, command=own.command, user=own.user, client=own.client)
     return attrs.evolve(event, lost_writes=own.lost_writes, has_more_lost=own.has_more_lost)
 

@@ -354,7 +354,7 @@ def cluster_failover(client: Session, argv: list[bytes]) -> bytes:
         raise CommandError(errors.SYNTAX)
     mode = FailoverMode.TAKEOVER if b"takeover" in words else FailoverMode.FORCE if words else FailoverMode.NORMAL
     name = "CLUSTER FAILOVER" if mode is FailoverMode.NORMAL else f"CLUSTER FAILOVER {mode.name}"
-    motive = Motive(Cause.PLANNED_STOP) if client.is_master_link else client.motive(Cause.COMMAND, name)
+    motive = Motive(Cause.GRACEFUL_SHUTDOWN) if client.is_master_link else client.motive(Cause.COMMAND, name)
     return carry_out(client, lambda: operations.failover(mode, clock.monotonic_ms(), motive))
 
 

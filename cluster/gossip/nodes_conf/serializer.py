@@ -189,10 +189,19 @@ def persistent_fields(state: ClusterState, settings: Settings | None = None) -> 
         tuple((slot, peer.node_id) for slot, peer in table.items()) for table in (state.migrating, state.importing)
     )
     records = (state.durable_record, state.lender_id, state.stop_record, state.has_foreign_data, state.invited)
-    whole_stop = (state.in_step_files, state.stopped_replicas)
+    cluster_shutdown = (state.in_step_files, state.stopped_replicas)
     migrations = (state.departed, state.grants, state.outdated_slots, state.has_foreign_master)
     epochs = (state.current_epoch, state.last_vote_epoch)
-    return nodes, moving_slots, state.myself.shard_id, epochs, migrations, state.members_record, records, whole_stop
+    return (
+        nodes,
+        moving_slots,
+        state.myself.shard_id,
+        epochs,
+        migrations,
+        state.members_record,
+        records,
+        cluster_shutdown,
+    )
 
 
 @functools.lru_cache(maxsize=4096)  # Each save needs the addresses of all nodes.

@@ -549,7 +549,7 @@ class Reactor:
     def _end_input(self, client: Client) -> None:
         """Disconnect a client that has closed its sending side, but only after its held replies.
 
-        A client that is passed on gets all its replies: its relay closes that side at a planned stop or failover.
+        A client that is passed on gets all its replies: its relay closes that side at a graceful shutdown or failover.
         """
         if client.is_passed_on and not client.held_bytes and (client.out or client.unsent):
             self._server.sessions.cancel_wait(client)

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from cluster.sessions.session import Session
 
 GRACE_MS: Final = 1000
-"""At the beginning of a term, requests wait for this long instead of failing. So clients miss a planned failover."""
+"""At the beginning of a term, requests wait for this long instead of failing. So clients miss a manual failover."""
 _REFUSED: Final = b"ERR CONFIG SET failed (possibly related to argument 'durable-writes') - "
 _SLOT_ORDERS: Final = frozenset(
     b"cluster|" + name for name in (b"addslots", b"addslotsrange", b"delslots", b"delslotsrange", b"flushslots")

@@ -56,7 +56,7 @@ class FailingDisk:
             self._failover = None
             return
         if self._failover is None:
-            self._failover = DiskFailover(server.engine.context, server.engine.planned_stop)
+            self._failover = DiskFailover(server.engine.context, server.engine.graceful_shutdown)
         if isinstance(server.shard, FormerMaster):
             server.shard.check_aof()
         errors = {
@@ -77,5 +77,5 @@ class FailingDisk:
         if replica.risk == persistence_levels.UNKNOWN:  # Redis and Valkey take no such request on the bus.
             server.nursery.start_soon(order_at_stop, server, replica, server.engine.state.myself.risk)
         else:
-            server.engine.planned_stop.order(replica, clock.monotonic_ms())
+            server.engine.graceful_shutdown.order(replica, clock.monotonic_ms())
             server.bus.before_sleep()

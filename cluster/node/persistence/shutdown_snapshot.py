@@ -22,7 +22,7 @@ _NOTE: Final = ".one-start"
 _OUTDATED: Final = ".outdated"
 
 
-class StopSnapshot:
+class ShutdownSnapshot:
     """The lifetime of the snapshot that a stop of the whole cluster leaves on one server."""
 
     def __init__(self, server: Server) -> None:

@@ -32,7 +32,7 @@ class Handover:
         self._server = server
         assert server.engine is not None
         self._began_ms = clock.monotonic_ms()
-        self._search = SuccessorSearch(server.engine.planned_stop, self._began_ms)
+        self._search = SuccessorSearch(server.engine.graceful_shutdown, self._began_ms)
         self._replaced_ms = 0
         """The time at which this node noticed that a replica has taken over."""
         self._redirected_ms = 0
@@ -55,7 +55,7 @@ class Handover:
         server.log.notice(f"Perform auto failover to replica {chosen.node_id} on shutdown.")
         if chosen.risk != persistence_levels.UNKNOWN or server.cluster.rules.is_durable:
             assert server.bus is not None
-            server.engine.planned_stop.order(chosen, now_ms)
+            server.engine.graceful_shutdown.order(chosen, now_ms)
             server.bus.before_sleep()
         else:
             server.nursery.start_soon(self._order_by_command, chosen)

@@ -19,7 +19,7 @@ import attrs
 from cluster import clock
 from cluster.causes import CLUSTER_STOPPER, Cause, Motive
 from cluster.errors import CommandError
-from cluster.failover.shutdown_delay import LISTENING, StopWait, limit_in_seconds
+from cluster.failover.shutdown_delay import LISTENING, ShutdownDelay, limit_in_seconds
 from cluster.files.atomic_files import remove_quietly
 from cluster.machine import MACHINE
 from cluster.node.process.handover import Handover
@@ -61,7 +61,7 @@ class Stopping:
         self._options: ShutdownOptions | None = None
         self._signal: str | None = None
         """The signal that requested the shutdown, until the shutdown is done or cancelled."""
-        self._wait: StopWait | None = None
+        self._wait: ShutdownDelay | None = None
         """The wait between SIGTERM and the shutdown."""
         self._deadline_ms = 0
         self._handover: Handover | None = None
@@ -90,9 +90,9 @@ class Stopping:
         return self._signal is not None
 
     @property
-    def is_whole_stop(self) -> bool:
+    def is_cluster_shutdown(self) -> bool:
         """True if the shutdown is a part of a stop of all nodes, by the CLI or by signals."""
-        by_signals = self._wait is not None and self._wait.is_whole_stop
+        by_signals = self._wait is not None and self._wait.is_cluster_shutdown
         return by_signals or (self._options is not None and self._options.with_cluster)
 
     def remaining_ms(self) -> int:
@@ -124,11 +124,11 @@ class Stopping:
             server.plain.admission.stop_accepting()
         wait_ms = 0 if options.now else server.settings.shutdown_timeout * 1000
         if server.engine is not None and server.bus is not None:
-            server.engine.planned_stop.announce(clock.monotonic_ms(), is_stopping=True, saves=bool(options.save))
+            server.engine.graceful_shutdown.announce(clock.monotonic_ms(), is_stopping=True, saves=bool(options.save))
             server.bus.before_sleep()
             if options.failover:
                 wait_ms = wait_ms or self._server.settings.cluster_manual_failover_timeout
-            if wait_ms and (self._wait is None or not self._wait.is_whole_stop):
+            if wait_ms and (self._wait is None or not self._wait.is_cluster_shutdown):
                 self._handover = Handover(server)
         self._deadline_ms = clock.monotonic_ms() + wait_ms
         if wait_ms and self._must_wait():
@@ -184,14 +184,14 @@ class Stopping:
         if self._wait is None:
             if not limit_s:
                 return False
-            self._wait = StopWait(engine.context, now_ms)
+            self._wait = ShutdownDelay(engine.context, now_ms)
             if server.settings.cluster_stop_wait < 0:
                 self._look_while_listening(self._wait)
         must_stay = self._wait.advance(now_ms, limit_s)
         bus.before_sleep()
         return must_stay
 
-    def _look_while_listening(self, wait: StopWait) -> None:
+    def _look_while_listening(self, wait: ShutdownDelay) -> None:
         """Call :meth:`check` every STEP_MS at the beginning of a wait, which the next message can end."""
 
         def look() -> None:
@@ -353,7 +353,7 @@ class Stopping:
                     return False
                 server.log.warning("Error trying to save the DB. Exit anyway.")
         if self.has_saved and self._options.with_cluster:
-            server.stop_snapshot.write_note()
+            server.shutdown_snapshot.write_note()
         server.kept.process_ends()
         server.shard.process_ends(has_saved=self.has_saved, with_cluster=self._options.with_cluster)
         self.remove_pid_file()
@@ -417,7 +417,7 @@ class Stopping:
         self._queries = None
         self._waits_for_replicas = False
         if self._server.engine is not None and self._server.bus is not None:
-            self._server.engine.planned_stop.announce(clock.monotonic_ms(), is_stopping=False)
+            self._server.engine.graceful_shutdown.announce(clock.monotonic_ms(), is_stopping=False)
             self._server.bus.before_sleep()
         self._server.pauses.pause_for_shutdown(paused=False)
         if self._server.plain is not None:

@@ -240,7 +240,7 @@ async def _load_data(server: Server) -> bool:
     except ConfigError as failure:
         server.log.warning(str(failure))
         return False
-    server.stop_snapshot.note_start()
+    server.shutdown_snapshot.note_start()
     loaded = await (load_at_start(server) if server.settings.appendonly else server.loader.load_at_start())
     if loaded:
         server.aof.rewrites.remove_history()

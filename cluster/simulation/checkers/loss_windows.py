@@ -34,7 +34,7 @@ class Succession(NamedTuple):
 
     @property
     def was_agreed(self) -> bool:
-        """True if the former master has given its role up: in a planned failover, an orderly stop or a yield."""
+        """True if the former master has given its role up: in a manual failover, an orderly stop or a yield."""
         roles, role = self.judge.roles, self.judge.roles[self.heir]
         is_planned = roles.is_planned(self.heir) and self.former.started_ms <= role.planned_ms
         return is_planned or self.is_offered or role.left_by == (self.former, self.former.incarnation)

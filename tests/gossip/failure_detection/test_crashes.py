@@ -145,7 +145,7 @@ def test_a_master_reports_for_a_replica_of_redis(end: str) -> None:
 
     bench.settings.appendonly = end == "appendonly"
     if end == "stop":
-        bench.engine.planned_stop.announce(bench.now_ms, is_stopping=True)
+        bench.engine.graceful_shutdown.announce(bench.now_ms, is_stopping=True)
 
     assert not sent(cluster.run(1500 if end == "silence" else 100), MessageType.PONG)[0].header.condition
 

@@ -1,4 +1,4 @@
-"""At a planned stop or failover, each request that has run gets its reply, although the connection closes."""
+"""At a graceful shutdown or failover, each request that has run gets its reply, although the connection closes."""
 
 from __future__ import annotations
 
