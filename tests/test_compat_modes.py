@@ -18,7 +18,7 @@ from cluster.compat.wording import reworded
 from cluster.node.config.live import Config
 from cluster.node.monitoring.log import Log
 from cluster.resp.doubles import short_double
-from cluster.sessions.records import LENT_BY_REDIS_8, flatten, own_records
+from cluster.sessions.records import BACKPORTED_FROM_REDIS_8, flatten, own_records
 from cluster.settings import Settings
 from tests.support.servers import OurNode
 from tests.support.sessions import BenchClient
@@ -67,8 +67,8 @@ def test_the_default_writes_only_directives_of_redis_7(tmp_path: Path) -> None:
 def test_the_default_borrows_every_command_of_redis_8() -> None:
     old, new = ({record[0].lower() for record in flatten(own_records(each))} for each in (REDIS_7_0, REDIS_8_0))
 
-    assert LENT_BY_REDIS_8.keys() == new - old
-    assert {name for needed in LENT_BY_REDIS_8.values() for name in needed} <= old
+    assert BACKPORTED_FROM_REDIS_8.keys() == new - old
+    assert {name for needed in BACKPORTED_FROM_REDIS_8.values() for name in needed} <= old
 
 
 @pytest.mark.parametrize(

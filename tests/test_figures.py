@@ -12,7 +12,7 @@ from benchmarks.everyday_cases import CASES
 from benchmarks.figures import FOLDER, RESULTS, ratio, saved, saved_row
 from benchmarks.full_load import pause_and_loss
 from cluster.compat.table import REDIS_7_0
-from cluster.sessions.records import LENT_BY_REDIS_8_8
+from cluster.sessions.records import BACKPORTED_FROM_REDIS_8_8
 from cluster.sessions.registry import load_command_table, module_commands
 
 ADVICE = "python -m benchmarks --pages writes the saved figures"
@@ -75,5 +75,5 @@ def test_every_command_with_keys_has_a_case() -> None:
     assert {
         name
         for name in missing
-        if not name.startswith(b"v") and name.decode() not in (*LENT_BY_REDIS_8_8, *module_commands())
+        if not name.startswith(b"v") and name.decode() not in (*BACKPORTED_FROM_REDIS_8_8, *module_commands())
     } == exceptions

@@ -21,7 +21,7 @@ from cluster.errors import CommandError
 from cluster.failover import election, epochs, graceful_shutdown, manual, replica_migration, voting
 from cluster.failover.cluster_shutdown import ClusterShutdown
 from cluster.failover.empty_foreign_master import EmptyForeignMaster
-from cluster.failover.failback import NO_FILES, Files, LentRole
+from cluster.failover.failback import NO_FILES, Failback, Files
 from cluster.failover.lost_data_wait import LostDataWait
 from cluster.failover.minority_failover import MinorityFailover
 from cluster.failover.operations import ClusterOperations
@@ -66,7 +66,7 @@ class ClusterEngine:
         election.register(self._ctx)
         self.loaded_files = NO_FILES
         """The files that the start has loaded. The adapter sets this before ``verify_config_with_data``."""
-        self._lent_role = LentRole(self._ctx)
+        self._failback = Failback(self._ctx)
         self._cluster_shutdown = ClusterShutdown(self._ctx)
         self._lost_data_wait = LostDataWait(self._ctx)
         self._empty_foreign_master = EmptyForeignMaster(self._ctx)
@@ -246,7 +246,7 @@ class ClusterEngine:
     def note_exit(self, files: Sequence[Files], now_ms: int, *, is_cluster_shutdown: bool = False) -> None:
         """Record the data files at the end of a shutdown. The next ``before_sleep`` saves the record and all news."""
         self._ctx.now_ms = now_ms
-        self._lent_role.note_stop(files, was_master=self.graceful_shutdown.was_master)
+        self._failback.note_stop(files, was_master=self.graceful_shutdown.was_master)
         self._cluster_shutdown.note_stop(files, is_whole=is_cluster_shutdown)
         if self.state.has_unsaved_news:
             self._ctx.todo(SAVE_FSYNC)
@@ -264,7 +264,7 @@ class ClusterEngine:
         ctx.now_ms = now_ms
         self._cluster_shutdown.note_start(self.loaded_files)
         if ctx.hooks.wanted_rules().can_lose_data:
-            rivals = self._lent_role.note_start(self.loaded_files)
+            rivals = self._failback.note_start(self.loaded_files)
             self._lost_data_wait.begin(self.loaded_files, rivals)
         if state.myself.is_replica:
             self._recognise_foreign_data()

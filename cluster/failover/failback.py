@@ -4,11 +4,12 @@ Role        Redis does not replace a master that returns within the node timeout
             its files and start it, and the replicas copy the backup. Here a replica takes over at the stop
             (graceful_shutdown.py). For the same outcome, the role is only lent until Redis would have replaced the
             master.
-Loan        The nodes of the shard note the lender in nodes.conf and name it in their messages. The loan ends when the
-            lender is marked as FAIL, or returns without a backup. A successor that knows no loans, such as Redis,
-            names no lender. The time since the stop decides then.
+Failback window        The nodes of the shard note the former master in nodes.conf and name it in their messages. The
+                       failback window ends when the
+            former master is marked as FAIL, or returns without a backup. A successor that knows no loans, such as
+            Redis, names no former master. The time since the stop decides then.
 Backup      The last save of nodes.conf has digests of the data files. Other files at the next start are a backup. So
-            are any files beside a nodes.conf in which the lender is still a master, because it was restored too.
+            are any files beside a nodes.conf in which the former master is still a master, because it was restored too.
 Invariants  A node with a backup does not replicate. It becomes master only by the votes of a majority. A data set
             without keys is never a backup. A backup that comes too late is saved in another file, with a warning. So
             are files that only look like a backup, because a crash leaves no digests.
@@ -62,8 +63,8 @@ class Files:
 NO_FILES: Final = Files()
 
 
-class LentRole:
-    """The loan of a master's role, on the lender and on the other nodes of its shard."""
+class Failback:
+    """The failback window of a master's role, on the former master and on the other nodes of its shard."""
 
     def __init__(self, ctx: Context) -> None:
         self._ctx = ctx
@@ -81,8 +82,8 @@ class LentRole:
         """Record the files that this node leaves, if the role of its shard's master is lent."""
         ctx, state = self._ctx, self._ctx.state
         if was_master and state.myself.is_replica and state.rules.can_lose_data:
-            state.lender_id = state.lender_id or state.myself.node_id
-        if state.lender_id and state.backup is not Backup.SURE and not state.lacks_data:
+            state.failback_master_id = state.failback_master_id or state.myself.node_id
+        if state.failback_master_id and state.backup is not Backup.SURE and not state.lacks_data:
             # An operator can put an outdated file back in place to restore it. Only its time shows that.
             digests = [file.content if file.is_current else file.stamp for file in files]
             state.stop_record = ",".join([str(state.to_unix_ms(ctx.now_ms)), *digests])
@@ -96,14 +97,14 @@ class LentRole:
         has_keys = not ctx.facts.is_database_empty()
         self._began_ms = ctx.now_ms
         self._has_loaded_copy = loaded.is_copy
-        is_lender = myself.is_replica and bool(digests) and state.lender_id == myself.node_id
-        if is_lender:
+        is_failback_master = myself.is_replica and bool(digests) and state.failback_master_id == myself.node_id
+        if is_failback_master:
             down_ms = state.to_unix_ms(state.health_clock.started_ms) - int(stopped)
             self._was_down_briefly = down_ms <= ctx.node_timeout_ms
-        if has_keys and is_replaced and is_lender:
+        if has_keys and is_replaced and is_failback_master:
             state.backup = Backup.SURE
             return []
-        if has_keys and is_lender and loaded.is_copy and not self._was_down_briefly:
+        if has_keys and is_failback_master and loaded.is_copy and not self._was_down_briefly:
             self._save_copy()  # The whole directory can be from an earlier stop.
         if has_keys and myself.is_master and myself.slot_count and myself.replicas:
             state.backup = Backup.POSSIBLE
@@ -113,22 +114,25 @@ class LentRole:
         is_unwanted = loaded.is_leftover and (
             myself.risk == persistence_levels.SAVES_NOTHING or loaded.lacks_later_writes
         )
-        return [node for node in myself.replicas if is_unwanted or node.node_id == state.lender_id]
+        return [node for node in myself.replicas if is_unwanted or node.node_id == state.failback_master_id]
 
     def _forget_stop(self) -> None:
         state = self._ctx.state
-        if state.lender_id == state.myself.node_id:
-            self._set_lender("")
+        if state.failback_master_id == state.myself.node_id:
+            self._set_failback_master("")
         if state.stop_record:
             state.stop_record = ""
             self._ctx.todo(SAVE_FSYNC)
 
-    def _set_lender(self, node_id: str) -> None:
-        self._ctx.state.lender_id = node_id
+    def _set_failback_master(self, node_id: str) -> None:
+        self._ctx.state.failback_master_id = node_id
         self._ctx.todo(SAVE_FSYNC)
 
     def _on_header(self, sender: Node, header: Header) -> None:
-        """Begin the loan when the stopping master has saved its new role. End it when the lender is back."""
+        """Begin the failback window when the stopping master has saved its new role.
+
+        End it when the former master is back.
+        """
         state = self._ctx.state
         if sender.is_stopping and header.master_id is None and sender is state.myself.master:
             self._leaving = sender
@@ -136,22 +140,22 @@ class LentRole:
             if (
                 sender.is_stopping
                 and header.master_id is not None
-                and not state.lender_id
+                and not state.failback_master_id
                 and state.rules.can_lose_data
             ):
-                self._set_lender(sender.node_id)
+                self._set_failback_master(sender.node_id)
             if not sender.is_stopping:
                 self._leaving = None
-        if sender.node_id == state.lender_id and not sender.is_stopping and not state.lacks_data:
+        if sender.node_id == state.failback_master_id and not sender.is_stopping and not state.lacks_data:
             if Condition.HOLDS_BACKUP not in sender.condition:
-                self._set_lender("")
+                self._set_failback_master("")
 
     def _advance(self) -> None:
         ctx, state, myself = self._ctx, self._ctx.state, self._ctx.state.myself
-        if state.lender_id:
-            lender = state.find(state.lender_id)
-            if lender is None or lender.is_fail or not state.rules.can_lose_data:
-                self._set_lender("")
+        if state.failback_master_id:
+            failback_master = state.find(state.failback_master_id)
+            if failback_master is None or failback_master.is_fail or not state.rules.can_lose_data:
+                self._set_failback_master("")
         if state.backup is Backup.NONE:
             return
         master = myself.master
@@ -163,16 +167,16 @@ class LentRole:
         elif not master.repl_offset_ms:
             if state.backup is Backup.POSSIBLE and ctx.age_ms(self._began_ms) > ctx.node_timeout_ms:
                 self._replicate(master)
-        elif state.has_foreign_data or not self._is_lent_to(master):
+        elif state.has_foreign_data or not self._was_handed_over_to(master):
             self._replicate(master)
         else:
             state.backup = Backup.SURE
             self._take_role_back(master)
 
-    def _is_lent_to(self, master: Node) -> bool:
+    def _was_handed_over_to(self, master: Node) -> bool:
         if master.risk == persistence_levels.UNKNOWN:
             return self._was_down_briefly
-        return master.lender == short_id(self._ctx.state.myself.node_id)
+        return master.failback_master == short_id(self._ctx.state.myself.node_id)
 
     def _take_role_back(self, master: Node) -> None:
         """Start an election, as CLUSTER FAILOVER FORCE does."""

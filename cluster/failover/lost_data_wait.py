@@ -6,7 +6,8 @@ Role        Redis lets such a master serve, and its replicas copy the empty data
 Lacking     A master lacks data if it has loaded no key.
             Three kinds of files count as lost data only if a replica has a greater offset. One shows that clients
             had deleted all keys (persistence/write_marker.py). A master without persistence can load the snapshot of
-            its time as a replica. A master with a lent role (failback.py) can load one that is older than the lender's.
+            its time as a replica. A master with a lent role (failback.py) can load one that is older than the former
+            master's.
 Limits      The master waits a node timeout for a replica that does not answer. Then it serves. A replica that was
             marked as FAIL before the start costs no more time than a start of Redis. A replica that returns before the
             first write still takes over. FLUSHALL and FLUSHDB end the wait.

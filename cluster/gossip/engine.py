@@ -137,7 +137,7 @@ class GossipEngine:
         sender.claims_role = has_flag(header.mflags, MessageFlags.CLAIMS_ROLE) != 0
         if sender.is_stopping:
             crashes.withdraw_report(ctx, sender)  # A refusal can arrive before the news of a stop.
-        sender.risk, sender.condition, sender.lender = header.risk, header.condition, header.lender
+        sender.risk, sender.condition, sender.failback_master = header.risk, header.condition, header.failback_master
         if sender is state.myself.master:
             crashes.note_offset(ctx, sender, header.repl_offset)
         sender.repl_offset = header.repl_offset

@@ -196,7 +196,7 @@ class Node:
     risk: int = 0
     """The number for what its persistence can lose (persistence_levels.py); 0 if it names none, as Redis."""
     condition: Condition = NO_CONDITION
-    lender: int = 0
+    failback_master: int = 0
     """The short id of the node that has lent the role of its shard's master; 0: none."""
     health: int = ClusterHealth.FAIL
     """Its own ``cluster_state``, according to its last message."""

@@ -154,7 +154,7 @@ def build_header(
         members=state.pongs.members.digest,
         risk=myself.risk,
         condition=_my_condition(ctx),
-        lender=short_id(state.lender_id),
+        failback_master=short_id(state.failback_master_id),
     )
 
 

@@ -227,7 +227,7 @@ class ClusterState:
     """True while this master waits for a replica that may have the data that it has lost."""
     backup: Backup = Backup.NONE
     """Unless NONE, this node does not replicate, because that would drop the backup."""
-    lender_id: str = ""
+    failback_master_id: str = ""
     """The former master of this shard that has passed its role on at a stop, and may take it back."""
     stop_record: str = ""
     """The time of this node's stop and digests of its data files, as one word for nodes.conf."""

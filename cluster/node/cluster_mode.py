@@ -282,7 +282,7 @@ def join_cluster(server: Server) -> None:
 def _is_restored_master(engine: ClusterEngine) -> bool:
     """Return whether an operator has put files in place that can become the data of an ordinary shard."""
     state, files = engine.state, engine.loaded_files
-    may_lead = state.myself.is_master or state.lender_id == state.myself.node_id
+    may_lead = state.myself.is_master or state.failback_master_id == state.myself.node_id
     return files.is_copy and not files.is_leftover and may_lead and not state.rules.is_durable
 
 

@@ -24,7 +24,7 @@ _CHANGES: Final = {
     VALKEY_9_1: (_FOLDER / "command_table.valkey-9.1.json").read_bytes(),
 }
 
-LENT_BY_REDIS_8: Final[dict[str, tuple[str, ...]]] = {
+BACKPORTED_FROM_REDIS_8: Final[dict[str, tuple[str, ...]]] = {
     **dict.fromkeys(("client|setinfo", "client|no-touch"), ("client|setname",)),
     "cluster|myshardid": ("cluster|myid",),
     "waitaof": ("wait",),
@@ -42,7 +42,7 @@ LENT_BY_REDIS_8: Final[dict[str, tuple[str, ...]]] = {
 
 ACL rules cannot name them: Redis 7.0 could not read such rules.
 """
-LENT_BY_REDIS_8_8: Final[dict[str, tuple[str, ...]]] = {
+BACKPORTED_FROM_REDIS_8_8: Final[dict[str, tuple[str, ...]]] = {
     "delex": ("get", "del"),
     "digest": ("get",),
     "increx": ("incrby", "expire"),
@@ -86,8 +86,8 @@ def own_records(dialect: str) -> tuple[Record, ...]:
 
 
 def borrowed_records() -> list[Record]:
-    """Return the records of the commands and subcommands in LENT_BY_REDIS_8."""
-    return [record for record in flatten(changed_records(REDIS_8_0)) if record[0].lower() in LENT_BY_REDIS_8]
+    """Return the records of the commands and subcommands in BACKPORTED_FROM_REDIS_8."""
+    return [record for record in flatten(changed_records(REDIS_8_0)) if record[0].lower() in BACKPORTED_FROM_REDIS_8]
 
 
 def flatten(records: Iterable[Record]) -> Iterator[Record]:

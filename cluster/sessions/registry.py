@@ -449,14 +449,14 @@ def recorded_names() -> Iterator[bytes]:
     for dialect in DIALECTS:
         for record in read_records(dialect):
             yield record[0].lower().encode()
-    for name in recorded.LENT_BY_REDIS_8_8:
+    for name in recorded.BACKPORTED_FROM_REDIS_8_8:
         yield name.encode()
 
 
 def read_records(dialect: str) -> list[list[Any]]:
     """Return the commands, each with its subcommands, that ACL rules may name."""
     importlib.import_module("cluster.commands.modules")
-    later = {*recorded.LENT_BY_REDIS_8_8, *recorded.ONLY_REPLICATED}
+    later = {*recorded.BACKPORTED_FROM_REDIS_8_8, *recorded.ONLY_REPLICATED}
     declared = [
         _declared_record(each.metadata, name)
         for name, each in _declarations.items()
@@ -491,7 +491,7 @@ def load_command_table(dialect: str, *, is_strict: bool = False) -> CommandTable
     declared = dict(_declarations)
     borrows = DIALECTS[dialect].borrows_commands and not is_strict
     records = recorded.with_additions(read_records(dialect), recorded.borrowed_records() if borrows else [])
-    later = _records_of_redis_8_8(recorded.LENT_BY_REDIS_8_8)
+    later = _records_of_redis_8_8(recorded.BACKPORTED_FROM_REDIS_8_8)
     borrows_later = DIALECTS[dialect].borrows_from_redis_8_8 and not is_strict
     records = recorded.with_additions(records, later if borrows_later else [])
     of_modules = _records_of_redis_8_8(module_commands())
@@ -499,9 +499,9 @@ def load_command_table(dialect: str, *, is_strict: bool = False) -> CommandTable
     if is_strict:
         records = [record for record in records if record not in of_modules]
     table = CommandTable([row for record in records if (row := _build_row(record, declared)) is not None])
-    permissions, arities = (recorded.LENT_BY_REDIS_8, recorded.BORROWED_ARITIES) if borrows else ({}, {})
+    permissions, arities = (recorded.BACKPORTED_FROM_REDIS_8, recorded.BORROWED_ARITIES) if borrows else ({}, {})
     if borrows_later:
-        permissions = permissions | recorded.LENT_BY_REDIS_8_8
+        permissions = permissions | recorded.BACKPORTED_FROM_REDIS_8_8
     for each in table.all_rows():
         each.arity = arities.get(each.name, each.arity)
         if needed := permissions.get(each.name.decode()):

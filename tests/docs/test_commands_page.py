@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from cluster.compat.table import DIALECTS, REDIS_7_0, REDIS_8_0
 from cluster.node.sentinel.command_table import sentinel_records
 from cluster.sessions.documentation import docs_of
-from cluster.sessions.records import LENT_BY_REDIS_8_8, flatten, own_records
+from cluster.sessions.records import BACKPORTED_FROM_REDIS_8_8, flatten, own_records
 from cluster.sessions.registry import Command, load_command_table, module_commands
 from tests.support.pages import REPOSITORY, cells, with_generated
 
@@ -83,7 +83,7 @@ def only_with(dialects: list[str]) -> str:
 def label_of(name: str) -> str:
     """Return the conditions under which a command exists, or "" if there are none."""
     conditions = [only_with([dialect for dialect in DIALECTS if name in rows_of(dialect)])]
-    if name in LENT_BY_REDIS_8_8:
+    if name in BACKPORTED_FROM_REDIS_8_8:
         conditions.insert(0, "from Redis 8.8")
     elif name in module_commands():
         conditions.insert(0, "from Redis 8.0")

@@ -37,7 +37,7 @@ def takes_role_back(bench: EngineHarness, loaded: Files, **of_successor: int) ->
     bench.engine.loaded_files = loaded
     bench.do(bench.engine.verify_config_with_data(bench.now_ms))
     bench.link_to(bench.find("r"))
-    fields = {"lender": short_id(MY_ID), "risk": bench.myself.risk} | of_successor
+    fields = {"failback_master": short_id(MY_ID), "risk": bench.myself.risk} | of_successor
     bench.answer(bench.find("r"), master_id=None, config_epoch=2, current_epoch=2, **fields)
     assert not bench.state.election.is_requested, "a vote would be lost, and Redis gives no second one"
     bench.hear(bench.find("r"), MessageType.PING)
@@ -64,12 +64,12 @@ def test_a_backup_takes_the_role_back_and_begins_a_new_history() -> None:
     changes = [type(effect) for effect in effects if isinstance(effect, StartReplication | StopReplication)]
     assert changes == [StartReplication, StopReplication]
     bench.tick()
-    assert not bench.state.lender_id and not bench.state.stop_record
+    assert not bench.state.failback_master_id and not bench.state.stop_record
 
 
 def test_a_backup_may_include_nodes_conf() -> None:
     assert takes_role_back(stopped(forgets_stop=True), BACKUP)
-    assert not takes_role_back(stopped(forgets_stop=True), BACKUP, lender=0), "a master that had crashed"
+    assert not takes_role_back(stopped(forgets_stop=True), BACKUP, failback_master=0), "a master that had crashed"
 
 
 def test_the_files_of_the_stop_are_no_backup_even_if_they_were_moved() -> None:
@@ -92,10 +92,10 @@ def test_lost_files_and_files_of_another_shard_are_no_backup(slots: set[int]) ->
     assert not takes_role_back(bench, BACKUP)
 
 
-def test_a_backup_that_comes_after_the_loan_is_dropped_with_a_warning() -> None:
+def test_a_backup_that_comes_after_the_failback_window_is_dropped_with_a_warning() -> None:
     bench = stopped()
 
-    assert not takes_role_back(bench, BACKUP, lender=0)
+    assert not takes_role_back(bench, BACKUP, failback_master=0)
     assert any("My data files were replaced, but" in line for line in logged(bench.effects))
     assert is_saved_first(bench)
 
@@ -104,7 +104,7 @@ def test_a_backup_that_comes_after_the_loan_is_dropped_with_a_warning() -> None:
 def test_copied_files_are_saved_if_the_master_was_replaced_after_a_crash(is_copy: bool) -> None:
     bench = stopped(forgets_stop=True)
 
-    assert not takes_role_back(bench, attrs.evolve(BACKUP, is_copy=is_copy), lender=0)
+    assert not takes_role_back(bench, attrs.evolve(BACKUP, is_copy=is_copy), failback_master=0)
     assert is_saved_first(bench) is is_copy
 
 
@@ -122,26 +122,28 @@ def test_with_a_successor_of_redis_the_time_decides(down_ms: int) -> None:
     bench = stopped()
     bench.now_ms += down_ms
 
-    assert takes_role_back(bench, BACKUP, lender=0, risk=persistence_levels.UNKNOWN) is (down_ms == TIMEOUT_MS)
+    assert takes_role_back(bench, BACKUP, failback_master=0, risk=persistence_levels.UNKNOWN) is (down_ms == TIMEOUT_MS)
 
 
 @pytest.mark.parametrize("end", ["fails", "returns"])
-def test_the_loan_outlasts_a_restart_and_ends_when_the_lender_fails_or_returns_without_a_backup(end: str) -> None:
+def test_failback_window_outlasts_restart_and_ends_when_the_failback_master_fails_or_returns_without_a_backup(
+    end: str,
+) -> None:
     bench = EngineHarness()
     master = bench.peer("a", slots=ALL_SLOTS, epoch=1)
     bench.peer("s", of=master)
     bench.replicate(master)
     bench.hear(master, MessageType.PONG, mflags=MessageFlags.STOPPING)
-    assert not bench.state.lender_id, "the master may still be killed before it has saved its new role"
+    assert not bench.state.failback_master_id, "the master may still be killed before it has saved its new role"
     bench.hear(master, MessageType.PONG, mflags=MessageFlags.STOPPING, master_id=bench.find("s").node_id)
     bench.restart()
 
     effects = bench.hear(bench.find("a"), MessageType.PING, condition=Condition.HOLDS_BACKUP)
-    assert sent(effects, MessageType.PONG)[0].header.lender == short_id(master.node_id)
+    assert sent(effects, MessageType.PONG)[0].header.failback_master == short_id(master.node_id)
     if end == "fails":
         bench.hear(bench.find("s"), MessageType.FAIL, Fail(master.node_id))
     else:
         bench.hear(bench.find("a"), MessageType.PING, condition=Condition.HAS_KEYS)
     bench.tick()
 
-    assert not bench.state.lender_id
+    assert not bench.state.failback_master_id

@@ -5,7 +5,7 @@ from __future__ import annotations
 import attrs
 import pytest
 
-from cluster.failover.failback import RETRY_MS, Files, LentRole
+from cluster.failover.failback import RETRY_MS, Failback, Files
 from cluster.gossip import persistence_levels
 from cluster.gossip.effects import SaveDroppedBackup, StartReplication
 from cluster.gossip.nodes import NO_CONDITION, ClusterHealth, Condition, Node
@@ -23,16 +23,16 @@ LONG_AGO = "1,aa"
 class Bench(RuleBench):
     """A node with keys: a master with the replicas ``a`` and ``b``, or a replica of ``a`` beside ``b``."""
 
-    def __init__(self, *, is_master: bool = False, lender_id: str = "", stop_record: str = "") -> None:
+    def __init__(self, *, is_master: bool = False, failback_master_id: str = "", stop_record: str = "") -> None:
         super().__init__(slots=[1] if is_master else [])
         self.a = self.peer("a", of=self.myself) if is_master else self.peer("a", slots=[1])
         self.b = self.peer("b", of=self.myself if is_master else self.a)
         if not is_master:
             self.replicate(self.a)
         self.data.slots_with_keys = {1}
-        self.state.lender_id, self.state.stop_record = lender_id, stop_record
+        self.state.failback_master_id, self.state.stop_record = failback_master_id, stop_record
         self.state.health_clock.started_ms = self.now_ms
-        self.role = LentRole(self.ctx)
+        self.role = Failback(self.ctx)
 
     def says(self, sender: Node, *, stops: bool, is_replica: bool, condition: Condition = NO_CONDITION) -> None:
         sender.is_stopping, sender.condition = stops, condition
@@ -40,9 +40,9 @@ class Bench(RuleBench):
         for hook in self.ctx.hooks.on_header:
             hook(sender, header)
 
-    def hear_of_loan(self) -> None:
-        """Let the master name this node as its lender, over links in both directions."""
-        self.a.lender, self.a.inbound_link = short_id(MY_ID), self.a.link
+    def on_handover(self) -> None:
+        """Let the master name this node as its former master, over links in both directions."""
+        self.a.failback_master, self.a.inbound_link = short_id(MY_ID), self.a.link
         self.a.repl_offset_ms = self.a.answered_link_created_ms = self.now_ms
 
 
@@ -68,21 +68,21 @@ def test_only_an_ordinary_master_that_has_passed_its_role_on_lends_it_and_record
 
     bench.role.note_stop([LEFT], was_master=was_master)
 
-    assert bench.state.lender_id == (MY_ID if lends else "")
+    assert bench.state.failback_master_id == (MY_ID if lends else "")
     assert bench.state.stop_record.split(",")[1:] == (["aa"] if lends else [])
 
 
-def test_a_successor_that_stops_leaves_the_loan_with_the_first_lender() -> None:
-    bench = Bench(lender_id=node_id("b"))
+def test_a_successor_that_stops_leaves_the_failback_window_with_the_first_failback_master() -> None:
+    bench = Bench(failback_master_id=node_id("b"))
 
     bench.role.note_stop([LEFT], was_master=True)
 
-    assert bench.state.lender_id == node_id("b")
+    assert bench.state.failback_master_id == node_id("b")
 
 
 @pytest.mark.parametrize(("backup", "lacks_data"), [(Backup.SURE, False), (Backup.NONE, True)])
 def test_a_stop_does_not_record_a_backup_or_lost_data_as_the_nodes_own_files(backup: Backup, lacks_data: bool) -> None:
-    bench = Bench(lender_id=MY_ID, stop_record=LONG_AGO)
+    bench = Bench(failback_master_id=MY_ID, stop_record=LONG_AGO)
     bench.state.backup, bench.state.lacks_data = backup, lacks_data
 
     bench.role.note_stop([OTHER], was_master=False)
@@ -94,7 +94,7 @@ def test_a_stop_does_not_record_a_backup_or_lost_data_as_the_nodes_own_files(bac
 
 
 @pytest.mark.parametrize(
-    ("is_master", "lender_id", "stop_record", "backup"),
+    ("is_master", "failback_master_id", "stop_record", "backup"),
     [
         (False, MY_ID, LONG_AGO, Backup.SURE),
         (False, MY_ID, "", Backup.NONE),
@@ -102,10 +102,10 @@ def test_a_stop_does_not_record_a_backup_or_lost_data_as_the_nodes_own_files(bac
         (True, MY_ID, LONG_AGO, Backup.POSSIBLE),
     ],
 )
-def test_other_files_are_surely_a_backup_only_on_a_replaced_lender_that_has_recorded_its_own(
-    is_master: bool, lender_id: str, stop_record: str, backup: Backup
+def test_other_files_are_surely_a_backup_only_on_a_replaced_failback_master_that_has_recorded_its_own(
+    is_master: bool, failback_master_id: str, stop_record: str, backup: Backup
 ) -> None:
-    bench = Bench(is_master=is_master, lender_id=lender_id, stop_record=stop_record)
+    bench = Bench(is_master=is_master, failback_master_id=failback_master_id, stop_record=stop_record)
 
     bench.role.note_start(OTHER)
 
@@ -113,10 +113,12 @@ def test_other_files_are_surely_a_backup_only_on_a_replaced_lender_that_has_reco
 
 
 @pytest.mark.parametrize(
-    ("lender_id", "slots", "is_saved"), [(MY_ID, {1}, True), (MY_ID, set(), False), (node_id("b"), {1}, False)]
+    ("failback_master_id", "slots", "is_saved"), [(MY_ID, {1}, True), (MY_ID, set(), False), (node_id("b"), {1}, False)]
 )
-def test_only_a_lender_with_keys_saves_a_copied_directory(lender_id: str, slots: set[int], is_saved: bool) -> None:
-    bench = Bench(lender_id=lender_id, stop_record=LONG_AGO)
+def test_only_a_failback_master_with_keys_saves_a_copied_directory(
+    failback_master_id: str, slots: set[int], is_saved: bool
+) -> None:
+    bench = Bench(failback_master_id=failback_master_id, stop_record=LONG_AGO)
     bench.data.slots_with_keys = slots
 
     bench.role.note_start(attrs.evolve(LEFT, is_copy=True))
@@ -152,13 +154,15 @@ def test_only_a_master_with_keys_that_can_have_been_replaced_may_have_a_backup(l
         pytest.param(LONG_AGO, OTHER, "", id="a backup"),
     ],
 )
-def test_the_lender_may_have_newer_data_than_a_successor_with_an_outdated_snapshot(
+def test_the_failback_master_may_have_newer_data_than_a_successor_with_an_outdated_snapshot(
     stop_record: str, loaded: Files, rivals: str
 ) -> None:
-    bench = Bench(is_master=True, lender_id=node_id("a"), stop_record=stop_record)
+    bench = Bench(is_master=True, failback_master_id=node_id("a"), stop_record=stop_record)
 
     assert bench.role.note_start(loaded) == list(map(bench.find, rivals))
-    assert (bench.state.lender_id, bench.state.stop_record) == (node_id("a"), ""), "only the loan outlasts the start"
+    assert (bench.state.failback_master_id, bench.state.stop_record) == (node_id("a"), ""), (
+        "only the loan outlasts the start"
+    )
 
 
 @pytest.mark.parametrize(
@@ -179,7 +183,7 @@ def test_each_replica_may_have_newer_data_than_a_leftover_that_the_master_does_n
     assert bench.role.note_start(loaded) == list(map(bench.find, rivals))
 
 
-def test_without_a_loan_neither_a_start_nor_a_tick_writes_nodes_conf() -> None:
+def test_without_a_failback_window_neither_a_start_nor_a_tick_writes_nodes_conf() -> None:
     bench = Bench()
 
     bench.role.note_start(OTHER)
@@ -188,7 +192,7 @@ def test_without_a_loan_neither_a_start_nor_a_tick_writes_nodes_conf() -> None:
     assert bench.state.todo == NOTHING_TO_DO
 
 
-# -- the loan, as the other nodes see it ----------------------------------------------------------
+# -- the failback window, as the other nodes see it ----------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -201,7 +205,7 @@ def test_without_a_loan_neither_a_start_nor_a_tick_writes_nodes_conf() -> None:
         pytest.param("x", ["stopping master", "stopping replica"], False, id="another shard"),
     ],
 )
-def test_a_loan_begins_only_if_the_shards_master_becomes_a_replica_during_its_stop(
+def test_a_failback_window_begins_only_if_the_shards_master_becomes_a_replica_during_its_stop(
     sender: str, messages: list[str], lends: bool
 ) -> None:
     bench = Bench()
@@ -211,55 +215,59 @@ def test_a_loan_begins_only_if_the_shards_master_becomes_a_replica_during_its_st
         facts = {"stops": "stopping" in text, "is_replica": "replica" in text}
         bench.says(bench.find(sender), condition=Condition.HOLDS_BACKUP, **facts)
 
-    assert bench.state.lender_id == (node_id("a") if lends else "")
+    assert bench.state.failback_master_id == (node_id("a") if lends else "")
 
 
-def test_the_successor_notes_the_loan_only_when_the_lender_has_saved_its_new_role() -> None:
+def test_the_successor_notes_the_failback_window_only_when_the_failback_master_has_saved_its_new_role() -> None:
     bench = Bench()
     bench.says(bench.a, stops=True, is_replica=False)
     bench.state.turn_into_master(bench.myself)
 
     bench.says(bench.a, stops=True, is_replica=False)
-    assert bench.state.lender_id == ""
+    assert bench.state.failback_master_id == ""
     bench.says(bench.a, stops=True, is_replica=True)
-    assert bench.state.lender_id == node_id("a")
+    assert bench.state.failback_master_id == node_id("a")
 
 
-@pytest.mark.parametrize(("lender_id", "members"), [(node_id("b"), ()), ("", (MY_ID,))])
-def test_no_loan_begins_during_another_one_or_in_a_durable_shard(lender_id: str, members: tuple[str, ...]) -> None:
-    bench = Bench(lender_id=lender_id)
+@pytest.mark.parametrize(("failback_master_id", "members"), [(node_id("b"), ()), ("", (MY_ID,))])
+def test_no_failback_window_begins_during_another_one_or_in_a_durable_shard(
+    failback_master_id: str, members: tuple[str, ...]
+) -> None:
+    bench = Bench(failback_master_id=failback_master_id)
     bench.state.durable_members = members
 
     bench.says(bench.a, stops=True, is_replica=False)
     bench.says(bench.a, stops=True, is_replica=True)
 
-    assert bench.state.lender_id == lender_id
+    assert bench.state.failback_master_id == failback_master_id
 
 
 @pytest.mark.parametrize(
     ("sender", "lacks_data", "ends"), [("a", False, True), ("b", False, False), ("a", True, False)]
 )
-def test_the_lenders_return_ends_the_loan_unless_the_successor_lacks_data(
+def test_the_lenders_return_ends_the_failback_window_unless_the_successor_lacks_data(
     sender: str, lacks_data: bool, ends: bool
 ) -> None:
-    bench = Bench(is_master=True, lender_id=node_id("a"))
+    bench = Bench(is_master=True, failback_master_id=node_id("a"))
     bench.state.lacks_data = lacks_data
 
     bench.says(bench.find(sender), stops=False, is_replica=True)
 
-    assert (bench.state.lender_id == "") is ends
+    assert (bench.state.failback_master_id == "") is ends
 
 
-@pytest.mark.parametrize(("lender", "members", "ends"), [("b", (), False), ("x", (), True), ("b", (MY_ID,), True)])
-def test_a_loan_ends_when_the_lender_is_forgotten_or_the_shard_becomes_durable(
-    lender: str, members: tuple[str, ...], ends: bool
+@pytest.mark.parametrize(
+    ("failback_master", "members", "ends"), [("b", (), False), ("x", (), True), ("b", (MY_ID,), True)]
+)
+def test_a_failback_window_ends_when_the_failback_master_is_forgotten_or_the_shard_becomes_durable(
+    failback_master: str, members: tuple[str, ...], ends: bool
 ) -> None:
-    bench = Bench(lender_id=node_id(lender))
+    bench = Bench(failback_master_id=node_id(failback_master))
     bench.state.durable_members = members
 
     bench.step()
 
-    assert (bench.state.lender_id == "") is ends
+    assert (bench.state.failback_master_id == "") is ends
 
 
 # -- the node with a backup -----------------------------------------------------------------------
@@ -288,7 +296,7 @@ def test_a_master_protects_its_files_until_it_has_won_or_knows_that_it_was_not_r
 @pytest.mark.parametrize("durable", ["this node", "its master"])
 def test_a_backup_takes_no_role_back_in_a_durable_shard(durable: str) -> None:
     bench = with_backup(Backup.SURE)
-    bench.hear_of_loan()
+    bench.on_handover()
     bench.state.durable_members = (MY_ID,) if durable == "this node" else ()
     bench.a.condition = Condition.IS_DURABLE if durable == "its master" else NO_CONDITION
 
@@ -308,7 +316,7 @@ def test_only_a_sure_backup_waits_longer_than_a_node_timeout_for_the_successor(b
 
 def test_an_election_for_a_backup_gets_its_time_and_only_the_first_one_is_logged() -> None:
     bench = with_backup(Backup.SURE)
-    bench.hear_of_loan()
+    bench.on_handover()
     assert "Taking the role back" in logged(bench.step())[0]
     first = bench.state.manual
 

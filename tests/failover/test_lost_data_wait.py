@@ -134,9 +134,9 @@ def test_it_waits_for_the_master_that_it_has_replaced(follows: bool) -> None:
 
 
 @pytest.mark.parametrize(("offset", "takes_over"), [(40, False), (60, True)])
-def test_a_lender_with_a_newer_snapshot_takes_over(offset: int, takes_over: bool) -> None:
+def test_a_failback_master_with_a_newer_snapshot_takes_over(offset: int, takes_over: bool) -> None:
     bench = Master()
-    bench.data.slots_with_keys, bench.data.offset, bench.state.lender_id = {1}, 50, node_id("r")
+    bench.data.slots_with_keys, bench.data.offset, bench.state.failback_master_id = {1}, 50, node_id("r")
     bench.start()
 
     assert bool(sent(bench.has_keys(bench.r, offset), MessageType.MFSTART)) is takes_over

@@ -12,7 +12,7 @@ import pytest
 from cluster.acl.catalog import CATEGORIES
 from cluster.compat.table import REDIS_8_0, VALKEY_9_1
 from cluster.scripting.api import sha1_hex
-from cluster.sessions.records import LENT_BY_REDIS_8_8
+from cluster.sessions.records import BACKPORTED_FROM_REDIS_8_8
 from cluster.sessions.registry import module_commands
 from tests.support.differential.pair import RESP3_CONNECTION, Pair
 from tests.support.differential.servers import both_servers, release_of
@@ -72,7 +72,7 @@ def test_commands_have_the_same_metadata_and_syntax(pair: Pair) -> None:
     ours, theirs = map(set, both(pair, "COMMAND", "LIST"))
     ours -= {name.encode() for name in module_commands()}
     if pair.dialect != VALKEY_9_1:
-        ours -= {name.encode() for name in LENT_BY_REDIS_8_8}
+        ours -= {name.encode() for name in BACKPORTED_FROM_REDIS_8_8}
     assert ours == theirs
     for name in ours - {name.partition(b"|")[0] for name in ours if b"|" in name}:
         if name in other_flags:

@@ -128,7 +128,7 @@ def test_masters_that_are_restored_in_turn_from_before_a_move_keep_its_keys_for_
 
     for node, slot in ((source, KEPT_SLOT), (target, MOVED_SLOT)):
         story.stop(node)
-        story.world.run(50)  # A real start takes longer. The last message of the stop begins the loan.
+        story.world.run(50)  # A real start takes longer. The last message of the stop begins the failback window.
         node.disk.write(f"{DIR}/dump.rdb", backups[node])
         story.start(node)
         perform(story.world, f"expect-service {slot} 6000")

@@ -232,7 +232,7 @@ class EngineHarness:
             "bus_port": sender.bus_port,
             "risk": sender.risk,
             "condition": sender.condition,
-            "lender": sender.lender,
+            "failback_master": sender.failback_master,
         }
         return Header(**(fields | changes))
 

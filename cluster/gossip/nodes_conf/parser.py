@@ -108,7 +108,7 @@ class _Reader:
             elif name.lower() == "members":
                 self.variables["members_record"] = value
             elif name.lower() == "lender" and is_node_id(value):
-                self.variables["lender_id"] = value
+                self.variables["failback_master_id"] = value
             elif name.lower() == "laststop" and _STOP_RECORD.fullmatch(value):
                 self.variables["stop_record"] = value
             elif name.lower() == "instepfiles":

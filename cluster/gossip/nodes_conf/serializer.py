@@ -123,9 +123,9 @@ def format_nodes_conf(state: ClusterState, settings: Settings | None = None) -> 
         epochs = f"vars durableShard {state.durable_record}\n{epochs}"
     if state.members_record:
         epochs = f"vars members {state.members_record}\n{epochs}"
-    if state.lender_id:
+    if state.failback_master_id:
         stop = f" lastStop {state.stop_record}" if state.stop_record else ""
-        epochs = f"vars lender {state.lender_id}{stop}\n{epochs}"
+        epochs = f"vars lender {state.failback_master_id}{stop}\n{epochs}"
     for name, words in (("inStepFiles", state.in_step_files), ("stoppedReplicas", state.stopped_replicas)):
         if words:
             epochs = f"vars {name} {','.join(words)}\n{epochs}"
@@ -188,7 +188,7 @@ def persistent_fields(state: ClusterState, settings: Settings | None = None) -> 
     moving_slots = tuple(
         tuple((slot, peer.node_id) for slot, peer in table.items()) for table in (state.migrating, state.importing)
     )
-    records = (state.durable_record, state.lender_id, state.stop_record, state.has_foreign_data, state.invited)
+    records = (state.durable_record, state.failback_master_id, state.stop_record, state.has_foreign_data, state.invited)
     cluster_shutdown = (state.in_step_files, state.stopped_replicas)
     migrations = (state.departed, state.grants, state.outdated_slots, state.has_foreign_master)
     epochs = (state.current_epoch, state.last_vote_epoch)

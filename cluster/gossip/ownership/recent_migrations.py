@@ -44,7 +44,7 @@ class RecentMigrations:
     master_report: tuple[int, int] | None = None
     """An offset of this replica's master, and the slots that the master has claimed at that offset or later."""
     restored: int = 0
-    """The slots that had left the shard before this lender started with a backup that has keys in them."""
+    """The slots that had left the shard before this former master started with a backup that has keys in them."""
     _given_epoch: int = 0
     _given_until_ms: int = 0
 

@@ -155,7 +155,7 @@ def _forget_returned_slots(ctx: Context) -> None:
 
 
 def note_backup(ctx: Context) -> None:
-    """Note the slots outside this shard in which a lender has keys, if it has just started with a backup."""
+    """Note the slots outside this shard in which a former master has keys, if it has just started with a backup."""
     state, master = ctx.state, ctx.state.myself.master
     if state.backup is Backup.SURE and master is not None:
         state.recent_migrations.restored = _bits(ctx.facts.populated_slots()) & ~master.slot_bits

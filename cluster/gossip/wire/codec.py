@@ -52,7 +52,7 @@ from cluster.slots.ranges import NODE_ID_LENGTH
 SIGNATURE: Final = b"RCmb"
 
 # An address has 46 bytes (NET_IP_STR_LEN). The last one is always zero, because receivers read a C string.
-# Redis reserves the 30 bytes before the plain port. They begin with Header.members, risk, condition and lender.
+# Redis reserves the 30 bytes before the plain port. They begin with Header.members, risk, condition and former master.
 HEADER: Final = Struct(">4sIHHHHQQq40s2048s40s45sxHQHHI14xHHHBB2x")
 GOSSIP_ENTRY: Final = Struct(">40sII45sxHHHH2x")
 EXTENSION_HEADER: Final = Struct(">IH2x")
@@ -163,7 +163,7 @@ def encode(message: Message) -> bytes:
         header.members,
         header.risk,
         header.condition,
-        header.lender,
+        header.failback_master,
         header.plain_port,
         header.bus_port,
         header.flags,
@@ -265,7 +265,7 @@ def _decode_header(packet: bytes) -> tuple[Header, tuple[int, int]] | Discarded:
         members,
         risk,
         condition,
-        lender,
+        failback_master,
         plain_port,
         bus_port,
         flags,
@@ -298,7 +298,7 @@ def _decode_header(packet: bytes) -> tuple[Header, tuple[int, int]] | Discarded:
         members=members,
         risk=risk,
         condition=_CONDITIONS[condition % len(_CONDITIONS)],
-        lender=lender,
+        failback_master=failback_master,
     )
     return header, (count, extensions if mflags & _EXT_DATA else 0)
 

@@ -113,7 +113,7 @@ class Header:
     Redis leaves this and the next two fields 0.
     """
     condition: Condition = NO_CONDITION
-    lender: int = 0
+    failback_master: int = 0
     """The short id of the node that has lent the role of the master in the sender's shard."""
 
 

@@ -96,7 +96,7 @@ MUTATIONS = [
     Mutation(
         "lender-is-wiped",
         "cluster/failover/failback.py",
-        " or node.node_id == state.lender_id]",
+        " or node.node_id == state.failback_master_id]",
         "]",
         "a successor that returns with an old snapshot replaces the newer one of the former master",
         "restart-old-snapshot",
