@@ -16,7 +16,7 @@ from cluster.gossip.effects import Effect, LogLevel, PublishLocal, SaveConfig, S
 from cluster.gossip.engine_context import SAVE, SAVE_FSYNC, SAVE_UPDATE, Context
 from cluster.gossip.failure_detection import crashes, failure_detector, health, unresponsive_hosts
 from cluster.gossip.failure_detection.heartbeats import Heartbeats
-from cluster.gossip.failure_detection.quorum_check import LATE_TICK_MS_MIN, OwnAnswers
+from cluster.gossip.failure_detection.quorum_check import LATE_TICK_MS_MIN, QuorumCheck
 from cluster.gossip.nodes import ClusterHealth, Link, Node, NodeFlags, has_flag
 from cluster.gossip.ownership import open_slots, slot_config, successor_by_shard_id
 from cluster.gossip.state import NOTHING_TO_DO, Backup, Todo
@@ -52,7 +52,7 @@ class GossipEngine:
     def __init__(self, ctx: Context) -> None:
         self.ctx = ctx
         self._heartbeats = Heartbeats(ctx)
-        self._own_answers = OwnAnswers(ctx)
+        self._quorum_check = QuorumCheck(ctx)
         self._unix_offset_ms = ctx.state.unix_offset_ms
         self._saved_ms = 0
         self.announced_ip = ""
@@ -368,7 +368,7 @@ class GossipEngine:
             self._unix_offset_ms = state.unix_offset_ms
             state.pongs.clear()
         has_new_suspect = self._heartbeats.tick(unresponsive_hosts.review(ctx, late_ms))
-        attempt(ctx.report_exception, self._own_answers.tick, late_ms)
+        attempt(ctx.report_exception, self._quorum_check.tick, late_ms)
         crashes.report_for_replicas(ctx)
         for step in (self.start_replication, *ctx.hooks.on_tick):
             attempt(ctx.report_exception, step)
@@ -401,7 +401,7 @@ class GossipEngine:
         master = state.myself.master
         if master is not None and master.is_suspected:
             return ctx.now_ms
-        return min(self._heartbeats.next_tick_ms(), self._own_answers.next_tick_ms)
+        return min(self._heartbeats.next_tick_ms(), self._quorum_check.next_tick_ms)
 
     def _lacks_only_slots_of_others(self) -> bool:
         """Return whether this node of a large cluster only waits for failovers, which messages will tell it."""

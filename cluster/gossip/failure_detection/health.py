@@ -29,7 +29,7 @@ from typing import Final
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import Context
 from cluster.gossip.failure_detection.failure_detector import forgive_own_lateness, is_down
-from cluster.gossip.failure_detection.quorum_check import has_fresh_answer, has_own_answers
+from cluster.gossip.failure_detection.quorum_check import has_fresh_answer, has_quorum
 from cluster.gossip.links import close_link
 from cluster.gossip.nodes import ClusterHealth, Node
 from cluster.gossip.outgoing import broadcast_pong, has_pong_table, pong_replicas_of_my_shard
@@ -65,7 +65,7 @@ def update_health(ctx: Context) -> None:
         return
 
     unreachable = sum(node.is_master and not _is_reachable(ctx, node) for node in _doubtful_owners(ctx))
-    in_majority = has_own_answers(ctx, voters) and len(voters) - unreachable >= state.quorum
+    in_majority = has_quorum(ctx, voters) and len(voters) - unreachable >= state.quorum
     if not in_majority and (voters or not clock.is_newborn):
         clock.among_minority_ms, clock.may_be_suspected = ctx.now_ms, True
     has_right_data = not state.lacks_data and not state.is_held and state.backup is not Backup.SURE

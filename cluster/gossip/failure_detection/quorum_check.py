@@ -43,7 +43,7 @@ def has_fresh_answer(ctx: Context, node: Node) -> bool:
     return max(node.answered_link_created_ms, node.reverse_answered_ms) >= ctx.state.health_clock.evidence_since_ms
 
 
-def has_own_answers(ctx: Context, voters: Sequence[Node]) -> bool:
+def has_quorum(ctx: Context, voters: Sequence[Node]) -> bool:
     """Return False from the verdict that the answers of a majority are missing, until a majority has answered."""
     clock = ctx.state.health_clock
     if clock.unanswered_since_ms and ctx.state.myself in voters:
@@ -54,7 +54,7 @@ def has_own_answers(ctx: Context, voters: Sequence[Node]) -> bool:
     return True
 
 
-class OwnAnswers:
+class QuorumCheck:
     """The PINGs with which a master keeps its right to serve, and the verdict that it has lost that right."""
 
     def __init__(self, ctx: Context) -> None:

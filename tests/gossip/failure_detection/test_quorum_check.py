@@ -1,4 +1,4 @@
-"""The rule of own answers: a master serves only while a majority of masters answers this master itself."""
+"""The quorum check: a master serves only while a majority of masters answers this master itself."""
 
 from __future__ import annotations
 
