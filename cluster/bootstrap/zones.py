@@ -49,14 +49,14 @@ class EvenZones:
         self._builds_index = builds_index
         self.is_over = False
         self._master: Node | None = None
-        """The master with which this replica first was in step."""
-        self._in_step_ms = self._restless_ms = self._claimed_ms = self._tried_ms = 0
+        """The master with which this replica first was in sync."""
+        self._in_sync_ms = self._restless_ms = self._claimed_ms = self._tried_ms = 0
         self._attempts = 0
         self._masters: list[Node] = []
 
     def reason_to_wait(self) -> str | None:
         """Return why /ready waits, or None."""
-        is_late = self._master is not None and self._ctx.age_ms(self._in_step_ms) >= READY_MS
+        is_late = self._master is not None and self._ctx.age_ms(self._in_sync_ms) >= READY_MS
         is_due = not self.is_over and not is_late and self._ctx.facts.is_in_sync() and self._would_even()
         return TAKING_ROLE if is_due and not self._builds_index() else None
 
@@ -69,9 +69,9 @@ class EvenZones:
         has_role = ctx.facts.is_in_sync() or ctx.facts.replicas_heard_since(0) > 0
         if self._master is None and has_role:
             self._master = state.myself.shard_master
-            self._in_step_ms = self._restless_ms = ctx.now_ms
+            self._in_sync_ms = self._restless_ms = ctx.now_ms
         if self._builds_index():
-            self._in_step_ms = ctx.now_ms  # The limits count from the end of the build.
+            self._in_sync_ms = ctx.now_ms  # The limits count from the end of the build.
         self.is_over = stage is Stage.FOUNDING or (self._master is not None and self._has_lost_chance())
         if self.is_over:
             self._claim(False)
@@ -87,7 +87,7 @@ class EvenZones:
         masters = self._voters()
         if masters != self._masters or self._would_even() or not all(map(self._is_at_rest, state.nodes.values())):
             self._masters, self._restless_ms = masters, ctx.now_ms
-        is_late = ctx.age_ms(self._restless_ms) >= REST_MS or ctx.age_ms(self._in_step_ms) >= CHANCE_MS
+        is_late = ctx.age_ms(self._restless_ms) >= REST_MS or ctx.age_ms(self._in_sync_ms) >= CHANCE_MS
         return is_late or self._attempts >= ATTEMPTS_MAX
 
     def _advance(self) -> None:

@@ -54,7 +54,7 @@ NO_MASTER: Final = b"CLUSTERDOWN The durable shard has no elected master"
 NO_MAJORITY: Final = b"CLUSTERDOWN The master does not reach a majority of its durable shard"
 BAD_DISK: Final = b"CLUSTERDOWN The master of the durable shard steps down, because its disk fails"
 NO_REPLICA: Final = b"CLUSTERDOWN A durable shard needs a synchronized replica"
-NOT_IN_STEP: Final = b"CLUSTERDOWN This replica is not in step with the master of a durable shard"
+NOT_IN_SYNC: Final = b"CLUSTERDOWN This replica is not in step with the master of a durable shard"
 HALTED: Final = b"CLUSTERDOWN This node has left its durable shard after an internal error"
 STOPPED: Final = b"CLUSTERDOWN This node takes no part in its durable shard. See durable_stopped in CLUSTER INFO"
 IGNORED: Final = (
@@ -159,7 +159,7 @@ class Durability:
         if stream.master_host is not None:
             is_fed = stream.link_up and shard.position[0] == shard.term and now_ms - shard.heard_ms <= timeout_ms
             is_known = is_fed or commits.committed >= commits.needed_index()
-            return b"" if shard.has_data and shard.is_welcome and is_known else NOT_IN_STEP
+            return b"" if shard.has_data and shard.is_welcome and is_known else NOT_IN_SYNC
         if self._foreign_id:
             return b"CLUSTERDOWN " + FOREIGN_NODE.format(self._foreign_id).encode()
         return self.refusal_of_master(now_ms)

@@ -55,7 +55,7 @@ class FailedCommands:
         stream.has_complete_data = False
         stream.change_replication_id()  # A winner becomes a master now, and would later offer the old history.
         stream.clear_replication_id2()
-        shard.replication.feed.disconnect_replicas()  # They would seem to be in step with a history that has ended.
+        shard.replication.feed.disconnect_replicas()  # They would seem to be in sync with a history that has ended.
         stream.connects_after_ms = now_ms + pause_ms
         return shard.replication.link_lost(now_ms, desynchronised=True)
 

@@ -18,7 +18,7 @@ from cluster.durability.shard import Shard
 from cluster.gossip.nodes import ClusterHealth, Condition, Node
 from cluster.replication.replica import ReplicaState
 
-NOT_IN_STEP: Final = (
+NOT_IN_SYNC: Final = (
     "Node {} is away or not in step, and all nodes of the shard must agree. Wait for it, or remove it with "
     "redis-cluster-cli del-node or CLUSTER FORGET"
 )
@@ -111,10 +111,10 @@ class Orders:
             if node is None:
                 return ""
             is_elsewhere = Condition.IS_DURABLE in node.condition and not node.is_suspected
-            return (IN_OTHER_SHARD if is_elsewhere else NOT_IN_STEP).format(node.node_id)
+            return (IN_OTHER_SHARD if is_elsewhere else NOT_IN_SYNC).format(node.node_id)
         for node in shard.audience():
             if node.node_id not in progress or progress[node.node_id].marked_ms < asked_ms:
-                return NOT_IN_STEP.format(node.node_id)
+                return NOT_IN_SYNC.format(node.node_id)
         return NOT_SERVING if shard.charter.mode == "no" else ""
 
     def _silent_replica(self, asked_ms: int) -> Node | None:

@@ -1,4 +1,4 @@
-"""The rule of the cluster-wide shutdown: a replica that was in step when all nodes stopped replaces a master that stays
+"""The rule of the cluster-wide shutdown: a replica that was in sync when all nodes stopped replaces a master that stays
 away.
 
 Reason      After a start, a replica does not know the age of its data, and Redis does not elect it. So one missing
@@ -56,8 +56,8 @@ class ClusterShutdown:
         ctx, state = self._ctx, self._ctx.state
         if is_whole:
             self._forget_files()
-        if state.in_step_files or (is_whole and self._has_all_writes()):
-            state.in_step_files = tuple(file.content for file in files if file.is_current)
+        if state.in_sync_files or (is_whole and self._has_all_writes()):
+            state.in_sync_files = tuple(file.content for file in files if file.is_current)
             ctx.todo(SAVE_FSYNC)
         if is_whole and state.myself.slot_count:
             ran = [node.node_id for node in state.nodes.values() if _has_run_with_its_master(node)]
@@ -67,11 +67,11 @@ class ClusterShutdown:
     def note_start(self, loaded: Files) -> None:
         """Drop this replica's proof if it has loaded other files than it left."""
         self._was_empty = self._ctx.facts.is_database_empty()
-        if loaded.content not in self._ctx.state.in_step_files:
+        if loaded.content not in self._ctx.state.in_sync_files:
             self._forget_files()
 
     def _has_all_writes(self) -> bool:
-        """Return whether this replica is in step. The tool pauses writes, or the master announces its last offset."""
+        """Return whether this replica is in sync. The tool pauses writes, or the master announces its last offset."""
         ctx, myself, facts = self._ctx, self._ctx.state.myself, self._ctx.facts
         master = myself.master
         if master is None or ctx.state.rules.is_durable or facts.has_missed_command():
@@ -85,8 +85,8 @@ class ClusterShutdown:
 
     def _forget_files(self) -> None:
         state = self._ctx.state
-        if state.in_step_files:
-            state.in_step_files, state.is_vouched_for = (), False
+        if state.in_sync_files:
+            state.in_sync_files, state.is_vouched_for = (), False
             self._ctx.todo(SAVE_FSYNC)
 
     def _on_header(self, sender: Node, header: Header) -> None:
@@ -104,7 +104,7 @@ class ClusterShutdown:
 
     def _advance(self) -> None:
         ctx, state = self._ctx, self._ctx.state
-        if state.in_step_files:
+        if state.in_sync_files:
             state.is_vouched_for = self._is_master_missing() and self._has_witnesses() and self._has_loaded_data()
         if state.myself.slot_count and ctx.age_ms(self._sent_ms) >= REPEAT_MS:
             self._sent_ms = ctx.now_ms

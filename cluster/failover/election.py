@@ -16,7 +16,7 @@ Delay       Redis waits for 500 to 999 ms, for three reasons. Here a replica wai
             * If several masters fail at once, each voter has one vote in an epoch, and their replicas must not compete
               for it. So they take turns, in the order of their masters' node ids. Repeated requests do so too.
               In a large cluster an election is slow, so a turn can begin with the request before it (_may_overlap).
-            A replica that was not in step until its master crashed waits for the node timeout
+            A replica that was not in sync until its master crashed waits for the node timeout
             (gossip/failure_detection/crashes.py).
 Spec        Redis Cluster specification, "Replica election and promotion"; Redis 7.0.15, clusterHandleSlaveFailover(),
             clusterGetSlaveRank(), clusterLogCantFailover(), clusterFailoverReplaceYourMaster().
@@ -315,7 +315,7 @@ def _delay_ms(ctx: Context) -> int:
     delay_ms = 0 if master.fail_since_ms else ctx.node_timeout_ms
     if is_answering(ctx, master) and master.data_received_ms <= master.fail_since_ms:
         delay_ms += ANSWER_MS  # If this process was stopped, the FAIL message is old. Ask the master.
-    if master.crashed_ms and ctx.state.in_step_ms != master.crashed_ms:
+    if master.crashed_ms and ctx.state.in_sync_ms != master.crashed_ms:
         delay_ms += max(master.crashed_ms + ctx.node_timeout_ms - election.scheduled_ms, 0)
     delay_ms = _turn_ms(ctx, master, election.scheduled_ms + delay_ms) - election.scheduled_ms
     if not _is_first_replica(ctx, master):
@@ -328,8 +328,8 @@ def _siblings(ctx: Context, master: Node) -> list[Node]:
     """Return the other replicas of ``master`` that may be elected."""
     siblings = [node for node in master.replicas if not node.is_myself and not node.is_nofailover]
     # The marks of the siblings end when the master returns. Then each replica would take itself for the only one.
-    if master.is_absent and ctx.has_just_crashed(master) and ctx.state.in_step_ms == master.crashed_ms:
-        return [node for node in siblings if Condition.WAS_IN_STEP in node.condition]
+    if master.is_absent and ctx.has_just_crashed(master) and ctx.state.in_sync_ms == master.crashed_ms:
+        return [node for node in siblings if Condition.WAS_IN_SYNC in node.condition]
     return siblings
 
 
@@ -341,7 +341,7 @@ def _is_first_replica(ctx: Context, master: Node) -> bool:
     mine = (-ctx.facts.replication_offset(), bool(ctx.state.failing_files), ctx.state.myself.node_id)
     # A sibling that reports the crash has its last offset, also if it does so before this node hears of FAIL.
     return all(
-        (node.repl_offset_ms >= max(master.fail_since_ms, 1) or Condition.WAS_IN_STEP in node.condition)
+        (node.repl_offset_ms >= max(master.fail_since_ms, 1) or Condition.WAS_IN_SYNC in node.condition)
         and mine < (-node.repl_offset, Condition.HAS_BAD_DISK in node.condition, node.node_id)
         for node in siblings
     )

@@ -124,12 +124,12 @@ class ShutdownDelay:
     def _count_copies(self, partners: Sequence[Node]) -> int:
         """Return the number of partners that can carry the shard after this node's stop."""
         ctx = self._ctx
-        count = sum(self._stays(node) and self._is_in_step(node) for node in partners)
+        count = sum(self._stays(node) and self._is_in_sync(node) for node in partners)
         if ctx.state.myself.is_master:
             return min(count, ctx.facts.replicas_heard_since(ctx.now_ms - ACKNOWLEDGEMENT_MS))
         return count
 
-    def _is_in_step(self, node: Node) -> bool:
+    def _is_in_sync(self, node: Node) -> bool:
         """Return whether a partner has shown, since the signal, that it has this node's data and knows the cluster."""
         ctx = self._ctx
         if node.answered_ms < self._began_ms or (

@@ -43,10 +43,10 @@ class Condition(enum.IntFlag):
 
     HAS_KEYS = 1  # A replica that has keys of its shard.
     # A replica that may replace its crashed master before the node timeout (failure_detection/crashes.py).
-    WAS_IN_STEP = 2
+    WAS_IN_SYNC = 2
     LACKS_DATA = 4  # A master that has started without its data (failover/lost_data_wait.py).
     HOLDS_BACKUP = 8  # A node that may have started with a backup (failover/failback.py).
-    # A master whose replicas are in step, although some cannot report that (failure_detection/crashes.py).
+    # A master whose replicas are in sync, although some cannot report that (failure_detection/crashes.py).
     FEEDS_ALL = 16
     IS_DURABLE = 32  # A node whose shard elects its master by itself (cluster/durability).
     HAS_BAD_DISK = 64  # A node that cannot write one of its files.

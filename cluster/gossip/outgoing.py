@@ -106,8 +106,8 @@ def _my_condition(ctx: Context) -> Condition:
         if state.feeds_all and not state.myself.is_stopping:
             condition |= Condition.FEEDS_ALL
         return condition | Condition.LACKS_DATA if state.lacks_data else condition
-    if master.is_absent and state.in_step_ms == master.crashed_ms:
-        condition |= Condition.WAS_IN_STEP
+    if master.is_absent and state.in_sync_ms == master.crashed_ms:
+        condition |= Condition.WAS_IN_SYNC
     if ctx.facts.is_database_empty() or ctx.has_foreign_data():
         return condition
     return condition | Condition.HAS_KEYS if condition else Condition.HAS_KEYS
@@ -310,15 +310,15 @@ def broadcast_fail(ctx: Context, failing: Node) -> None:
     """Tell all reachable nodes to mark ``failing`` as FAIL.
 
     Before the node timeout, nodes that name no risk, such as Redis, are not told. They would elect a replica that was
-    not in step, and would stay down for two node timeouts if the master returns. The exception is replicas that their
-    master has reported as in step.
+    not in sync, and would stay down for two node timeouts if the master returns. The exception is replicas that their
+    master has reported as in sync.
     """
     is_early = ctx.has_just_crashed(failing)
-    in_step = failing.replicas if Condition.FEEDS_ALL in failing.condition else []
+    in_sync = failing.replicas if Condition.FEEDS_ALL in failing.condition else []
     told = [
         node
         for node in ctx.state.nodes.values()
-        if not is_early or node.risk != persistence_levels.UNKNOWN or node in in_step
+        if not is_early or node.risk != persistence_levels.UNKNOWN or node in in_sync
     ]
     told.sort(key=lambda node: not node.slot_count)  # A request for votes leaves with it, first to the voters.
     links = [node.link for node in told if not _is_left_out(node)]

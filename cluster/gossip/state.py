@@ -215,8 +215,8 @@ class ClusterState:
     has_foreign_data: bool = False
     """True while this replica still has the data of the shard it came from. It is saved in nodes.conf.
     A synchronisation clears it only with the next input, so rules ask ``Context.has_foreign_data``."""
-    in_step_ms: int = 0
-    """``crashed_ms`` of this node's master, if this replica was in step until that crash."""
+    in_sync_ms: int = 0
+    """``crashed_ms`` of this node's master, if this replica was in sync until that crash."""
     feeds_all: bool = False
     """True while this master reports Condition.FEEDS_ALL."""
     failing_files: str = ""
@@ -231,8 +231,8 @@ class ClusterState:
     """The former master of this shard that has passed its role on at a stop, and may take it back."""
     stop_record: str = ""
     """The time of this node's stop and digests of its data files, as one word for nodes.conf."""
-    in_step_files: tuple[str, ...] = ()
-    """Digests of the files that this replica left in step at a cluster-wide shutdown (failover/cluster_shutdown.py).
+    in_sync_files: tuple[str, ...] = ()
+    """Digests of the files that this replica left in sync at a cluster-wide shutdown (failover/cluster_shutdown.py).
 
     It is saved.
     """

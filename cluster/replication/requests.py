@@ -2,7 +2,7 @@
 
 Role        The commands parse the arguments, and call these functions in the order of a request: :func:`take_over` for
             PSYNC with FAILOVER, then :func:`examine`, :func:`admit` and :func:`synchronise`.
-Invariants  A server that is not in step with its own master, or that is failing over, serves no replica.
+Invariants  A server that is not in sync with its own master, or that is failing over, serves no replica.
 Source      Redis 7.0 replication.c (syncCommand).
 """
 

@@ -5,7 +5,7 @@ Role        An instance is subjectively down if it has not answered for ``down-a
 Crashes     When the process of a master is gone, its machine refuses connections. The master is then down after
             ``crash-timeout``. A firewall refuses connections too. So the master must have closed the Pub/Sub connection
             before. It receives nothing there, so its kernel closes that connection in order, and not by a reset. And
-            the replicas must have lost the master as well. One of them must have been in step until then, and be able
+            the replicas must have lost the master as well. One of them must have been in sync until then, and be able
             to replace it: after a failed failover, the next one comes late. The rule is off by default, because a
             restart looks like a crash, and a replaced master accepts writes when it returns.
 Lost data   A master that has restarted without its data yields to a replica that has it, and is down at once. See
@@ -119,7 +119,7 @@ def _is_silent(ctx: Context, instance: Instance) -> bool:
 
 
 def has_crashed(master: Master) -> bool:
-    """Return whether the process of a master is gone, and a replica that was in step can replace it."""
+    """Return whether the process of a master is gone, and a replica that was in sync can replace it."""
     link = master.link
     refused_since_ms = link.refused_since_ms
     if refused_since_ms is None or not link.has_hung_up or link.lost_ms is None:
@@ -131,10 +131,10 @@ def has_crashed(master: Master) -> bool:
     witnesses = [each for each in master.replicas.values() if (each.info_refresh_ms or 0) > refused_since_ms]
     if any(replica.source_link_is_up for replica in witnesses):
         return False
-    return any(not replica.is_down and replica.priority and _was_in_step(replica) for replica in witnesses)
+    return any(not replica.is_down and replica.priority and _was_in_sync(replica) for replica in witnesses)
 
 
-def _was_in_step(replica: Replica) -> bool:
+def _was_in_sync(replica: Replica) -> bool:
     """Return whether a replica lost its master no earlier than this Sentinel, and has what the master last reported."""
     master = replica.master
     if replica.source_lost_ms is None or master.link.lost_ms is None:
@@ -145,7 +145,7 @@ def _was_in_step(replica: Replica) -> bool:
 def may_replace_now(ctx: Context, replica: Replica) -> bool:
     """Return whether a replica may replace its master now. Before ``down-after-milliseconds``, not every one may."""
     master = replica.master
-    return _is_silent(ctx, master) or not has_crashed(master) or _was_in_step(replica)
+    return _is_silent(ctx, master) or not has_crashed(master) or _was_in_sync(replica)
 
 
 def _is_no_master(ctx: Context, master: Master) -> bool:

@@ -130,7 +130,7 @@ class World:
         topologies.start_cluster(self, [topologies.Shape(1 + replicas_each)] * masters)
 
     def start_servers(self, count: int) -> None:
-        """Start a master without cluster mode and its replicas, and wait until they are in step."""
+        """Start a master without cluster mode and its replicas, and wait until they are in sync."""
         topologies.start_servers(self, count)
 
     def add_clients(self, *workloads: str) -> None:

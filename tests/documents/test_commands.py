@@ -12,7 +12,7 @@ import pytest
 from cluster.documents import text, value
 from cluster.documents.value import JsonValue
 from tests.support.costs import allocated_bytes
-from tests.support.replication import follow, in_step
+from tests.support.replication import follow, in_sync
 from tests.support.servers import OurNode
 from tests.support.sessions import BenchClient, ServerHarness
 from tests.support.wire import decode
@@ -255,13 +255,13 @@ def test_an_open_document_keeps_its_change_when_others_need_the_room(monkeypatch
 def test_a_replica_has_the_same_documents() -> None:
     with OurNode() as master, OurNode() as replica:
         follow(replica, master)
-        in_step(master, replica)
+        in_sync(master, replica)
         for number, (request, *_) in enumerate(CHANGES):
             master.call("JSON.SET", number, "$", DOCUMENT)
             master.call(*request.replace(" k ", f" {number} ").split())
         master.call("JSON.SET", "emptied", "$", "[1]")
         master.call("JSON.DEL", "emptied", "$[0]")
-        in_step(master, replica)
+        in_sync(master, replica)
         everything = ("JSON.MGET", *range(len(CHANGES)), "emptied", ".")
         assert replica.call(*everything) == master.call(*everything)
 

@@ -67,7 +67,7 @@ def test_a_dead_member_costs_no_more_than_the_limit_and_nothing_beyond_it(
     shard.until(lambda: kept_bytes(heir) < USUAL_BYTES, 300)
 
 
-def test_members_in_step_keep_only_their_backlog_soon_after_a_burst() -> None:
+def test_members_in_sync_keep_only_their_backlog_soon_after_a_burst() -> None:
     shard = shard_with_absent_member()
     shard.mend()
     fill(shard, 300_000)

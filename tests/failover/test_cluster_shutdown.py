@@ -1,4 +1,4 @@
-"""The rule of the cluster-wide shutdown: only a replica that was in step at it replaces a master that stays away."""
+"""The rule of the cluster-wide shutdown: only a replica that was in sync at it replaces a master that stays away."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class Bench(EngineHarness):
 
     def stop_and_start(self, *, is_whole: bool = True, loaded: str = "1") -> None:
         """Start again. All nodes but c accept connections, and c is FAIL."""
-        assert of_kind(self.stop(is_whole=is_whole), SaveConfig) or not self.state.in_step_files
+        assert of_kind(self.stop(is_whole=is_whole), SaveConfig) or not self.state.in_sync_files
         self.data.is_link_up = self.data.is_synchronised = False
         self.data.master_seen_ms = 0
         self.restart()
@@ -61,7 +61,7 @@ class Bench(EngineHarness):
 
 
 @pytest.mark.parametrize(("witnesses", "is_elected"), [("ab", True), ("a", False), ("ar", False)])
-def test_a_replica_that_was_in_step_requests_votes_if_most_masters_vouch(witnesses: str, is_elected: bool) -> None:
+def test_a_replica_that_was_in_sync_requests_votes_if_most_masters_vouch(witnesses: str, is_elected: bool) -> None:
     bench = Bench()
     bench.stop_and_start()
 
@@ -82,7 +82,7 @@ def test_a_replica_that_was_in_step_requests_votes_if_most_masters_vouch(witness
         ({"missed_command": True}, 0, False),
     ],
 )
-def test_only_a_replica_in_step_has_a_proof(facts: dict[str, Any], offset: int, has_proof: bool) -> None:
+def test_only_a_replica_in_sync_has_a_proof(facts: dict[str, Any], offset: int, has_proof: bool) -> None:
     bench = Bench()
     bench.find("c").repl_offset = offset
     for name, value in facts.items():
@@ -90,7 +90,7 @@ def test_only_a_replica_in_step_has_a_proof(facts: dict[str, Any], offset: int, 
 
     bench.stop()
 
-    assert bench.state.in_step_files == ("1",) * has_proof
+    assert bench.state.in_sync_files == ("1",) * has_proof
 
 
 @pytest.mark.parametrize("flaw", [{}, {"repl_offset": 1}, {"waits_to_stop": False}, {"is_stopping": False}])
@@ -102,7 +102,7 @@ def test_after_a_signal_the_proof_needs_the_last_offset_of_the_master(flaw: dict
 
     bench.stop()
 
-    assert bool(bench.state.in_step_files) == (not flaw)
+    assert bool(bench.state.in_sync_files) == (not flaw)
 
 
 def test_a_member_of_a_durable_shard_has_no_proof() -> None:
@@ -111,7 +111,7 @@ def test_a_member_of_a_durable_shard_has_no_proof() -> None:
 
     bench.stop()
 
-    assert not bench.state.in_step_files
+    assert not bench.state.in_sync_files
 
 
 @pytest.mark.parametrize(("is_whole", "loaded"), [(False, "1"), (True, "2"), (True, "3")])
@@ -238,18 +238,18 @@ def test_a_single_stop_leaves_no_record_and_a_word_of_the_master_then_costs_no_s
 
     bench.stop(is_whole=False)
 
-    assert (bench.state.stopped_replicas, bench.state.in_step_files) == ((), ())
+    assert (bench.state.stopped_replicas, bench.state.in_sync_files) == ((), ())
     bench.hear(bench.find("c"), MessageType.PING)
     assert not of_kind(bench.hear(bench.find("c"), MessageType.PING), SaveConfig)
 
 
-def test_a_master_has_no_proof_although_it_once_was_in_step() -> None:
+def test_a_master_has_no_proof_although_it_once_was_in_sync() -> None:
     bench = Bench(is_master=True)
     bench.data.is_synchronised = True
 
     bench.stop()
 
-    assert not bench.state.in_step_files
+    assert not bench.state.in_sync_files
 
 
 def test_a_replica_that_has_forgotten_its_master_has_no_witnesses() -> None:

@@ -1,4 +1,4 @@
-"""Tests of the order in which two replicas in step request votes after their master has crashed."""
+"""Tests of the order in which two replicas in sync request votes after their master has crashed."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ def crashed(rival_offset: int) -> tuple[EngineHarness, Node]:
     rival = bench.peer("r", of=master)
     bench.replicate(master)
     bench.data.offset, bench.data.is_link_up = 100, False
-    master.ping_sent_ms = master.refused_since_ms = master.crashed_ms = bench.state.in_step_ms = bench.now_ms
-    bench.hear(rival, MessageType.PONG, condition=Condition.WAS_IN_STEP, repl_offset=rival_offset)
+    master.ping_sent_ms = master.refused_since_ms = master.crashed_ms = bench.state.in_sync_ms = bench.now_ms
+    bench.hear(rival, MessageType.PONG, condition=Condition.WAS_IN_SYNC, repl_offset=rival_offset)
     bench.ticks(500, answering=[voter])
     bench.hear(voter, MessageType.FAIL, Fail(master.node_id))
     return bench, master

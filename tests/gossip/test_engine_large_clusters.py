@@ -251,7 +251,7 @@ def test_attempts_to_reach_a_dead_node_become_rare() -> None:
 def test_a_crashed_master_of_a_large_cluster_is_called_twice_and_then_once_in_a_node_timeout() -> None:
     bench, (crashed, *others) = given_crowd(cluster_node_timeout=LONG_TIMEOUT_MS)
     heir = bench.peer("h", of=crashed)
-    heir.condition = Condition.WAS_IN_STEP
+    heir.condition = Condition.WAS_IN_SYNC
     bench.state.health_clock.may_be_suspected = False
     bench.hear(crashed, MessageType.PING)
     assert crashed.link is not None and crashed.inbound_link is not None

@@ -13,7 +13,7 @@ import pytest
 from tests.support.differential.servers import release_of
 from tests.support.every_type import FAR_MS
 from tests.support.examples import scaled
-from tests.support.replication import follow, in_step
+from tests.support.replication import follow, in_sync
 from tests.support.servers import Kind, OurNode, make_server
 from tests.support.wire import RawConnection, ReplyError
 
@@ -120,7 +120,7 @@ def test_random_requests(version: Kind, other: Kind, counter: str) -> None:
             else:
                 assert outcome(to_ours, our_events, request) == outcome(to_real, real_events, request), request
             if number % 100 == 0:
-                in_step(ours, replica)
+                in_sync(ours, replica)
                 assert contents(to_replica, "h") == contents(to_ours, "h")
         assert ours.info("stats")[counter] == real.info("stats")[counter]
         assert ours.info("keyspace") == real.info("keyspace")

@@ -14,7 +14,7 @@ from cluster.admin.connection import Credentials, connect
 from cluster.admin.errors import Refused
 from cluster.admin.membership.hand_over_differences import _lost_indexes
 from tests.support.loading import tool
-from tests.support.replication import Start, follow, in_step
+from tests.support.replication import Start, follow, in_sync
 from tests.support.servers import Server, eventually
 
 CREATE = ("FT.CREATE", "an index\n", "PREFIX", 2, "d:", "", "STOPWORDS", 0, "SCHEMA", "t", "TAG")
@@ -56,11 +56,11 @@ def test_a_replica_has_the_indexes_of_its_master(start: Start, load: str) -> Non
     assert (count(replica), len(replica.call("FT._LIST"))) == (1, 1)
 
     master.call("EVAL", "for n = 1, 300 do redis.call('HSET', 'd:' .. n, 't', 'x', 'n', 1) end", 0)
-    in_step(master, replica)
+    in_sync(master, replica)
     assert count(replica) == 300
 
     master.call("FT.DROPINDEX", "i", "DD")
-    in_step(master, replica)
+    in_sync(master, replica)
     assert (replica.call("DBSIZE"), replica.call("FT._LIST")) == (0, [])
 
 

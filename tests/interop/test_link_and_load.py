@@ -13,7 +13,7 @@ def is_up(replica: Server) -> bool:
     return replica.info("replication")["master_link_status"] == "up"
 
 
-def in_step(master: Server, replica: Server) -> bool:
+def in_sync(master: Server, replica: Server) -> bool:
     offsets = replica.info("replication")["slave_repl_offset"], master.info("replication")["master_repl_offset"]
     return offsets[0] == offsets[1]
 
@@ -50,7 +50,7 @@ def test_the_stream_waits_while_the_replica_loads(master_kind: Kind, how: str) -
         with master.raw() as client:
             for number in range(100):
                 client.call("SET", f"key:{number}", "x" * 100)
-        eventually(lambda: in_step(master, replica))
+        eventually(lambda: in_sync(master, replica))
         if how == "LOADAOF":  # A rewrite follows the full synchronization. Until it ends, the old log would be loaded.
             eventually(lambda: "Background AOF rewrite finished successfully" in replica.log_text())
         replica.call("CONFIG", "SET", "key-load-delay", 300_000)  # The load takes half a minute.
@@ -66,7 +66,7 @@ def test_the_stream_waits_while_the_replica_loads(master_kind: Kind, how: str) -
             assert is_loading(reader)
             reader.call("CONFIG", "SET", "key-load-delay", 0)
             assert loader.reply() == b"OK"
-        eventually(lambda: in_step(master, replica))
+        eventually(lambda: in_sync(master, replica))
         assert replica.call("GET", "count") == b"50"
         assert replica.call("DEBUG", "DIGEST") == master.call("DEBUG", "DIGEST")
         assert "CRITICAL" not in replica.log_text()

@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.differential.servers import release_of
 from tests.support.every_type import FAR_MS, Command, every_type, functions, run, touch_every_type
-from tests.support.replication import follow, in_step, link_is
+from tests.support.replication import follow, in_sync, link_is
 from tests.support.servers import Kind, OurNode, RealRedis, Server, make_server
 from tests.support.waiting import eventually
 from tests.support.wire import ReplyError
@@ -94,7 +94,7 @@ def full_syncs(master: Server) -> int:
 
 
 def assert_replicated(master: Server, replica: Server) -> None:
-    in_step(master, replica)
+    in_sync(master, replica)
     link_is(replica, "up")
     assert data(replica) == data(master)
     assert "CRITICAL" not in replica.log_text()
@@ -143,7 +143,7 @@ def test_a_command_of_the_other_family_is_not_passed_on(way: Way, is_connected: 
         target.pause()
         ours.call("CLIENT", "KILL", "TYPE", "replica")
     restore_elsewhere(source, source)
-    in_step(source, ours)
+    in_sync(source, ours)
     if not is_connected:
         ours.call("REPLICAOF", "NO", "ONE")
         target.resume()
@@ -252,7 +252,7 @@ def test_the_way_back_to_redis_7_is_open_while_no_field_expires() -> None:
         assert ours.call("HPERSIST", "h", "FIELDS", 2, "a", "b") == [1, 1]
         follow(old, ours)
         run(ours, [("HSETEX", "h", "KEEPTTL", "FIELDS", 1, "a", 3), ("HGETDEL", "h", "FIELDS", 1, "b")])
-        in_step(ours, old)
+        in_sync(ours, old)
         assert old.call("HGETALL", "h") == [b"a", b"3"]
 
 
@@ -262,12 +262,12 @@ def test_a_restored_vector_set_reaches_a_redis_replica() -> None:
         payload = replica.call("DUMP", "v")
         follow(replica, ours)
         ours.call("RESTORE", "restored", 0, payload)
-        in_step(ours, replica)
+        in_sync(ours, replica)
         assert replica.call("VCARD", "restored") == 1
         with pytest.raises(ReplyError, match="lacks the type ReJSON-RL"):
             ours.call("JSON.SET", "document", "$", "1")
         ours.call("VADD", "added", "VALUES", 2, 1, 2, "point")
         assert replica.call("CLIENT", "KILL", "TYPE", "master") == 1
         ours.call("VADD", "added", "VALUES", 2, 2, 1, "other")
-        in_step(ours, replica)
+        in_sync(ours, replica)
         assert replica.call("VCARD", "added") == 2

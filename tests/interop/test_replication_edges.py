@@ -14,7 +14,7 @@ from tests.support.replication import (
     Start,
     fill,
     follow,
-    in_step,
+    in_sync,
     link_is,
     replication,
 )
@@ -246,7 +246,7 @@ def test_a_slow_replica_gets_every_byte_in_the_end(start: Start) -> None:
     fill(master, 5000, size=10_000)
     assert int(replication(master)["repl_backlog_histlen"]) > 20_000_000
     replica.resume()
-    in_step(master, replica)
+    in_sync(master, replica)
     assert replica.call("DBSIZE") == 5000
     assert master.info("stats")["sync_full"] == "1"
     fill(master, 200)

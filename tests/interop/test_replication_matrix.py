@@ -49,14 +49,14 @@ def offset(server: Server) -> int:
     return int(facts["slave_repl_offset"]) if facts["master_link_status"] == "up" else -1
 
 
-def in_step(master: Server, *replicas: Server) -> None:
+def in_sync(master: Server, *replicas: Server) -> None:
     """Wait until all replicas have applied the whole stream."""
     for replica in replicas:
         eventually(lambda replica=replica: offset(replica) == offset(master), SYNC_TIMEOUT, message="equal offsets")
 
 
 def same_data(master: Server, *replicas: Server) -> None:
-    in_step(master, *replicas)
+    in_sync(master, *replicas)
     assert_same(master, *replicas)
 
 
@@ -78,7 +78,7 @@ def synchronised(start: Start, master_kind: Kind, *replica_kinds: Kind, diskless
     for replica in replicas:
         run(replica, [("SET", "only here", "gone"), ("FUNCTION", "LOAD", GONE)])
         follow(replica, master)
-    in_step(master, *replicas)
+    in_sync(master, *replicas)
     return [master, *replicas]
 
 
@@ -95,7 +95,7 @@ def test_full(kinds: tuple[Kind, Kind], diskless: str, start: Start) -> None:
 def test_partial_after_a_cut_link(kinds: tuple[Kind, Kind], start: Start) -> None:
     master, replica = synchronised(start, *kinds)
     run(master, [("CLIENT", "KILL", "TYPE", "replica"), *touch_every_type("cut by the master")])
-    in_step(master, replica)
+    in_sync(master, replica)
     run(replica, [("CLIENT", "KILL", "TYPE", "master")])
     run(master, touch_every_type("cut by the replica"))
     eventually(lambda: syncs(master) == (1, 2), SYNC_TIMEOUT)
@@ -117,7 +117,7 @@ def test_partial_after_a_restart_of_either(kinds: tuple[Kind, Kind], start: Star
 
     run(master, touch_every_type("before the master went"))
     before = master.info("replication")["master_replid"]
-    in_step(master, replica)
+    in_sync(master, replica)
     master.restart()
     eventually(lambda: any(syncs(master)))  # The offsets are equal before the replica notices the restart.
     same_data(master, replica)
@@ -130,7 +130,7 @@ def test_chain(kinds: tuple[Kind, Kind], start: Start) -> None:
     top, middle = synchronised(start, *kinds)
     bottom = start(kinds[0])
     follow(bottom, middle)
-    in_step(top, middle, bottom)
+    in_sync(top, middle, bottom)
     run(top, [("CLIENT", "KILL", "TYPE", "replica"), *touch_every_type("to the end of the chain")])
     same_data(top, middle, bottom)
     assert syncs(top) == (1, 1)
@@ -142,7 +142,7 @@ def test_promotion(kinds: tuple[Kind, Kind], start: Start) -> None:
     """The old master and the other replica, one of each kind, follow the promoted replica without a full resync."""
     old, promoted, other = synchronised(start, kinds[0], kinds[1], kinds[0])
     run(old, touch_every_type("of the old one"))
-    in_step(old, promoted, other)
+    in_sync(old, promoted, other)
     promoted.call("REPLICAOF", "NO", "ONE")
     run(promoted, touch_every_type("of the new one"))
     for server in (old, other):

@@ -54,7 +54,7 @@ def wait_link_up(replica: Server) -> None:
     eventually(lambda: replica.info("replication").get("master_link_status") == "up", SYNC_TIMEOUT)
 
 
-def in_step(master: Server, *replicas: Server) -> None:
+def in_sync(master: Server, *replicas: Server) -> None:
     """Wait until the replicas have applied the master's whole stream."""
 
     def all_there() -> bool:
@@ -76,7 +76,7 @@ def contents(server: Server) -> dict[int, dict[bytes, tuple[bytes, bool]]]:
 
 
 def same_data(master: Server, *replicas: Server) -> None:
-    in_step(master, *replicas)
+    in_sync(master, *replicas)
     expected = contents(master)
     for replica in replicas:
         assert contents(replica) == expected
@@ -170,7 +170,7 @@ def test_big_values(pair: tuple[Server, Server]) -> None:
     follow(replica, master)
     with master.raw(timeout=60) as connection:
         connection.call("SET", "big:1", value[::-1])
-    in_step(master, replica)
+    in_sync(master, replica)
     with replica.raw(timeout=60) as connection:
         assert connection.call("GET", "big:0") == value
         assert connection.call("GET", "big:1") == value[::-1]
@@ -246,7 +246,7 @@ def test_a_replica_refuses_writes_and_never_expires_by_itself(start: Start) -> N
         replica.call("SET", "k", "v")
     master.call("DEBUG", "SET-ACTIVE-EXPIRE", 0)  # The master sends nothing by itself.
     master.call("SET", "k", "v", "PX", 100)
-    in_step(master, replica)
+    in_sync(master, replica)
     eventually(lambda: replica.call("GET", "k") is None)
     assert replica.call("DBSIZE") == 1
     master.call("DEBUG", "SET-ACTIVE-EXPIRE", 1)
@@ -294,7 +294,7 @@ def test_a_restarted_replica_goes_on_from_its_snapshot(pair: tuple[Server, Serve
     fill(master, 50)
     follow(replica, master)
     replica.call("CONFIG", "SET", "save", "900 1")
-    in_step(master, replica)
+    in_sync(master, replica)
     replica.stop()
     replica.directives["replicaof"] = f"127.0.0.1 {master.port}"
     master.call("SET", "meanwhile", "x")
@@ -322,7 +322,7 @@ def test_after_a_promotion_the_others_continue_with_the_new_master(
     for replica in (promoted, other):
         follow(replica, old_master)
     old_master.call("SET", "last", "of the old one")
-    in_step(old_master, promoted, other)
+    in_sync(old_master, promoted, other)
     replid = old_master.info("replication")["master_replid"]
 
     promoted.call("REPLICAOF", "NO", "ONE")
@@ -353,7 +353,7 @@ def test_a_chain_shares_one_history(kinds: tuple[Kind, Kind, Kind], start: Start
         for number in range(100):
             connection.call("SELECT", number % 3)
             connection.call("INCR", "n")
-    in_step(top, middle, bottom)
+    in_sync(top, middle, bottom)
     same_data(top, middle, bottom)
     infos = [server.info("replication") for server in (top, middle, bottom)]
     assert len({info["master_replid"] for info in infos}) == 1
@@ -389,7 +389,7 @@ def test_info_and_role_look_like_the_real_thing(start: Start) -> None:
     for server in (ours, real):
         server.call("CONFIG", "SET", "min-replicas-to-write", "1")
         follow(followers[server], server)
-        in_step(server, followers[server])
+        in_sync(server, followers[server])
         eventually(lambda server=server: is_done_with(server, followers[server]))  # Before, it is not a good replica.
         assert server.call("SET", "key", "value") == b"OK"
     assert fields(ours) == fields(real)

@@ -30,11 +30,11 @@ def pair(request: pytest.FixtureRequest) -> Iterator[tuple[Server, Server]]:
 
 
 def same_data(master: Server, replica: Server) -> None:
-    def in_step() -> bool:
+    def in_sync() -> bool:
         offset = master.info("replication")["master_repl_offset"]
         return bool(replica.info("replication").get("slave_repl_offset") == offset)
 
-    eventually(in_step)
+    eventually(in_sync)
     assert replica.call("DEBUG", "DIGEST") == master.call("DEBUG", "DIGEST")
 
 

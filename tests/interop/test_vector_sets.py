@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from tests.support.differential.servers import release_of
-from tests.support.replication import follow, in_step
+from tests.support.replication import follow, in_sync
 from tests.support.servers import OurNode, Server, make_server
 from tests.support.waiting import eventually
 
@@ -143,7 +143,7 @@ def test_a_replica_of_redis_has_its_sets(ours: Server, real: Server) -> None:
     fill(real, 0)
     follow(ours, real)
     fill(real, 20)  # Only new elements: Redis 8.0.6 does not replicate changed vectors.
-    in_step(real, ours)
+    in_sync(real, ours)
     assert contents(ours) == pytest.approx(contents(real), abs=1e-4)
 
 
@@ -156,7 +156,7 @@ def test_sets_survive_replication_and_restarts(preamble: str, ours: Server) -> N
         assert b"aof_last_bgrewrite_status:ok" in master.call("INFO", "persistence")
         follow(ours, master)
         fill(master, 10)
-        in_step(master, ours)
+        in_sync(master, ours)
         expected = contents(master)
         assert contents(ours) == expected
         master.restart()

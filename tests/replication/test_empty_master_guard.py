@@ -26,7 +26,7 @@ from tests.sentinel.scenarios import (
     started,
     write,
 )
-from tests.support.replication import follow, in_step
+from tests.support.replication import follow, in_sync
 from tests.support.servers import OurNode
 from tests.support.waiting import eventually
 
@@ -210,7 +210,7 @@ def test_without_sentinels_the_replica_saves_its_data_and_copies_the_master() ->
         replica.call("SET", "own", "1")
         follow(replica, master)  # The order replaces the data without a file.
         master.call("SET", "key", "value")
-        in_step(master, replica)
+        in_sync(master, replica)
         copy = Path(replica.directory, "replaced-dump.rdb")
         assert not copy.exists()
 

@@ -83,7 +83,7 @@ def test_without_a_working_replica_the_master_has_the_usual_time_to_return() -> 
 
 
 @pytest.mark.parametrize("down_ms", [700, 2500])
-def test_a_master_whose_replicas_were_not_in_step_has_the_usual_time_to_return(down_ms: int) -> None:
+def test_a_master_whose_replicas_were_not_in_sync_has_the_usual_time_to_return(down_ms: int) -> None:
     world = given_sentinels()
     break_link(world, 1)
     world.run(down_ms)
@@ -94,7 +94,7 @@ def test_a_master_whose_replicas_were_not_in_step_has_the_usual_time_to_return(d
     assert "+sdown" not in events(world)
 
 
-def test_a_replica_that_lacks_what_the_master_has_reported_was_not_in_step() -> None:
+def test_a_replica_that_lacks_what_the_master_has_reported_was_not_in_sync() -> None:
     """Its link seems to be up, but delivers nothing."""
     world = given_sentinels()
     master, replica = world.nodes
@@ -109,7 +109,7 @@ def test_a_replica_that_lacks_what_the_master_has_reported_was_not_in_step() -> 
     assert "+sdown" not in events(world)
 
 
-def test_after_a_crash_a_replica_that_was_in_step_wins_against_a_better_priority() -> None:
+def test_after_a_crash_a_replica_that_was_in_sync_wins_against_a_better_priority() -> None:
     world = given_sentinels(nodes=3, priorities=[1])
     break_link(world, 1)
     world.run(2000)

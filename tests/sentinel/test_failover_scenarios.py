@@ -482,7 +482,7 @@ def test_servers_that_follow_one_another_get_a_master_again() -> None:
     master, replica = world.nodes
     break_link(world, 1)
     master.command("REPLICAOF", replica.ip, PORT)
-    world.mend_network()  # No server is in step with its master, so both refuse PSYNC.
+    world.mend_network()  # No server is in sync with its master, so both refuse PSYNC.
 
     settle(world)
 

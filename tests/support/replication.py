@@ -27,7 +27,7 @@ def link_is(replica: Server, status: str) -> None:
     eventually(lambda: replication(replica)["master_link_status"] == status)
 
 
-def in_step(master: Server, replica: Server) -> None:
+def in_sync(master: Server, replica: Server) -> None:
     eventually(lambda: replication(replica)["slave_repl_offset"] == replication(master)["master_repl_offset"])
 
 

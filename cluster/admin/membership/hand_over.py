@@ -286,7 +286,7 @@ class HandOver:
         self.unused = [node for node in self.unused if node not in new_nodes]
 
     def promote(self, successor: ClusterNode, master: ClusterNode) -> None:
-        """Let a replica that is in step take over from its master, and wait until all nodes know of that."""
+        """Let a replica that is in sync take over from its master, and wait until all nodes know of that."""
         self._wait_for_indexes(successor)
         self._wait_for_voters(successor, master)
         self._fail_over(successor, master)

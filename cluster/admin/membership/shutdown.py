@@ -86,7 +86,7 @@ def _shut_down(context: Context, view: ClusterView, accept: bool, wait_ms: int, 
         _try_saving(context, nodes)
         for stop, report in zip(stops, _wait_until_ready(context, view, nodes, wait_ms), strict=True):
             stop.report = report
-        _bring_in_step(context, stops)
+        _bring_in_sync(context, stops)
         reports = _reports_in_pause(context, view, nodes)
         if roles(reports) != roles([stop.report for stop in stops]):
             raise _refusal([Obstacle("roles or slots have just changed", "Run the command again.")])
@@ -254,7 +254,7 @@ def _tell(context: Context, node: ClusterNode, *command: str) -> bool:
 # Stopping
 
 
-def _bring_in_step(context: Context, stops: Sequence[_Stop]) -> None:
+def _bring_in_sync(context: Context, stops: Sequence[_Stop]) -> None:
     """Pause writes, and wait until every replica has all of its master's. Raises Refused."""
     context.console.info(">>> Pausing writes until the replicas have them all")
     for stop in stops:
@@ -268,7 +268,7 @@ def _bring_in_step(context: Context, stops: Sequence[_Stop]) -> None:
     ends = {stop.node.node_id: _offset(stop.node, "master_repl_offset") for stop in stops if stop.is_paused}
     behind = [stop for stop in stops if stop.report.myself.master_id in ends]
 
-    def are_in_step() -> bool:
+    def are_in_sync() -> bool:
         behind[:] = [
             stop
             for stop in behind
@@ -276,7 +276,7 @@ def _bring_in_step(context: Context, stops: Sequence[_Stop]) -> None:
         ]
         return not behind
 
-    if not context.wait_until(are_in_step, _CATCH_UP_MS, _POLL_MS):
+    if not context.wait_until(are_in_sync, _CATCH_UP_MS, _POLL_MS):
         raise _refusal([Obstacle(f"{stop.node.address} does not catch up with its master") for stop in behind])
 
 

@@ -11,7 +11,7 @@ Evidence    A node counts as gone if it closed its connection to this node, if i
             evidence. A node that this process has never been connected to gives none either. So no node is suspected
             because it starts later than the others.
 Successor   A master that restarts within the node timeout loses nothing in Redis. So the short timeout holds only if a
-            replica reports that it was in step until the crash, and only such a replica is elected early. Its link
+            replica reports that it was in sync until the crash, and only such a replica is elected early. Its link
             must have ended with the crash, it must have what the master had reported, and it must keep data as well as
             the master (persistence_levels.py). A master that has announced its stop has not crashed.
             Some replicas, such as Redis, name no risk and report nothing. Their master reports for them while it runs.
@@ -19,7 +19,7 @@ Successor   A master that restarts within the node timeout loses nothing in Redi
 Limits      Other nodes that name no risk get no early FAIL message (outgoing.broadcast_fail).
             If a master has received data that it has not read, its kernel resets the connection. Its crash then shows
             after the node timeout. On connections from the master, that needs a crash between a PING and its PONG.
-            On an overloaded machine, the links of a dying process can end more than IN_STEP_MS apart, with the same
+            On an overloaded machine, the links of a dying process can end more than IN_SYNC_MS apart, with the same
             result.
 Safety      A proxy between two nodes can close connections in order too. A master that a majority refuses therefore
             stops serving after the same time; see health.py.
@@ -36,11 +36,11 @@ from cluster.gossip.failure_detection.failure_detector import mark_failing_if_qu
 from cluster.gossip.nodes import Condition, Node, NodeFlags
 from cluster.gossip.state import Todo
 
-IN_STEP_MS: Final = 250
-"""A replica may be behind by this time and count as in step. Its link to the master and the links of the bus end at
+IN_SYNC_MS: Final = 250
+"""A replica may be behind by this time and count as in sync. Its link to the master and the links of the bus end at
 slightly different times, and the stream can arrive after a message that names its offset."""
 ACKNOWLEDGED_MS: Final = 1500
-"""A replica acknowledges the stream once a second. After this time without that, it is not in step."""
+"""A replica acknowledges the stream once a second. After this time without that, it is not in sync."""
 
 
 def note_refusal(ctx: Context, node: Node) -> bool:
@@ -49,24 +49,24 @@ def note_refusal(ctx: Context, node: Node) -> bool:
     if not node.refused_since_ms:
         node.refused_since_ms = ctx.now_ms
         node.crashed_ms = node.ping_sent_ms
-    report_if_in_step(ctx, node)
+    report_if_in_sync(ctx, node)
     # The answer can have waited for this process. The attempt was made before the refusal for sure.
     refused_ms = node.connecting_ms - node.refused_since_ms
     if not timeout_ms or node.is_suspected or refused_ms < timeout_ms:
         return False
     if node.is_stopping:
-        return False  # Its replica may have missed the announcement, and report that it was in step.
+        return False  # Its replica may have missed the announcement, and report that it was in sync.
     if not (node.has_hung_up and node.has_dropped_link and can_be_replaced(node)):
         return False
     suspect_early(ctx, node, "it refuses connections")
     return True
 
 
-def report_if_in_step(ctx: Context, node: Node) -> None:
-    """Tell all nodes if ``node`` is the master of this replica, which was in step until ``node.crashed_ms``."""
-    if node is ctx.state.myself.master and ctx.state.in_step_ms != node.crashed_ms and _was_in_step(ctx, node):
-        ctx.state.in_step_ms = node.crashed_ms
-        ctx.state.myself.condition = Condition.WAS_IN_STEP
+def report_if_in_sync(ctx: Context, node: Node) -> None:
+    """Tell all nodes if ``node`` is the master of this replica, which was in sync until ``node.crashed_ms``."""
+    if node is ctx.state.myself.master and ctx.state.in_sync_ms != node.crashed_ms and _was_in_sync(ctx, node):
+        ctx.state.in_sync_ms = node.crashed_ms
+        ctx.state.myself.condition = Condition.WAS_IN_SYNC
         ctx.todo(Todo.ANNOUNCE)
 
 
@@ -83,7 +83,7 @@ def note_sign_of_life(ctx: Context, node: Node) -> None:
     """Forget the refusals of ``node``, because it accepts a connection or has sent a message."""
     if node.refused_since_ms:
         for replica in node.replicas:
-            replica.condition &= ~Condition.WAS_IN_STEP
+            replica.condition &= ~Condition.WAS_IN_SYNC
     node.refused_since_ms = 0
     if node.is_early_suspect:
         node.flags &= ~NodeFlags.PFAIL
@@ -91,20 +91,20 @@ def note_sign_of_life(ctx: Context, node: Node) -> None:
 
 
 def withdraw_report(ctx: Context, node: Node) -> None:
-    """Take back the report that this replica was in step with ``node``."""
-    if node is ctx.state.myself.master and ctx.state.in_step_ms:
-        ctx.state.in_step_ms = 0
+    """Take back the report that this replica was in sync with ``node``."""
+    if node is ctx.state.myself.master and ctx.state.in_sync_ms:
+        ctx.state.in_sync_ms = 0
         ctx.todo(Todo.ANNOUNCE)
 
 
 def note_offset(ctx: Context, master: Node, offset: int) -> None:
     """Keep the last offset of this node's master if it is old enough, before ``offset`` replaces it."""
-    is_old = ctx.age_ms(master.repl_offset_ms) >= IN_STEP_MS
+    is_old = ctx.age_ms(master.repl_offset_ms) >= IN_SYNC_MS
     master.former_offset = min(master.repl_offset if is_old else master.former_offset, offset)
 
 
 def report_for_replicas(ctx: Context) -> None:
-    """Tell all nodes when replicas that cannot report it are in step, and when that ends. Called by each tick."""
+    """Tell all nodes when replicas that cannot report it are in sync, and when that ends. Called by each tick."""
     state, replicas = ctx.state, ctx.state.myself.replicas
     feeds_all = (
         any(node.risk == persistence_levels.UNKNOWN for node in replicas)
@@ -121,15 +121,15 @@ def report_for_replicas(ctx: Context) -> None:
 
 def can_be_replaced(master: Node) -> bool:
     """Return whether ``master`` has slots, and a working replica that may be elected early."""
-    in_step = [replica for replica in master.replicas if Condition.WAS_IN_STEP in replica.condition]
+    in_sync = [replica for replica in master.replicas if Condition.WAS_IN_SYNC in replica.condition]
     if Condition.FEEDS_ALL in master.condition:
-        in_step += [replica for replica in master.replicas if replica.risk == persistence_levels.UNKNOWN]
+        in_sync += [replica for replica in master.replicas if replica.risk == persistence_levels.UNKNOWN]
     return master.slot_count > 0 and any(
-        not replica.is_suspected and not replica.is_absent and not replica.is_nofailover for replica in in_step
+        not replica.is_suspected and not replica.is_absent and not replica.is_nofailover for replica in in_sync
     )
 
 
-def _was_in_step(ctx: Context, master: Node) -> bool:
+def _was_in_sync(ctx: Context, master: Node) -> bool:
     """Return whether this replica may replace ``master``, which is absent, before the node timeout."""
     facts = ctx.facts
     if master.is_stopping:
@@ -137,10 +137,10 @@ def _was_in_step(ctx: Context, master: Node) -> bool:
     if not persistence_levels.keeps_as_well(ctx.state.myself.risk, master.risk) and ctx.state.rules.can_lose_data:
         return False
     is_link_open = master.is_unreachable and facts.is_in_sync()  # A silent machine closes no connection.
-    is_old = master.crashed_ms - master.repl_offset_ms >= IN_STEP_MS
+    is_old = master.crashed_ms - master.repl_offset_ms >= IN_SYNC_MS
     return (
         facts.has_synchronised()
         and facts.has_complete_data(ctx.now_ms)
-        and (is_link_open or facts.master_link_lost_ms() >= max(master.crashed_ms - IN_STEP_MS, 1))
+        and (is_link_open or facts.master_link_lost_ms() >= max(master.crashed_ms - IN_SYNC_MS, 1))
         and facts.replication_offset() >= (master.repl_offset if is_old else master.former_offset)
     )

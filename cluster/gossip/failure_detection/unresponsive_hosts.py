@@ -6,7 +6,7 @@ Evidence    A node is *unreachable* if its kernel has answered nothing for ``clu
             at whose end the replicas can meet each other before their master.
 Durable     The members of a durable shard probe each other. cluster/durability reads the verdicts.
 Ordinary    The masters probe each other, and a replica probes its master. A lost master is treated like a crashed one
-            (crashes.py): it is PFAIL at once if a replica was in step. A master that cannot reach a majority of masters
+            (crashes.py): it is PFAIL at once if a replica was in sync. A master that cannot reach a majority of masters
             stops serving. All this needs a positive setting, because the writes until then are lost.
 Invariants  A probe without a finding is neither silence nor an answer. Time in which this process has not looked is no
             silence. A busy or stopped process is never unreachable, and neither is a node behind a proxy.
@@ -31,7 +31,7 @@ DOUBT_MS: Final = 250
 LOOK_MS_MAX: Final = 250
 """The time between two ticks counts up to this limit."""
 AGREEMENT_MS: Final = 1000
-"""A replica counts as in step only if the masters give its master up this soon after it. Otherwise that master may have
+"""A replica counts as in sync only if the masters give its master up this soon after it. Otherwise that master may have
 served on without the replica."""
 EARLY_MS: Final = 50
 """Ticks are not exact to the millisecond."""
@@ -96,7 +96,7 @@ def _set_silence(ctx: Context, node: Node, unconfirmed_ms: int) -> None:
         return
     if node.is_unreachable:
         node.crashed_ms = ctx.now_ms - unconfirmed_ms
-        crashes.report_if_in_step(ctx, node)
+        crashes.report_if_in_sync(ctx, node)
     else:
         crashes.note_sign_of_life(ctx, node)
         crashes.withdraw_report(ctx, node)

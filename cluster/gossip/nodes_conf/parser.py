@@ -112,7 +112,7 @@ class _Reader:
             elif name.lower() == "laststop" and _STOP_RECORD.fullmatch(value):
                 self.variables["stop_record"] = value
             elif name.lower() == "instepfiles":
-                self.variables["in_step_files"] = tuple(value.split(","))
+                self.variables["in_sync_files"] = tuple(value.split(","))
             elif name.lower() == "stoppedreplicas":
                 self.variables["stopped_replicas"] = tuple(value.split(","))
             elif name.lower() == "invited":

@@ -126,7 +126,7 @@ def format_nodes_conf(state: ClusterState, settings: Settings | None = None) -> 
     if state.failback_master_id:
         stop = f" lastStop {state.stop_record}" if state.stop_record else ""
         epochs = f"vars lender {state.failback_master_id}{stop}\n{epochs}"
-    for name, words in (("inStepFiles", state.in_step_files), ("stoppedReplicas", state.stopped_replicas)):
+    for name, words in (("inStepFiles", state.in_sync_files), ("stoppedReplicas", state.stopped_replicas)):
         if words:
             epochs = f"vars {name} {','.join(words)}\n{epochs}"
     if state.invited:
@@ -189,7 +189,7 @@ def persistent_fields(state: ClusterState, settings: Settings | None = None) -> 
         tuple((slot, peer.node_id) for slot, peer in table.items()) for table in (state.migrating, state.importing)
     )
     records = (state.durable_record, state.failback_master_id, state.stop_record, state.has_foreign_data, state.invited)
-    cluster_shutdown = (state.in_step_files, state.stopped_replicas)
+    cluster_shutdown = (state.in_sync_files, state.stopped_replicas)
     migrations = (state.departed, state.grants, state.outdated_slots, state.has_foreign_master)
     epochs = (state.current_epoch, state.last_vote_epoch)
     return (

@@ -55,8 +55,8 @@ def _of_replica(server: Server) -> str | None:
         return "this replica lacks a write of its master"
     if server.forming is not None and (reason := server.forming.zones.reason_to_wait()):
         return reason
-    was_in_step = stream.has_synchronised and stream.has_complete_data and server.settings.replica_serve_stale_data
-    if stream.link_up or (was_in_step and _has_lost_master(server)):
+    was_in_sync = stream.has_synchronised and stream.has_complete_data and server.settings.replica_serve_stale_data
+    if stream.link_up or (was_in_sync and _has_lost_master(server)):
         return None
     return "this replica is not in step with its master"
 

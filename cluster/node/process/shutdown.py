@@ -242,7 +242,7 @@ class Stopping:
                 return True
             if handover.is_done:
                 return False
-        if options.now or not self._server.settings.shutdown_timeout or self._replicas_are_in_step():
+        if options.now or not self._server.settings.shutdown_timeout or self._replicas_are_in_sync():
             return False
         if not self._waits_for_replicas:
             self._waits_for_replicas = True
@@ -293,7 +293,7 @@ class Stopping:
         except CommandError:
             pass  # The reason is logged. The next signal starts a new attempt.
 
-    def _replicas_are_in_step(self) -> bool:
+    def _replicas_are_in_sync(self) -> bool:
         """Return whether all replicas have the whole stream, including those in a full sync."""
         offset = self._server.replication.state.master_repl_offset
         return all(replica.acknowledged_offset == offset for replica in self._server.replication.feed.replicas)
@@ -405,8 +405,8 @@ class Stopping:
                 f" lag={lag}, state={replica.state.info_name}."
             )
         if replicas:
-            in_step = len(replicas) - len(lagging)
-            server.log.notice(f"{in_step} of {len(replicas)} replicas are in sync when shutting down.")
+            in_sync = len(replicas) - len(lagging)
+            server.log.notice(f"{in_sync} of {len(replicas)} replicas are in sync when shutting down.")
 
     def _cancel(self) -> None:
         self._end_wait()

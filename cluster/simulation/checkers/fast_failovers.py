@@ -14,7 +14,7 @@ from cluster.simulation.machines.node import Node
 if TYPE_CHECKING:
     from cluster.simulation.world import World
 
-IN_STEP_MS: Final = 250
+IN_SYNC_MS: Final = 250
 """A link that ends so long before the replica notices the crash still counts."""
 _ORDER_AT_STOP: Final = "is shutting down and wants me to replace it."
 _WON: Final = "Failover election won"
@@ -52,7 +52,7 @@ class StandIns(Rule):
             self._check_files(node)
         elif text.startswith(_WON) and not node.is_durable and self._replaces_crashed_master(node):
             self._check_files(node)
-            if self._unlinked.get(node, self.world.now_ms) < node.master.ended_ms - IN_STEP_MS:
+            if self._unlinked.get(node, self.world.now_ms) < node.master.ended_ms - IN_SYNC_MS:
                 self.world.fail(f"{node} replaces {node.master} before the node timeout, although its link was down")
 
     def _replaces_crashed_master(self, node: Node) -> bool:

@@ -207,7 +207,7 @@ class Migrations(Rule):
 
 
 def _works_for(replica: Node, master: Node) -> bool:
-    """Return whether a replica is in step, and its master has a link to it and no suspicion."""
+    """Return whether a replica is in sync, and its master has a link to it and no suspicion."""
     if not replica.is_ready or replica.master is not master or not replica.replication.state.link_up:
         return False
     peer = master.state.nodes.get(replica.node_id)

@@ -37,13 +37,13 @@ class Role:
     has_loaded_keys: bool = False
     """True if this process has started with keys. They may have expired since."""
     was_linked: bool = False
-    """True if this process has been in step with a master."""
+    """True if this process has been in sync with a master."""
     planned_ms: int = 0
     """The time at which it began to replace a master that had not failed; 0: not since it became a replica."""
     forced_ms: int = 0
     """The same for an order that does not ask the master."""
     left_by: tuple[Node, int] | None = None
-    """The master that has stopped in order while this process was in step, and the number of that master's start."""
+    """The master that has stopped in order while this process was in sync, and the number of that master's start."""
 
 
 class Roles(Rule):

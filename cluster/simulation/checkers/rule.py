@@ -78,4 +78,4 @@ class Rule:
         """Hear that the world is calm. The clients now read every item."""
 
     def at_rest(self) -> None:
-        """Hear that they have done so, write nothing, and that all replicas are in step."""
+        """Hear that they have done so, write nothing, and that all replicas are in sync."""

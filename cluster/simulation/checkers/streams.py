@@ -1,6 +1,6 @@
 """The rule about a server's replicas. replica_consistency.py finds the gaps in a stream.
 
-In step     A server that is not in step with its own master accepts no replica. That replica would count as up to date,
+In sync     A server that is not in sync with its own master accepts no replica. That replica would count as up to date,
             whatever the age of the data.
 Histories   A server that gets a new replication id or another data set disconnects its replicas. Only the answer to
             their next PSYNC tells them of the change.
@@ -26,10 +26,10 @@ class Streams(Rule):
         super().__init__(world)
         self._told: dict[Node, dict[Replica, tuple[str, int] | None]] = {}
         """The history that each server has named to each of its replicas; None before its answer."""
-        self._was_in_step: dict[Node, bool] = {}
+        self._was_in_sync: dict[Node, bool] = {}
 
     def started(self, node: Node) -> None:
-        self._told[node], self._was_in_step[node] = {}, node.replication.state.serves_fresh_data
+        self._told[node], self._was_in_sync[node] = {}, node.replication.state.serves_fresh_data
 
     def on_log(self, node: Node, text: str) -> None:
         if text.startswith("Protocol error") and " flags=M" in text:
@@ -43,9 +43,9 @@ class Streams(Rule):
         for replica in node.replication.feed.replicas:
             if replica.leaving:
                 continue
-            if replica not in known and not self._was_in_step[node] and not state.serves_fresh_data:
+            if replica not in known and not self._was_in_sync[node] and not state.serves_fresh_data:
                 self.world.fail(f"{node} accepts a replica while it is not in step with its own master")
             if known.get(replica) not in (None, history):
                 self.world.fail(f"{node} has another history or data set, and has not told its replica")
             told[replica] = None if replica.state is ReplicaState.WAIT_BGSAVE_START else history
-        self._told[node], self._was_in_step[node] = told, state.serves_fresh_data
+        self._told[node], self._was_in_sync[node] = told, state.serves_fresh_data

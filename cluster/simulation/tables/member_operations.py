@@ -33,7 +33,7 @@ MEMBER_CHORES: Final = {
         weight=0.3,
         moments=_IN_AN_UPDATE,
     ),
-    # The step `leave` demands a successor. After another fault, no replica may have been in step at the stop.
+    # The step `leave` demands a successor. After another fault, no replica may have been in sync at the stop.
     # The rows that switch the append-only file on also change the configuration, which the tool cannot see.
     "stop-of-all-without-master": Chore(
         "name master-of-any-replica =late; tool shutdown at:late --allow-unsaved; expect-status 0; until nodes exit;"

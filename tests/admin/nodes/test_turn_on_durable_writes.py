@@ -12,7 +12,7 @@ from cluster.admin.errors import ReplyError
 from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.view import ClusterNode
 from cluster.durability.engine import FOREIGN_NODE
-from cluster.durability.mode_changes import NOT_IN_STEP
+from cluster.durability.mode_changes import NOT_IN_SYNC
 from tests.admin.cluster_model import ModelCluster
 from tests.admin.fake_user import person_at
 
@@ -39,12 +39,12 @@ def turn_on(master: Master) -> None:
 
 
 def test_the_setting_is_repeated_while_a_replica_is_away() -> None:
-    master = Master(NOT_IN_STEP, 3)
+    master = Master(NOT_IN_SYNC, 3)
     turn_on(master)
     assert not master.answers
 
 
-@pytest.mark.parametrize(("text", "count"), [(NOT_IN_STEP, 1000), (FOREIGN_NODE, 1)])
+@pytest.mark.parametrize(("text", "count"), [(NOT_IN_SYNC, 1000), (FOREIGN_NODE, 1)])
 def test_a_lasting_refusal_is_reported(text: str, count: int) -> None:
     with pytest.raises(ReplyError, match=text[-20:]):
         turn_on(Master(text, count))

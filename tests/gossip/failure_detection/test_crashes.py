@@ -39,15 +39,15 @@ class Cluster:
         return [self.a, self.b, *self.replicas]
 
     def crash(
-        self, *nodes: Node, hangs_up: bool = True, drops_link: bool = True, is_in_step: bool = True
+        self, *nodes: Node, hangs_up: bool = True, drops_link: bool = True, is_in_sync: bool = True
     ) -> list[Effect]:
         """End processes. Their kernels close the connections, and refuse new ones from now on."""
         effects: list[Effect] = []
         self.dead += nodes
         for node in nodes:
             assert node.link is not None and node.inbound_link is not None
-            for replica in node.replicas if is_in_step else ():
-                self.bench.hear(replica, MessageType.PONG, condition=Condition.WAS_IN_STEP)
+            for replica in node.replicas if is_in_sync else ():
+                self.bench.hear(replica, MessageType.PONG, condition=Condition.WAS_IN_SYNC)
             if hangs_up:
                 effects += self.bench.do(
                     self.bench.engine.link_closed(node.inbound_link, self.bench.now_ms, in_order=True)
@@ -114,21 +114,21 @@ def test_a_majority_makes_fail_of_it() -> None:
     assert sent(effects, MessageType.FAIL)[0].body == Fail(cluster.a.node_id)
 
 
-def test_without_a_replica_that_was_in_step_the_node_timeout_holds() -> None:
+def test_without_a_replica_that_was_in_sync_the_node_timeout_holds() -> None:
     cluster = Cluster()
-    cluster.crash(cluster.a, is_in_step=False)
+    cluster.crash(cluster.a, is_in_sync=False)
 
     assert cluster.until(lambda: cluster.a.is_pfail, 2 * NODE_TIMEOUT_MS) >= NODE_TIMEOUT_MS
 
 
 @pytest.mark.parametrize("feeds_all", [False, True])
-def test_an_early_fail_reaches_redis_only_as_a_replica_that_its_master_has_reported_as_in_step(feeds_all: bool) -> None:
+def test_an_early_fail_reaches_redis_only_as_a_replica_that_its_master_has_reported_as_in_sync(feeds_all: bool) -> None:
     cluster = Cluster()
     of_redis = cluster.replicas[1]
     cluster.b.risk = of_redis.risk = persistence_levels.UNKNOWN
     if feeds_all:
         cluster.bench.hear(cluster.a, MessageType.PONG, condition=Condition.FEEDS_ALL)
-    cluster.crash(cluster.a, is_in_step=not feeds_all)
+    cluster.crash(cluster.a, is_in_sync=not feeds_all)
     cluster.run(500)
 
     told = receivers(cluster.bench.report(cluster.b, cluster.a, FAILING), MessageType.FAIL)
@@ -162,11 +162,11 @@ def test_a_replaced_master_does_not_announce_the_end_of_its_reports() -> None:
 
 
 @pytest.mark.parametrize("flaw", ["", "link was down", "link hangs", "behind", "saves less", "stop"])
-def test_only_a_replica_that_was_in_step_reports_it_and_requests_votes_before_the_node_timeout(flaw: str) -> None:
+def test_only_a_replica_that_was_in_sync_reports_it_and_requests_votes_before_the_node_timeout(flaw: str) -> None:
     cluster = Cluster()
     bench, master = cluster.bench, cluster.a
     bench.state.hand_over_slots(bench.myself, cluster.replicas[0])
-    bench.replicate(master)  # Its sibling has not reported that it was in step, so it delays nothing.
+    bench.replicate(master)  # Its sibling has not reported that it was in sync, so it delays nothing.
     bench.hear(master, MessageType.PING, repl_offset=100, risk=1 if flaw == "saves less" else master.risk)
     cluster.run(300)
     mflags = MessageFlags.STOPPING if flaw == "stop" else MessageFlags(0)
@@ -175,7 +175,7 @@ def test_only_a_replica_that_was_in_step_reports_it_and_requests_votes_before_th
     bench.data.link_lost_ms = {"link was down": bench.now_ms - 300, "link hangs": 0}.get(flaw, bench.now_ms)
     bench.data.is_link_up, bench.data.is_synchronised = False, True
 
-    effects = cluster.crash(master, is_in_step=False) + cluster.run(500)
+    effects = cluster.crash(master, is_in_sync=False) + cluster.run(500)
     reports = [message for message in sent(effects, MessageType.PONG) if message.header.condition]
     bench.hear(cluster.b, MessageType.FAIL, Fail(master.node_id))
     waited_ms = cluster.until(lambda: bench.state.election.is_requested, 2 * NODE_TIMEOUT_MS)
@@ -191,14 +191,14 @@ def test_a_replica_takes_its_report_back_when_it_hears_of_the_stop_after_a_refus
     bench.state.hand_over_slots(bench.myself, cluster.replicas[0])
     bench.replicate(master)
     bench.data.link_lost_ms, bench.data.is_link_up, bench.data.is_synchronised = bench.now_ms, False, True
-    effects = cluster.crash(master, hangs_up=False, is_in_step=False) + cluster.run(100)
-    assert Condition.WAS_IN_STEP in sent(effects, MessageType.PONG)[-1].header.condition
+    effects = cluster.crash(master, hangs_up=False, is_in_sync=False) + cluster.run(100)
+    assert Condition.WAS_IN_SYNC in sent(effects, MessageType.PONG)[-1].header.condition
 
     effects = bench.hear(master, MessageType.PONG, mflags=MessageFlags.STOPPING) + cluster.run(500)
     bench.hear(cluster.b, MessageType.FAIL, Fail(master.node_id))
     waited_ms = cluster.until(lambda: bench.state.election.is_requested, 2 * NODE_TIMEOUT_MS)
 
-    assert Condition.WAS_IN_STEP not in sent(effects, MessageType.PONG)[-1].header.condition
+    assert Condition.WAS_IN_SYNC not in sent(effects, MessageType.PONG)[-1].header.condition
     assert waited_ms >= NODE_TIMEOUT_MS - 2 * CRASH_TIMEOUT_MS
 
 

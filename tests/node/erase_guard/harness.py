@@ -70,15 +70,15 @@ class Scene:
             server.shut_down()
         self.until(lambda: not any(server.is_running for server in servers))
 
-    def is_in_step(self) -> bool:
+    def is_in_sync(self) -> bool:
         running = [server for server in self.shard if server.is_running]
         replicas = [server for server in running if not server.serves(SLOT)]
         return len(running) - len(replicas) == 1 and all(each.replication.state.link_up for each in replicas)
 
     def settle(self) -> None:
-        """Wait until the shard is in step, and each of its kept files has a verdict."""
+        """Wait until the shard is in sync, and each of its kept files has a verdict."""
         self.world.run(300)
-        self.until(self.is_in_step)
+        self.until(self.is_in_sync)
         self.world.run(1200)
         self.until(lambda: all(file.state is not State.UNCHECKED for file in self.kept()))
 

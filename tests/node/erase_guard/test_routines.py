@@ -29,7 +29,7 @@ def test_a_rolling_restart_keeps_nothing(files: str) -> None:
 
     for server in scene.shard:
         scene.stop(server)
-        scene.until(scene.is_in_step)
+        scene.until(scene.is_in_sync)
         overrun_backlog(scene)
         server.start()
         scene.settle()
@@ -83,7 +83,7 @@ def test_a_crash_raises_no_alarm(files: str, victim: int) -> None:
     scene.world.run(570)
 
     server.kill()
-    scene.until(scene.is_in_step)
+    scene.until(scene.is_in_sync)
     overrun_backlog(scene)
     server.start()
     scene.settle()

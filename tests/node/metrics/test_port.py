@@ -15,7 +15,7 @@ from cluster.node.clients.listening import METRICS_CONNECTIONS_MAX
 from cluster.node.metrics.answers import answer
 from tests.support.loading import tool
 from tests.support.metrics import await_ready, get, metrics_ports, port_of, scrape
-from tests.support.replication import fill, follow, in_step, link_is
+from tests.support.replication import fill, follow, in_sync, link_is
 from tests.support.servers import OurNode, StartFailure
 from tests.support.sessions import ServerHarness
 from tests.support.waiting import PATIENCE, eventually
@@ -115,7 +115,7 @@ def test_a_replica_is_ready_from_its_synchronisation_on_also_without_its_master(
         assert get(replica, "/ready") == (503, "not ready: this replica is not in step with its master\n")
         master.call("CONFIG", "SET", "repl-diskless-sync-delay", 0)
         await_ready(replica)
-        in_step(master, replica)
+        in_sync(master, replica)
         replica.pause()
         master.call("SET", "key", "x" * 1000)
         lag = f'hashslot_replica_lag_bytes{{slave_ip="127.0.0.1",slave_port="{replica.port}",slave_state="online"}}'

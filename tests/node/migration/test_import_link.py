@@ -16,7 +16,7 @@ import pytest
 from cluster.node.migration.import_stream import OUT_OF_MEMORY
 from cluster.slots.ledger import Entry, Peer, Phase, entry_command
 from tests.support.clusters import ClusterFixture, key_slot
-from tests.support.replication import in_step, link_is
+from tests.support.replication import in_sync, link_is
 from tests.support.servers import Kind, Server
 from tests.support.waiting import eventually
 from tests.support.wire import Argument, ReplyError, encode
@@ -107,7 +107,7 @@ def source(cluster: ClusterFixture) -> Iterator[HandSource]:
         yield source
     eventually(lambda: source.job(source.target).get(b"state") in (None, b"success", b"failed"))
     source.target.call("FLUSHALL")
-    in_step(source.target, source.replica)
+    in_sync(source.target, source.replica)
 
 
 def test_keys_arrive_hidden_and_without_events_and_appear_at_the_grant(source: HandSource) -> None:

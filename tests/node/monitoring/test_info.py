@@ -11,7 +11,7 @@ from cluster.node.monitoring.latency_monitor import SAMPLES_MAX, LatencyMonitor
 from cluster.sessions.registry import LATENCY_BUCKETS
 from cluster.sessions.statistics import Statistics, percentile_us
 from cluster.settings import Settings
-from tests.support.replication import follow, in_step
+from tests.support.replication import follow, in_sync
 from tests.support.servers import OurNode
 from tests.support.sessions import ServerHarness
 from tests.support.waiting import eventually
@@ -200,12 +200,12 @@ def test_reads_and_writes_are_counted() -> None:
 def test_what_replication_sends_and_receives_is_counted_by_itself(node: OurNode) -> None:
     with OurNode() as replica:
         follow(replica, node)
-        in_step(node, replica)
+        in_sync(node, replica)
         before = [int(node.info("stats")["total_net_repl_output_bytes"])]
         before.append(int(replica.info("stats")["total_net_repl_input_bytes"]))
         assert min(before) > 100  # These bytes are the snapshot.
         node.call("SET", "k", b"x" * 100_000)
-        in_step(node, replica)
+        in_sync(node, replica)
         sent, received = node.info("stats"), replica.info("stats")
         for stats, name, earlier in zip((sent, received), ("output", "input"), before, strict=True):
             assert 100_000 < int(stats[f"total_net_repl_{name}_bytes"]) - earlier < 101_000

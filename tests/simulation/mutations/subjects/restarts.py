@@ -6,8 +6,8 @@ MUTATIONS = [
     Mutation(
         "stale-replica-in-step",
         "cluster/gossip/failure_detection/crashes.py",
-        "    is_old = master.crashed_ms - master.repl_offset_ms >= IN_STEP_MS\n    return (\n",
-        "    is_old = master.crashed_ms - master.repl_offset_ms >= IN_STEP_MS\n    return True or (\n",
+        "    is_old = master.crashed_ms - master.repl_offset_ms >= IN_SYNC_MS\n    return (\n",
+        "    is_old = master.crashed_ms - master.repl_offset_ms >= IN_SYNC_MS\n    return True or (\n",
         "a replica whose link was down replaces a master that restarts",
         "restart-stale-replica",
         2,
@@ -19,7 +19,7 @@ MUTATIONS = [
         "    if False:\n",
         "a master that stops without a successor is replaced after the crash timeout",
         test="tests/gossip/failure_detection/test_crashes.py::"
-        "test_only_a_replica_that_was_in_step_reports_it_and_requests_votes_before_the_node_timeout",
+        "test_only_a_replica_that_was_in_sync_reports_it_and_requests_votes_before_the_node_timeout",
     ),
     Mutation(
         "crash-successor-saves-less",
@@ -48,7 +48,7 @@ MUTATIONS = [
     Mutation(
         "stale-replica-elected-early",
         "cluster/failover/election.py",
-        "    if master.crashed_ms and ctx.state.in_step_ms != master.crashed_ms:",
+        "    if master.crashed_ms and ctx.state.in_sync_ms != master.crashed_ms:",
         "    if False:",
         "a stale replica is elected early, because another one was in step",
         "restart-stale-sibling",
