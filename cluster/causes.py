@@ -15,7 +15,7 @@ class Cause(enum.Enum):
     UNKNOWN = "unknown"
     CRASH = "crash"
     SILENCE = "silence"
-    SILENT_MACHINE = "silent-machine"  # Its kernel has not answered either.
+    UNRESPONSIVE_MACHINE = "silent-machine"  # Its kernel has not answered either.
     GRACEFUL_SHUTDOWN = "planned-stop"
     SHUTDOWN = "shutdown"  # A stop without a successor.
     COMMAND = "command"

@@ -19,7 +19,9 @@ from tests.support.waiting import eventually
 from tests.support.wire import RawConnection
 
 PLANNED_PAUSE_MAX: Final = 10
-"""This is less than `cluster-node-timeout`, so a step fails if the nodes have to find a silent master by themselves."""
+"""This is less than `cluster-node-timeout`, so a step fails if the nodes have to find an unresponsive master by
+themselves.
+"""
 FAILOVER_PAUSE_MAX: Final = 40
 STEP_SECONDS_MAX: Final = 400
 _ABSENCE: Final = 20

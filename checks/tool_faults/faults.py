@@ -22,7 +22,7 @@ class Trouble:
     victim: Server
     cut_ports: set[int] = attrs.field(factory=set)
     """The tool's connections to these ports break, and new ones are refused."""
-    silent_ports: set[int] = attrs.field(factory=set)
+    unresponsive_ports: set[int] = attrs.field(factory=set)
     """The tool gets its timeout at once when it waits for these ports."""
 
 
@@ -78,7 +78,7 @@ def _full_disk(trouble: Trouble) -> Heal:
 def _cut(trouble: Trouble) -> Heal:
     """Cut the tool off from the victim, or from all nodes."""
     site = trouble.site
-    ports = site.rng.choice((trouble.cut_ports, trouble.silent_ports))
+    ports = site.rng.choice((trouble.cut_ports, trouble.unresponsive_ports))
     ports.update(server.port for server in site.rng.choice(([trouble.victim], list(site.servers.values()))))
     return ports.clear
 
@@ -87,14 +87,14 @@ def _empty(trouble: Trouble) -> Heal:
     """Restart the master without its files. It waits for its replica, which has the keys and does not answer."""
     master, replica = trouble.site["first"], trouble.site["replica"]
     replica.pause()
-    trouble.silent_ports.add(replica.port)
+    trouble.unresponsive_ports.add(replica.port)
     master.kill9()
     shutil.rmtree(master.directory / "appendonlydir")
     (master.directory / "dump.rdb").unlink(missing_ok=True)
     master.start()
 
     def heal() -> None:
-        trouble.silent_ports.clear()
+        trouble.unresponsive_ports.clear()
         replica.resume()
 
     return heal

@@ -67,7 +67,7 @@ class Outcome:
 def is_possible(job: str, fault: str) -> bool:
     """Return whether a job can meet a fault.
 
-    An empty master needs a cluster with keys. The two jobs about its silent replica would test nothing.
+    An empty master needs a cluster with keys. The two jobs about its unresponsive replica would test nothing.
     """
     return fault != EMPTY or ("replica" in JOBS[job].roles and job not in ("del-node", "replicate", "restore"))
 

@@ -156,7 +156,7 @@ class _WatchedSocket(socket.socket):
     def sendall(self, data: Any, flags: int = 0, /) -> None:
         def send() -> None:
             self._require_uncut()
-            if self.port not in self.trouble.silent_ports:
+            if self.port not in self.trouble.unresponsive_ports:
                 socket.socket.sendall(self, data, flags)
 
         if _STEP.search(data):
@@ -166,7 +166,7 @@ class _WatchedSocket(socket.socket):
 
     def recv(self, size: int, flags: int = 0, /) -> bytes:
         self._require_uncut()
-        if self.port in self.trouble.silent_ports:
+        if self.port in self.trouble.unresponsive_ports:
             raise TimeoutError
         return super().recv(size, flags)
 

@@ -59,7 +59,7 @@ def require_fit_founders(survey: Survey, me: Card, replicas: int) -> None:
             raise MustWait(
                 f"{entry} has other values of cluster-members or cluster-replicas, or another number of databases"
             )
-    if gaps := survey.gaps():  # A silent member may be in a cluster that has data.
+    if gaps := survey.gaps():  # An unresponsive member may be in a cluster that has data.
         raise MustWait(gaps)
 
 

@@ -57,9 +57,9 @@ class Survey:
         # The cluster still hears a machine that has just lost its power. So its word counts only after CHECK_MS.
         is_checked = all(self._now_ms - answer.since_ms >= CHECK_MS for answer in empty)
         heard = {row.entry for row in rows if row.is_heard and is_checked}
-        silent = [entry for entry in self.contacts if entry not in self.answers and entry not in heard]
-        if silent:
-            return f"waiting for {name_some([f'{entry} ({self.contacts[entry].problem})' for entry in silent])}"
+        unresponsive = [entry for entry in self.contacts if entry not in self.answers and entry not in heard]
+        if unresponsive:
+            return f"waiting for {name_some([f'{entry} ({self.contacts[entry].problem})' for entry in unresponsive])}"
         if len(self.cards) < len(self.answers):
             entries = max(map(self.entries_of, self.cards), key=len)
             return f"{entries[0]} and {entries[1]} lead to the same node"
@@ -74,8 +74,8 @@ class Survey:
 
     def missing(self, rows: Sequence[Row]) -> list[Row]:
         """Return the nodes of the list that answer nowhere."""
-        silent = [row for row in rows if not row.is_heard and row.node_id not in self.cards]
-        return [row for row in silent if row.entry in self.contacts]
+        unresponsive = [row for row in rows if not row.is_heard and row.node_id not in self.cards]
+        return [row for row in unresponsive if row.entry in self.contacts]
 
     def empty_nodes(self, rows: Sequence[Row]) -> dict[str, str]:
         """Return the ids of the empty nodes that the cluster does not know, by their sorted entries."""

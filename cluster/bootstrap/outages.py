@@ -15,11 +15,13 @@ from cluster.slots.hashing import SLOT_COUNT
 
 
 def cause_of_outage(ctx: Context, record: Record, contacts: Mapping[str, Contact]) -> str:
-    """Return the silent nodes that this one depends on, or else why its ``cluster_state`` is ``fail``, or nothing."""
+    """Return the unresponsive nodes that this one depends on, or else why its ``cluster_state`` is ``fail``, or
+    nothing.
+    """
     state = ctx.state
     needed = [node for node in state.nodes.values() if node.slot_count or node.shard_id == state.myself.shard_id]
-    if silent := [node for node in needed if not is_heard(ctx, node)]:
-        return f"no answer from {name_some([_describe(node, record, contacts) for node in silent])}"
+    if unresponsive := [node for node in needed if not is_heard(ctx, node)]:
+        return f"no answer from {name_some([_describe(node, record, contacts) for node in unresponsive])}"
     if state.health is ClusterHealth.OK:
         return ""
     if vacant := SLOT_COUNT - sum(node.slot_count for node in needed):

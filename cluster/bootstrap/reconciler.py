@@ -118,7 +118,10 @@ class Upkeep:
             self._seek(node, link, header, card)
 
     def _seek(self, node: Node, link: Link, header: Header, card: Card) -> None:
-        """Find the address of a silent peer. If a proxy hides it and the list lacks it, only its card has that."""
+        """Find the address of an unresponsive peer.
+
+        If a proxy hides it and the list lacks it, only its card has that.
+        """
         ctx = self._ctx
         is_hidden = card.ip not in ("", membership.sender_address(link, header)) and not is_loopback(card.ip)
         if is_hidden and card.entry not in ctx.settings.cluster_members:
@@ -215,7 +218,7 @@ class Upkeep:
         serves = any(card.stage is Stage.MEMBER and card.knows(myself.node_id) for card in survey.cards.values())
         if (
             record.stage is Stage.JOINING or serves
-        ):  # A running cluster may have silent nodes. At least one must connect.
+        ):  # A running cluster may have unresponsive nodes. At least one must connect.
             peers = [node for node in peers if table.is_heard(ctx, node)] or peers
         lacking = [node for node in peers if node.inbound_link is None]
         copies = self._lacking_copies() if record.stage is Stage.FOUNDING else ""

@@ -43,7 +43,8 @@ class _Shard:
 def is_durable(source: Card, shard_id: str) -> bool:
     """Return whether a shard is durable, in the view of ``source``."""
     rows = [row for row in source.rows if row.shard_id == shard_id]
-    # A source that has restarted does not know the kind of a silent node. It assumes its own for a shard with replicas.
+    # A source that has restarted does not know the kind of an unresponsive node. It assumes its own for a shard with
+    # replicas.
     is_assumed = source.mode != "no" and len(rows) > 1
     return is_assumed or any(row.elects for row in rows)
 

@@ -29,7 +29,7 @@ def row_of_newcomer(survey: Survey, source: Card, me: Card, replicas: int, heirs
     if newcomers - vacancies > replicas:  # The newcomers suffice for all vacancies, and for a whole shard besides.
         shard_id = me.node_id[::-1]  # As Node.shard_id derives it.
         return Row(me.node_id, me.entry, shard_id, is_master=True, epoch=source.epoch + 1)
-    # The vacancies of a silent master stay reserved, but it can give no copy now.
+    # The vacancies of an unresponsive master stay reserved, but it can give no copy now.
     working = [shard for shard in short if shard[0].is_heard]
     if not working:
         raise MustWait(f"a new shard needs {replicas + 1} new members, and the list has {newcomers}")
@@ -65,6 +65,9 @@ def _entries_before_mine(survey: Survey, rows: Sequence[Row], me: Card, heirs: M
 
 
 def _shards(rows: Sequence[Row]) -> list[list[Row]]:
-    """Return the rows of each shard, its master first. A silent master without slots was replaced, and has no shard."""
+    """Return the rows of each shard, its master first.
+
+    An unresponsive master without slots was replaced, and has no shard.
+    """
     masters = [row for row in rows if row.is_master and (row.slots or row.is_heard)]
     return [[one, *(row for row in rows if row.shard_id == one.shard_id and row is not one)] for one in masters]

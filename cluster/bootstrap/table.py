@@ -22,7 +22,7 @@ def is_heard(ctx: Context, node: Node) -> bool:
 
 
 def shard_of(ctx: Context, record: Record, node: Node) -> str:
-    """Return the id of a node's shard. After a restart, only the record has that of a silent master."""
+    """Return the id of a node's shard. After a restart, only the record has that of an unresponsive master."""
     head = node.master or node
     is_known = head.own_shard_id or head is ctx.state.myself.shard_master
     return head.shard_id if is_known else record.shards.get(head.node_id) or head.shard_id

@@ -86,17 +86,17 @@ class Election:
         ctx, master = self._ctx, self._ctx.state.myself.master
         if self._shard.leads:
             return False
-        silent_ms, crash_ms = ctx.age_ms(self._shard.heard_ms), ctx.settings.cluster_crash_timeout
-        if master is not None and master.has_lost_disk and silent_ms >= BALLOT_MS:
+        unresponsive_ms, crash_ms = ctx.age_ms(self._shard.heard_ms), ctx.settings.cluster_crash_timeout
+        if master is not None and master.has_lost_disk and unresponsive_ms >= BALLOT_MS:
             return True
         if master is not None and master.refused_since_ms and 0 < crash_ms <= ctx.age_ms(master.refused_since_ms):
-            return silent_ms >= crash_ms
+            return unresponsive_ms >= crash_ms
         is_lost = (
             master is not None
             and unresponsive_hosts.is_lost(ctx, master)
-            and unresponsive_hosts.is_long(ctx, silent_ms)
+            and unresponsive_hosts.is_long(ctx, unresponsive_ms)
         )
-        return is_lost or silent_ms > ctx.node_timeout_ms
+        return is_lost or unresponsive_ms > ctx.node_timeout_ms
 
     # -- the candidate --------------------------------------------------------------------------------
 

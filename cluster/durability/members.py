@@ -59,20 +59,24 @@ class Members:
         if not shard.leads:
             is_in_shard = node.shard_master is ctx.state.myself.shard_master or not self._has_master()
             return is_in_shard and is_answering(ctx, node)
-        is_recent = self._silent_ms(node_id) < min(ANSWER_MS_MAX, ctx.node_timeout_ms)
+        is_recent = self._unresponsive_ms(node_id) < min(ANSWER_MS_MAX, ctx.node_timeout_ms)
         return node_id in self._commits.progress and is_recent and not node.refused_since_ms
 
-    def silent(self) -> list[str]:
+    def unresponsive(self) -> list[str]:
         """Return the members that do not answer."""
         return [node_id for node_id in self._shard.charter.members if not self.answers(node_id)]
 
-    def _silent_ms(self, node_id: str) -> int:
+    def _unresponsive_ms(self, node_id: str) -> int:
         progress = self._commits.progress.get(node_id)
         return self._shard.ctx.age_ms(self._shard.term_began_ms if progress is None else progress.received_ms)
 
     def _lost(self) -> list[str]:
         """Return the members that have not answered this master for a node timeout."""
-        return [node_id for node_id in self.silent() if self._silent_ms(node_id) > self._shard.ctx.node_timeout_ms]
+        return [
+            node_id
+            for node_id in self.unresponsive()
+            if self._unresponsive_ms(node_id) > self._shard.ctx.node_timeout_ms
+        ]
 
     def _has_master(self) -> bool:
         shard, ctx = self._shard, self._shard.ctx
@@ -93,17 +97,17 @@ class Members:
         leaving = [node_id for node_id in members[1:] if node_id in self.departed or node_id not in known]
         joining = [node_id for node_id in self._commits.progress if node_id not in members and self.answers(node_id)]
         if joining:
-            if len(members) % 2 == 0 or not self.silent():
+            if len(members) % 2 == 0 or not self.unresponsive():
                 yield (*members, joining[0])
             else:
-                leaving += sorted(self._lost(), key=self._silent_ms, reverse=True)
+                leaving += sorted(self._lost(), key=self._unresponsive_ms, reverse=True)
         for node_id in leaving:
             yield tuple(other for other in members if other != node_id)
 
     def warn(self) -> None:
         """Log the remedy when a further member has been silent for a node timeout."""
         lost, count = self._lost(), len(self._shard.charter.members)
-        spare = count - len(self.silent()) - majority_of(count)
+        spare = count - len(self.unresponsive()) - majority_of(count)
         if spare >= 0 and not set(lost) <= set(self._reported):
             self._shard.log(
                 f"no answer from {', '.join(lost)}. The shard survives the failure of {spare} more of its {count} "

@@ -107,7 +107,7 @@ class Orders:
         if not (shard.leads if shard.is_active else shard.ctx.state.health is ClusterHealth.OK):
             return NOT_SERVING
         if not shard.is_active:
-            node = self.unready_replica() or self._silent_replica(asked_ms)
+            node = self.unready_replica() or self._unresponsive_replica(asked_ms)
             if node is None:
                 return ""
             is_elsewhere = Condition.IS_DURABLE in node.condition and not node.is_suspected
@@ -117,7 +117,7 @@ class Orders:
                 return NOT_IN_SYNC.format(node.node_id)
         return NOT_SERVING if shard.charter.mode == "no" else ""
 
-    def _silent_replica(self, asked_ms: int) -> Node | None:
+    def _unresponsive_replica(self, asked_ms: int) -> Node | None:
         """Return a replica of an ordinary shard that has not acknowledged the stream since this time.
 
         Such links name no node, so their number decides, and their addresses only choose the node to name.

@@ -59,5 +59,5 @@ class StreamWatch:
         has_moved, self._applied_offset = link.applied_offset != self._applied_offset, link.applied_offset
         if not is_heard or master.repl_offset - link.applied_offset > ctx.settings.repl_backlog_size:
             return False
-        is_silent = not has_moved and now_ms - link.last_interaction_ms >= SILENCE_MS
-        return is_retransmitting or (is_silent and master.repl_offset > link.read_offset)
+        is_unresponsive = not has_moved and now_ms - link.last_interaction_ms >= SILENCE_MS
+        return is_retransmitting or (is_unresponsive and master.repl_offset > link.read_offset)

@@ -51,7 +51,7 @@ class Takeover:
         self._answers: dict[str, _Answer] = {}
         """The latest state of each node. A new order forgets them all."""
         self._accepted_ms: dict[str, int] = {}
-        """The last time at which each silent member had accepted a new connection; 0: none so far."""
+        """The last time at which each unresponsive member had accepted a new connection; 0: none so far."""
         self._outsiders: set[str] = set()
         """The members that answer from another shard, or from none."""
 
@@ -86,10 +86,10 @@ class Takeover:
         mine = _Answer(shard.position, shard.memory, shard.has_data, shard.leads)
         known = self._answers | {shard.my_id: mine}
         answers = {node_id: known[node_id] for node_id in shard.charter.members if node_id in known}
-        silent = [node_id for node_id in shard.charter.members if node_id not in (*answers, *self._outsiders)]
+        unresponsive = [node_id for node_id in shard.charter.members if node_id not in (*answers, *self._outsiders)]
         # A member has half of the hearing to answer. Only then does a new connection test its port.
         is_second_half = self._until_ms - ctx.now_ms <= hearing_ms // 2
-        busy = [node_id for node_id in silent if is_second_half and self._accepts(node_id)]
+        busy = [node_id for node_id in unresponsive if is_second_half and self._accepts(node_id)]
         least = mine.position if mine.has_data else (-1, 0)  # Any data is more than none, whatever the positions.
         richer = [node_id for node_id, answer in answers.items() if answer.has_data and answer.position > least]
         # A member with a later position gives no vote, even if it has dropped its data.
@@ -99,7 +99,7 @@ class Takeover:
             can_be_elected=mine.has_data and shard.is_enough(voters) and not self._later_owners.objection(),
             is_stopped=shard.exile is not None,
             is_loading=shard.is_loading,
-            awaits_member=bool(silent) and ctx.now_ms < self._until_ms,
+            awaits_member=bool(unresponsive) and ctx.now_ms < self._until_ms,
             has_richer_member=bool(richer),
             has_busy_member=bool(busy),
         )

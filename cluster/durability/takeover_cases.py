@@ -27,7 +27,7 @@ class Verdict(enum.Enum):
     ELECTION = enum.auto()
     """The members that answer can elect this node. So the shard and its promise go on."""
     BUSY_MEMBER = enum.auto()
-    """A silent member's port accepts connections. That member runs, and may have more data."""
+    """An unresponsive member's port accepts connections. That member runs, and may have more data."""
     ALONE = enum.auto()
     """The shard cannot go on in any other way."""
 

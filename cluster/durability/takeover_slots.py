@@ -38,7 +38,7 @@ SERVED_ELSEWHERE: Final = (
     "the shard has gone on without this node, and node {} has its data. A takeover would erase that data. "
     "Stop this node, and copy its files if you need its writes"
 )
-SILENT_MASTER: Final = (
+UNRESPONSIVE_MASTER: Final = (
     "slots may have moved to master {}, and no node of its shard confirms or denies that. Start that shard. If it is "
     "gone for good, send this node CLUSTER FORGET with that id, and repeat the command"
 )
@@ -99,7 +99,7 @@ class TakerSlots:
 
     def objection(self) -> str:
         """Return why this node must not take over with these answers, or nothing."""
-        rules = (self._unknown_master, self._served_elsewhere, self._silent_master, self._dispute, self._all_left)
+        rules = (self._unknown_master, self._served_elsewhere, self._unresponsive_master, self._dispute, self._all_left)
         return next(filter(None, (rule() for rule in rules)), "") if self._owned else ""
 
     def _unknown_master(self) -> str:
@@ -124,15 +124,22 @@ class TakerSlots:
         has_later_master = master.node_id != self._shard.charter.members[0] and not master.is_myself
         return node is master or (has_later_master and Condition.HAS_KEYS in node.condition)
 
-    def _silent_master(self) -> str:
-        """A silent master would lose its keys if it has the slots. If it has not, this node may have the only copy."""
+    def _unresponsive_master(self) -> str:
+        """An unresponsive master would lose its keys if it has the slots.
+
+        If it has not, this node may have the only copy.
+        """
         others = [node for node in self._state.nodes.values() if node.slot_count and not self._is_of_my_shard(node)]
         unconfirmed = self._owned & ~self._left()
         if named := next((node for node in others if node.slot_bits & unconfirmed), None):
-            return SILENT_MASTER.format(named.node_id)
+            return UNRESPONSIVE_MASTER.format(named.node_id)
         answering = {node.shard_master for node in self._heard()}
-        silent = [node for node in others if node not in answering]
-        return SILENT_MASTER.format(silent[0].node_id) if silent and self._may_have_missed_move(unconfirmed) else ""
+        unresponsive = [node for node in others if node not in answering]
+        return (
+            UNRESPONSIVE_MASTER.format(unresponsive[0].node_id)
+            if unresponsive and self._may_have_missed_move(unconfirmed)
+            else ""
+        )
 
     def _may_have_missed_move(self, slots: int) -> bool:
         state, myself = self._state, self._state.myself

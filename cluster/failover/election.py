@@ -396,8 +396,8 @@ def _failed_together(ctx: Context, master: Node, other: Node) -> bool:
     if other.is_fail:
         return other.fail_since_ms > master.fail_since_ms - ctx.node_timeout_ms
     is_crashing = other.has_hung_up and other.refused_since_ms > 0
-    is_silent = other.ping_sent_ms > 0 and ctx.age_ms(other.ping_sent_ms) >= ctx.node_timeout_ms // 2
-    return other.is_pfail or is_crashing or is_silent
+    is_unresponsive = other.ping_sent_ms > 0 and ctx.age_ms(other.ping_sent_ms) >= ctx.node_timeout_ms // 2
+    return other.is_pfail or is_crashing or is_unresponsive
 
 
 def _request_votes(ctx: Context) -> None:

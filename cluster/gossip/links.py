@@ -49,16 +49,16 @@ def close_link(ctx: Context, link: Link | None) -> None:
         ctx.bus_effects.append(CloseLink(link))
 
 
-def renew_if_silent(ctx: Context, node: Node, silent_ms: int) -> None:
-    """Close the link on which ``node`` has owed an answer for ``silent_ms``, if perhaps only that link is broken.
+def renew_if_unresponsive(ctx: Context, node: Node, unresponsive_ms: int) -> None:
+    """Close the link on which ``node`` has owed an answer for ``unresponsive_ms``, if perhaps only that link is broken.
 
     Redis does that after half a node timeout. But a busy peer then loses its answer, and needs several turns between
     its commands for a new link. So a link that delivers its bytes stays longer. It can still end in a stuck proxy.
     """
     link, timeout_ms = node.link, ctx.node_timeout_ms
-    if link is None or ctx.now_ms - link.created_ms <= timeout_ms or silent_ms <= timeout_ms // 2:
+    if link is None or ctx.now_ms - link.created_ms <= timeout_ms or unresponsive_ms <= timeout_ms // 2:
         return
-    if not link.delivers or silent_ms > timeout_ms - max(timeout_ms // RENEWAL_SHARE, RENEWAL_MS_MIN):
+    if not link.delivers or unresponsive_ms > timeout_ms - max(timeout_ms // RENEWAL_SHARE, RENEWAL_MS_MIN):
         close_link(ctx, link)
 
 

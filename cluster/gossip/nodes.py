@@ -243,7 +243,7 @@ class Node:
     """The time for which its kernel has not answered, while this node has looked
     (failure_detection/unresponsive_hosts.py).
     """
-    silent_ms: int = 0
+    unresponsive_ms: int = 0
     """The last part of that time, in which this node has reached a majority."""
     is_unreachable: bool = False
     """True if ``unconfirmed_ms`` has reached ``cluster-silence-timeout``."""

@@ -24,7 +24,7 @@ def cause_of_absence(node: Node) -> Cause:
     if node.is_stopping:
         return Cause.SHUTDOWN
     if node.is_unreachable:
-        return Cause.SILENT_MACHINE
+        return Cause.UNRESPONSIVE_MACHINE
     is_unheard_since_crash = node.crashed_ms >= max(node.data_received_ms, 1)
     return Cause.CRASH if node.refused_since_ms or is_unheard_since_crash else Cause.SILENCE
 
@@ -73,5 +73,5 @@ def _outage_began_ms(ctx: Context, master: Node, cause: Cause, *, is_ordered: bo
     if is_ordered and not master.is_suspected:
         return ctx.now_ms  # It serves until it hears of its successor.
     streamed_ms = ctx.now_ms - ctx.facts.master_link_age_ms(ctx.now_ms)
-    is_silent = ctx.age_ms(master.data_received_ms) >= ctx.node_timeout_ms
-    return max(streamed_ms, master.data_received_ms) if is_silent else streamed_ms
+    is_unresponsive = ctx.age_ms(master.data_received_ms) >= ctx.node_timeout_ms
+    return max(streamed_ms, master.data_received_ms) if is_unresponsive else streamed_ms

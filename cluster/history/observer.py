@@ -208,8 +208,8 @@ class Observer:
         state, former = self._state, replaced.node
         has_voted = former.voted_for == winner.node_id and state.last_vote_epoch == winner.config_epoch
         has_crashed = former.refused_since_ms and former.data_received_ms and former.crashed_ms
-        is_silent = former.is_fail and former.data_received_ms and former.data_received_ms < former.fail_since_ms
-        began_ms = former.crashed_ms if has_crashed else former.data_received_ms if is_silent else 0
+        is_unresponsive = former.is_fail and former.data_received_ms and former.data_received_ms < former.fail_since_ms
+        began_ms = former.crashed_ms if has_crashed else former.data_received_ms if is_unresponsive else 0
         event = Event(
             Kind.FAILOVER,
             state.to_unix_ms(now_ms),

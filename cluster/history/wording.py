@@ -12,7 +12,7 @@ CAUSES: Final = {
     Cause.UNKNOWN: "not known (no node that answers saw the master fail or stop, which suggests a command)",
     Cause.CRASH: "crash (the master's port refused connections)",
     Cause.SILENCE: "silence (the master hung, or was cut off)",
-    Cause.SILENT_MACHINE: "silent machine (the master's machine was off, frozen or cut off)",
+    Cause.UNRESPONSIVE_MACHINE: "silent machine (the master's machine was off, frozen or cut off)",
     Cause.GRACEFUL_SHUTDOWN: "planned stop (the master passed its role on)",
     Cause.SHUTDOWN: "shutdown (the master stopped without passing its role on)",
     Cause.COMMAND: "command",
@@ -26,7 +26,7 @@ CAUSES: Final = {
 _ABSENCES: Final = {
     Cause.CRASH: "its port refused connections",
     Cause.SILENCE: "it is silent",
-    Cause.SILENT_MACHINE: "its machine is silent",
+    Cause.UNRESPONSIVE_MACHINE: "its machine is silent",
     Cause.SHUTDOWN: "it was shut down",
 }
 _LOSSES: Final = {

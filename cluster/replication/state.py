@@ -197,8 +197,8 @@ class ReplicationState:
         """
         transfer = self.transfer
         if transfer is not None and transfer.is_loading:
-            is_silent = now_ms - transfer.last_io_ms > silence_ms_max
-            return self.has_complete_data and is_silent and not transfer.is_received
+            is_unresponsive = now_ms - transfer.last_io_ms > silence_ms_max
+            return self.has_complete_data and is_unresponsive and not transfer.is_received
         return self.has_complete_data
 
     @property

@@ -91,8 +91,8 @@ def end_tilt(ctx: Context) -> bool:
 
 def check_subjectively_down(ctx: Context, instance: Instance) -> None:
     """Decide whether an instance is subjectively down. Close connections on which no data arrives."""
-    _close_silent_connections(ctx, instance)
-    if _is_silent(ctx, instance) or (
+    _close_unresponsive_connections(ctx, instance)
+    if _is_unresponsive(ctx, instance) or (
         isinstance(instance, Master) and (instance.is_yielding or has_crashed(instance) or _is_no_master(ctx, instance))
     ):
         if not instance.flags & Flag.S_DOWN:
@@ -104,7 +104,7 @@ def check_subjectively_down(ctx: Context, instance: Instance) -> None:
         instance.flags &= ~(Flag.S_DOWN | Flag.SCRIPT_KILL_SENT)
 
 
-def _is_silent(ctx: Context, instance: Instance) -> bool:
+def _is_unresponsive(ctx: Context, instance: Instance) -> bool:
     """Return whether no acceptable answer to PING has come for ``down-after-milliseconds``.
 
     While the connection is up, the time counts from the first PING without an answer. After the connection is lost, it
@@ -145,7 +145,7 @@ def _was_in_sync(replica: Replica) -> bool:
 def may_replace_now(ctx: Context, replica: Replica) -> bool:
     """Return whether a replica may replace its master now. Before ``down-after-milliseconds``, not every one may."""
     master = replica.master
-    return _is_silent(ctx, master) or not has_crashed(master) or _was_in_sync(replica)
+    return _is_unresponsive(ctx, master) or not has_crashed(master) or _was_in_sync(replica)
 
 
 def _is_no_master(ctx: Context, master: Master) -> bool:
@@ -157,7 +157,7 @@ def _is_no_master(ctx: Context, master: Master) -> bool:
     return bool(master.flags & Flag.MASTER_REBOOT) and ctx.age_ms(master.reboot_since_ms) > master.reboot_down_after_ms
 
 
-def _close_silent_connections(ctx: Context, instance: Instance) -> None:
+def _close_unresponsive_connections(ctx: Context, instance: Instance) -> None:
     """Close connections that seem to be up but bring no data. New connections may work."""
     link, timings = instance.link, ctx.state.timings
     commands, pubsub = link.commands, link.pubsub

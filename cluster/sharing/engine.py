@@ -25,7 +25,7 @@ from cluster.sharing.messages import Note
 from cluster.sharing.records import PROPOSED, Changes, Record, Records
 
 RETRY_MS: Final = 500
-SILENT_PEER_MS: Final = 1000
+UNRESPONSIVE_PEER_MS: Final = 1000
 """The time for which a node that catches up waits for a peer from which it hears nothing."""
 CATCH_UP_MS_MAX: Final = 5000
 """The time for which it waits for any peer."""
@@ -151,7 +151,7 @@ class SharingEngine:
 
     def awaits_guests(self, now_ms: int) -> bool:
         """Return whether the answer to a first invitation may still come."""
-        return any(now_ms - (peer.invited_ms or now_ms) < SILENT_PEER_MS for _link, _node, peer in self._guests())
+        return any(now_ms - (peer.invited_ms or now_ms) < UNRESPONSIVE_PEER_MS for _link, _node, peer in self._guests())
 
     def _peer(self, node: Node) -> Peer:
         return self.peers.get(node.node_id) or self.peers.setdefault(node.node_id, Peer())
@@ -222,7 +222,7 @@ class SharingEngine:
             for node, peer in self._sharing_peers()
             if peer.copied_ms < self.away_ms
             and waited_ms < CATCH_UP_MS_MAX
-            and (peer.heard_ms >= self.away_ms or (waited_ms < SILENT_PEER_MS and not _is_down(node)))
+            and (peer.heard_ms >= self.away_ms or (waited_ms < UNRESPONSIVE_PEER_MS and not _is_down(node)))
         ]
 
     def take_notes(self, now_ms: int, *, is_tick: bool) -> list[tuple[Link, Note]]:

@@ -65,11 +65,13 @@ def start(nodes: int, seed: int, node_timeout_ms: int) -> LargeWorld:
     return world
 
 
-def measure(nodes: int, killed: int, seed: int, node_timeout_ms: int, quiet_ms: int, *, is_silent: bool) -> Measurement:
+def measure(
+    nodes: int, killed: int, seed: int, node_timeout_ms: int, quiet_ms: int, *, is_unresponsive: bool
+) -> Measurement:
     """Start a cluster, measure it for ``quiet_ms`` without events, kill masters, and measure their replacement."""
     world = start(nodes, seed, node_timeout_ms)
     bytes_per_second, cpu_ms = measure_quiet(world, quiet_ms)
-    times_ms = measure_failover(world, killed, is_silent=is_silent) if killed else (0, 0, 0)
+    times_ms = measure_failover(world, killed, is_unresponsive=is_unresponsive) if killed else (0, 0, 0)
     return Measurement(nodes, killed, bytes_per_second, *times_ms, cpu_ms)
 
 
@@ -89,7 +91,7 @@ def measure_quiet(world: LargeWorld, quiet_ms: int) -> tuple[int, int]:
     return sum(len(encode(message)) for message in sent) * 1000 // quiet_ms // len(world.nodes), cpu_ms
 
 
-def measure_failover(world: LargeWorld, killed: int, *, is_silent: bool = False) -> tuple[int, int, int]:
+def measure_failover(world: LargeWorld, killed: int, *, is_unresponsive: bool = False) -> tuple[int, int, int]:
     """Kill masters. Return the times in ms until the first is FAIL, until all are replaced, until all nodes know it."""
     masters = len(world.nodes) // 2
     victims = world.nodes[:killed]
@@ -98,7 +100,7 @@ def measure_failover(world: LargeWorld, killed: int, *, is_silent: bool = False)
     others = world.nodes[killed:]
     failed_ms = world.now_ms
     for victim in victims:
-        (victim.fall_silent if is_silent else victim.kill)()
+        (victim.stop_responding if is_unresponsive else victim.kill)()
     limit_ms = 10 * world.settings.cluster_node_timeout + 60_000
     world.run_until(lambda: any(node.state.nodes[ids[0]].is_fail for node in others), limit_ms)
     detect_ms = world.now_ms - failed_ms
@@ -137,7 +139,9 @@ def main(arguments: list[str]) -> int:
         for killed in options.killed:
             if killed <= (nodes // 2 - 1) // 2:  # Otherwise no majority is left to elect successors.
                 quiet_ms = options.seconds * 1000
-                result = measure(nodes, killed, options.seed, options.node_timeout, quiet_ms, is_silent=options.silent)
+                result = measure(
+                    nodes, killed, options.seed, options.node_timeout, quiet_ms, is_unresponsive=options.silent
+                )
                 print(result, flush=True)
                 gc.unfreeze()
     return 0

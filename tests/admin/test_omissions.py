@@ -53,7 +53,7 @@ def stop(cluster: ModelCluster, address: str) -> None:
         (("info", CONTACT), MASTER),
     ],
 )
-def test_a_silent_node_is_left_out(cluster: ModelCluster, run: Run, words: tuple[str, ...], silent: str) -> None:
+def test_an_unresponsive_node_is_left_out(cluster: ModelCluster, run: Run, words: tuple[str, ...], silent: str) -> None:
     stop(cluster, silent)
     status, document, errors = run(*words)
 

@@ -36,7 +36,7 @@ def test_only_a_node_that_answers_has_a_zone() -> None:
         ("bcde", "waiting for b:1 (silent), c:1 (silent), d:1 (silent) and 1 more"),
     ],
 )
-def test_a_silent_entry_is_a_gap(away: str, reason: str) -> None:
+def test_an_unresponsive_entry_is_a_gap(away: str, reason: str) -> None:
     assert survey_of(member("a"), away=away).gaps() == reason
 
 
@@ -63,7 +63,7 @@ def test_void_cards_count_only_from_calls_after_the_last_loss_of_a_disk() -> Non
     assert survey_of(answer(void, START_MS - 1), answer(member("b"), age_ms=0)).are_void([A])
 
 
-def test_a_node_of_the_list_is_missing_if_it_is_silent_on_the_bus_and_at_each_entry() -> None:
+def test_a_node_of_the_list_is_missing_if_it_is_unresponsive_on_the_bus_and_at_each_entry() -> None:
     rows = [LOST, master("b"), silent(master("c")), silent(master("z"))]
 
     assert survey_of(member("c"), away="ab").missing(rows) == [LOST]
@@ -82,7 +82,9 @@ def test_a_node_is_replaced_only_once() -> None:
 
 
 @pytest.mark.parametrize(("age_ms", "heirs"), [(PATIENCE_MS - 1, {}), (PATIENCE_MS, {A: M})])
-def test_beside_a_silent_entry_an_heir_waits_until_no_name_can_be_outdated(age_ms: int, heirs: dict[str, str]) -> None:
+def test_beside_an_unresponsive_entry_an_heir_waits_until_no_name_can_be_outdated(
+    age_ms: int, heirs: dict[str, str]
+) -> None:
     assert survey_of(empty("m", at="a"), away="z", age_ms=age_ms).heirs([LOST]) == heirs
 
 

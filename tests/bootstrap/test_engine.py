@@ -447,7 +447,7 @@ def test_a_node_with_keys_calls_no_entry(node: NodeHarness) -> None:
         pytest.param(Stage.MEMBER, [member("a")], (HURRIED_MS, HURRIED_MS), id="a forgotten node"),
     ],
 )
-def test_the_pauses_between_the_calls_of_a_heard_and_a_silent_node(
+def test_the_pauses_between_the_calls_of_a_heard_and_an_unresponsive_node(
     node: NodeHarness, stage: Stage, cards: list[Card], pauses_ms: tuple[int, int]
 ) -> None:
     node.heard("a"), node.peer("b")

@@ -20,7 +20,7 @@ from tests.bootstrap.harness import NodeHarness, answer, empty, member, record_o
         ("m", None, "it is not in cluster-members"),
     ],
 )
-def test_a_member_names_the_silent_masters_with_slots(members: str, card: Card | None, words: str) -> None:
+def test_a_member_names_the_unresponsive_masters_with_slots(members: str, card: Card | None, words: str) -> None:
     node = NodeHarness(members)
     node.state.assign_slots(1, node.peer("a"))
     node.peer("b")
@@ -31,7 +31,7 @@ def test_a_member_names_the_silent_masters_with_slots(members: str, card: Card |
     assert cause_of_outage(node.ctx, record_of("abm"), contacts) == f"no answer from master a:1 ({words})"
 
 
-def test_a_member_names_the_silent_nodes_of_its_shard() -> None:
+def test_a_member_names_the_unresponsive_nodes_of_its_shard() -> None:
     node = NodeHarness()
     peer = node.peer("a")
     node.state.turn_into_replica(peer)

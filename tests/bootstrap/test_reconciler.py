@@ -225,7 +225,7 @@ def test_a_card_gives_only_an_entry_that_the_own_calls_do_not_give(
 @pytest.mark.parametrize(
     ("is_heard", "address_of", "migrations"), [(False, "z", True), (True, "z", False), (False, "a", False)]
 )
-def test_a_silent_node_is_sought_at_the_address_of_its_card(
+def test_an_unresponsive_node_is_sought_at_the_address_of_its_card(
     node: NodeHarness, is_heard: bool, address_of: str, migrations: bool
 ) -> None:
     node.heard("a") if is_heard else node.peer("a")
@@ -236,7 +236,7 @@ def test_a_silent_node_is_sought_at_the_address_of_its_card(
 
 
 @pytest.mark.parametrize(("address_of", "migrations"), [("z", True), ("a", False)])
-def test_a_silent_node_gets_a_link_at_once_if_it_answers_a_call_at_a_new_address(
+def test_an_unresponsive_node_gets_a_link_at_once_if_it_answers_a_call_at_a_new_address(
     node: NodeHarness, address_of: str, migrations: bool
 ) -> None:
     peer, call = node.peer("a"), node.link_from(stranger(address_of).ip)
@@ -251,7 +251,7 @@ def test_a_silent_node_gets_a_link_at_once_if_it_answers_a_call_at_a_new_address
     ("is_heard", "sender", "address_of", "loses"),
     [(False, "z", "a", True), (True, "z", "a", False), (False, "z", "z", False), (False, "a", "a", False)],
 )
-def test_a_silent_node_loses_the_address_that_an_empty_one_has(
+def test_an_unresponsive_node_loses_the_address_that_an_empty_one_has(
     node: NodeHarness, is_heard: bool, sender: str, address_of: str, loses: bool
 ) -> None:
     peer = node.heard("a") if is_heard else node.peer("a")
@@ -310,7 +310,7 @@ def test_a_node_names_members_that_do_not_know_it(node: NodeHarness, cards: list
         (Stage.JOINING, member("a", knows=ME, stage=Stage.JOINING), False),
     ],
 )
-def test_a_new_node_waits_for_silent_nodes_only_while_no_node_serves(
+def test_a_new_node_waits_for_unresponsive_nodes_only_while_no_node_serves(
     node: NodeHarness, stage: Stage, card: Card, waits: bool
 ) -> None:
     node.heard("a"), node.peer("b")
@@ -430,7 +430,7 @@ def test_a_replica_replaces_a_master_that_has_lost_its_disk_and_tries_again_late
     assert node.master.has_lost_disk
 
 
-def test_a_master_that_is_only_silent_leaves_no_vacancy() -> None:
+def test_a_master_that_is_only_unresponsive_leaves_no_vacancy() -> None:
     node = Orphan()
     node.survey = survey_of(MYSELF, away="a")
 

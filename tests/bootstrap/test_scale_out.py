@@ -53,7 +53,7 @@ def test_newcomers_begin_a_shard_only_if_they_can_complete_it() -> None:
     assert decide([master("a", 1)], empty("n"), empty("o")) == NEW_SHARD
 
 
-def test_the_vacancy_of_a_silent_master_stays_reserved_if_it_has_slots() -> None:
+def test_the_vacancy_of_an_unresponsive_master_stays_reserved_if_it_has_slots() -> None:
     assert "a new shard needs" in decide([*FULL, silent(master("c", 2))], empty("n"))
     assert decide([*FULL, silent(master("c"))], empty("n")) == NEW_SHARD
 

@@ -278,7 +278,7 @@ def test_the_move_finishes_if_the_reply_to_its_first_message_is_lost() -> None:
             move.wait_for(b"success", move.source)
 
 
-def test_an_ordinary_shard_confirms_the_order_late_while_its_replica_is_silent() -> None:
+def test_an_ordinary_shard_confirms_the_order_late_while_its_replica_is_unresponsive() -> None:
     with ClusterFixture(masters=2, replicas=1, repl_diskless_sync_delay=0) as cluster:
         move = Move(cluster.calm())
         (replica,) = cluster.replicas_of(move.source)

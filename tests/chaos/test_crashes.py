@@ -61,7 +61,7 @@ def test_a_replica_of_redis_replaces_a_killed_master_long_before_the_node_timeou
         assert_failover(replica.port, cause="crash", from_new_master=False)
 
 
-def test_sentinels_replace_a_killed_master_before_it_counts_as_silent() -> None:
+def test_sentinels_replace_a_killed_master_before_it_counts_as_unresponsive() -> None:
     """`python -m benchmarks sentinel` measures the time."""
     lines = [f"down-after-milliseconds {NAME} 600000", f"crash-timeout {NAME} 500"]
     with SentinelGroup(sentinels=["ours"] * 3, nodes=["ours"] * 3, sentinel_lines=lines) as group:

@@ -36,7 +36,7 @@ def test_a_client_that_closes_its_sending_side_gets_its_replies(cluster: Durable
 
 
 @pytest.mark.parametrize(("mode", "last"), [("OFF", ("CLIENT", "REPLY", "ON")), ("SKIP", ("ECHO", "OK"))])
-def test_a_reply_waits_for_the_silent_writes_before_it(
+def test_a_reply_waits_for_the_unresponsive_writes_before_it(
     cluster: DurableCluster, mode: str, last: tuple[str, ...]
 ) -> None:
     master, replica = cluster.nodes

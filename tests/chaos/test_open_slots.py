@@ -52,7 +52,7 @@ def test_a_move_to_a_master_without_slots_outlasts_a_failover_on_each_side() -> 
         eventually(lambda: read(heir, "ASKING", "LLEN", "{b}moved") == 6000)
 
 
-def test_a_silent_target_does_not_stop_other_clients(node: OurNode) -> None:
+def test_an_unresponsive_target_does_not_stop_other_clients(node: OurNode) -> None:
     node.call("SET", "moving", "1")
     with socket.create_server(("127.0.0.1", 0)) as silent, node.raw() as mover:
         mover.send("MIGRATE", "127.0.0.1", silent.getsockname()[1], "moving", 0, 600_000)

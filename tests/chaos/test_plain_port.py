@@ -86,7 +86,7 @@ def test_a_stopping_replica_delivers_the_replies_that_are_due(shard: PlainShard)
     stopping.restart()
 
 
-def test_connections_to_a_silent_master_close_and_new_ones_wait_for_its_successor(shard: PlainShard) -> None:
+def test_connections_to_an_unresponsive_master_close_and_new_ones_wait_for_its_successor(shard: PlainShard) -> None:
     master, *replicas = roles(shard)
     with ExitStack() as stack:
         own, *passed_on = block_on_each(shard, [master, *replicas], stack)

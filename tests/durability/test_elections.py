@@ -203,7 +203,7 @@ def test_a_master_that_was_reset_begins_no_shard_with_its_former_members(ranges:
     assert shard.elected(others).state.myself.slot_count
 
 
-def test_a_master_whose_online_replica_is_silent_sends_a_snapshot_without_delay() -> None:
+def test_a_master_whose_online_replica_is_unresponsive_sends_a_snapshot_without_delay() -> None:
     shard = ShardHarness(cluster_node_timeout=10 * TIMEOUT_MS, repl_diskless_sync_delay=5)
     master, replica, silent = shard.nodes
     replica.kill()

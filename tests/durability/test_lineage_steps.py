@@ -486,7 +486,7 @@ def test_a_stopped_node_refuses_a_failover(facts: str, is_takeover: bool, error:
 
 
 @pytest.mark.parametrize("other_part", ["calls", "has stopped calling", "has no link", "is forgotten"])
-def test_a_superseded_node_may_take_over_only_when_the_other_part_is_silent(other_part: str) -> None:
+def test_a_superseded_node_may_take_over_only_when_the_other_part_is_unresponsive(other_part: str) -> None:
     bench = Bench()
     bench.gets(note(Kind.LEAD, child(EARLIER, (E, B))))
     bench.wait(2 * POLL_MS)

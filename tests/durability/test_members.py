@@ -34,7 +34,7 @@ def with_spare(size: int) -> tuple[ShardHarness, Node]:
     return shard, spare
 
 
-def test_a_new_replica_waits_for_a_silent_member_and_then_takes_its_place() -> None:
+def test_a_new_replica_waits_for_an_unresponsive_member_and_then_takes_its_place() -> None:
     shard, spare = with_spare(3)
     master, replica, dead, _ = shard.nodes
     dead.kill()
@@ -55,13 +55,13 @@ def test_a_new_replica_joins_at_once_if_the_majority_does_not_grow() -> None:
     shard.until(lambda: members(master) == ids(*shard.nodes))
 
 
-def test_a_silent_member_stays_without_a_new_replica_and_the_log_names_the_remedy_once() -> None:
+def test_an_unresponsive_member_stays_without_a_new_replica_and_the_log_names_the_remedy_once() -> None:
     shard = ShardHarness(3)
     master, _, dead = shard.nodes
     dead.kill()
     shard.run(3 * TIMEOUT_MS)
     assert members(master) == ids(*shard.nodes)
-    assert master.durability.members.silent() == [dead.shard.my_id]
+    assert master.durability.members.unresponsive() == [dead.shard.my_id]
     (line,) = [line for line in master.log if "del-node" in line]
     assert dead.shard.my_id in line and "failure of 0 more" in line
 

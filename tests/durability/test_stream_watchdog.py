@@ -24,7 +24,7 @@ def keeps_link(shard: ShardHarness, *, is_retransmitting: bool = False) -> bool:
     return replica.replication.state.link_up
 
 
-def test_a_silent_link_ends_only_when_the_master_is_heard_again() -> None:
+def test_an_unresponsive_link_ends_only_when_the_master_is_heard_again() -> None:
     shard = after_silence()
     master, replica, _ = shard.nodes
     assert keeps_link(shard, is_retransmitting=True)

@@ -202,7 +202,7 @@ def test_a_taker_that_hears_no_other_shard_waits_for_one() -> None:
 
 
 @pytest.mark.parametrize("role", ["taker", "master"])
-def test_a_taker_claims_the_slot_of_a_silent_shard_only_after_forget(role: str) -> None:
+def test_a_taker_claims_the_slot_of_an_unresponsive_shard_only_after_forget(role: str) -> None:
     story = Story(3)
     taker = getattr(story, role)
     story.miss_loss(taker)
@@ -216,7 +216,7 @@ def test_a_taker_claims_the_slot_of_a_silent_shard_only_after_forget(role: str) 
     assert taker.state.myself.owns(SLOT) and story.values(taker) == [1]
 
 
-def test_a_silent_shard_does_not_stop_a_taker_that_has_missed_no_move() -> None:
+def test_an_unresponsive_shard_does_not_stop_a_taker_that_has_missed_no_move() -> None:
     story = Story(3)
     for node in (*story.others, story.master, story.heir):
         node.kill()

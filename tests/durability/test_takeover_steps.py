@@ -198,7 +198,7 @@ def test_the_order_ends_on_a_node_that_has_become_the_master_of_a_majority() -> 
 # -- silent members -------------------------------------------------------------------------------
 
 
-def test_a_silent_member_gets_one_new_connection_after_half_of_the_hearing() -> None:
+def test_an_unresponsive_member_gets_one_new_connection_after_half_of_the_hearing() -> None:
     bench = Taker()
 
     bench.outcome(HEARING_MS // 2 - TICK_MS)
@@ -208,7 +208,9 @@ def test_a_silent_member_gets_one_new_connection_after_half_of_the_hearing() -> 
 
 
 @pytest.mark.parametrize(("gone_ms", "is_busy"), [(0, True), (RECONNECT_MS - TICK_MS, True), (RECONNECT_MS, False)])
-def test_a_silent_member_whose_port_has_just_accepted_a_connection_ends_the_order(gone_ms: int, is_busy: bool) -> None:
+def test_an_unresponsive_member_whose_port_has_just_accepted_a_connection_ends_the_order(
+    gone_ms: int, is_busy: bool
+) -> None:
     bench = Taker()
     bench.outcome(HEARING_MS // 2)
     bench.b.link.is_accepted = True

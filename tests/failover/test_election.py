@@ -121,7 +121,7 @@ def test_after_a_restart_the_answer_of_the_master_clears_an_old_mark_before_an_e
     assert not master.is_fail
 
 
-def test_after_a_restart_a_master_that_stays_silent_is_replaced() -> None:
+def test_after_a_restart_a_master_that_stays_unresponsive_is_replaced() -> None:
     bench = Replica()
     bench.master_fails()
     bench.restart()

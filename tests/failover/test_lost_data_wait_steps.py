@@ -256,7 +256,7 @@ def test_a_failed_replica_gets_the_delay_of_a_start_and_a_node_timeout_once_it_h
 
 
 @pytest.mark.parametrize("has_failed", [False, True])
-def test_a_trusted_master_does_not_wait_for_a_silent_replica(has_failed: bool) -> None:
+def test_a_trusted_master_does_not_wait_for_an_unresponsive_replica(has_failed: bool) -> None:
     bench = Bench()
     bench.find("r").set_flag(NodeFlags.FAIL, has_failed)
     bench.start()

@@ -100,7 +100,7 @@ def test_a_node_that_shuts_down_stays_in_its_shard() -> None:
     assert bench.my_master is bench.poor
 
 
-def test_a_replica_stays_while_its_master_is_silent() -> None:
+def test_a_replica_stays_while_its_master_is_unresponsive() -> None:
     bench = Scene()
     bench.wait(DELAY_MS - 100)
     others = [node for node in bench.state.nodes.values() if node not in (bench.myself, bench.lost, bench.rich)]

@@ -102,7 +102,7 @@ def test_each_repeated_request_waits_longer() -> None:
     assert all(wait_ms >= PATIENCE_MS << count for count, wait_ms in enumerate(waits_ms))
 
 
-def test_a_candidate_without_news_asks_each_silent_voter_once_for_an_update() -> None:
+def test_a_candidate_without_news_asks_each_unresponsive_voter_once_for_an_update() -> None:
     """A voter of Redis sends an UPDATE only if the slots of a ping differ from its own table."""
     bench = given_candidate()
     bench.vote(bench.b)

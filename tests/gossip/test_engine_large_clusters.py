@@ -122,7 +122,7 @@ def test_nodes_that_have_answered_others_get_no_ping() -> None:
     assert bench.state.last_pong_ms(heard[0]) == bench.now_ms - 100
 
 
-def test_a_master_pings_all_silent_masters_at_once_so_that_it_notices_a_partition_in_time() -> None:
+def test_a_master_pings_all_unresponsive_masters_at_once_so_that_it_notices_a_partition_in_time() -> None:
     bench, peers = given_crowd(cluster_node_timeout=LONG_TIMEOUT_MS)
     for peer in peers:
         peer.members = digest_of(bench)

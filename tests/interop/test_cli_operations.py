@@ -359,8 +359,8 @@ def test_a_failover_elsewhere_does_not_stop_a_reshard(kind: Kind) -> None:
         assert read_back(cluster, list(written)) == written
 
 
-def test_a_silent_node_is_named_within_seconds(masters: ClusterFixture) -> None:
-    masters.calm()  # The other nodes do not mark the silent node as failed during the test.
+def test_an_unresponsive_node_is_named_within_seconds(masters: ClusterFixture) -> None:
+    masters.calm()  # The other nodes do not mark the unresponsive node as failed during the test.
     masters.nodes[1].pause()
     started = time.monotonic()
     with ThreadPoolExecutor() as pool:

@@ -291,7 +291,7 @@ def test_signals_are_logged_as_by_a_handler(kind: Kind, start: Start) -> None:
                      master.log_text(), re.MULTILINE)  # fmt: skip
 
 
-def test_a_silent_replica_is_dropped_after_repl_timeout(start: Start) -> None:
+def test_an_unresponsive_replica_is_dropped_after_repl_timeout(start: Start) -> None:
     master = start("ours", repl_timeout=2)
     connection, *_ = synchronise(master, eof=False)
     eventually(lambda: replication(master)["connected_slaves"] == "0")
@@ -324,7 +324,7 @@ def test_redis_cli_fetches_a_snapshot(start: Start, tmp_path: Path) -> None:
 # --- a master that goes wrong ----------------------------------------------------------------------------------------
 
 
-def test_a_silent_master_is_given_up_after_repl_timeout(start: Start) -> None:
+def test_an_unresponsive_master_is_given_up_after_repl_timeout(start: Start) -> None:
     master, replica = start("real", repl_ping_replica_period=1), start("ours", repl_timeout=4)
     follow(replica, master)
     master.pause()

@@ -499,7 +499,7 @@ def test_a_waiting_replica_is_kept_alive_by_line_ends_outside_of_the_stream() ->
     assert world.replication.state.master_repl_offset == offset
 
 
-def silent_replica(world: World, **changes: object) -> Replica:
+def unresponsive_replica(world: World, **changes: object) -> Replica:
     replica = world.online_replica()
     for name, value in changes.items():
         setattr(replica, name, value)
@@ -509,9 +509,9 @@ def silent_replica(world: World, **changes: object) -> Replica:
     return replica
 
 
-def test_a_silent_replica_is_dropped_after_repl_timeout() -> None:
+def test_an_unresponsive_replica_is_dropped_after_repl_timeout() -> None:
     world = World()
-    replica = silent_replica(world)
+    replica = unresponsive_replica(world)
     assert session_of(replica).closed
     assert world.effects[-3:] == [
         Log("warning", "Disconnecting timedout replica (streaming sync): 10.0.0.9:7001"),
@@ -534,7 +534,7 @@ def test_who_stood_still_drops_nobody_before_it_has_listened() -> None:
 
 
 def test_a_replica_that_never_acknowledges_is_not_expected_to() -> None:
-    assert not session_of(silent_replica(World(), pre_psync=True)).closed
+    assert not session_of(unresponsive_replica(World(), pre_psync=True)).closed
 
 
 def test_a_replica_that_loads_keeps_itself_alive_with_line_ends() -> None:
@@ -550,7 +550,7 @@ def test_a_replica_that_loads_keeps_itself_alive_with_line_ends() -> None:
 def test_a_replica_that_holds_up_a_streamed_snapshot_is_dropped() -> None:
     world = World()
     world.facts.child = "stream"
-    replica = silent_replica(world, state=ReplicaState.WAIT_BGSAVE_END, partial_write_since_ms=world.now_ms)
+    replica = unresponsive_replica(world, state=ReplicaState.WAIT_BGSAVE_END, partial_write_since_ms=world.now_ms)
     assert session_of(replica).closed
     assert "Disconnecting timedout replica (full sync): 10.0.0.9:7001" in world.texts
 

@@ -90,7 +90,7 @@ def test_it_keeps_a_limited_amount() -> None:
     assert KEPT_BYTES_MAX <= backlog.histlen < KEPT_BYTES_MAX + (2 << 20)
 
 
-def test_it_keeps_it_also_for_replicas_that_are_silent() -> None:
+def test_it_keeps_it_also_for_replicas_that_are_unresponsive() -> None:
     world = World()
     replica = world.online_replica()
     world.write(*SET)

@@ -222,13 +222,15 @@ def test_the_data_set_is_whole_between_synchronisations() -> None:
     assert is_whole()
 
 
-@pytest.mark.parametrize(("is_received", "silent_ms", "can_replace"), [(0, 999, 0), (0, 1001, 1), (1, 1001, 0)])
-def test_old_data_will_do_when_a_stream_beside_it_dries_up(is_received: int, silent_ms: int, can_replace: int) -> None:
+@pytest.mark.parametrize(("is_received", "unresponsive_ms", "can_replace"), [(0, 999, 0), (0, 1001, 1), (1, 1001, 0)])
+def test_old_data_will_do_when_a_stream_beside_it_dries_up(
+    is_received: int, unresponsive_ms: int, can_replace: int
+) -> None:
     world = given_connected_replica()
     world.input(world.replication.link_lost)
     world.replication.role.begin_transfer(world.now_ms)
     world.replication.begin_load(is_received=bool(is_received))
-    assert world.replication.state.can_replace_master(world.now_ms + silent_ms, 1000) is bool(can_replace)
+    assert world.replication.state.can_replace_master(world.now_ms + unresponsive_ms, 1000) is bool(can_replace)
 
 
 @pytest.mark.parametrize("keys_exist", [True, False])
@@ -441,7 +443,7 @@ def test_silence_of_the_master(link: LinkState, text: str) -> None:
     assert world.replication.state.link is LinkState.CONNECTING
 
 
-def test_who_stood_still_takes_nobody_for_silent() -> None:
+def test_who_stood_still_takes_nobody_for_unresponsive() -> None:
     """After a stall, the replica reads the master's data first. Without any, the next cron applies the timeout."""
     world = given_connected_replica()
     world.seconds(1)

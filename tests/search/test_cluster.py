@@ -262,7 +262,7 @@ def test_results_are_complete_or_errors_during_a_failover(fault: str) -> None:
     assert ask(others[0], SEARCH) == FOUND
 
 
-def test_a_silent_master_ends_the_query_at_its_time_limit_and_a_client_may_leave() -> None:
+def test_an_unresponsive_master_ends_the_query_at_its_time_limit_and_a_client_may_leave() -> None:
     world = start(2)
     first, second = world.nodes
     ask(first, CREATE, SEARCH)

@@ -88,7 +88,7 @@ def test_each_failover_of_a_shard_is_listed_once_with_its_cause_also_without_the
 
 
 @pytest.mark.parametrize("is_durable", [True, False], ids=["durable", "ordinary"])
-def test_a_master_that_still_loads_its_data_after_a_crash_is_not_called_silent(is_durable: bool) -> None:
+def test_a_master_that_still_loads_its_data_after_a_crash_is_not_called_unresponsive(is_durable: bool) -> None:
     cluster = Observed(is_durable=is_durable)
     master, successor, *_ = cluster.world.shard_of(cluster.world.nodes[0])
     seen = successor.state.nodes[master.state.myself.node_id]
@@ -103,7 +103,7 @@ def test_a_master_that_still_loads_its_data_after_a_crash_is_not_called_silent(i
     assert all(event.cause is Cause.CRASH for event in cluster.events(Kind.FAILED))
 
 
-def test_a_durable_master_that_returns_during_the_vote_is_not_called_silent() -> None:
+def test_a_durable_master_that_returns_during_the_vote_is_not_called_unresponsive() -> None:
     cluster = Observed(is_durable=True)
     world = cluster.world
     master, *members = world.nodes
@@ -153,7 +153,7 @@ def test_a_durable_shard_tells_silence_from_a_restart_and_from_a_master_without_
 
 
 @pytest.mark.parametrize("is_durable", [True, False], ids=["durable", "ordinary"])
-def test_a_silent_machine_is_named_also_without_the_new_master(is_durable: bool) -> None:
+def test_an_unresponsive_machine_is_named_also_without_the_new_master(is_durable: bool) -> None:
     cluster = Observed(is_durable=is_durable, cluster_node_timeout=15_000, cluster_silence_timeout=1000)
     world = cluster.world
     world.nodes[0].cut_power()
@@ -161,5 +161,5 @@ def test_a_silent_machine_is_named_also_without_the_new_master(is_durable: bool)
 
     (account,) = cluster.events(Kind.FAILOVER)
     (seen,) = cluster.events(Kind.FAILOVER, without=world.owner_of(0))
-    assert account.cause is seen.cause is Cause.SILENT_MACHINE
+    assert account.cause is seen.cause is Cause.UNRESPONSIVE_MACHINE
     assert account.outage_ms is not None and account.outage_ms >= 1000

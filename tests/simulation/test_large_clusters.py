@@ -130,11 +130,11 @@ def test_a_slow_network_stops_no_master_and_adds_few_messages() -> None:
 
 
 @pytest.mark.parametrize(("delay_ms_max", "limit_ms"), [(3, 500), (300, 6000)])
-def test_ten_silent_machines_are_replaced_with_one_election_each(delay_ms_max: int, limit_ms: int) -> None:
+def test_ten_unresponsive_machines_are_replaced_with_one_election_each(delay_ms_max: int, limit_ms: int) -> None:
     world = LargeWorld(1, 22, TIMEOUT_MS, delay_ms_max)
     world.run(2000)
 
-    *_, agree_ms = scale.measure_failover(world, 10, is_silent=True)
+    *_, agree_ms = scale.measure_failover(world, 10, is_unresponsive=True)
 
     assert TIMEOUT_MS < agree_ms <= TIMEOUT_MS * 3 // 2 + limit_ms
     assert {node.state.current_epoch for node in world.nodes[10:]} == {22 + 10}

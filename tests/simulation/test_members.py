@@ -329,7 +329,7 @@ def test_in_a_list_of_addresses_an_empty_node_finds_its_former_self_after_a_swap
 
 
 @pytest.mark.slow
-def test_an_empty_node_at_the_outdated_address_of_a_silent_member_does_not_replace_it() -> None:
+def test_an_empty_node_at_the_outdated_address_of_an_unresponsive_member_does_not_replace_it() -> None:
     world = formed(6, 1)
     moved, emptied = [node for node in world.nodes if node.state.myself.is_replica][:2]
     outdated = dict(world.network.names)

@@ -41,7 +41,7 @@ def test_a_cut_off_master_disconnects_waiting_clients_and_refuses_new_ones() -> 
     assert str(refused[0]).startswith("CLUSTERDOWN The master does not reach a majority")
 
 
-def test_the_plain_port_closes_its_connections_to_a_silent_master_and_names_the_successor() -> None:
+def test_the_plain_port_closes_its_connections_to_an_unresponsive_master_and_names_the_successor() -> None:
     world = durable_shard(cluster_plain_port=PLAIN_PORT)
     master, replica, _ = world.nodes
     blocked, heard = ask(replica, PLAIN_PORT, "BLPOP", "queue", 0), list[Reply]()

@@ -67,7 +67,7 @@ class KeyRouter:
         self._credentials = credentials
         self._links: dict[Address, Link] = {}
         self._selected: dict[Address, int] = {}
-        self._silent: set[Address] = set()  # The cluster may not know yet that these nodes have failed.
+        self._unresponsive: set[Address] = set()  # The cluster may not know yet that these nodes have failed.
         self._unsettled: dict[Address, int] = {}  # With the time of the first write.
         self._settled_losses = 0
         self._owners: list[Address | None] = [contact] * SLOT_COUNT
@@ -94,7 +94,7 @@ class KeyRouter:
         """The masters and replicas that are not known to have failed."""
         if not self.is_cluster:
             return [self.contact]
-        failed = self._silent | {address for address, row in self.rows.items() if _has_failed(row)}
+        failed = self._unresponsive | {address for address, row in self.rows.items() if _has_failed(row)}
         return [address for address, row in self.rows.items() if row.slot_ranges or address not in failed]
 
     @property
@@ -118,7 +118,7 @@ class KeyRouter:
         if link is None:
             link = self._links[address] = self.new_link(address)
             self._selected[address] = 0
-            self._silent.discard(address)
+            self._unresponsive.discard(address)
         if database is not None and database != self._selected[address]:
             call(link, "SELECT", database)
             self._selected[address] = database
@@ -185,7 +185,7 @@ class KeyRouter:
 
     def forget(self, address: Address) -> None:
         """Close the connection to a node that does not answer."""
-        self._silent.add(address)
+        self._unresponsive.add(address)
         if (link := self._links.pop(address, None)) is not None:
             link.close()
 

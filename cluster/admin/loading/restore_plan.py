@@ -213,7 +213,7 @@ def check_target(console: Console, files: Files, plan: Plan, loader: KeyLoader, 
     _plan_libraries(console, files, plan, loader.router, options)
     if files.manifest is not None and (options.users or (options.users is None and not options.is_partial)):
         plan.users = plan_users(loader, files.manifest, files.user_lines(), is_forced=bool(options.users))
-    _report_silent_nodes(console, plan, loader)
+    _report_unresponsive_nodes(console, plan, loader)
 
 
 def _plan_deletion(files: Files, plan: Plan, loader: KeyLoader, options: RestoreOptions) -> Counter[Address] | None:
@@ -302,7 +302,7 @@ def _plan_libraries(console: Console, files: Files, plan: Plan, router: KeyRoute
         console.left_out("library", printable_name(name), "The files have several versions of it. Only one is loaded.")
 
 
-def _report_silent_nodes(console: Console, plan: Plan, loader: KeyLoader) -> None:
+def _report_unresponsive_nodes(console: Console, plan: Plan, loader: KeyLoader) -> None:
     """Name the nodes that could not be checked. The restore goes on, because a lost machine is a usual cause for it."""
     router = loader.router
     concerned = set(map(router.owner, plan.needs.slots))

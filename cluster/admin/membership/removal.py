@@ -1,7 +1,7 @@
 """``del-node``: remove a node from its cluster, whether it answers or not.
 
-Invariants  No node with slots, in a move, or with the only copy of keys is removed. About the slots of a silent node,
-            all others are asked. No node that a takeover has spared is reset, or gets another master.
+Invariants  No node with slots, in a move, or with the only copy of keys is removed. About the slots of an unresponsive
+            node, all others are asked. No node that a takeover has spared is reset, or gets another master.
             A server that has another id than the cluster expects at its address gets no order. A second run finishes
             a removal.
 Source      clusterManagerCommandDeleteNode in redis-cli.c, which knows only the nodes that answer.
@@ -42,7 +42,8 @@ def delete_node(context: Context, contact: Address, name: str, moving: Migration
     rows = [row for member in members.values() for row in read_nodes(member.link) if not row.is_in_handshake]
     node_id = _id_of(name, members, rows)
     node = members.pop(node_id, None)
-    if node_id in view.loading_ids:  # The wait is over. As a silent node it would be forgotten, and stay a replica.
+    # The wait is over. As an unresponsive node it would be forgotten, and stay a replica.
+    if node_id in view.loading_ids:
         raise Refused(f"[ERR] Node {name} still loads its data.", hint="Try again after the load, or stop the node.")
     if node is not None and node.slots:
         console.hint("With --move-slots, the other masters get its slots first.")
@@ -79,7 +80,10 @@ def _spare_sole_writes(view: ClusterView, node_id: str) -> None:
 
 
 def _report_untold(context: Context, rows: list[NodeRow]) -> None:
-    """Name the silent nodes. One that the cluster has given up is no omission: it may be the next to be removed."""
+    """Name the unresponsive nodes.
+
+    One that the cluster has given up is no omission: it may be the next to be removed.
+    """
     reason = "it does not answer, and still knows the removed node. Repeat this command when it is back"
     given_up = []
     for row in rows:

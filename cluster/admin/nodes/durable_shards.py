@@ -215,7 +215,7 @@ def findings(facts: Sequence[Facts]) -> Iterator[Finding]:
         for node_id in filter(None, fact.text("durable_silent_members").split(",")):
             if node_id not in with_bad_disk:
                 text = f"member {node_id} of {shard} does not answer, but counts for its majority"
-                yield Finding(Severity.WARNING, text, _silent_member_advice(fact.node, node_id))
+                yield Finding(Severity.WARNING, text, _unresponsive_member_advice(fact.node, node_id))
 
 
 def _disk_problem(node: ClusterNode, files: str) -> str:
@@ -329,7 +329,7 @@ def remove_member(context: Context, masters: Sequence[ClusterNode], node_id: str
     context.wait_until(lambda: node_id not in _members(master), _REMOVAL_TIMEOUT_MS, _POLL_MS)
 
 
-def _silent_member_advice(master: ClusterNode, node_id: str) -> str:
+def _unresponsive_member_advice(master: ClusterNode, node_id: str) -> str:
     """Return the remedy for a member that does not answer."""
     return f"start it, or add a new replica and run: {PROGRAM} del-node {master.address} {node_id}"
 
@@ -388,7 +388,7 @@ def _describe(context: Context, view: ClusterView, master: ClusterNode, mode: st
         console.warn(f"[WARNING] {head} It stops if one of them fails.")
     for node_id in members:
         if node_id not in with_bad_disk and all(node.node_id != node_id for node in working):
-            console.warn(f"[WARNING] Member {node_id} does not work: {_silent_member_advice(master, node_id)}")
+            console.warn(f"[WARNING] Member {node_id} does not work: {_unresponsive_member_advice(master, node_id)}")
     storages = {_field(node, "storage") for node in working}
     console.line("   " + next((text for name, text in _POWER_FAILURES.items() if name in storages), ""))
 

@@ -180,7 +180,7 @@ def report_absent(
     """Report the nodes that did not answer as left out. The flags choose the nodes that the command needs.
 
     The cluster has ``given_up`` a node without slots that it marks as failed. A report is complete without such nodes.
-    A silent node that the command does not need gets a warning, and stands under ``silent_nodes`` in ``--json``.
+    An unresponsive node that the command does not need gets a warning, and stands under ``silent_nodes`` in ``--json``.
     """
     unneeded = []
     for row in view.absent:

@@ -285,7 +285,10 @@ class AtomicMigration:
         return answering[:1] or [other.master, *outsiders[:1]]
 
     def _follow(self, node: ClusterNode, witness: ClusterNode) -> bool:
-        """Connect to a silent node at the new address that ``witness`` knows. Return whether it answers there."""
+        """Connect to an unresponsive node at the new address that ``witness`` knows.
+
+        Return whether it answers there.
+        """
         with contextlib.suppress(NodeError):
             for row in read_nodes(witness.link, only={node.node_id}):
                 if (

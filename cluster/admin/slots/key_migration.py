@@ -87,7 +87,7 @@ class KeyMigrator:
     context: Context
     view: ClusterView
     options: MigrationOptions
-    _silent_masters: set[str] = attrs.field(factory=set)
+    _unresponsive_masters: set[str] = attrs.field(factory=set)
     _one_by_one: set[str] = attrs.field(factory=set)
     """The ids of nodes that take only one slot in a command, as Redis does."""
     _serving: set[str] = attrs.field(factory=set)
@@ -319,7 +319,7 @@ class KeyMigrator:
         """Tell the other masters the new owner. A failure is not serious, because gossip tells them too."""
         told: list[ClusterNode] = []
         for node in self.view.masters:
-            if node in (source, target) or node.node_id in self._silent_masters:
+            if node in (source, target) or node.node_id in self._unresponsive_masters:
                 continue
             try:
                 node.link.send("CLUSTER", "SETSLOT", slot, "NODE", target.node_id)
@@ -334,7 +334,7 @@ class KeyMigrator:
                 self._give_up_on(node, error)
 
     def _give_up_on(self, node: ClusterNode, error: NodeError) -> None:
-        self._silent_masters.add(node.node_id)
+        self._unresponsive_masters.add(node.node_id)
         if isinstance(error, ReplyError) and error.text.startswith((NOT_A_MASTER, _ONE_SLOT_ONLY)):
             return  # It was replaced by its replica meanwhile, or it is a Redis node, which gossip tells in time.
         self.context.console.complain(f"{error}\n*** Going on without {node.address}: gossip will tell it.")

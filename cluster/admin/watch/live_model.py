@@ -198,7 +198,7 @@ class LiveModel:
     _colours: dict[str, int] = attrs.field(factory=dict)
     _claims: object = None
     _growing: tuple[str, str, int] | None = None  # The slots moved by the newest event: from, to, number.
-    _testimonies: dict[str, Testimony] = attrs.field(factory=dict)  # By node id. Those of a silent node stay.
+    _testimonies: dict[str, Testimony] = attrs.field(factory=dict)  # By node id. Those of an unresponsive node stay.
     _noted: Sequence[Event] = ()  # The merged events of the nodes.
 
     def addresses(self) -> list[Address]:
@@ -234,11 +234,11 @@ class LiveModel:
     def _merge(self, answers: Mapping[Address, Answer]) -> Picture:
         answers = {address: answer for address, answer in answers.items() if answer.rows}
         if not answers:
-            silent = {
+            unresponsive = {
                 node_id: attrs.evolve(node, is_answering=False, requests_per_s=0, client_count=0)
                 for node_id, node in self.picture.nodes.items()
             }
-            return attrs.evolve(self.picture, nodes=silent, moves=())
+            return attrs.evolve(self.picture, nodes=unresponsive, moves=())
         own = {answer.myself.node_id: (address, answer) for address, answer in answers.items()}
         listed = Counter(row.node_id for answer in answers.values() for row in answer.rows if not row.is_in_handshake)
         members = [node_id for node_id, count in listed.items() if 2 * count > len(answers)]
@@ -314,7 +314,7 @@ class LiveModel:
     def _measured(
         self, node: NodeState, answer: Answer | None, flags: Counter[str], offsets: Mapping[str, int]
     ) -> NodeState:
-        """Add the flags that others give a node, and its own figures. A silent node keeps its last sizes."""
+        """Add the flags that others give a node, and its own figures. An unresponsive node keeps its last sizes."""
         earlier = self.picture.nodes.get(node.node_id, node)
         state = attrs.evolve(
             node,

@@ -1,6 +1,6 @@
 """The connections of the live view, which ask all servers at the same time, once a second.
 
-Uses asyncio, because Textual does. A silent node does not delay the answers of others.
+Uses asyncio, because Textual does. An unresponsive node does not delay the answers of others.
 """
 
 from __future__ import annotations

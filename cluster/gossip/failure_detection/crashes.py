@@ -136,7 +136,7 @@ def _was_in_sync(ctx: Context, master: Node) -> bool:
         return False
     if not persistence_levels.keeps_as_well(ctx.state.myself.risk, master.risk) and ctx.state.rules.can_lose_data:
         return False
-    is_link_open = master.is_unreachable and facts.is_in_sync()  # A silent machine closes no connection.
+    is_link_open = master.is_unreachable and facts.is_in_sync()  # An unresponsive host closes no connection.
     is_old = master.crashed_ms - master.repl_offset_ms >= IN_SYNC_MS
     return (
         facts.has_synchronised()

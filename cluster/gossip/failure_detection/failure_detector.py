@@ -175,13 +175,13 @@ def is_answering(ctx: Context, node: Node) -> bool:
     return node.link is not None and not node.is_absent and owes_no_answer
 
 
-def suspect_if_silent(ctx: Context, node: Node) -> bool:
+def suspect_if_unresponsive(ctx: Context, node: Node) -> bool:
     """Mark ``node`` as PFAIL if its ping has been unanswered for a node timeout. Return True if that is new.
 
     Any message since then clears the node, because a busy bus delays PONGs.
     """
-    silent_ms = min(ctx.age_ms(node.ping_sent_ms), ctx.age_ms(node.data_received_ms))
-    if silent_ms <= ctx.node_timeout_ms or (node.is_suspected and not node.is_early_suspect):
+    unresponsive_ms = min(ctx.age_ms(node.ping_sent_ms), ctx.age_ms(node.data_received_ms))
+    if unresponsive_ms <= ctx.node_timeout_ms or (node.is_suspected and not node.is_early_suspect):
         return False
     ctx.log(LogLevel.DEBUG, f"*** NODE {node.node_id} possibly failing")
     ctx.state.pfail_nodes += not node.is_pfail

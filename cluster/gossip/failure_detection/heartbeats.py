@@ -116,7 +116,7 @@ class Heartbeats:
             next_ms = min(next_ms, (self._round + 1) * self._round_ms - state.unix_offset_ms + TICK_MS)
         for node in state.watched:
             next_ms = min(next_ms, self._next_look_ms(node))
-        for node in self._silent_nodes(next_ms - ctx.node_timeout_ms // 2):
+        for node in self._unresponsive_nodes(next_ms - ctx.node_timeout_ms // 2):
             if not node.ping_sent_ms:
                 allowed_ms = self._next_allowance_ms if not self._allowance and self._can_wait(node) else 0
                 next_ms = min(next_ms, max(self._last_pong_ms(node) + ctx.node_timeout_ms // 2, allowed_ms))
@@ -129,16 +129,16 @@ class Heartbeats:
             return self.ctx.now_ms
         if node.is_myself:
             return FOREVER_MS
-        silent_since_ms = max(node.ping_sent_ms, node.data_received_ms)
+        unresponsive_since_ms = max(node.ping_sent_ms, node.data_received_ms)
         if not node.has_address and node.ping_sent_ms:
             next_ms = FOREVER_MS
         elif node.link is None:
             next_ms = self._next_attempt_ms(node)
         elif node.ping_sent_ms:
-            next_ms = max(silent_since_ms + timeout_ms // 2, node.link.created_ms + timeout_ms)
+            next_ms = max(unresponsive_since_ms + timeout_ms // 2, node.link.created_ms + timeout_ms)
         else:
             return self._last_pong_ms(node) + timeout_ms // 2
-        return next_ms if node.is_suspected else min(next_ms, silent_since_ms + timeout_ms)
+        return next_ms if node.is_suspected else min(next_ms, unresponsive_since_ms + timeout_ms)
 
     def _next_attempt_ms(self, node: Node) -> int:
         """Return the time of the next attempt to connect to a node without a link."""
@@ -184,7 +184,7 @@ class Heartbeats:
             return list(state.nodes.values())
         nodes = state.watched.copy()
         can_wait = []
-        for node in self._silent_nodes(ctx.now_ms - self._ping_age_ms):
+        for node in self._unresponsive_nodes(ctx.now_ms - self._ping_age_ms):
             if node not in nodes and self._can_wait(node):
                 can_wait.append(node)
             else:
@@ -199,7 +199,9 @@ class Heartbeats:
         return node.shard_master is not myself.shard_master
 
     def _allowed(self, nodes: list[Node]) -> list[Node]:
-        """Return those of the silent nodes for which the allowance is enough: masters first, otherwise at random."""
+        """Return those of the unresponsive nodes for which the allowance is enough: masters first, otherwise at
+        random.
+        """
         ctx = self.ctx
         if ctx.now_ms >= self._next_allowance_ms:
             self._next_allowance_ms = ctx.now_ms + ctx.node_timeout_ms // ALLOWANCES_PER_TIMEOUT
@@ -218,10 +220,10 @@ class Heartbeats:
         interval_ms = self.ctx.settings.cluster_ping_interval
         return min(age_ms, max(interval_ms, RANDOM_PING_MS)) if interval_ms else age_ms
 
-    def _silent_nodes(self, since_ms: int) -> Iterator[Node]:
+    def _unresponsive_nodes(self, since_ms: int) -> Iterator[Node]:
         """Yield the other nodes from which the table has no PONG since this time. Gossip entries may tell of one."""
         state = self.ctx.state
-        for node_id in state.pongs.silent_since(state.to_unix_ms(since_ms)):
+        for node_id in state.pongs.unresponsive_since(state.to_unix_ms(since_ms)):
             node = state.nodes[node_id]
             if node is not state.myself:
                 yield node
@@ -318,7 +320,7 @@ class Heartbeats:
         if node.ping_sent_ms:
             # Only a PONG clears a suspicion. After a power failure, a peer may use just the other link.
             heard_ms = 0 if node.is_suspected else node.data_received_ms
-            links.renew_if_silent(ctx, node, ctx.age_ms(max(node.ping_sent_ms, heard_ms)))
+            links.renew_if_unresponsive(ctx, node, ctx.age_ms(max(node.ping_sent_ms, heard_ms)))
         link = node.link
         if link is not None and not node.ping_sent_ms and ctx.age_ms(self._last_pong_ms(node)) > self._ping_age_ms:
             if node.connecting_ms == ctx.now_ms:
@@ -329,7 +331,7 @@ class Heartbeats:
             # The replica waits for the offset at which this master paused, so send it with every tick.
             outgoing.send_ping(ctx, link, MessageType.PING)
         elif node.ping_sent_ms:
-            return failure_detector.suspect_if_silent(ctx, node)
+            return failure_detector.suspect_if_unresponsive(ctx, node)
         return False
 
     def _report_suspicions(self, *, is_new: bool) -> None:

@@ -21,7 +21,7 @@ from typing import Final
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import Context
 from cluster.gossip.failure_detection import reverse_pings
-from cluster.gossip.links import renew_if_silent
+from cluster.gossip.links import renew_if_unresponsive
 from cluster.gossip.nodes import Node
 from cluster.gossip.outgoing import ping_unless_pending
 from cluster.gossip.state import FOREVER_MS, Todo
@@ -143,7 +143,7 @@ class QuorumCheck:
             return
         for node in self._ring:
             if waits_ms[node] >= wait_ms:
-                renew_if_silent(ctx, node, waits_ms[node])
+                renew_if_unresponsive(ctx, node, waits_ms[node])
         if wait_ms > timeout_ms:
             if not clock.unanswered_since_ms:
                 ctx.log(LogLevel.NOTICE, "A majority of masters has not answered this node for cluster-node-timeout.")

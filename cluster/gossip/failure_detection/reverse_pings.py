@@ -14,7 +14,7 @@ from typing import Final
 
 from cluster.gossip.engine_context import Context
 from cluster.gossip.failure_detection.failure_detector import clear_suspicion
-from cluster.gossip.links import renew_if_silent
+from cluster.gossip.links import renew_if_unresponsive
 from cluster.gossip.nodes import Node
 from cluster.gossip.outgoing import ping_unless_pending, send_ping
 from cluster.gossip.wire.messages import MessageType
@@ -60,4 +60,4 @@ def collect_answer(ctx: Context, node: Node) -> None:
     clear_suspicion(ctx, node)
     if node.ping_sent_ms and node.link is not None:
         # Votes and publications need the outbound link, and no other rule renews it while the peer answers.
-        renew_if_silent(ctx, node, ctx.age_ms(max(node.ping_sent_ms, node.link.drained_ms)))
+        renew_if_unresponsive(ctx, node, ctx.age_ms(max(node.ping_sent_ms, node.link.drained_ms)))

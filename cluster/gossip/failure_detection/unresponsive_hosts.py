@@ -1,4 +1,4 @@
-"""Silent machines: a node whose kernel does not answer is given up long before a node timeout has passed.
+"""Unresponsive hosts: a node whose kernel does not answer is given up long before a node timeout has passed.
 
 Role        Chooses the nodes that the adapter probes (transport/probes.py), and measures their silence with each tick.
 Evidence    A node is *unreachable* if its kernel has answered nothing for ``cluster-silence-timeout``. It is *lost* if
@@ -45,14 +45,14 @@ def timeout_ms(ctx: Context) -> int:
     return setting and max(setting, TIMEOUT_MS_MIN)
 
 
-def is_long(ctx: Context, silent_ms: int) -> bool:
+def is_long(ctx: Context, unresponsive_ms: int) -> bool:
     """Return whether the silence timeout is on, and has passed after this time."""
-    return silent_ms > 0 and 0 < timeout_ms(ctx) <= silent_ms + EARLY_MS
+    return unresponsive_ms > 0 and 0 < timeout_ms(ctx) <= unresponsive_ms + EARLY_MS
 
 
 def is_lost(ctx: Context, node: Node) -> bool:
     """Return whether ``node`` is unreachable, while a majority has answered."""
-    return is_long(ctx, node.silent_ms)
+    return is_long(ctx, node.unresponsive_ms)
 
 
 def is_cut_off(ctx: Context) -> bool:
@@ -74,8 +74,10 @@ def review(ctx: Context, elapsed_ms: int) -> bool:
     kept = [node for node in state.probed if node.is_unreachable and node.unconfirmed_ms < ctx.node_timeout_ms]
     wanted = dict.fromkeys(node for node in (*members, *voters, *master, *kept) if not node.is_myself)
     for node in state.probed:
-        is_silent = node.kernel_answers is False and ctx.age_ms(node.data_received_ms) > elapsed_ms and node in wanted
-        _set_silence(ctx, node, node.unconfirmed_ms + step_ms if is_silent else 0)
+        is_unresponsive = (
+            node.kernel_answers is False and ctx.age_ms(node.data_received_ms) > elapsed_ms and node in wanted
+        )
+        _set_silence(ctx, node, node.unconfirmed_ms + step_ms if is_unresponsive else 0)
     state.probed = tuple(wanted)
     _run_clocks(members, step_ms)
     _run_clocks([node for node in voters if node.is_myself or node not in members], step_ms)
@@ -91,7 +93,7 @@ def review(ctx: Context, elapsed_ms: int) -> bool:
 def _set_silence(ctx: Context, node: Node, unconfirmed_ms: int) -> None:
     was_unreachable = node.is_unreachable
     node.unconfirmed_ms, node.is_unreachable = unconfirmed_ms, is_long(ctx, unconfirmed_ms)
-    node.silent_ms = min(node.silent_ms, unconfirmed_ms)
+    node.unresponsive_ms = min(node.unresponsive_ms, unconfirmed_ms)
     if node.is_unreachable == was_unreachable or node.refused_since_ms or node in ctx.hooks.electors():
         return
     if node.is_unreachable:
@@ -109,7 +111,7 @@ def _run_clocks(electors: Sequence[Node], step_ms: int) -> None:
     )
     has_majority = answers * 2 > len(electors)
     for node in electors:
-        node.silent_ms = node.silent_ms + step_ms if has_majority and node.unconfirmed_ms else 0
+        node.unresponsive_ms = node.unresponsive_ms + step_ms if has_majority and node.unconfirmed_ms else 0
 
 
 def _review_own_shard(ctx: Context, voters: Sequence[Node], elapsed_ms: int) -> None:

@@ -153,7 +153,8 @@ def _begin_connection(family: int, address: Any, source: str, source_port: int =
 
 
 def prepare_connection(sock: socket.socket, *, keepalive_seconds: int) -> str | None:
-    """Make a TCP connection non-blocking and undelayed, with probes of a silent peer after ``keepalive_seconds``.
+    """Make a TCP connection non-blocking and undelayed, with probes of an unresponsive peer after
+    ``keepalive_seconds``.
 
     0 means no probes. Return the reason if the kernel refuses an option; the connection works without it. Raises
     OSError only for a socket that remains blocking, because a blocking socket could hold up every other connection.

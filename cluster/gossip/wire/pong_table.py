@@ -104,16 +104,16 @@ class PongTable:
         time = 0 if position is None else self._times >> position * FIELD_BITS & TIME_MAX
         return (self._origin + time) * UNIT_MS if time else 0
 
-    def silent_since(self, unix_ms: int) -> Iterable[str]:
+    def unresponsive_since(self, unix_ms: int) -> Iterable[str]:
         """Return the ids of the nodes from which no PONG since this time is known."""
         limit = max(unix_ms // UNIT_MS - self._origin, 1)
         if limit > TIME_MAX:
             return self.members.ids
         high = self.members.ones << FIELD_BITS - 1
-        silent = self._at_least(self._times, self.members.ones * limit) ^ high
-        if not silent:
+        unresponsive = self._at_least(self._times, self.members.ones * limit) ^ high
+        if not unresponsive:
             return ()
-        marks = silent.to_bytes(2 * len(self.members.ids), "little")[1::2]
+        marks = unresponsive.to_bytes(2 * len(self.members.ids), "little")[1::2]
         return itertools.compress(self.members.ids, marks)
 
     def as_sent(self, unix_ms: int) -> PongTimes:

@@ -164,7 +164,7 @@ class Exchange:
         self._has_thread = False
         """True while a thread uses the connection."""
         self._received = b""
-        self._is_silent = False
+        self._is_unresponsive = False
         """True if no answer has arrived since the timer was set."""
         self._may_repeat = True
         """True until the target has answered, or a second connection was tried. As in Redis, there is a second one,
@@ -271,16 +271,16 @@ class Exchange:
             self._take(lines)
 
     def _take(self, answers: list[bytes]) -> None:
-        self._is_silent = self._may_repeat = False
+        self._is_unresponsive = self._may_repeat = False
         self._listener.answered(answers)
 
     def _watch_silence(self) -> None:
         """Fail after the timeout without an answer. A thread watches its own steps."""
-        self._is_silent = True
+        self._is_unresponsive = True
         self._timer = self._server.timers.call_at(clock.monotonic_ms() + self._timeout_ms, self._check_silence)
 
     def _check_silence(self) -> None:
-        if self._is_silent and not self._has_thread:
+        if self._is_unresponsive and not self._has_thread:
             self._may_repeat = False
             self._fail(MIGRATE_READING)
         else:

@@ -271,7 +271,9 @@ class DurableMode(ShardHooks):
             "position": f"{shard.position[0]}-{shard.position[1]}" if shard.has_data else "none",
             "committed": str(self.engine.commits.committed),
             "members": ",".join(shard.ctx.state.durable_members),
-            "silent_members": ",".join(self.engine.members.silent() if shard.is_active and not shard.exile else ()),
+            "silent_members": ",".join(
+                self.engine.members.unresponsive() if shard.is_active and not shard.exile else ()
+            ),
             "storage": ("memory", "written", "synced")[shard.storage],
         }
         if shard.is_active and shard.ctx.state.myself.is_master and not shard.leads:

@@ -38,8 +38,8 @@ class FormerMaster:
             assert stream.master is not None
             # Without Sentinels, an idle master sends only its pings.
             ping_ms = 0 if server.replication.is_monitored() else server.settings.repl_ping_replica_period * 1000
-            is_silent = clock.monotonic_ms() - stream.master.last_interaction_ms > ping_ms + HELLO_MS
-            return Evidence.NONE if is_silent else Evidence.LINKED_MASTER
+            is_unresponsive = clock.monotonic_ms() - stream.master.last_interaction_ms > ping_ms + HELLO_MS
+            return Evidence.NONE if is_unresponsive else Evidence.LINKED_MASTER
         living = {(node.ip, node.port): node for node in server.cluster.nodes.values() if not node.is_suspected}
         if (master := living.get((stream.master_host or "", stream.master_port))) is None:
             return Evidence.NONE

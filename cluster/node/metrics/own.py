@@ -82,8 +82,8 @@ def _add_durable_shard(page: Page, info: str) -> None:
     if not fields:
         return
     states = {name: fields["state"] == state for name, state in _STATES.items()}
-    members, silent = (fields[name].count(",") + bool(fields[name]) for name in ("members", "silent_members"))
+    members, unresponsive = (fields[name].count(",") + bool(fields[name]) for name in ("members", "silent_members"))
     page.add("hashslot_durable_state", "1 for the present durable_state.", states)
     page.add("hashslot_durable_term", "The term of the durable shard.", int(fields["term"]))
     page.add("hashslot_durable_members", "Members of the durable shard.", members)
-    page.add("hashslot_durable_silent_members", "Members that do not answer.", silent)
+    page.add("hashslot_durable_silent_members", "Members that do not answer.", unresponsive)

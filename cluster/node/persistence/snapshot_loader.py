@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
 
 _SILENT_CPU_S = 0.1
-"""The CPU time after which a load serves clients in any case, because other nodes miss a silent node."""
+"""The CPU time after which a load serves clients in any case, because other nodes miss an unresponsive node."""
 _CREDIT_S = 0.01
 """The most time by which later sleeps of key-load-delay are shortened after a long one."""
 _DAMAGE = "Internal error in RDB reading offset "
@@ -45,11 +45,11 @@ class Loading:
     started_ms: int = attrs.field(factory=clock.monotonic_ms)
     loaded_bytes: int = 0
     is_async: bool = False
-    _silent_until_s: float = attrs.field(factory=lambda: clock.SOURCE.thread_s() + _SILENT_CPU_S)
+    _unresponsive_until_s: float = attrs.field(factory=lambda: clock.SOURCE.thread_s() + _SILENT_CPU_S)
 
     def serves_clients(self) -> bool:
         """Return whether the load may be interrupted for other tasks."""
-        return self.loaded_bytes >= self.silent_bytes or clock.SOURCE.thread_s() >= self._silent_until_s
+        return self.loaded_bytes >= self.silent_bytes or clock.SOURCE.thread_s() >= self._unresponsive_until_s
 
     def eta_seconds(self) -> int:
         """Return how many seconds the rest of the load takes at its speed so far."""

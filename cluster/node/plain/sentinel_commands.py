@@ -207,7 +207,7 @@ class SentinelAnswers:
 
 
 def _is_down(node: Node) -> bool:
-    """Return whether clients should avoid another node. A refusing port or a silent machine counts at once."""
+    """Return whether clients should avoid another node. A refusing port or an unresponsive host counts at once."""
     return not node.is_myself and (node.is_suspected or node.is_stopping or node.is_absent)
 
 

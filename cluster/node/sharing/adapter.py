@@ -22,7 +22,7 @@ from cluster.node.sharing.users import NODE_USER, SharedUsers, is_shared
 from cluster.resp.encode import OK, error
 from cluster.sessions.blocking import may_block
 from cluster.sessions.session import BlockedState
-from cluster.sharing.engine import SILENT_PEER_MS
+from cluster.sharing.engine import UNRESPONSIVE_PEER_MS
 from cluster.sharing.messages import Note, decode_note, encode_note
 
 if TYPE_CHECKING:
@@ -216,7 +216,7 @@ class Sharing:
 
     def log_node_in(self, client: Session, secret: bytes) -> None:
         """Block a client until its secret is known as that of a peer. The peer's note may come after its AUTH."""
-        server, users, end_ms = self._server, self.users, clock.monotonic_ms() + SILENT_PEER_MS
+        server, users, end_ms = self._server, self.users, clock.monotonic_ms() + UNRESPONSIVE_PEER_MS
         assert users is not None
 
         def answer(now_ms: int) -> bytes | None:

@@ -46,7 +46,7 @@ class ThinNode:
         for link in list(self._peers):
             self._close(link)
 
-    def fall_silent(self) -> None:
+    def stop_responding(self) -> None:
         """End the machine. No connection is closed, and none is refused."""
         self._world.cut([self], self._world.nodes)
         self.kill()

@@ -66,14 +66,14 @@ _ANY_FIREWALL: Final = """
     reject any-node any-node both|inbound|drop; wait 300; reset-links nodes every 50; wait 300..2000; expect-no-loss
 """
 
-_SILENT_MASTERS: Final = tuple(
+_UNRESPONSIVE_MASTERS: Final = tuple(
     f"""
     # The replica of a silent master serves soon, and that master has stopped by then.
     {silence} node0; wait {OUTAGE_MS}; expect node3 serving; expect node0 not-serving
     """
     for silence in ("partition", "mute", "cut-power")
 )
-_SILENT_WITHOUT_HEIR: Final = """
+_UNRESPONSIVE_WITHOUT_HEIR: Final = """
     # A replica that has lost its master long before the voters is not elected early.
     cut node0 node3; wait 2400..3000; partition node0; wait 2000; mend; wait 1500; expect node0 serving
 """
@@ -136,11 +136,11 @@ SCENARIOS: Final = {
     ),
     "silent-master": Scenario(
         "the machine of a master falls silent, in ordinary shards with a silence timeout",
-        _SILENT_MASTERS,
+        _UNRESPONSIVE_MASTERS,
         beginning=_WATCHFUL,
     ),
     "silent-master-without-heir": Scenario(
-        "the same, after the master has served without its replica", (_SILENT_WITHOUT_HEIR,), beginning=_WATCHFUL
+        "the same, after the master has served without its replica", (_UNRESPONSIVE_WITHOUT_HEIR,), beginning=_WATCHFUL
     ),
     "false-alarms": Scenario(
         "a switch stalls, packets are lost or processes stand still, and the silence timeout replaces no master",

@@ -112,7 +112,7 @@ class Servers(World):
 
     @property
     def failure_timeout_ms(self) -> int:
-        """The time after which a silent master counts as failed."""
+        """The time after which an unresponsive master counts as failed."""
         return int(self.settings["cluster_node_timeout"]) if "cluster" in self.setup.words else 1000
 
     # -- addresses --------------------------------------------------------------------------------------

@@ -70,7 +70,7 @@ def test_each_kept_file_with_missing_keys_is_an_error(is_master: bool) -> None:
     ("state", "severity", "remedy"),
     [("ok", Severity.WARNING, "del-node 10.0.0.1:7000 c"), ("fail", Severity.ERROR, "TAKEOVER")],
 )
-def test_silent_members_of_a_durable_shard_are_found(state: str, severity: Severity, remedy: str) -> None:
+def test_unresponsive_members_of_a_durable_shard_are_found(state: str, severity: Severity, remedy: str) -> None:
     first, *others = facts_of(healthy())
     first = with_info(first, f"durable_state:{state}", "durable_members:a,b,c", "durable_silent_members:c")
     (finding,) = examine([first, *others])

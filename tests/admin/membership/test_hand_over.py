@@ -246,7 +246,7 @@ def test_new_nodes_with_data_are_refused() -> None:
         run(cluster, *NEW)
 
 
-def test_a_cluster_with_a_silent_node_is_refused() -> None:
+def test_a_cluster_with_an_unresponsive_node_is_refused() -> None:
     cluster = six_nodes()
     cluster.nodes[4].is_down = True
     with pytest.raises(Refused, match=r"10\.0\.0\.5:7000 is part of the cluster and does not answer"):

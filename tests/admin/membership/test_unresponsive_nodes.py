@@ -1,4 +1,6 @@
-"""A silent node is left out of ``create``, ``del-node`` and ``rebalance``, unless the cluster has given it up."""
+"""An unresponsive node is left out of ``create``, ``del-node`` and ``rebalance``, unless the cluster has given it
+up.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +21,7 @@ from tests.admin.membership.test_membership import NEW, A, with_extra_nodes
 
 @pytest.mark.parametrize("has_failed", [False, True])
 @pytest.mark.parametrize("command", ["del-node", "rebalance"])
-def test_a_silent_master_without_slots(monkeypatch: pytest.MonkeyPatch, command: str, has_failed: bool) -> None:
+def test_an_unresponsive_master_without_slots(monkeypatch: pytest.MonkeyPatch, command: str, has_failed: bool) -> None:
     cluster, master, replica = with_extra_nodes()
     master.is_down = True
     listed, row = ModelNode.do_cluster_nodes, f"{NEW}@17000 master".encode()
@@ -37,7 +39,7 @@ def test_a_silent_master_without_slots(monkeypatch: pytest.MonkeyPatch, command:
     assert any("WARNING" in line and str(NEW) in line for line in person.complaints.splitlines()) is has_failed
 
 
-def test_del_node_takes_no_loading_node_for_a_silent_one(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_del_node_takes_no_loading_node_for_an_unresponsive_one(monkeypatch: pytest.MonkeyPatch) -> None:
     """The others would forget it, so no second run could reset it."""
     cluster, _, replica = with_extra_nodes()
     listed, loading = ModelNode.do_cluster_nodes, ErrorReply("LOADING Redis is loading the dataset in memory")

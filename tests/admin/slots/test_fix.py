@@ -283,7 +283,7 @@ def test_a_listed_node_that_looks_for_its_place_gets_no_slots(monkeypatch: pytes
     assert not changes(cluster)
 
 
-def test_a_silent_target_without_slots_prevents_the_repair_of_all_slots() -> None:
+def test_an_unresponsive_target_without_slots_prevents_the_repair_of_all_slots() -> None:
     cluster = three_masters()
     one, two, _ = cluster.nodes
     new = cluster.add("10.0.0.4", 7000)

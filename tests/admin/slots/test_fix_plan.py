@@ -103,14 +103,22 @@ def test_the_repair(nodes: list[Node], expected: str) -> None:
     assert summary(nodes) == summary(nodes[::-1]) == expected
 
 
-SILENT_TARGET = "b, the target of the migration, does not answer"
+UNRESPONSIVE_TARGET = "b, the target of the migration, does not answer"
 OBSTACLES = {
-    "the target is away": ([node("a", to="b"), away("b")], SILENT_TARGET, "Start b again."),
-    "its replica waits": ([node("a", to="b"), away("b"), node("c", master_id="b")], SILENT_TARGET, "replica c take"),
-    "strays are no successor": ([node("a", to="b"), away("b"), node("c", keys=1, of="a")], SILENT_TARGET, "Start b"),
+    "the target is away": ([node("a", to="b"), away("b")], UNRESPONSIVE_TARGET, "Start b again."),
+    "its replica waits": (
+        [node("a", to="b"), away("b"), node("c", master_id="b")],
+        UNRESPONSIVE_TARGET,
+        "replica c take",
+    ),
+    "strays are no successor": (
+        [node("a", to="b"), away("b"), node("c", keys=1, of="a")],
+        UNRESPONSIVE_TARGET,
+        "Start b",
+    ),
     "the target's successor is away": (
         [node("a", to="c"), away("b"), node("c", master_id="b")],
-        SILENT_TARGET,
+        UNRESPONSIVE_TARGET,
         "Start b",
     ),
     "a newer owner is away": ([node("a"), node("c", "b", of="b"), away("b", epoch=2)], "b, the owner, does", "Start b"),

@@ -63,17 +63,17 @@ def test_a_new_link_begins_with_one_ping_and_its_silence_counts_from_the_attempt
     assert lost.ping_sent_ms == bench.now_ms
 
 
-def test_a_silent_link_is_replaced_after_half_the_node_timeout() -> None:
+def test_an_unresponsive_link_is_replaced_after_half_the_node_timeout() -> None:
     """The connection can be broken although the peer works."""
     bench = EngineHarness()
     peer = bench.peer("a")
     bench.ticks(TIMEOUT_MS, answering=[peer])
-    link, silent_since_ms = peer.link, bench.now_ms
+    link, unresponsive_since_ms = peer.link, bench.now_ms
 
     while peer.link is link:
         effects = bench.tick()
 
-    assert TIMEOUT_MS // 2 < bench.now_ms - silent_since_ms <= TIMEOUT_MS + 200
+    assert TIMEOUT_MS // 2 < bench.now_ms - unresponsive_since_ms <= TIMEOUT_MS + 200
     assert [close.link for close in of_kind(effects, CloseLink)] == [link]
     assert not peer.is_pfail
     assert [opened.link.node for opened in of_kind(bench.tick(), OpenLink)] == [peer]
@@ -191,14 +191,14 @@ def test_a_node_without_any_address_is_suspected_too() -> None:
 def test_reconnecting_does_not_make_the_silence_shorter() -> None:
     bench = EngineHarness()
     peer = bench.peer("a")
-    peer.ping_sent_ms = silent_since_ms = bench.now_ms
+    peer.ping_sent_ms = unresponsive_since_ms = bench.now_ms
     assert peer.link is not None
     (opened,) = of_kind(bench.do(bench.engine.link_closed(peer.link, bench.now_ms)), OpenLink)
 
     effects = bench.do(bench.engine.link_connected(opened.link, peer.ip, "10.0.0.9", bench.now_ms))
 
     assert len(sent(effects, MessageType.PING)) == 1
-    assert peer.ping_sent_ms == silent_since_ms
+    assert peer.ping_sent_ms == unresponsive_since_ms
 
 
 def test_a_pong_ends_pfail() -> None:
@@ -496,16 +496,16 @@ def test_ticks_may_rest_while_all_nodes_answer() -> None:
     assert not any(peer.is_pfail for peer in peers)
 
 
-def test_a_silent_node_is_suspected_as_early_after_rests() -> None:
+def test_an_unresponsive_node_is_suspected_as_early_after_rests() -> None:
     bench = EngineHarness(cluster_node_timeout=TYPICAL_TIMEOUT_MS)
     peer, others = bench.peer("a"), [bench.peer(letter) for letter in "bcde"]
     bench.be_ok()
     bench.ticks(YOUNG_VIEW_MS + 1000, answering=[peer, *others])
 
-    silent_since_ms = bench.now_ms
+    unresponsive_since_ms = bench.now_ms
     while not peer.is_suspected:
         rest_and_tick(bench)
         bench.ticks(100, answering=others)
 
-    assert bench.now_ms - silent_since_ms <= TYPICAL_TIMEOUT_MS * 3 // 2 + 200
+    assert bench.now_ms - unresponsive_since_ms <= TYPICAL_TIMEOUT_MS * 3 // 2 + 200
     assert bench.engine.next_tick_ms() <= bench.now_ms

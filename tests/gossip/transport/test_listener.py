@@ -34,7 +34,7 @@ async def test_a_packet_without_a_proof_does_not_reach_the_engine(tmp_path: Path
 
 
 @in_trio
-async def test_a_probe_and_a_silent_peer_are_closed_in_time_and_are_no_refusals(
+async def test_a_probe_and_an_unresponsive_peer_are_closed_in_time_and_are_no_refusals(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(listener, "HANDSHAKE_SECONDS", 0.1)

@@ -59,21 +59,21 @@ def drop_packets(sock: socket.socket) -> None:
     sock.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HP", 1, ctypes.addressof(program)))
 
 
-def test_a_process_that_neither_accepts_nor_reads_is_not_silent(peer: Peer) -> None:
+def test_a_process_that_neither_accepts_nor_reads_is_not_unresponsive(peer: Peer) -> None:
     peer.await_answers()
     drop_packets(peer.listener)  # As with a full accept queue, no further connection is made.
 
     peer.await_answers(20)
 
 
-def test_a_port_that_refuses_is_not_silent(peer: Peer) -> None:
+def test_a_port_that_refuses_is_not_unresponsive(peer: Peer) -> None:
     peer.await_answers()
     peer.listener.close()
 
     peer.await_answers(5)
 
 
-def test_a_machine_that_drops_packets_is_silent_until_a_new_connection_reaches_it(peer: Peer) -> None:
+def test_a_machine_that_drops_packets_is_unresponsive_until_a_new_connection_reaches_it(peer: Peer) -> None:
     peer.await_answers()
     drop_packets(peer.accept())
     drop_packets(peer.listener)

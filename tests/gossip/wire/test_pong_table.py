@@ -46,11 +46,11 @@ def test_a_merge_keeps_the_later_time_of_each_node(
 
 
 @given(notes, st.integers(0, STEP_MS - UNIT_MS))
-def test_the_silent_nodes_are_those_without_a_later_time(entries: list[tuple[str, int]], age_ms: int) -> None:
+def test_the_unresponsive_nodes_are_those_without_a_later_time(entries: list[tuple[str, int]], age_ms: int) -> None:
     table = table_of(entries)
     now_ms = START_MS + max([at_ms for _, at_ms in entries], default=0)
 
-    silent = set(table.silent_since(now_ms - age_ms))
+    silent = set(table.unresponsive_since(now_ms - age_ms))
 
     assert silent == {name for name in IDS if table.time_of(name) < rounded(now_ms - age_ms)}
 

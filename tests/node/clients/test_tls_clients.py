@@ -135,7 +135,7 @@ def test_an_acknowledgement_of_a_replica_does_not_end_the_rest_of_the_cron(
     assert not bench.server.passes.rests
 
 
-def test_a_replica_that_is_only_sent_data_counts_as_silent(bench: ServerHarness, client: TlsClient) -> None:
+def test_a_replica_that_is_only_sent_data_counts_as_unresponsive(bench: ServerHarness, client: TlsClient) -> None:
     """Otherwise a dead replica would stay a good one for min-replicas-to-write while writes arrive."""
     (session,) = bench.server.reactor._tls_clients.values()
     session.replica = Replica(session, Announcement(), ReplicaState.ONLINE, since_ms=0, ack_ms=0)

@@ -319,7 +319,7 @@ def test_a_reset_keeps_the_keys_of_a_replica_whose_master_is_gone() -> None:
     assert keys_in(replica, file) == names("old", 20)
 
 
-def test_a_link_to_a_silent_master_is_no_evidence() -> None:
+def test_a_link_to_an_unresponsive_master_is_no_evidence() -> None:
     scene = Scene.of_cluster(masters=1)
     master, replica = scene.shard
     master.cut_power()

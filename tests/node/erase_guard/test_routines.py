@@ -175,14 +175,14 @@ def test_a_forced_failover_under_writes_raises_no_alarm_on_the_other_replica() -
     assert scene.states() == [State.QUIET]
 
 
-@pytest.mark.parametrize(("silent_ms", "state"), [(1000, State.QUIET), (15_000, State.MISSING)])
-def test_a_former_master_that_has_missed_its_ping_does_not_count_as_working(silent_ms: int, state: State) -> None:
+@pytest.mark.parametrize(("unresponsive_ms", "state"), [(1000, State.QUIET), (15_000, State.MISSING)])
+def test_a_former_master_that_has_missed_its_ping_does_not_count_as_working(unresponsive_ms: int, state: State) -> None:
     scene = Scene.of_replication(servers=3)
     master, promoted, ahead = scene.shard
     promoted.command("REPLICAOF", "NO", "ONE")
     scene.fill("lost", 5, master)
     scene.world.network.cut |= {(master.ip, ahead.ip), (ahead.ip, master.ip)}
-    scene.world.run(silent_ms)
+    scene.world.run(unresponsive_ms)
 
     ahead.command("REPLICAOF", promoted.ip, PORT)
     scene.world.run(8000)

@@ -206,7 +206,7 @@ def test_connections_close_in_a_partition_and_new_ones_wait_for_its_end(pair: Pa
     assert patient.reply() == 1
 
 
-def test_a_connection_with_tls_works_until_its_master_is_silent() -> None:
+def test_a_connection_with_tls_works_until_its_master_is_unresponsive() -> None:
     value = random.Random(0).randbytes(8 << 20)
     with PlainShard(1, tls=shared_certificates()) as shard, shard.plain(shard.nodes[1]) as client:
         assert client.call("ECHO", value) == value

@@ -332,7 +332,7 @@ def test_tasks_connect_and_accept() -> None:
     assert receive(accepted[0], 4) == b"PING"
 
 
-def test_a_silent_peer_has_limited_time(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unresponsive_peer_has_limited_time(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tls_context, "HANDSHAKE_SECONDS", 0.01)
     ours, theirs = socket.socketpair()
     with pytest.raises(TimeoutError):

@@ -234,7 +234,9 @@ def test_a_partition_delays_data_and_loses_none(network: Network, host: Host) ->
     assert b"".join(received) == b"xxxxx"
 
 
-def test_a_killed_peer_resets_its_connections_and_one_without_power_is_silent(network: Network, host: Host) -> None:
+def test_a_killed_peer_resets_its_connections_and_one_without_power_is_unresponsive(
+    network: Network, host: Host
+) -> None:
     received: list = []
     connected(network, host, received)
     host.cut_power()

@@ -159,7 +159,7 @@ MUTATIONS = [
     Mutation(
         "durable-dead-members-pile-up",
         "cluster/durability/members.py",
-        "if len(members) % 2 == 0 or not self.silent():",
+        "if len(members) % 2 == 0 or not self.unresponsive():",
         "if True:",
         "a new replica raises the majority although a member is dead",
         "durable-replacements",

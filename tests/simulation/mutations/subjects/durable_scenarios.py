@@ -184,7 +184,7 @@ MUTATIONS = [
     Mutation(
         "durable-waits-for-tcp",
         "cluster/durability/stream_watchdog.py",
-        "(is_silent and master.repl_offset > link.read_offset)",
+        "(is_unresponsive and master.repl_offset > link.read_offset)",
         "False",
         "a replica keeps a stalled link after a partition",
         "durable-returns",
@@ -227,7 +227,7 @@ MUTATIONS = [
     Mutation(
         "durable-begins-without-replica",
         "cluster/durability/mode_changes.py",
-        "self.unready_replica() or self._silent_replica(asked_ms)",
+        "self.unready_replica() or self._unresponsive_replica(asked_ms)",
         "None",
         "durable writes begin while a replica is away",
         "durable-beginnings",
@@ -244,7 +244,7 @@ MUTATIONS = [
     Mutation(
         "durable-keeps-dead-member",
         "cluster/durability/members.py",
-        "leaving += sorted(self._lost(), key=self._silent_ms, reverse=True)",
+        "leaving += sorted(self._lost(), key=self._unresponsive_ms, reverse=True)",
         "pass",
         "a new replica never takes the place of a dead member",
         "durable-replacements",

@@ -6,8 +6,8 @@ MUTATIONS = [
     Mutation(
         "founder-waits-for-nobody",
         "cluster/bootstrap/assignments.py",
-        "    if gaps := survey.gaps():  # A silent",
-        "    if gaps := survey.gaps() * (len(survey.answers) < max(count - 1, 3)):  # A silent",
+        "    if gaps := survey.gaps():  # An unresponsive",
+        "    if gaps := survey.gaps() * (len(survey.answers) < max(count - 1, 3)):  # An unresponsive",
         "the first member founds a cluster without those that start later",
         "members-in-time",
     ),

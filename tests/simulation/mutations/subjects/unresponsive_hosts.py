@@ -1,4 +1,4 @@
-"""Mutations of the rules for silent machines."""
+"""Mutations of the rules for unresponsive hosts."""
 
 from tests.simulation.mutations.mutation import Mutation
 
@@ -6,8 +6,8 @@ MUTATIONS = [
     Mutation(
         "silence-waits-for-node-timeout",
         "cluster/durability/election.py",
-        "return is_lost or silent_ms > ctx.node_timeout_ms",
-        "return silent_ms > ctx.node_timeout_ms",
+        "return is_lost or unresponsive_ms > ctx.node_timeout_ms",
+        "return unresponsive_ms > ctx.node_timeout_ms",
         "a durable shard waits for the node timeout, although its master's machine is silent",
         "durable-silence",
     ),
