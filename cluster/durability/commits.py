@@ -66,7 +66,7 @@ class Commits:
         self.progress: dict[str, Progress] = {}
         self.answered_ms = 0
         """The time since which a majority has sent acknowledgements."""
-        self.cut_off_ms = 0
+        self.partitioned_ms = 0
         """The last time at which the machines of a majority were silent. Later acknowledgements end that state."""
         self._lease_until_ms = 0
         self._is_majority_near = False
@@ -99,8 +99,8 @@ class Commits:
             return DROP
         if index <= self.committed and (not is_of_master or issued_ms < self._lease_until_ms):
             return SEND
-        is_cut_off = is_of_master and self.cut_off_ms > self.answered_ms
-        return DROP if is_cut_off or now_ms - issued_ms > shard.ctx.node_timeout_ms else WAIT
+        is_partitioned = is_of_master and self.partitioned_ms > self.answered_ms
+        return DROP if is_partitioned or now_ms - issued_ms > shard.ctx.node_timeout_ms else WAIT
 
     def hurry(self, now_ms: int) -> None:
         """Ask for what the replies of this pass will need: a mark, a longer lease, or news of the master."""
@@ -119,7 +119,7 @@ class Commits:
         self.progress = {}
         self.committed = self._stored = self._told_committed = self._awaited = 0
         self.answered_ms = self._lease_until_ms = 0
-        self.cut_off_ms = 0
+        self.partitioned_ms = 0
         self._is_majority_near = False
 
     def are_replicas_informed(self) -> bool:

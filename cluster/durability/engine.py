@@ -174,7 +174,7 @@ class Durability:
         if shard.yields_to_heirs:
             return BAD_DISK
         is_connected = len(self._replication.feed.replicas) + 1 >= shard.charter.quorum
-        is_connected = is_connected and commits.answered_ms >= commits.cut_off_ms
+        is_connected = is_connected and commits.answered_ms >= commits.partitioned_ms
         return b"" if is_connected and commits.committed and now_ms - commits.answered_ms <= timeout_ms else NO_MAJORITY
 
     def foreign_node_id(self) -> str:
@@ -291,7 +291,7 @@ class Durability:
         ctx, commits = self._ctx, self.commits
         heartbeat_ms = min(ctx.node_timeout_ms // HEARTBEATS_PER_TIMEOUT, HEARTBEAT_MS_MAX)
         self._charters.is_review_due = True
-        step_down.stop_if_cut_off(self.shard, commits)
+        step_down.stop_if_partitioned(self.shard, commits)
         if step_down.review(self.shard, commits) or self.shard.yields_to_heirs:
             self._lead(self.shard.audience())
         if ctx.age_ms(self._reminded_ms) >= heartbeat_ms:

@@ -44,18 +44,18 @@ def review(shard: Shard, commits: Commits) -> bool:
     return True
 
 
-def stop_if_cut_off(shard: Shard, commits: Commits) -> None:
+def stop_if_partitioned(shard: Shard, commits: Commits) -> None:
     """Stop serving if the machines of a majority are silent.
 
     This master asks for no successor. The others elect one if they can, and after a stalled switch they need none.
     """
     ctx = shard.ctx
-    if unresponsive_hosts.is_cut_off(ctx) and unresponsive_hosts.is_long(
+    if unresponsive_hosts.is_partitioned(ctx) and unresponsive_hosts.is_long(
         ctx, ctx.age_ms(max(commits.answered_ms, shard.term_began_ms))
     ):
-        if commits.cut_off_ms <= commits.answered_ms:
+        if commits.partitioned_ms <= commits.answered_ms:
             shard.log("the machines of a majority are silent, so I stop serving.")
-        commits.cut_off_ms = ctx.now_ms
+        commits.partitioned_ms = ctx.now_ms
 
 
 def _has_heirs(shard: Shard, commits: Commits) -> bool:

@@ -44,7 +44,7 @@ class MinorityFailover:
         if not self._can_replace(master):
             self._due_ms, self._unable_ms = FOREVER_MS, ctx.now_ms
             return
-        if not self._is_cut_off(master):
+        if not self._is_partitioned(master):
             return  # The wait continues, because a report can expire before gossip repeats it.
         self._due_ms = min(self._due_ms, self._start_ms(master))
         if ctx.now_ms >= max(self._due_ms, self._retry_ms) and not ctx.state.manual.end_ms:
@@ -54,7 +54,7 @@ class MinorityFailover:
             election.abandon(ctx)
             manual.ask_master_to_pause(ctx, master)
 
-    def _is_cut_off(self, master: Node) -> bool:
+    def _is_partitioned(self, master: Node) -> bool:
         """Return whether so many masters report the master as failing that it has no majority."""
         state = self._ctx.state
         if master.is_fail:

@@ -160,15 +160,15 @@ class SharingEngine:
         """Note any message of a peer, before gossip clears a suspicion. Return whether there may be notes to send."""
         peer = self._peer(node)
         is_back = not peer.heard_ms or (node.is_suspected and now_ms - peer.heard_ms > RETRY_MS)
-        was_cut_off = is_back and self._is_cut_off()
+        was_partitioned = is_back and self._is_partitioned()
         peer.heard_ms = now_ms
         if not self.shares(node):
             return bool(self.away_ms)
-        if was_cut_off and not self.away_ms:
+        if was_partitioned and not self.away_ms:
             self.catch_up(now_ms)
         return is_back or peer.link is not node.link
 
-    def _is_cut_off(self) -> bool:
+    def _is_partitioned(self) -> bool:
         nodes = self._state.nodes.values()
         heard = sum(not node.is_myself and not _is_down(node) and self._peer(node).heard_ms > 0 for node in nodes)
         return self._state.health is ClusterHealth.FAIL or 2 * (heard + 1) <= len(nodes)

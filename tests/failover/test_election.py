@@ -97,7 +97,7 @@ def test_an_election_ends_with_its_reason_so_that_the_next_failure_has_one_at_on
     assert sent(bench.wait(100), MessageType.FAILOVER_AUTH_REQUEST)
 
 
-def test_a_master_that_is_cut_off_from_the_majority_is_replaced_although_its_replica_reaches_it() -> None:
+def test_a_partitioned_master_from_the_majority_is_replaced_although_its_replica_reaches_it() -> None:
     bench = Replica()
     bench.master_fails()
     bench.now_ms += 1

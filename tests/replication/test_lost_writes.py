@@ -27,7 +27,7 @@ def acknowledge(world: World, replica: Replica) -> None:
     world.replication.feed.acknowledge(replica, world.replication.state.master_repl_offset, world.now_ms)
 
 
-def given_cut_off_master() -> tuple[World, int]:
+def given_partitioned_master() -> tuple[World, int]:
     """Return a master that has lost its only replica, and the offset that the replica had acknowledged."""
     world = World()
     replica = world.online_replica()
@@ -49,7 +49,7 @@ def backlog_start(world: World) -> int:
 
 
 def test_the_backlog_keeps_what_no_replica_has() -> None:
-    world, shared = given_cut_off_master()
+    world, shared = given_partitioned_master()
     for _ in range(10):
         world.write(b"SET", b"k", bytes(1 << 20))
         world.sleep()
@@ -68,7 +68,7 @@ def test_the_backlog_keeps_what_no_replica_has() -> None:
 def test_the_configured_size_decides_whether_a_replica_continues(
     megabytes: int, is_durable: bool, continues: bool
 ) -> None:
-    world, shared = given_cut_off_master()
+    world, shared = given_partitioned_master()
     replication = world.replication
     replication.state.required_replid = "" if is_durable else None
     world.write(b"SET", b"k", bytes(megabytes << 20))
@@ -81,7 +81,7 @@ def test_the_configured_size_decides_whether_a_replica_continues(
 
 
 def test_it_keeps_a_limited_amount() -> None:
-    world, _ = given_cut_off_master()
+    world, _ = given_partitioned_master()
     for _ in range(70):
         world.write(b"SET", b"k", bytes(1 << 20))
         world.sleep()
@@ -128,7 +128,7 @@ def test_a_new_master_keeps_its_history_from_the_beginning() -> None:
 
 
 def test_a_returning_master_takes_its_stream_once() -> None:
-    world, shared = given_cut_off_master()
+    world, shared = given_partitioned_master()
     world.write(b"SET", b"lost", b"1")
     world.input(world.replication.set_master, *NEW_MASTER)
 
@@ -141,13 +141,13 @@ def test_a_returning_master_takes_its_stream_once() -> None:
 
 
 def test_there_is_nothing_to_take_if_a_replica_has_all_of_it() -> None:
-    world, _ = given_cut_off_master()
+    world, _ = given_partitioned_master()
     world.input(world.replication.set_master, *NEW_MASTER)
     assert world.replication.take_own_stream() is None
 
 
 def test_there_is_nothing_to_take_after_a_partial_synchronisation() -> None:
-    world, _ = given_cut_off_master()
+    world, _ = given_partitioned_master()
     world.write(*SET)
     world.input(world.replication.set_master, *NEW_MASTER)
     world.input(world.replication.role.partial_sync_accepted, None)
@@ -192,7 +192,7 @@ def lost_since(world: World, offset: int) -> LostStream:
 
 
 def test_imported_keys_are_no_lost_writes() -> None:
-    world, shared = given_cut_off_master()
+    world, shared = given_partitioned_master()
     for key in (b"own1", b"imported", b"imported", b"own2", b"imported", b"own3"):
         first_offset = world.replication.state.master_repl_offset + 1
         world.write(b"SET", key, b"v")
@@ -222,14 +222,14 @@ def test_each_write_has_its_database_although_the_select_has_left_the_backlog(is
 
 
 def test_the_database_is_known_in_the_middle_of_a_pipeline() -> None:
-    world, shared = given_cut_off_master()
+    world, shared = given_partitioned_master()
     world.replication.feed.feed_requests([(0, list(SET)), (3, list(SET)), (3, [b"DEL", b"k"]), (0, list(SET))])
     shared += len(command(*SET) * 2 + command(b"SELECT", b"3"))
     assert lost_since(world, shared).commands == [(3, [b"DEL", b"k"]), (0, list(SET))]
 
 
 def test_expired_and_evicted_keys_are_no_writes() -> None:
-    world, shared = given_cut_off_master()
+    world, shared = given_partitioned_master()
     feed, deletion = world.replication.feed, [b"DEL", b"k"]
     for _ in range(1500):  # So many that the notes are searched for old ones.
         feed.feed([(0, Housekeeping(deletion))])

@@ -145,16 +145,16 @@ def test_a_winner_with_too_old_data_is_found(monkeypatch: pytest.MonkeyPatch) ->
         perform(world, "cluster 2 1 1; lock-out node3; wait 3000; kill node0; wait 3000")
 
 
-@pytest.mark.parametrize("is_cut_off", [False, True])
-def test_wait_may_count_a_replica_that_was_just_reset_only_if_it_had_the_write(is_cut_off: bool) -> None:
+@pytest.mark.parametrize("is_partitioned", [False, True])
+def test_wait_may_count_a_replica_that_was_just_reset_only_if_it_had_the_write(is_partitioned: bool) -> None:
     world = World(0)
-    perform(world, f"cluster 2; clients log; hurry 100; wait 100{'; partition node1' * is_cut_off}")
+    perform(world, f"cluster 2; clients log; hurry 100; wait 100{'; partition node1' * is_partitioned}")
     perform(world, "hurry 100; wait 100; writes off; wait 50; send node1 CLUSTER RESET")
     master, replica = world.nodes
     world.retire(replica)
     item = max(world.clients.items, key=lambda item: len(item.history))
 
-    with pytest.raises(AssertionError, match="WAIT on node0 counts") if is_cut_off else contextlib.nullcontext():
+    with pytest.raises(AssertionError, match="WAIT on node0 counts") if is_partitioned else contextlib.nullcontext():
         world.judge.confirmed(item, master, 1)
 
 

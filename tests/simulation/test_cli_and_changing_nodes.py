@@ -63,7 +63,7 @@ def test_restore_names_a_replica_that_vanishes_from_a_single_master() -> None:
     assert world.tool.has_printed(f"may replace its master: {contact(world.nodes[1])}")
 
 
-def test_restore_begins_again_if_a_cluster_replaces_a_master_that_is_cut_off() -> None:
+def test_restore_begins_again_if_a_cluster_replaces_a_partitioned_master() -> None:
     fault = "meanwhile until-tool 'To restore', reject node0, until node3 master 8000, mend"
 
     world = after(f"cluster 2 1 1; {BACKUP}; {fault}; {RESTORE}; expect node3 master 8000; wait 500")

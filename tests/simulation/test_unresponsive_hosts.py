@@ -25,7 +25,7 @@ def ask(node: Node, port: int, *words: Word) -> list[Reply]:
     return replies
 
 
-def test_a_cut_off_master_disconnects_waiting_clients_and_refuses_new_ones() -> None:
+def test_a_partitioned_master_disconnects_waiting_clients_and_refuses_new_ones() -> None:
     world = durable_shard()
     master = world.nodes[0]
     world.partition([master])

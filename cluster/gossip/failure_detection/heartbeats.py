@@ -154,8 +154,8 @@ class Heartbeats:
     def _has_only_crashed(self, node: Node) -> bool:
         """Return whether a node that refuses connections has hung up, and this node's service does not depend on it."""
         state, clock = self.ctx.state, self.ctx.state.health_clock
-        may_be_cut_off = clock.stop_ms != FOREVER_MS or clock.may_be_suspected
-        return node.has_hung_up and not may_be_cut_off and node.shard_master is not state.myself.shard_master
+        may_be_partitioned = clock.stop_ms != FOREVER_MS or clock.may_be_suspected
+        return node.has_hung_up and not may_be_partitioned and node.shard_master is not state.myself.shard_master
 
     def _pause_after_crash_ms(self, node: Node) -> int:
         """Return the time between two attempts to connect to a crashed node of a large cluster.

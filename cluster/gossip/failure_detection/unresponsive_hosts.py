@@ -55,7 +55,7 @@ def is_lost(ctx: Context, node: Node) -> bool:
     return is_long(ctx, node.unresponsive_ms)
 
 
-def is_cut_off(ctx: Context) -> bool:
+def is_partitioned(ctx: Context) -> bool:
     """Return whether so many members of this durable shard are unreachable that the others are no majority."""
     members = ctx.hooks.electors()
     return sum(node.is_unreachable for node in members) * 2 >= max(len(members), 1)

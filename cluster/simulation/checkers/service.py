@@ -39,10 +39,10 @@ class Service(Rule):
     def poll(self) -> None:
         for node in self.world.nodes:
             is_judged = node.is_ready and node.in_cluster and node.state.myself.slot_count and not node.is_durable
-            is_cut_off = is_judged and not self.world.judge.reach.talks_to_majority(node)
-            if not is_cut_off or self.world.judge.reach.hears_majority(node):
+            is_partitioned = is_judged and not self.world.judge.reach.talks_to_majority(node)
+            if not is_partitioned or self.world.judge.reach.hears_majority(node):
                 self._unheard.discard(node)
-            if is_cut_off or (is_judged and self._can_hear_of_successor(node)):
+            if is_partitioned or (is_judged and self._can_hear_of_successor(node)):
                 self._warned_ms.setdefault(node, self.world.now_ms)
             else:
                 self._warned_ms.pop(node, None)

@@ -162,12 +162,12 @@ def test_the_output_of_a_client_that_does_not_read_counts_at_the_master(pair: Pa
     client.call("SET", "large", bytes(1 << 20))
     pair.master.call("CONFIG", "SET", "client-output-buffer-limit", "normal 4mb 0 0")
 
-    def is_cut_off() -> bool:
+    def is_partitioned() -> bool:
         with suppress(ConnectionError):
             client.send("GET", "large")
         return count(pair.master, "plain_clients_from_relays") == 0
 
-    eventually(is_cut_off)
+    eventually(is_partitioned)
     assert "overcoming of output buffer limits" in pair.shard.nodes[0].log_text()
     client.recv_until_closed()
     assert count(pair.replica, "plain_relayed_clients") == 0

@@ -14,12 +14,12 @@ MUTATIONS = [
     Mutation(
         "silence-master-serves-on",
         "cluster/durability/step_down.py",
-        "commits.cut_off_ms = ctx.now_ms",
+        "commits.partitioned_ms = ctx.now_ms",
         "pass",
         "a cut-off master of a durable shard lets its clients wait for the node timeout",
         test=(
             "tests/simulation/test_unresponsive_hosts.py::"
-            "test_a_cut_off_master_disconnects_waiting_clients_and_refuses_new_ones"
+            "test_a_partitioned_master_disconnects_waiting_clients_and_refuses_new_ones"
         ),
     ),
     Mutation(
