@@ -10,7 +10,7 @@ import random
 from typing import Final, NamedTuple
 
 from cluster import placement
-from cluster.bootstrap.discovery_view import Survey
+from cluster.bootstrap.discovery_view import DiscoveryView
 from cluster.bootstrap.node_info import MODES, Card, Row, Stage
 from cluster.bootstrap.replacements import is_durable, row_of_heir
 from cluster.bootstrap.scale_out import row_of_newcomer
@@ -24,7 +24,7 @@ _UNFIT: Final = {
 }
 
 
-class Place(NamedTuple):
+class Assignment(NamedTuple):
     """The cluster that a node enters."""
 
     stage: Stage
@@ -42,9 +42,9 @@ class Place(NamedTuple):
 # -- a new cluster --------------------------------------------------------------------------------
 
 
-def require_fit_founders(survey: Survey, me: Card, replicas: int) -> None:
+def require_fit_founders(view: DiscoveryView, me: Card, replicas: int) -> None:
     """Raise MustWait unless the members can found a cluster now."""
-    count = len(survey.contacts)
+    count = len(view.contacts)
     masters = placement.master_count(count, replicas)
     if masters < placement.MINIMUM_MASTERS and least_mode(count, replicas) == "no":
         # Neither the masters nor the nodes of a shard could elect a successor.
@@ -52,23 +52,23 @@ def require_fit_founders(survey: Survey, me: Card, replicas: int) -> None:
             f"{count} members with cluster-replicas {replicas} make no cluster. It needs {placement.MINIMUM_MASTERS} "
             "masters, or one master with 2 replicas"
         )
-    for entry, answer in survey.answers.items():
+    for entry, answer in view.answers.items():
         if answer.card.stage is not Stage.EMPTY:  # As a replica, it would lose its data.
             raise MustWait(f"{entry} {_UNFIT.get(answer.card.stage, 'is in a cluster that has another list')}")
         if answer.card.terms != me.terms:  # Another list could have another founder.
             raise MustWait(
                 f"{entry} has other values of cluster-members or cluster-replicas, or another number of databases"
             )
-    if gaps := survey.gaps():  # An unresponsive member may be in a cluster that has data.
+    if gaps := view.gaps():  # An unresponsive member may be in a cluster that has data.
         raise MustWait(gaps)
 
 
-def found(survey: Survey, replicas: int, mode: str) -> Place:
+def found(view: DiscoveryView, replicas: int, mode: str) -> Assignment:
     """Return the cluster that ``redis-cluster-cli create`` makes of the members."""
-    nodes = [survey.as_new_node(answer.card.node_id) for answer in survey.answers.values()]
+    nodes = [view.as_new_node(answer.card.node_id) for answer in view.answers.values()]
     plan = placement.plan_creation(nodes, replicas, random.Random(0))
     rows = []
-    for epoch, (entry, node) in enumerate(zip(survey.answers, nodes, strict=True), start=1):
+    for epoch, (entry, node) in enumerate(zip(view.answers, nodes, strict=True), start=1):
         if share := plan.share_of(node):
             slots = (2 << share.last) - (1 << share.first)
             rows.append(Row(node.node_id, entry, is_master=True, epoch=epoch, slots=slots))
@@ -77,78 +77,78 @@ def found(survey: Survey, replicas: int, mode: str) -> Place:
             assert master is not None
             rows.append(Row(node.node_id, entry, master_id=master.node_id))
     mode = least_mode(len(rows), replicas) if mode == "no" else mode
-    return Place(Stage.FOUNDING, tuple(rows), len(rows), mode)
+    return Assignment(Stage.BOOTSTRAPPING, tuple(rows), len(rows), mode)
 
 
 # -- a cluster that exists ------------------------------------------------------------------------
 
 
-def find_place(survey: Survey, me: Card, replicas: int) -> Place:
+def find_place(view: DiscoveryView, me: Card, replicas: int) -> Assignment:
     """Return the place of this empty node in the cluster that some members are in. Raises MustWait."""
-    source = newest_table(survey)
-    _require_sound_founding(survey, source, me)
-    gone = tuple(dict.fromkeys((*source.gone, *sorted(survey.gone))))
+    source = newest_table(view)
+    _require_sound_bootstrap(view, source, me)
+    gone = tuple(dict.fromkeys((*source.gone, *sorted(view.gone))))
     if source.knows(me.node_id):  # The founder has given this node its place.
-        return Place(Stage.FOUNDING, source.rows, source.epoch, source.mode, gone)
+        return Assignment(Stage.BOOTSTRAPPING, source.rows, source.epoch, source.mode, gone)
 
-    heirs = survey.heirs(source.rows)
+    heirs = view.heirs(source.rows)
     formers = [row for row in source.rows if heirs.get(row.node_id) == me.node_id]
     if formers:
-        mine = row_of_heir(survey, source, me, formers[-1], heirs)
+        mine = row_of_heir(view, source, me, formers[-1], heirs)
         if mine.is_master:
-            _require_no_other_heir(survey, source, mine)
+            _require_no_other_heir(view, source, mine)
     else:
-        mine = row_of_newcomer(survey, source, me, replicas, heirs)
+        mine = row_of_newcomer(view, source, me, replicas, heirs)
 
     former_ids = tuple(row.node_id for row in formers)
     lost_master_id = next((row.node_id for row in source.rows if row.slots & mine.slots), "")
     gone += former_ids
     if lost_master_id and lost_master_id not in former_ids:
         gone += (lost_master_id,)  # It leaves the table with its slots, although another node is its heir.
-    mode = _mode_of_shard(survey, source, mine, is_heir=bool(formers))
+    mode = _mode_of_shard(view, source, mine, is_heir=bool(formers))
     rows = _table_with(mine, source, gone)
-    return Place(Stage.JOINING, rows, max(source.epoch, mine.epoch), mode, gone, former_ids, lost_master_id)
+    return Assignment(Stage.JOINING, rows, max(source.epoch, mine.epoch), mode, gone, former_ids, lost_master_id)
 
 
-def newest_table(survey: Survey) -> Card:
+def newest_table(view: DiscoveryView) -> Card:
     """Return the card whose table this node takes. Raises MustWait if the list leads into two clusters."""
-    members = survey.members()
+    members = view.members()
     # The greater epoch has seen more failovers. A node that still joins, or knows fewer nodes, may have missed some.
     source = max(members, key=lambda card: (card.epoch, card.stage is Stage.MEMBER, len(card.rows)))
     for card in members:
         if not set(card.known) & set(source.known):
             raise MustWait(f"{card.entry} and {source.entry} are in different clusters")
     # The first pings of a new master lack the id of its shard, so a table may have a made-up one. Its own row is right.
-    told = {node_id[::-1]: row.shard_id for node_id, row in _own_rows(survey).items()}
+    told = {node_id[::-1]: row.shard_id for node_id, row in _own_rows(view).items()}
     rows = (row._replace(shard_id=told.get(row.shard_id, row.shard_id)) for row in source.rows)
     return source._replace(rows=tuple(rows))
 
 
-def _own_rows(survey: Survey) -> dict[str, Row]:
+def _own_rows(view: DiscoveryView) -> dict[str, Row]:
     """Return the row that each member has for itself, by its id."""
-    return {row.node_id: row for card in survey.members() for row in card.rows if row.node_id == card.node_id}
+    return {row.node_id: row for card in view.members() for row in card.rows if row.node_id == card.node_id}
 
 
-def _require_no_other_heir(survey: Survey, source: Card, mine: Row) -> None:
+def _require_no_other_heir(view: DiscoveryView, source: Card, mine: Row) -> None:
     """Wait while another heir may have become the master of this node's shard. The shard would fall into two."""
-    own_rows, lost = _own_rows(survey), {*survey.gone, *survey.heirs(source.rows)}
+    own_rows, lost = _own_rows(view), {*view.gone, *view.heirs(source.rows)}
     for row in source.rows:
-        card = survey.cards.get(row.node_id)
+        card = view.cards.get(row.node_id)
         has_just_joined = card is not None and card.stage is Stage.EMPTY
         # If the shard has had slots, their new master has a made-up id for it in this table.
         may_have_my_slots = not mine.slots and bool(row.slots) and row.shard_id == row.node_id[::-1]
-        can_tell = row.entry in survey.contacts and row.node_id not in lost
+        can_tell = row.entry in view.contacts and row.node_id not in lost
         if has_just_joined or (may_have_my_slots and can_tell and row.node_id not in own_rows):
             raise MustWait(f"waiting for {row.entry or row.node_id} to name its shard, which may be mine")
 
 
-def _require_sound_founding(survey: Survey, source: Card, me: Card) -> None:
-    """Stay out of a founding that may begin anew. Its table would outlive it in this node, as a second cluster."""
-    if not all(card.is_void for card in survey.members()):
-        return  # A member has got too far, so the founding stands.
-    if gaps := survey.gaps():
+def _require_sound_bootstrap(view: DiscoveryView, source: Card, me: Card) -> None:
+    """Stay out of a bootstrap that may begin anew. Its table would outlive it in this node, as a second cluster."""
+    if not all(card.is_void for card in view.members()):
+        return  # A member has got too far, so the bootstrap stands.
+    if gaps := view.gaps():
         raise MustWait(gaps)
-    is_complete = all(row.node_id in survey.cards for row in source.rows)
+    is_complete = all(row.node_id in view.cards for row in source.rows)
     if not (is_complete and source.knows(me.node_id)):
         raise MustWait("a member has lost its disk during the founding, which begins anew")
 
@@ -162,11 +162,11 @@ def _table_with(mine: Row, source: Card, gone: tuple[str, ...]) -> tuple[Row, ..
     return (*rows, mine)
 
 
-def _mode_of_shard(survey: Survey, source: Card, mine: Row, *, is_heir: bool) -> str:
+def _mode_of_shard(view: DiscoveryView, source: Card, mine: Row, *, is_heir: bool) -> str:
     """Return the value of ``durable-writes`` that this node must give its shard."""
     if not mine.is_master:
         return "no"  # A replica gets the value from its master.
     if is_heir and not is_durable(source, mine.shard_id):
         return "no"  # An ordinary shard stays one, also beside durable shards.
     # The shard is new, or has lost its value with its disks. It promises no less than any other shard.
-    return max((card.mode for card in survey.members()), key=MODES.index)
+    return max((card.mode for card in view.members()), key=MODES.index)

@@ -10,20 +10,20 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from cluster.bootstrap.discovery_view import Survey
+from cluster.bootstrap.discovery_view import DiscoveryView
 from cluster.bootstrap.node_info import Card
 from cluster.bootstrap.waiting import MustWait
 
 
-def require_own_cluster(survey: Survey, source: Card, callers: Collection[str]) -> None:
+def require_own_cluster(view: DiscoveryView, source: Card, callers: Collection[str]) -> None:
     """Raise MustWait if ``source`` may be in a neighbour's cluster. ``callers`` are the ids that have called here."""
-    listed = [row for row in source.rows if row.entry in survey.contacts and row.node_id not in survey.gone]
-    absent = [row for row in listed if row.node_id not in survey.cards]
+    listed = [row for row in source.rows if row.entry in view.contacts and row.node_id not in view.gone]
+    absent = [row for row in listed if row.node_id not in view.cards]
     if 2 * len(absent) < len(listed):
         return
     doubt = f"{source.entry} may lead into another cluster with the same list"
     for row in absent:
-        if row.is_heard and row.entry in survey.answers:
+        if row.is_heard and row.entry in view.answers:
             raise MustWait(f"{doubt}: that cluster hears another node than the one that answers at {row.entry}")
     if not any(map(source.knows, callers)):
         raise MustWait(f"{doubt}: most nodes of that cluster do not answer here, and none has called this node")

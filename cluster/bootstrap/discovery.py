@@ -66,7 +66,7 @@ class Contact:
     """The number of failed calls. It chooses among several addresses."""
 
 
-class Calls:
+class Discovery:
     """The calls of one node."""
 
     def __init__(self, ctx: Context) -> None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from cluster.bootstrap.discovery import Calls
+from cluster.bootstrap.discovery import Discovery
 from cluster.bootstrap.node_info import IN_CLUSTER, Card, Row, Stage
 from cluster.placement import NewNode
 
@@ -27,12 +27,12 @@ def name_some(names: Sequence[str]) -> str:
     return ", ".join(names[:NAMED_MAX]) + f" and {len(names) - NAMED_MAX} more" * (len(names) > NAMED_MAX)
 
 
-class Survey:
+class DiscoveryView:
     """The answers that one node has at one moment."""
 
-    def __init__(self, calls: Calls, now_ms: int) -> None:
-        self.contacts = calls.contacts
-        self.answers = calls.answers()
+    def __init__(self, discovery: Discovery, now_ms: int) -> None:
+        self.contacts = discovery.contacts
+        self.answers = discovery.answers()
         self.cards: dict[str, Card] = {answer.card.node_id: answer.card for answer in self.answers.values()}
         """The cards by node id."""
         self.gone = {node_id for card in self.cards.values() for node_id in card.gone}

@@ -1,16 +1,17 @@
-"""The forming engine of one node: it founds a cluster with the other members, joins one, and keeps it together.
+"""The bootstrap engine of one node: it founds a cluster with the other members, joins one, and keeps it together.
 
-Founding    The node at the first entry, in sorted order, founds the cluster when all members have answered as empty
+Bootstrap    The node at the first entry, in sorted order, founds the cluster when all members have answered as empty
             nodes in two rounds of calls. The others take their places from the table of any node that has one.
             The second round makes each member drop the answers that are on their way to it. So no table of an earlier
             founder, which has lost its disk since, arrives afterwards.
-            A founding node serves when all nodes know it, and its shard has its copies. If a disk is lost while no node
-            has got that far, all leave the cluster, and found it anew.
+            A bootstrap node serves when all nodes know it, and its shard has its copies. If a disk is lost while no
+            node has got that far, all leave the cluster, and found it anew.
 Invariants  An empty node answers no PING and feeds no replica. So no node takes it for the one that had its address.
             A node that was replaced gets no answer either. So it neither serves, nor follows a master that would
             replace its data.
             Only an empty node changes its cluster. The list removes no node; only an heir does.
-Usage       Call :meth:`Forming.tick` with each tick, and :meth:`Forming.on_card` for the messages of MODULE_ID.
+Usage       Call :meth:`BootstrapEngine.tick` with each tick, and :meth:`BootstrapEngine.on_card` for the messages of
+            MODULE_ID.
 Units       Monotonic milliseconds.
 """
 
@@ -20,10 +21,10 @@ import zlib
 from typing import Final
 
 from cluster.bootstrap import assignments, rejoin, table
-from cluster.bootstrap.assignments import Place
+from cluster.bootstrap.assignments import Assignment
 from cluster.bootstrap.cluster_identity import require_own_cluster
-from cluster.bootstrap.discovery import ANSWER, QUESTION, Calls
-from cluster.bootstrap.discovery_view import Survey
+from cluster.bootstrap.discovery import ANSWER, QUESTION, Discovery
+from cluster.bootstrap.discovery_view import DiscoveryView
 from cluster.bootstrap.node_info import (
     GONE_MAX,
     IN_CLUSTER,
@@ -35,7 +36,7 @@ from cluster.bootstrap.node_info import (
     parse_record,
 )
 from cluster.bootstrap.outages import cause_of_outage
-from cluster.bootstrap.reconciler import FORGOTTEN, Upkeep
+from cluster.bootstrap.reconciler import FORGOTTEN, Reconciler
 from cluster.bootstrap.spares import SPARE_MS, is_whole_without
 from cluster.bootstrap.waiting import MustWait
 from cluster.durability.bootstrap import OwnShard
@@ -66,18 +67,18 @@ _OUTSIDE: Final = {
 }
 
 
-class Forming:
-    """The forming engine of one node."""
+class BootstrapEngine:
+    """The bootstrap engine of one node."""
 
     def __init__(self, ctx: Context, operations: ClusterOperations, own: OwnShard) -> None:
         """Join the cluster engine of ``ctx``. Raises ConfigError if the record in nodes.conf is damaged."""
         self._ctx = ctx
         self._operations = operations
         self.own = own
-        self.calls = Calls(ctx)
+        self.discovery = Discovery(ctx)
         self.reason = "this node has not yet called the members"
         """The cause for which this node waits, or the cluster does; empty if there is none."""
-        self._upkeep: Upkeep | None = None
+        self._reconciler: Reconciler | None = None
         """The work of a node that is in a cluster, or has been."""
         self._round: tuple[tuple[str, ...], int] | None = None
         """On the founder: the ids of its first complete round of calls, and the end of that round."""
@@ -99,16 +100,16 @@ class Forming:
         self._answer_ping = ctx.handlers[MessageType.PING]
         ctx.handlers[MessageType.PING] = self._on_ping
 
-    def _remember(self, record: Record) -> Upkeep:
-        self._upkeep = Upkeep(self._ctx, self.own, record)
-        return self._upkeep
+    def _remember(self, record: Record) -> Reconciler:
+        self._reconciler = Reconciler(self._ctx, self.own, record)
+        return self._reconciler
 
     @property
     def stage(self) -> Stage:
         state = self._ctx.state
         has_peers = any(not node.is_myself and not node.in_handshake for node in state.nodes.values())
-        if self._upkeep is not None:
-            return self._upkeep.record.stage if has_peers or state.myself.slot_count else Stage.REMOVED
+        if self._reconciler is not None:
+            return self._reconciler.record.stage if has_peers or state.myself.slot_count else Stage.REMOVED
         if has_peers:
             return Stage.MEMBER  # An operator has made its cluster.
         is_empty = len(state.nodes) == 1 and not state.myself.slot_count and self._ctx.facts.is_database_empty()
@@ -118,15 +119,17 @@ class Forming:
     def entry(self) -> str:
         """The entry of the list that this node is; empty while that is not known."""
         my_id = self._ctx.state.myself.node_id
-        if self._upkeep is not None:
-            return self._upkeep.record.entries.get(my_id, "")
-        found = (entry for entry, one in self.calls.contacts.items() if one.answer and one.answer.card.node_id == my_id)
+        if self._reconciler is not None:
+            return self._reconciler.record.entries.get(my_id, "")
+        found = (
+            entry for entry, one in self.discovery.contacts.items() if one.answer and one.answer.card.node_id == my_id
+        )
         return next(found, "")
 
     @property
     def is_void(self) -> bool:
-        """True if this node is in a founding that can begin anew."""
-        return self._upkeep is not None and self._upkeep.is_void
+        """True if this node is in a bootstrap that can begin anew."""
+        return self._reconciler is not None and self._reconciler.is_void
 
     @property
     def is_spare(self) -> bool:
@@ -137,15 +140,17 @@ class Forming:
         if self._ctx.now_ms < self._spare_until_ms:
             return True  # Its shard has lost nothing, so a short join needs no break in its readiness.
         is_dropped = stage is Stage.REPLACED or self.reason == FORGOTTEN
-        return stage is Stage.REMOVED or (is_dropped and self.entry not in self.calls.contacts)
+        return stage is Stage.REMOVED or (is_dropped and self.entry not in self.discovery.contacts)
 
     def cause_of_outage(self) -> str:
         """Return the nodes that this member waits for, or another cause of ``cluster_state:fail``, or nothing."""
-        return cause_of_outage(self._ctx, self._upkeep.record if self._upkeep else Record(), self.calls.contacts)
+        return cause_of_outage(
+            self._ctx, self._reconciler.record if self._reconciler else Record(), self.discovery.contacts
+        )
 
     def _card(self) -> Card:
         ctx, state, settings, shard = self._ctx, self._ctx.state, self._ctx.settings, self.own.shard
-        record = Record() if self._upkeep is None else self._upkeep.record
+        record = Record() if self._reconciler is None else self._reconciler.record
         is_one_shard = master_count(len(settings.cluster_members), settings.cluster_replicas) == 1
         databases = settings.database_count() if is_one_shard else 0
         terms = (sorted(settings.cluster_members), settings.cluster_replicas, databases)
@@ -176,9 +181,9 @@ class Forming:
             self._answer_ping(link, sender, message)
 
     def _ignores_pings_of(self, node_id: str) -> bool:
-        if self._upkeep is None:
+        if self._reconciler is None:
             return self.stage is Stage.EMPTY  # The sender would take this node for the one that had its address.
-        return node_id in self._upkeep.record.gone  # With an answer, a replaced node would serve, or lose its data.
+        return node_id in self._reconciler.record.gone  # With an answer, a replaced node would serve, or lose its data.
 
     def on_card(self, link: Link, header: Header, body: Module) -> None:
         """Answer a call, or take the answer to one."""
@@ -189,27 +194,27 @@ class Forming:
         is_mine = card.node_id == self._ctx.state.myself.node_id
         if body.type == QUESTION:
             self._answer(link, card, is_mine=is_mine)
-        elif body.type != ANSWER or not self.calls.note_answer(link, header, card):
+        elif body.type != ANSWER or not self.discovery.note_answer(link, header, card):
             return
-        if self._upkeep is not None and not is_mine and self.stage in IN_CLUSTER:
-            self._upkeep.on_card(link, header, card)
+        if self._reconciler is not None and not is_mine and self.stage in IN_CLUSTER:
+            self._reconciler.on_card(link, header, card)
 
     def _answer(self, link: Link, asker: Card, *, is_mine: bool) -> None:
         card = self._card()._replace(lacks_asker=asker.entry not in self._ctx.settings.cluster_members)
         if asker.stage is Stage.EMPTY and card.stage in IN_CLUSTER:
-            record = Record() if self._upkeep is None else self._upkeep.record
+            record = Record() if self._reconciler is None else self._reconciler.record
             card = card._replace(rows=table.describe(self._ctx, record))
         if card.stage is Stage.EMPTY and asker.is_confirming and not is_mine:
-            self.calls.drop_all()  # An answer that is under way may have the table of an earlier founder.
-        if asker.stage in IN_CLUSTER and asker.entry in self.calls.contacts:
+            self.discovery.drop_all()  # An answer that is under way may have the table of an earlier founder.
+        if asker.stage in IN_CLUSTER and asker.entry in self.discovery.contacts:
             self._callers[asker.entry] = asker.node_id
         if self._is_news(asker):
-            self.calls.call_soon(asker.entry)
-        self.calls.send(link, ANSWER, card)
+            self.discovery.call_soon(asker.entry)
+        self.discovery.send(link, ANSWER, card)
 
     def _is_news(self, asker: Card) -> bool:
         """Return whether a question shows another node, or another stage, than the last answer from its entry."""
-        contact = self.calls.contacts.get(asker.entry)
+        contact = self.discovery.contacts.get(asker.entry)
         if contact is None or contact.answer is None:
             return True
         return (contact.answer.card.node_id, contact.answer.card.stage) != (asker.node_id, asker.stage)
@@ -219,24 +224,25 @@ class Forming:
     def tick(self) -> None:
         """Take the next step, and make the calls that are due."""
         ctx = self._ctx
-        self.calls.follow_settings()
+        self.discovery.follow_settings()
         if self._removed_ms is not None:
-            self._come_back(Survey(self.calls, ctx.now_ms), ctx.age_ms(self._removed_ms))
-        stage, survey = self.stage, Survey(self.calls, ctx.now_ms)
+            self._come_back(DiscoveryView(self.discovery, ctx.now_ms), ctx.age_ms(self._removed_ms))
+        stage, view = self.stage, DiscoveryView(self.discovery, ctx.now_ms)
         if stage is Stage.EMPTY:
-            self.reason = self._seek(survey)
+            self.reason = self._seek(view)
         elif stage in IN_CLUSTER:
-            upkeep = self._upkeep or self._remember(Record())
-            self.reason = upkeep.advance(survey)
-            if upkeep.must_begin_anew(survey):
+            reconciler = self._reconciler or self._remember(Record())
+            self.reason = reconciler.advance(view)
+            if reconciler.must_begin_anew(view):
                 self._begin_anew()
         elif stage is Stage.REMOVED:
-            assert self._upkeep is not None  # Only a node with a record can have left a cluster.
-            self._upkeep.record.stage, self._upkeep.record.mode = Stage.MEMBER, "no"  # For its return by add-node.
+            assert self._reconciler is not None  # Only a node with a record can have left a cluster.
+            # For its return by add-node.
+            self._reconciler.record.stage, self._reconciler.record.mode = Stage.MEMBER, "no"
         stage = self.stage
         self.reason = _OUTSIDE.get(stage, self.reason)
-        if self._upkeep is not None:
-            self._upkeep.save()
+        if self._reconciler is not None:
+            self._reconciler.save()
         if self._refuses_replicas != (stage is Stage.EMPTY):
             self._refuses_replicas = stage is Stage.EMPTY
             ctx.emit(RefuseReplicas(self._refuses_replicas))
@@ -248,60 +254,61 @@ class Forming:
                 ctx.log(LogLevel.WARNING, f"Cluster members: {self.reason}.")
 
     def _call(self, stage: Stage) -> None:
-        upkeep, hurried_ms = self._upkeep if stage is Stage.MEMBER else None, self.calls.hurried_ms
-        if upkeep is None or upkeep.has_vacancy or self.reason == FORGOTTEN:
-            self.calls.advance(lambda _entry: hurried_ms, self._card)  # This node, or an heir, waits for the answers.
+        reconciler, hurried_ms = self._reconciler if stage is Stage.MEMBER else None, self.discovery.hurried_ms
+        if reconciler is None or reconciler.has_vacancy or self.reason == FORGOTTEN:
+            # This node, or an heir, waits for the answers.
+            self.discovery.advance(lambda _entry: hurried_ms, self._card)
         else:
-            heard = upkeep.heard_entries()
-            self.calls.advance(lambda entry: max(hurried_ms, REST_MS if entry in heard else SEARCH_MS), self._card)
+            heard = reconciler.heard_entries()
+            self.discovery.advance(lambda entry: max(hurried_ms, REST_MS if entry in heard else SEARCH_MS), self._card)
 
-    def _seek(self, survey: Survey) -> str:
+    def _seek(self, view: DiscoveryView) -> str:
         """Found the cluster, or take a place in it. Return the reason for which this node waits."""
         try:
-            place = self._choose_place(survey)
+            place = self._choose_place(view)
         except MustWait as reason:
             return str(reason)
-        self._enter(place, survey)
+        self._enter(place, view)
         return "waiting for the other nodes to connect"
 
-    def _choose_place(self, survey: Survey) -> Place:
+    def _choose_place(self, view: DiscoveryView) -> Assignment:
         """Return the place of this empty node. Raises MustWait."""
         me, replicas = self._card(), self._ctx.settings.cluster_replicas
         last_round, self._round = self._round, None  # Each other reason to wait ends the confirmation.
         needless_ms, self._needless_ms = self._needless_ms, None
-        has_cluster = any(card.rows for card in survey.members())
+        has_cluster = any(card.rows for card in view.members())
         if has_cluster:
-            source = assignments.newest_table(survey)
+            source = assignments.newest_table(view)
             if not source.knows(me.node_id):
-                require_own_cluster(survey, source, self._callers.values())
-            if is_whole_without(survey, source, me):
+                require_own_cluster(view, source, self._callers.values())
+            if is_whole_without(view, source, me):
                 self._needless_ms = needless_ms or self._ctx.now_ms
-        entries = survey.entries_of(me.node_id)
+        entries = view.entries_of(me.node_id)
         if len(entries) > 1:
             raise MustWait(f"{entries[0]} and {entries[1]} both lead to this node")
         if not entries:
-            raise MustWait(survey.gaps() or "no entry of cluster-members leads to this node")
+            raise MustWait(view.gaps() or "no entry of cluster-members leads to this node")
         if has_cluster:
-            return assignments.find_place(survey, me, replicas)
+            return assignments.find_place(view, me, replicas)
 
-        assignments.require_fit_founders(survey, me, replicas)
-        founder = min(survey.contacts)
+        assignments.require_fit_founders(view, me, replicas)
+        founder = min(view.contacts)
         if me.entry != founder:
             raise MustWait(f"waiting for {founder} to found the cluster; it must reach all members")
-        ids = tuple(survey.cards)
+        ids = tuple(view.cards)
         self._round = last_round if last_round and last_round[0] == ids else (ids, self._ctx.now_ms)
-        if any(answer.asked_ms < self._round[1] for answer in survey.answers.values()):
+        if any(answer.asked_ms < self._round[1] for answer in view.answers.values()):
             raise MustWait("waiting for all members to confirm the founding")
-        return assignments.found(survey, replicas, self.own.shard.wanted_mode)
+        return assignments.found(view, replicas, self.own.shard.wanted_mode)
 
-    def _enter(self, place: Place, survey: Survey) -> None:
+    def _enter(self, place: Assignment, view: DiscoveryView) -> None:
         ctx, myself = self._ctx, self._ctx.state.myself
         entries = {row.node_id: row.entry for row in place.rows if row.entry}
         self._spare_until_ms = ctx.now_ms + SPARE_MS if self.is_spare else 0
         self._round = self._needless_ms = None
         self._remember(Record(place.stage, place.mode, entries, gone=list(place.gone)))
-        table.enter(ctx, place, survey)
-        self.calls.call_all()
+        table.enter(ctx, place, view)
+        self.discovery.call_all()
         role = f"a replica of {myself.master.node_id}" if myself.master else f"a master with {myself.slot_count} slots"
         formers = "".join(f", in place of {node_id}" for node_id in place.former_ids)
         ctx.log(LogLevel.WARNING, f"Cluster members: {place.stage.value} as {self.entry}, {role}{formers}.")
@@ -309,20 +316,20 @@ class Forming:
             text = f"master {place.lost_master_id} has lost its disk, and no replica has a copy. All its keys are lost."
             ctx.log(LogLevel.WARNING, f"Cluster members: {text}")
 
-    def _come_back(self, survey: Survey, waited_ms: int) -> None:
+    def _come_back(self, view: DiscoveryView, waited_ms: int) -> None:
         """Turn a node that has started as a removed one into an empty one, if a list has dropped it (rejoin.py)."""
         ctx, state = self._ctx, self._ctx.state
         is_removed = self.stage is Stage.REMOVED and ctx.facts.is_database_empty()
-        if is_removed and rejoin.is_dropped(survey, self.entry):
+        if is_removed and rejoin.is_dropped(view, self.entry):
             ctx.log(LogLevel.WARNING, "Cluster members: this node was removed, and begins anew as an empty one.")
             state.rename_node(state.myself, new_node_id(ctx.rng))  # The members may still refuse the old id.
             state.myself.own_shard_id = ""
             state.current_epoch = state.last_vote_epoch = state.myself.config_epoch = 0
-            self._upkeep, state.members_record, state.is_held = None, "", False
-            self.calls.drop_all()
+            self._reconciler, state.members_record, state.is_held = None, "", False
+            self.discovery.drop_all()
             ctx.todo(SAVE_UPDATE_FSYNC)
-        elif is_removed and rejoin.is_undecided(survey, waited_ms):
-            self.calls.advance(lambda _entry: max(self.calls.hurried_ms, SEARCH_MS), self._card)
+        elif is_removed and rejoin.is_undecided(view, waited_ms):
+            self.discovery.advance(lambda _entry: max(self.discovery.hurried_ms, SEARCH_MS), self._card)
         else:
             self._removed_ms = None
 
@@ -331,6 +338,6 @@ class Forming:
         ctx.log(LogLevel.WARNING, "Cluster members: a member has lost its disk during the founding. It begins anew.")
         self._operations.leave_cluster()
         self.own.give_up()
-        self._upkeep, ctx.state.members_record, ctx.state.is_held = None, "", False
-        self.calls.drop_all()
+        self._reconciler, ctx.state.members_record, ctx.state.is_held = None, "", False
+        self.discovery.drop_all()
         ctx.todo(SAVE_UPDATE_FSYNC)

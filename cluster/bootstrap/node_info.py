@@ -29,7 +29,7 @@ class Stage(enum.Enum):
     """The relation of a node to the cluster of its list."""
 
     EMPTY = "empty"  # It has no keys and no slots, and knows no other node.
-    FOUNDING = "founding"  # It has its place in a new cluster, and does not serve yet.
+    BOOTSTRAPPING = "founding"  # It has its place in a new cluster, and does not serve yet.
     JOINING = "joining"  # It has taken a place in a cluster whose nodes may not know it yet.
     MEMBER = "member"
     OCCUPIED = "occupied"  # It is alone, and has keys or slots.
@@ -37,7 +37,7 @@ class Stage(enum.Enum):
     REPLACED = "replaced"  # Another node has taken its place.
 
 
-IN_CLUSTER: Final = (Stage.FOUNDING, Stage.JOINING, Stage.MEMBER)
+IN_CLUSTER: Final = (Stage.BOOTSTRAPPING, Stage.JOINING, Stage.MEMBER)
 
 
 class Row(NamedTuple):
@@ -71,9 +71,9 @@ class Card(NamedTuple):
     """A digest of the settings in which the founders of a cluster must agree."""
     zone: str = ""
     is_confirming: bool = False
-    """True in the last round of calls before the founding."""
+    """True in the last round of calls before the bootstrap."""
     is_void: bool = False
-    """True if nothing is lost when its founding begins anew."""
+    """True if nothing is lost when its bootstrap begins anew."""
     has_keys: bool = False
     has_data: bool = False
     """True if it has a complete copy of its shard's data, or is receiving one."""

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from cluster.bootstrap import table
-from cluster.bootstrap.discovery_view import Survey
+from cluster.bootstrap.discovery_view import DiscoveryView
 from cluster.bootstrap.node_info import IN_CLUSTER, Card, Record, Stage
 from cluster.bootstrap.waiting import LOST_MASTERS
 from cluster.causes import Cause
@@ -44,7 +44,7 @@ def _without_loopback(ips: list[str]) -> list[str]:
     return [ip for ip in ips if not is_loopback(ip)]
 
 
-class Upkeep:
+class Reconciler:
     """The part of one node in keeping its cluster together."""
 
     def __init__(self, ctx: Context, own: OwnShard, record: Record) -> None:
@@ -69,7 +69,7 @@ class Upkeep:
         stage, state = self.record.stage, self._ctx.state
         is_held = stage is Stage.REPLACED or (stage is not Stage.MEMBER and not self._own.must_begin)
         stream = self._own.shard.replication.state
-        stream.is_founding, stream.is_replaced = stage is Stage.FOUNDING, stage is Stage.REPLACED
+        stream.is_bootstrapping, stream.is_replaced = stage is Stage.BOOTSTRAPPING, stage is Stage.REPLACED
         if is_held != state.is_held:
             state.is_held = is_held
             self._ctx.todo(SAVE_UPDATE)
@@ -143,19 +143,19 @@ class Upkeep:
 
     # -- time ---------------------------------------------------------------------------------------
 
-    def advance(self, survey: Survey) -> str:
+    def advance(self, view: DiscoveryView) -> str:
         """Do the work of a tick. Return the cause for which this node or the cluster waits, or nothing."""
-        self._note_entries(survey)
+        self._note_entries(view)
         self._learn_my_address()
         self._try_my_address_for_neighbours()
         self._set_mode()
-        reasons = (self._take_over(survey), self._forget_replaced(), self._settle(survey), self._misfit(survey))
+        reasons = (self._take_over(view), self._forget_replaced(), self._settle(view), self._misfit(view))
         return next(filter(None, reasons), "")
 
-    def _note_entries(self, survey: Survey) -> None:
+    def _note_entries(self, view: DiscoveryView) -> None:
         ctx, record = self._ctx, self.record
-        for node_id in survey.cards:
-            found = {entry: survey.answers[entry].asked_ms for entry in survey.entries_of(node_id)}
+        for node_id in view.cards:
+            found = {entry: view.answers[entry].asked_ms for entry in view.entries_of(node_id)}
             if record.entries.get(node_id) not in found:
                 record.entries[node_id] = max(found, key=found.__getitem__)
         record.entries = {node_id: entry for node_id, entry in record.entries.items() if node_id in ctx.state.nodes}
@@ -191,17 +191,17 @@ class Upkeep:
         elif record.mode != "no" and shard.wanted_mode == "no" and self._ctx.state.myself.is_master:
             shard.want_mode(record.mode)
 
-    def _misfit(self, survey: Survey) -> str:
+    def _misfit(self, view: DiscoveryView) -> str:
         """Return the way in which the list does not fit this cluster, or nothing."""
-        state, entries = self._ctx.state, set(survey.contacts)
-        for entry, answer in survey.answers.items():
+        state, entries = self._ctx.state, set(view.contacts)
+        for entry, answer in view.answers.items():
             card = answer.card
             if card.stage is Stage.MEMBER and not any(map(card.knows, state.nodes)):
                 return f"{entry} is in another cluster"
         my_id = state.myself.node_id
         # A card from before this node has joined cannot know it.
-        recent = {answer.card.node_id for answer in survey.answers.values() if answer.asked_ms >= self._settled_ms}
-        peers = [card for card in survey.members() if card.node_id in (recent & state.nodes.keys()) - {my_id}]
+        recent = {answer.card.node_id for answer in view.answers.values() if answer.asked_ms >= self._settled_ms}
+        peers = [card for card in view.members() if card.node_id in (recent & state.nodes.keys()) - {my_id}]
         if peers and not any(card.knows(my_id) for card in peers):
             return FORGOTTEN
         is_unlisted = self.record.entries.get(my_id) not in entries and entries <= self.heard_entries()
@@ -209,19 +209,19 @@ class Upkeep:
 
     # -- the beginning ------------------------------------------------------------------------------
 
-    def _settle(self, survey: Survey) -> str:
+    def _settle(self, view: DiscoveryView) -> str:
         """Let a new node serve when that is safe."""
         ctx, record, myself = self._ctx, self.record, self._ctx.state.myself
-        if record.stage not in (Stage.FOUNDING, Stage.JOINING):
+        if record.stage not in (Stage.BOOTSTRAPPING, Stage.JOINING):
             return ""
         peers = [node for node in ctx.state.nodes.values() if not node.is_myself and not node.in_handshake]
-        serves = any(card.stage is Stage.MEMBER and card.knows(myself.node_id) for card in survey.cards.values())
+        serves = any(card.stage is Stage.MEMBER and card.knows(myself.node_id) for card in view.cards.values())
         if (
             record.stage is Stage.JOINING or serves
         ):  # A running cluster may have unresponsive nodes. At least one must connect.
             peers = [node for node in peers if table.is_heard(ctx, node)] or peers
         lacking = [node for node in peers if node.inbound_link is None]
-        copies = self._lacking_copies() if record.stage is Stage.FOUNDING else ""
+        copies = self._lacking_copies() if record.stage is Stage.BOOTSTRAPPING else ""
         if lacking:
             return f"waiting for {record.entries.get(lacking[0].node_id, lacking[0].node_id)} to connect"
         if not copies:
@@ -243,34 +243,34 @@ class Upkeep:
 
     @property
     def is_void(self) -> bool:
-        """True in a founding, while this node has no key and its shard cannot elect a master by itself."""
+        """True in a bootstrap, while this node has no key and its shard cannot elect a master by itself."""
         myself = self._ctx.state.myself
         is_complete = len(self._own.voters) > len((myself.master or myself).replicas)
-        return self.record.stage is Stage.FOUNDING and not is_complete and self._ctx.facts.is_database_empty()
+        return self.record.stage is Stage.BOOTSTRAPPING and not is_complete and self._ctx.facts.is_database_empty()
 
-    def must_begin_anew(self, survey: Survey) -> bool:
-        """Return whether a node of the founding is lost, and all others are void."""
-        if not self.is_void or survey.gaps():
+    def must_begin_anew(self, view: DiscoveryView) -> bool:
+        """Return whether a node of the bootstrap is lost, and all others are void."""
+        if not self.is_void or view.gaps():
             return False
-        is_broken = any(node_id not in survey.cards for node_id in self.record.entries)
-        return is_broken and survey.are_void([card.node_id for card in survey.members()])
+        is_broken = any(node_id not in view.cards for node_id in self.record.entries)
+        return is_broken and view.are_void([card.node_id for card in view.members()])
 
     # -- lost disks ---------------------------------------------------------------------------------
 
-    def _take_over(self, survey: Survey) -> str:
+    def _take_over(self, view: DiscoveryView) -> str:
         """Replace this replica's master, if that has lost its disk."""
         ctx, master = self._ctx, self._ctx.state.myself.master
-        has_empty = any(card.stage is Stage.EMPTY for card in survey.cards.values())
+        has_empty = any(card.stage is Stage.EMPTY for card in view.cards.values())
         rows = table.describe(ctx, self.record) if has_empty else ()
-        self.has_vacancy = bool(survey.missing(rows))
+        self.has_vacancy = bool(view.missing(rows))
         if master is None:
             return ""
-        master.has_lost_disk = master.node_id in survey.heirs(rows)
+        master.has_lost_disk = master.node_id in view.heirs(rows)
         if not master.has_lost_disk or not master.slot_count:  # Without slots, the heir becomes the master.
             self._orphaned_ms = 0
             return ""
         if ctx.state.rules.is_durable:  # A durable shard holds its own election.
-            if self.is_void and survey.are_void([node.node_id for node in master.replicas]):
+            if self.is_void and view.are_void([node.node_id for node in master.replicas]):
                 self._own.give_up()  # The shard has never served. The heir begins it anew.
             return ""
         if master.rules.is_durable:

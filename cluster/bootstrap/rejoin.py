@@ -8,14 +8,14 @@ Units       Monotonic milliseconds.
 
 from __future__ import annotations
 
-from cluster.bootstrap.discovery_view import PATIENCE_MS, Survey
+from cluster.bootstrap.discovery_view import PATIENCE_MS, DiscoveryView
 
 
-def is_dropped(survey: Survey, entry: str) -> bool:
+def is_dropped(view: DiscoveryView, entry: str) -> bool:
     """Return whether the list of this node, or that of a member, lacks the entry of this node."""
-    return bool(entry) and (entry not in survey.contacts or any(card.lacks_asker for card in survey.members()))
+    return bool(entry) and (entry not in view.contacts or any(card.lacks_asker for card in view.members()))
 
 
-def is_undecided(survey: Survey, waited_ms: int) -> bool:
+def is_undecided(view: DiscoveryView, waited_ms: int) -> bool:
     """Return whether a further answer can still show that. Names can be outdated for PATIENCE_MS after the start."""
-    return bool(survey.gaps()) and waited_ms < PATIENCE_MS
+    return bool(view.gaps()) and waited_ms < PATIENCE_MS

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from cluster.bootstrap.discovery_view import Survey
+from cluster.bootstrap.discovery_view import DiscoveryView
 from cluster.bootstrap.node_info import Card, Row, Stage
 from cluster.bootstrap.waiting import LOST_MASTERS, LOST_MEMBERS, MustWait
 
@@ -22,8 +22,8 @@ _IF_STUCK: Final = "If it cannot, send it CLUSTER FAILOVER TAKEOVER, or remove i
 class _Shard:
     """The shard of the heir's former self, in the table of ``source``."""
 
-    def __init__(self, survey: Survey, source: Card, former: Row, heirs: Mapping[str, str]) -> None:
-        self.lost = {*heirs, *survey.gone}
+    def __init__(self, view: DiscoveryView, source: Card, former: Row, heirs: Mapping[str, str]) -> None:
+        self.lost = {*heirs, *view.gone}
         """The ids of the nodes that have lost their disks, whether or not an heir has replaced them yet."""
         self.rows = [row for row in source.rows if row.shard_id == former.shard_id]
         # A table can show two masters after a failover. The slots tell the real one, or else the disk, or the epoch.
@@ -31,7 +31,7 @@ class _Shard:
             self.rows, key=lambda row: (bool(row.slots), row.is_master, row.node_id not in self.lost, row.epoch)
         )
         self.survivors = [row for row in self.rows if row.node_id not in self.lost]
-        self.cards = [survey.cards[row.node_id] for row in self.survivors if row.node_id in survey.cards]
+        self.cards = [view.cards[row.node_id] for row in self.survivors if row.node_id in view.cards]
         """The cards of the survivors that answer."""
         self.is_durable = is_durable(source, former.shard_id)
 
@@ -49,9 +49,9 @@ def is_durable(source: Card, shard_id: str) -> bool:
     return is_assumed or any(row.elects for row in rows)
 
 
-def row_of_heir(survey: Survey, source: Card, me: Card, former: Row, heirs: Mapping[str, str]) -> Row:
+def row_of_heir(view: DiscoveryView, source: Card, me: Card, former: Row, heirs: Mapping[str, str]) -> Row:
     """Return the row with which this node replaces ``former``. Raises MustWait."""
-    shard = _Shard(survey, source, former, heirs)
+    shard = _Shard(view, source, former, heirs)
     master = shard.master
     if _has_lost_most_members(shard):
         raise MustWait(LOST_MEMBERS)
@@ -63,7 +63,7 @@ def row_of_heir(survey: Survey, source: Card, me: Card, former: Row, heirs: Mapp
         # This side may be the minority of a partition, while the majority has given the slots to another node.
         raise MustWait(LOST_MASTERS)
     for row in shard.survivors:
-        if _may_succeed(survey.cards.get(row.node_id), shard):
+        if _may_succeed(view.cards.get(row.node_id), shard):
             raise MustWait(f"waiting for {row.entry or row.node_id} to take over from my former self. {_IF_STUCK}")
     if master.slots and shard.is_durable and not _has_never_served(shard):
         # A durable shard has promised to keep its writes. Only an operator may give them up.

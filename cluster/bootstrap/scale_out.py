@@ -11,21 +11,21 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from cluster import placement
-from cluster.bootstrap.discovery_view import Survey
+from cluster.bootstrap.discovery_view import DiscoveryView
 from cluster.bootstrap.node_info import Card, Row, Stage
 from cluster.bootstrap.waiting import MustWait
 
 
-def row_of_newcomer(survey: Survey, source: Card, me: Card, replicas: int, heirs: Mapping[str, str]) -> Row:
+def row_of_newcomer(view: DiscoveryView, source: Card, me: Card, replicas: int, heirs: Mapping[str, str]) -> Row:
     """Return the row with which this node enlarges the cluster. Raises MustWait."""
-    rows = [row for row in source.rows if row.node_id not in survey.gone]
-    _require_that_i_am_no_heir(survey, rows, me, heirs)
-    if before := _entries_before_mine(survey, rows, me, heirs):
+    rows = [row for row in source.rows if row.node_id not in view.gone]
+    _require_that_i_am_no_heir(view, rows, me, heirs)
+    if before := _entries_before_mine(view, rows, me, heirs):
         raise MustWait(f"waiting for {before[0]} to join first")
 
     short = [shard for shard in _shards(rows) if len(shard) <= replicas]
     vacancies = sum(replicas + 1 - len(shard) for shard in short)
-    newcomers = len(survey.empty_nodes(rows))
+    newcomers = len(view.empty_nodes(rows))
     if newcomers - vacancies > replicas:  # The newcomers suffice for all vacancies, and for a whole shard besides.
         shard_id = me.node_id[::-1]  # As Node.shard_id derives it.
         return Row(me.node_id, me.entry, shard_id, is_master=True, epoch=source.epoch + 1)
@@ -33,33 +33,33 @@ def row_of_newcomer(survey: Survey, source: Card, me: Card, replicas: int, heirs
     working = [shard for shard in short if shard[0].is_heard]
     if not working:
         raise MustWait(f"a new shard needs {replicas + 1} new members, and the list has {newcomers}")
-    nodes = [[survey.as_new_node(row.node_id, row.ip) for row in shard] for shard in working]
-    master = working[placement.choose_master(survey.as_new_node(me.node_id), nodes)][0]
+    nodes = [[view.as_new_node(row.node_id, row.ip) for row in shard] for shard in working]
+    master = working[placement.choose_master(view.as_new_node(me.node_id), nodes)][0]
     return Row(me.node_id, me.entry, master.shard_id, master_id=master.node_id)
 
 
-def _require_that_i_am_no_heir(survey: Survey, rows: Sequence[Row], me: Card, heirs: Mapping[str, str]) -> None:
+def _require_that_i_am_no_heir(view: DiscoveryView, rows: Sequence[Row], me: Card, heirs: Mapping[str, str]) -> None:
     """Wait while this node may still prove to be an heir. As a newcomer, it would leave that shard a node short."""
-    if gaps := survey.gaps(rows):
+    if gaps := view.gaps(rows):
         raise MustWait(gaps)  # A name may be outdated, so the silent entry may be this node's.
     for row in rows:
-        if row.entry == me.entry and row.node_id not in survey.cards:  # Its link may outlive its machine for a moment.
+        if row.entry == me.entry and row.node_id not in view.cards:  # Its link may outlive its machine for a moment.
             raise MustWait(f"node {row.node_id} has my entry {me.entry}, and still answers the cluster")
-    for row in survey.missing(rows):
+    for row in view.missing(rows):
         if row.node_id not in heirs:
             raise MustWait(
                 f"node {row.node_id} answers at no entry. Start it, or remove it with redis-cluster-cli del-node"
             )
 
 
-def _entries_before_mine(survey: Survey, rows: Sequence[Row], me: Card, heirs: Mapping[str, str]) -> list[str]:
+def _entries_before_mine(view: DiscoveryView, rows: Sequence[Row], me: Card, heirs: Mapping[str, str]) -> list[str]:
     """Return the entries of the nodes whose places the table must show before this node can count the vacancies."""
-    empty = survey.empty_nodes(rows)
+    empty = view.empty_nodes(rows)
     earlier = [entry for entry, node_id in empty.items() if node_id in heirs.values() or entry < me.entry]
     placed = {row.node_id for row in rows if row.is_master or row.master_id}
-    joining = [card.entry for card in survey.members() if card.stage is not Stage.MEMBER or card.node_id not in placed]
+    joining = [card.entry for card in view.members() if card.stage is not Stage.MEMBER or card.node_id not in placed]
     # The cluster already knows such a node, so its answer is outdated, and its row may lack its shard.
-    known = [survey.cards[row.node_id] for row in rows if row.node_id in survey.cards]
+    known = [view.cards[row.node_id] for row in rows if row.node_id in view.cards]
     just_joined = [card.entry for card in known if card.stage is Stage.EMPTY]
     return earlier + joining + just_joined
 

@@ -9,19 +9,19 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.bootstrap.discovery_view import Survey
+from cluster.bootstrap.discovery_view import DiscoveryView
 from cluster.bootstrap.node_info import Card
 
 SPARE_MS: Final = 5000
 """The time for which an empty node waits beside a whole cluster before it is a spare. A newcomer joins sooner."""
 
 
-def is_whole_without(survey: Survey, source: Card, me: Card) -> bool:
+def is_whole_without(view: DiscoveryView, source: Card, me: Card) -> bool:
     """Return whether the cluster of ``source`` has no place that this empty node may have to fill."""
     if source.is_void or source.knows(me.node_id):
-        return False  # The founding needs all members.
-    rows = [row for row in source.rows if row.node_id not in survey.cards]
+        return False  # The bootstrap needs all members.
+    rows = [row for row in source.rows if row.node_id not in view.cards]
     if any(not row.entry and not row.is_heard for row in rows):
         return False  # That node has never run with a list, so it may be this node's former self.
     # The link of a former self may outlive its machine, and a name may be outdated.
-    return not survey.missing(rows) and not any(row.entry in survey.entries_of(me.node_id) for row in rows)
+    return not view.missing(rows) and not any(row.entry in view.entries_of(me.node_id) for row in rows)

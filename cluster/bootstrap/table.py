@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from cluster.bootstrap.assignments import Place
-from cluster.bootstrap.discovery_view import Survey
+from cluster.bootstrap.assignments import Assignment
+from cluster.bootstrap.discovery_view import DiscoveryView
 from cluster.bootstrap.node_info import Record, Row
 from cluster.causes import Cause, Loss, Motive, Promotion
 from cluster.gossip import promotions
@@ -51,10 +51,10 @@ def describe(ctx: Context, record: Record) -> tuple[Row, ...]:
     )
 
 
-def enter(ctx: Context, place: Place, survey: Survey) -> None:
+def enter(ctx: Context, place: Assignment, view: DiscoveryView) -> None:
     """Give this empty node the table of its cluster. One save stores all of it, so a crash leaves no part."""
     state, myself = ctx.state, ctx.state.myself
-    addresses = {answer.card.node_id: answer.address for answer in survey.answers.values()}
+    addresses = {answer.card.node_id: answer.address for answer in view.answers.values()}
     is_one_machine = all(is_loopback(address[0]) for address in addresses.values())
     for row in place.rows:
         node = state.find(row.node_id)

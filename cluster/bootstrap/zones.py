@@ -72,7 +72,7 @@ class EvenZones:
             self._in_sync_ms = self._restless_ms = ctx.now_ms
         if self._builds_index():
             self._in_sync_ms = ctx.now_ms  # The limits count from the end of the build.
-        self.is_over = stage is Stage.FOUNDING or (self._master is not None and self._has_lost_chance())
+        self.is_over = stage is Stage.BOOTSTRAPPING or (self._master is not None and self._has_lost_chance())
         if self.is_over:
             self._claim(False)
         elif not state.manual.end_ms:

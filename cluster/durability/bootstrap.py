@@ -12,7 +12,7 @@ def least_mode(node_count: int, replicas_per_master: int) -> str:
 
 
 class OwnShard:
-    """The shard of one node, as the forming engine sees it."""
+    """The shard of one node, as the bootstrap engine sees it."""
 
     def __init__(self, durability: Durability) -> None:
         self._durability = durability

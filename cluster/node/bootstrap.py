@@ -1,4 +1,4 @@
-"""Connects the forming engine (cluster/bootstrap/) with the bus, the resolver, the log and CLUSTER INFO.
+"""Connects the bootstrap engine (cluster/bootstrap/) with the bus, the resolver, the log and CLUSTER INFO.
 
 Lookups     Each runs in a thread that the node does not wait for at its stop. A name has one lookup at a time, and at
             most LOOKUPS_MAX run together. So a resolver that hangs costs a fixed number of threads.
@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from cluster.bootstrap.discovery import MODULE_ID
-from cluster.bootstrap.engine import LOG_MS, Forming
+from cluster.bootstrap.engine import LOG_MS, BootstrapEngine
 from cluster.bootstrap.node_info import Stage
 from cluster.bootstrap.zones import EvenZones
 from cluster.durability.bootstrap import OwnShard
@@ -32,14 +32,14 @@ if TYPE_CHECKING:
 LOOKUPS_MAX: Final = 16
 
 
-class FormingAdapter:
-    """``server.forming`` of a node with ``cluster-members``."""
+class BootstrapAdapter:
+    """``server.bootstrap`` of a node with ``cluster-members``."""
 
     def __init__(self, server: Server, durability: Durability) -> None:
         """Raises ConfigError if the record in nodes.conf is damaged."""
         assert server.engine is not None and server.bus is not None
         self._server, self._bus, self._ctx = server, server.bus, server.engine.context
-        self.engine = Forming(self._ctx, server.engine.operations, OwnShard(durability))
+        self.engine = BootstrapEngine(self._ctx, server.engine.operations, OwnShard(durability))
         self.zones = EvenZones(self._ctx, lambda: server.search is not None and server.search.progress.lacks_keys)
         self._asked: set[str] = set()
         self._logged, self._calm_ms = "", self._ctx.now_ms
@@ -92,7 +92,7 @@ class FormingAdapter:
             replication.link_lost()  # The link has begun before a card has named this node as replaced.
         for replica in replication.feed.replicas:
             replica.member_ip = (self._address_of(replica.announced.node_id) or ("", 0))[0]
-        names, self.engine.calls.lookups = self.engine.calls.lookups, []
+        names, self.engine.discovery.lookups = self.engine.discovery.lookups, []
         for name in names:
             if name not in self._asked:
                 self._asked.add(name)
@@ -117,5 +117,5 @@ class FormingAdapter:
                     lambda: network.getaddrinfo(host_bytes(name), None), abandon_on_cancel=True
                 )
         self._asked.remove(name)
-        self.engine.calls.note_addresses(name, tuple(dict.fromkeys(str(info[4][0]) for info in found)))
+        self.engine.discovery.note_addresses(name, tuple(dict.fromkeys(str(info[4][0]) for info in found)))
         self._bus.tick_soon()

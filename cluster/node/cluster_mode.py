@@ -231,9 +231,9 @@ async def start_cluster(server: Server, nursery: trio.Nursery) -> None:
     server.bus = ClusterBus(engine, settings, nodes_conf, host, listeners, poller, partial(encrypt_link, server))
     server.bus.around_input = partial(server.reactor.bus_input.read, poller.fileno())
     if settings.cluster_members:
-        from cluster.node.bootstrap import FormingAdapter  # noqa: PLC0415  # Other nodes need none of it.
+        from cluster.node.bootstrap import BootstrapAdapter  # noqa: PLC0415  # Other nodes need none of it.
 
-        server.forming = FormingAdapter(server, host.durable.engine)
+        server.bootstrap = BootstrapAdapter(server, host.durable.engine)
     if loaded is None:
         try:
             server.bus.save_config(fsync=True)
@@ -269,8 +269,8 @@ def join_cluster(server: Server) -> None:
                 lambda: not is_copy or save_replaced_data(server), is_backup=is_backup
             )
         server.bus.data_loaded()
-        if server.forming is not None:
-            server.forming.tick()  # An empty node must refuse replicas from its first request on.
+        if server.bootstrap is not None:
+            server.bootstrap.tick()  # An empty node must refuse replicas from its first request on.
             server.bus.before_sleep()
         if server.sharing is not None:
             server.sharing.start()

@@ -76,7 +76,7 @@ if TYPE_CHECKING:
     from cluster.failover.engine import ClusterEngine
     from cluster.gossip.state import ClusterState
     from cluster.gossip.transport.bus import ClusterBus
-    from cluster.node.bootstrap import FormingAdapter
+    from cluster.node.bootstrap import BootstrapAdapter
     from cluster.node.clients.migrate_connections import MigrateConnections
     from cluster.node.config.live import Config
     from cluster.node.durable.adapter import DurableMode
@@ -163,7 +163,7 @@ class Server:
         self.shard: ShardHooks = ShardHooks()
         self.migrations: MigrationAdapter | None = None
         """The adapter for atomic slot migrations; None when cluster mode is off."""
-        self.forming: FormingAdapter | None = None
+        self.bootstrap: BootstrapAdapter | None = None
         """The adapter for ``cluster-members``; None without that list."""
         self.sharing: Sharing | None = None
         """The adapter for shared users, functions and indexes; None while nothing is shared."""

@@ -107,7 +107,7 @@ class FullSync:
     def _delay_s(self) -> int:
         """Return the time to wait for further replicas. A shard that cannot serve without them does not wait."""
         online = sum(replica.state is ReplicaState.ONLINE for replica in self.feed.replicas)
-        is_urgent = self.state.is_founding or online < self.state.replicas_needed
+        is_urgent = self.state.is_bootstrapping or online < self.state.replicas_needed
         return 0 if is_urgent else self.settings.repl_diskless_sync_delay
 
     def _join_disk_snapshot(self, replica: Replica) -> None:

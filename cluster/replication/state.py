@@ -153,7 +153,7 @@ class ReplicationState:
     places: Places = attrs.field(factory=Places, eq=False, repr=False)
     replicas_needed: int = 0
     """In a durable shard: the number of online replicas below which a full synchronisation begins without a delay."""
-    is_founding: bool = False
+    is_bootstrapping: bool = False
     """True while a new cluster waits for its first copies. They begin without a delay too."""
     is_replaced: bool = False
     """True if an empty node has replaced this one in its cluster. It connects to no master then."""

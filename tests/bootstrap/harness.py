@@ -1,4 +1,4 @@
-"""Cards, rows and surveys for the rules of forming, and one forming engine whose peers the test plays.
+"""Cards, rows and discovery views for the rules of forming, and one bootstrap engine whose peers the test plays.
 
 A node is a letter. Its id is forty times that letter, and its entry is ``a:1``. The node under test is ME.
 """
@@ -9,11 +9,11 @@ from collections.abc import Iterable
 from types import SimpleNamespace
 from typing import Any
 
-from cluster.bootstrap.discovery import ANSWER, MODULE_ID, QUESTION, Answer, Calls, Contact
-from cluster.bootstrap.discovery_view import PATIENCE_MS, Survey
-from cluster.bootstrap.engine import Forming
+from cluster.bootstrap.discovery import ANSWER, MODULE_ID, QUESTION, Answer, Contact, Discovery
+from cluster.bootstrap.discovery_view import PATIENCE_MS, DiscoveryView
+from cluster.bootstrap.engine import BootstrapEngine
 from cluster.bootstrap.node_info import SHORT_ID_LENGTH, Card, Record, Row, Stage, decode_card, encode_card
-from cluster.bootstrap.reconciler import Upkeep
+from cluster.bootstrap.reconciler import Reconciler
 from cluster.gossip.effects import Log, Send
 from cluster.gossip.nodes import Link, Node
 from cluster.gossip.wire.messages import MessageType, Module
@@ -60,13 +60,15 @@ def answer(card: Card, now_ms: int = START_MS, age_ms: int = PATIENCE_MS) -> Ans
     return Answer(card, "10.0.0.1", ("10.0.0.1", 1, 0, 10001), now_ms, now_ms, now_ms - age_ms)
 
 
-def survey_of(*cards: Card | Answer, away: str = "", age_ms: int = PATIENCE_MS) -> Survey:
-    """Return a survey in which each card has answered at its entry for ``age_ms``, and no node at those of ``away``."""
+def view_of(*cards: Card | Answer, away: str = "", age_ms: int = PATIENCE_MS) -> DiscoveryView:
+    """Return a discovery view in which each card has answered at its entry for ``age_ms``, and no node at those of
+    ``away``.
+    """
     answers = [one if isinstance(one, Answer) else answer(one, age_ms=age_ms) for one in cards]
     by_entry = {one.card.entry: one for one in answers}
     contacts = {name: Contact(parse_member(name), problem="silent") for name in (*by_entry, *map(entry, away))}
-    calls: Any = SimpleNamespace(contacts=contacts, answers=lambda: by_entry)
-    return Survey(calls, START_MS)
+    discovery: Any = SimpleNamespace(contacts=contacts, answers=lambda: by_entry)
+    return DiscoveryView(discovery, START_MS)
 
 
 class FakeShard:
@@ -78,7 +80,9 @@ class FakeShard:
         self.must_begin = self.is_active = self.is_loading = self.has_given_up = False
         self.wanted_mode = "no"
         self.charter = SimpleNamespace(mode="on-request")
-        self.replication = SimpleNamespace(state=SimpleNamespace(is_founding=False), feed=SimpleNamespace(replicas=[]))
+        self.replication = SimpleNamespace(
+            state=SimpleNamespace(is_bootstrapping=False), feed=SimpleNamespace(replicas=[])
+        )
 
     def want_mode(self, mode: str) -> None:
         self.wanted_mode = mode
@@ -108,14 +112,14 @@ class NodeHarness(EngineHarness):
     def link_from(self, ip: str) -> Link:
         return Link(1, inbound=True, node=None, created_ms=self.now_ms, peer_ip=ip)
 
-    def upkeep(self, letters: str = "", stage: Stage = Stage.MEMBER, **fields: Any) -> Upkeep:
+    def reconciler(self, letters: str = "", stage: Stage = Stage.MEMBER, **fields: Any) -> Reconciler:
         """Return the upkeep of this node, whose record has the entries of ``letters``."""
-        return Upkeep(self.ctx, self.own, record_of(letters, stage, **fields))
+        return Reconciler(self.ctx, self.own, record_of(letters, stage, **fields))
 
-    def calls(self) -> Calls:
-        calls = Calls(self.ctx)
-        calls.follow_settings()
-        return calls
+    def discovery(self) -> Discovery:
+        discovery = Discovery(self.ctx)
+        discovery.follow_settings()
+        return discovery
 
     def logs(self) -> list[str]:
         """Return the lines of the log since the last call."""
@@ -126,21 +130,21 @@ class NodeHarness(EngineHarness):
         bodies = [effect.message.body for effect in self.ctx.take_bus() if isinstance(effect, Send)]
         return [decode_card(body.payload) for body in bodies if isinstance(body, Module)]
 
-    def start(self, record: Record | None = None) -> Forming:
-        """Start the forming engine, with this record in nodes.conf."""
+    def start(self, record: Record | None = None) -> BootstrapEngine:
+        """Start the bootstrap engine, with this record in nodes.conf."""
         self.state.members_record = "" if record is None else str(record)
-        self.forming = Forming(self.ctx, self.engine.operations, self.own)
-        self.forming.calls.follow_settings()
-        return self.forming
+        self.bootstrap = BootstrapEngine(self.ctx, self.engine.operations, self.own)
+        self.bootstrap.discovery.follow_settings()
+        return self.bootstrap
 
     def has_answers(self, *cards: Card) -> None:
         """Let these cards be the answers to calls that began now."""
         for card in cards:
-            self.forming.calls.contacts[card.entry].answer = answer(card, self.now_ms)
+            self.bootstrap.discovery.contacts[card.entry].answer = answer(card, self.now_ms)
 
     def receive(self, card: Card, kind: int = ANSWER, link: Link | None = None) -> None:
         header = self.header(stranger("x"), MessageType.MODULE)
-        self.forming.on_card(link or self.link_from("10.0.0.1"), header, Module(MODULE_ID, kind, encode_card(card)))
+        self.bootstrap.on_card(link or self.link_from("10.0.0.1"), header, Module(MODULE_ID, kind, encode_card(card)))
 
     def asked_by(self, card: Card) -> Card:
         """Return this node's answer to a question."""

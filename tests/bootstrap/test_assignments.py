@@ -1,4 +1,4 @@
-"""Tests of the founding, and of the table with which the empty node ME enters a cluster."""
+"""Tests of the bootstrap, and of the table with which the empty node ME enters a cluster."""
 
 from __future__ import annotations
 
@@ -7,18 +7,18 @@ from typing import Any
 
 import pytest
 
-from cluster.bootstrap.assignments import Place, find_place, found, require_fit_founders
+from cluster.bootstrap.assignments import Assignment, find_place, found, require_fit_founders
 from cluster.bootstrap.node_info import Card, Row, Stage
 from cluster.bootstrap.waiting import MustWait
-from tests.bootstrap.harness import ME, empty, ids, master, member, replica, silent, survey_of
+from tests.bootstrap.harness import ME, empty, ids, master, member, replica, silent, view_of
 from tests.support.engines import node_id
 
 OTHER_SHARDS = (master("x", 2), master("y", 4))
 
 
-def place_of(*cards: Card, at: str = ME, away: str = "") -> Place:
+def place_of(*cards: Card, at: str = ME, away: str = "") -> Assignment:
     me = empty(ME, at=at)
-    return find_place(survey_of(me, *cards, away=away), me, 0)
+    return find_place(view_of(me, *cards, away=away), me, 0)
 
 
 # -- a new cluster --------------------------------------------------------------------------------
@@ -34,11 +34,11 @@ def place_of(*cards: Card, at: str = ME, away: str = "") -> Place:
         (None, 0, "waiting for b:1"),
     ],
 )
-def test_a_founding_needs_all_members_empty_and_agreed(other: Card | None, replicas: int, reason: str) -> None:
-    survey = survey_of(empty(ME), empty("a"), other) if other else survey_of(empty(ME), empty("a"), away="b")
+def test_a_bootstrap_needs_all_members_empty_and_agreed(other: Card | None, replicas: int, reason: str) -> None:
+    view = view_of(empty(ME), empty("a"), other) if other else view_of(empty(ME), empty("a"), away="b")
 
     with pytest.raises(MustWait, match=reason):
-        require_fit_founders(survey, empty(ME), replicas)
+        require_fit_founders(view, empty(ME), replicas)
 
 
 @pytest.mark.parametrize(
@@ -46,23 +46,25 @@ def test_a_founding_needs_all_members_empty_and_agreed(other: Card | None, repli
     [(0, "no", 3, "no"), (2, "no", 1, "yes"), (2, "on-request", 1, "on-request")],
 )
 def test_a_new_cluster_has_all_slots_and_can_elect(replicas: int, wanted: str, masters: int, mode: str) -> None:
-    survey = survey_of(*map(empty, "abm"))
+    view = view_of(*map(empty, "abm"))
 
-    require_fit_founders(survey, empty(ME), replicas)
-    place = found(survey, replicas, wanted)
+    require_fit_founders(view, empty(ME), replicas)
+    place = found(view, replicas, wanted)
 
     assert sum(row.slots for row in place.rows) == 2**16384 - 1
     assert [row.master_id for row in place.rows] == [""] * masters + [node_id("a")] * (3 - masters)
     assert place.mode == mode
 
 
-def test_a_founding_member_takes_its_place_from_the_table() -> None:
+def test_a_bootstrap_member_takes_its_place_from_the_table() -> None:
     rows = (master("a", 1), master(ME, 2))
 
-    assert place_of(member("a", rows, is_void=True, epoch=2, mode="yes")) == Place(Stage.FOUNDING, rows, 2, "yes")
+    assert place_of(member("a", rows, is_void=True, epoch=2, mode="yes")) == Assignment(
+        Stage.BOOTSTRAPPING, rows, 2, "yes"
+    )
 
 
-def test_an_empty_node_stays_out_of_a_founding_that_may_begin_anew() -> None:
+def test_an_empty_node_stays_out_of_a_bootstrap_that_may_begin_anew() -> None:
     rows = (master("a", 1), master("b", 2), master(ME, 4))
 
     with pytest.raises(MustWait, match="waiting for b:1"):
@@ -71,7 +73,7 @@ def test_an_empty_node_stays_out_of_a_founding_that_may_begin_anew() -> None:
         place_of(member("a", rows, is_void=True), empty("n", at="b"))
     with pytest.raises(MustWait, match="begins anew"):
         place_of(member("a", rows[:1], is_void=True))
-    assert place_of(member("a", rows), away="b").stage is Stage.FOUNDING
+    assert place_of(member("a", rows), away="b").stage is Stage.BOOTSTRAPPING
 
 
 # -- a cluster that exists ------------------------------------------------------------------------
@@ -99,7 +101,7 @@ def test_the_heir_of_a_master_replaces_it_in_the_table() -> None:
 
     mine = master(ME, 1, entry="a:1", shard_id=node_id("a"), epoch=8, is_heard=False)
     table = (replica("b", "a", master_id=node_id(ME)), *OTHER_SHARDS, mine)
-    assert place == Place(Stage.JOINING, table, 8, "no", ids("a"), ids("a"), node_id("a"))
+    assert place == Assignment(Stage.JOINING, table, 8, "no", ids("a"), ids("a"), node_id("a"))
 
 
 def test_the_heir_of_a_replica_changes_no_other_row() -> None:
@@ -109,7 +111,7 @@ def test_the_heir_of_a_replica_changes_no_other_row() -> None:
     place = place_of(member("x", rows, epoch=7, mode="yes"), at="a")
 
     mine = replica(ME, "x", entry="a:1", is_heard=False)
-    assert place == Place(Stage.JOINING, (*rows[1:], mine), 7, "no", ids("a"), ids("a"))
+    assert place == Assignment(Stage.JOINING, (*rows[1:], mine), 7, "no", ids("a"), ids("a"))
 
 
 def test_an_heir_that_takes_the_slots_of_another_node_replaces_that_too() -> None:

@@ -9,7 +9,7 @@ import pytest
 from cluster.bootstrap.cluster_identity import require_own_cluster
 from cluster.bootstrap.node_info import Card, Row
 from cluster.bootstrap.waiting import MustWait
-from tests.bootstrap.harness import ME, empty, ids, master, member, silent, survey_of
+from tests.bootstrap.harness import ME, empty, ids, master, member, silent, view_of
 
 A, B, C = master("a", 1), master("b", 2), silent(master("c", 4))
 UNCALLED = "a:1 may lead into another cluster with the same list: most nodes"
@@ -34,7 +34,7 @@ def test_one_answer_does_not_show_whose_cluster_it_is(
     rows: list[Row], at_b: Card | None, callers: str, gone: str, reason: str
 ) -> None:
     source = member("a", rows, gone=ids(gone))
-    survey = survey_of(source, empty(ME, at="c"), *filter(None, [at_b]), away="b")
+    view = view_of(source, empty(ME, at="c"), *filter(None, [at_b]), away="b")
 
     with pytest.raises(MustWait, match=reason) if reason else contextlib.nullcontext():
-        require_own_cluster(survey, source, ids(callers))
+        require_own_cluster(view, source, ids(callers))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.bootstrap.discovery import ANSWER_MS, CONNECT_MS, HURRIED_MS, Calls
+from cluster.bootstrap.discovery import ANSWER_MS, CONNECT_MS, HURRIED_MS, Discovery
 from cluster.gossip.effects import OpenLink
 from cluster.gossip.wire.messages import MessageType
 from tests.bootstrap.harness import NodeHarness, empty
@@ -18,7 +18,7 @@ class Caller(NodeHarness):
 
     def __init__(self, *addresses: str) -> None:
         super().__init__("a")
-        self.all: Calls = self.calls()
+        self.all: Discovery = self.discovery()
         self.contact = self.all.contacts["a:1"]
         self.all.note_addresses("a", addresses)
 

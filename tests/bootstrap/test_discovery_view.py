@@ -7,7 +7,7 @@ import pytest
 from cluster.bootstrap.discovery_view import CHECK_MS, PATIENCE_MS
 from cluster.bootstrap.node_info import Stage
 from cluster.placement import NewNode
-from tests.bootstrap.harness import answer, empty, ids, master, member, silent, survey_of
+from tests.bootstrap.harness import answer, empty, ids, master, member, silent, view_of
 from tests.support.engines import START_MS, node_id
 
 A, B, M, N = ids("abmn")
@@ -15,17 +15,17 @@ LOST = silent(master("a"))
 
 
 def test_members_are_in_a_cluster_and_in_the_list_and_not_replaced() -> None:
-    survey = survey_of(member("a", gone=ids("b")), member("b"), empty("c"), member("d"))
-    survey.cards[node_id("d")] = member("d", entry="elsewhere:1")
+    view = view_of(member("a", gone=ids("b")), member("b"), empty("c"), member("d"))
+    view.cards[node_id("d")] = member("d", entry="elsewhere:1")
 
-    assert [card.node_id for card in survey.members()] == [A]
+    assert [card.node_id for card in view.members()] == [A]
 
 
 def test_only_a_node_that_answers_has_a_zone() -> None:
-    survey = survey_of(member("c"), member("a", zone="west"))
+    view = view_of(member("c"), member("a", zone="west"))
 
-    assert survey.as_new_node(A, "10.9.9.9") == NewNode(A, "10.0.0.1", "west")
-    assert survey.as_new_node(B, "10.9.9.9") == NewNode(B, "10.9.9.9")
+    assert view.as_new_node(A, "10.9.9.9") == NewNode(A, "10.0.0.1", "west")
+    assert view.as_new_node(B, "10.9.9.9") == NewNode(B, "10.9.9.9")
 
 
 @pytest.mark.parametrize(
@@ -37,64 +37,64 @@ def test_only_a_node_that_answers_has_a_zone() -> None:
     ],
 )
 def test_an_unresponsive_entry_is_a_gap(away: str, reason: str) -> None:
-    assert survey_of(member("a"), away=away).gaps() == reason
+    assert view_of(member("a"), away=away).gaps() == reason
 
 
 def test_two_entries_of_one_node_are_a_gap() -> None:
-    survey = survey_of(member("c"), member("a"), member("a", entry="b:1"))
+    view = view_of(member("c"), member("a"), member("a", entry="b:1"))
 
-    assert survey.gaps() == "a:1 and b:1 lead to the same node"
+    assert view.gaps() == "a:1 and b:1 lead to the same node"
 
 
 def test_a_node_that_the_cluster_hears_is_no_gap_once_the_cluster_has_checked() -> None:
     new_member = answer(member("b"), age_ms=0)
 
-    assert not survey_of(empty("m"), new_member, away="a", age_ms=CHECK_MS).gaps([master("a")])
-    assert survey_of(empty("m"), away="a", age_ms=CHECK_MS - 1).gaps([master("a")])
-    assert survey_of(empty("m"), away="a").gaps([LOST])
+    assert not view_of(empty("m"), new_member, away="a", age_ms=CHECK_MS).gaps([master("a")])
+    assert view_of(empty("m"), away="a", age_ms=CHECK_MS - 1).gaps([master("a")])
+    assert view_of(empty("m"), away="a").gaps([LOST])
 
 
 def test_void_cards_count_only_from_calls_after_the_last_loss_of_a_disk() -> None:
     void, new_disk = member("a", is_void=True), answer(empty("m"), age_ms=0)
 
-    assert survey_of(void, new_disk).are_void([A])
-    assert not survey_of(void, member("b"), new_disk).are_void([A, B])
-    assert not survey_of(answer(void, START_MS - 1), new_disk).are_void([A])
-    assert survey_of(answer(void, START_MS - 1), answer(member("b"), age_ms=0)).are_void([A])
+    assert view_of(void, new_disk).are_void([A])
+    assert not view_of(void, member("b"), new_disk).are_void([A, B])
+    assert not view_of(answer(void, START_MS - 1), new_disk).are_void([A])
+    assert view_of(answer(void, START_MS - 1), answer(member("b"), age_ms=0)).are_void([A])
 
 
 def test_a_node_of_the_list_is_missing_if_it_is_unresponsive_on_the_bus_and_at_each_entry() -> None:
     rows = [LOST, master("b"), silent(master("c")), silent(master("z"))]
 
-    assert survey_of(member("c"), away="ab").missing(rows) == [LOST]
+    assert view_of(member("c"), away="ab").missing(rows) == [LOST]
 
 
 def test_an_empty_node_that_the_cluster_knows_has_its_place() -> None:
-    assert survey_of(empty("a"), empty("m"), member("b")).empty_nodes([master("a")]) == {"m:1": M}
+    assert view_of(empty("a"), empty("m"), member("b")).empty_nodes([master("a")]) == {"m:1": M}
 
 
 def test_the_empty_node_at_the_entry_of_a_missing_one_is_its_heir() -> None:
-    assert survey_of(empty("m", at="a"), age_ms=0).heirs([LOST]) == {A: M}
+    assert view_of(empty("m", at="a"), age_ms=0).heirs([LOST]) == {A: M}
 
 
 def test_a_node_is_replaced_only_once() -> None:
-    assert survey_of(empty("m", at="a"), member("b", gone=(A,))).heirs([LOST]) == {}
+    assert view_of(empty("m", at="a"), member("b", gone=(A,))).heirs([LOST]) == {}
 
 
 @pytest.mark.parametrize(("age_ms", "heirs"), [(PATIENCE_MS - 1, {}), (PATIENCE_MS, {A: M})])
 def test_beside_an_unresponsive_entry_an_heir_waits_until_no_name_can_be_outdated(
     age_ms: int, heirs: dict[str, str]
 ) -> None:
-    assert survey_of(empty("m", at="a"), away="z", age_ms=age_ms).heirs([LOST]) == heirs
+    assert view_of(empty("m", at="a"), away="z", age_ms=age_ms).heirs([LOST]) == heirs
 
 
 def test_after_a_swap_of_addresses_the_spare_empty_node_is_the_heir() -> None:
     rows = [LOST, master("c"), silent(master("b"))]
     cards = member("c", entry="a:1"), empty("m", at="b"), empty("n", at="c")
 
-    assert survey_of(*cards).heirs(rows) == {A: N, B: M}
-    assert survey_of(*cards, away="z").heirs(rows) == {B: M}
+    assert view_of(*cards).heirs(rows) == {A: N, B: M}
+    assert view_of(*cards, away="z").heirs(rows) == {B: M}
 
 
 def test_a_foreign_node_at_an_entry_shows_no_swap() -> None:
-    assert survey_of(empty("z", at="a", stage=Stage.OCCUPIED), empty("m")).heirs([LOST]) == {}
+    assert view_of(empty("z", at="a", stage=Stage.OCCUPIED), empty("m")).heirs([LOST]) == {}

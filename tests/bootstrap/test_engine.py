@@ -1,4 +1,4 @@
-"""Tests of the forming engine of the node ME."""
+"""Tests of the bootstrap engine of the node ME."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from cluster.bootstrap.discovery import ANSWER, HURRIED_MS, MODULE_ID, QUESTION
-from cluster.bootstrap.engine import LOG_MS, REST_MS, SEARCH_MS, Forming
+from cluster.bootstrap.engine import LOG_MS, REST_MS, SEARCH_MS, BootstrapEngine
 from cluster.bootstrap.node_info import Card, Stage
 from cluster.bootstrap.spares import SPARE_MS
 from cluster.errors import ConfigError
@@ -35,8 +35,8 @@ def reason_after(node: NodeHarness, *cards: Card) -> str:
     """Let these cards answer new calls, and return the reason to wait after the next tick."""
     node.wait(100)
     node.has_answers(*cards)
-    node.forming.tick()
-    return node.forming.reason
+    node.bootstrap.tick()
+    return node.bootstrap.reason
 
 
 def empty_members(node: NodeHarness, letters: str) -> list[Card]:
@@ -81,7 +81,7 @@ def test_a_damaged_record_stops_the_start(node: NodeHarness) -> None:
     node.state.members_record = "damaged"
 
     with pytest.raises(ConfigError):
-        Forming(node.ctx, node.engine.operations, node.own)
+        BootstrapEngine(node.ctx, node.engine.operations, node.own)
 
 
 def test_an_empty_node_has_the_entry_at_which_it_answers_itself(node: NodeHarness) -> None:
@@ -92,7 +92,7 @@ def test_an_empty_node_has_the_entry_at_which_it_answers_itself(node: NodeHarnes
 
 
 @pytest.mark.parametrize(
-    ("stage", "is_active", "mode"), [(Stage.FOUNDING, False, "yes"), (Stage.MEMBER, True, "on-request")]
+    ("stage", "is_active", "mode"), [(Stage.BOOTSTRAPPING, False, "yes"), (Stage.MEMBER, True, "on-request")]
 )
 def test_the_card_of_a_member_shows_its_record(node: NodeHarness, stage: Stage, is_active: bool, mode: str) -> None:
     node.peer("a")
@@ -101,7 +101,7 @@ def test_the_card_of_a_member_shows_its_record(node: NodeHarness, stage: Stage, 
 
     card = card_of(node)
 
-    assert (card.entry, card.mode, card.gone, card.is_void) == ("m:1", mode, (A,), stage is Stage.FOUNDING)
+    assert (card.entry, card.mode, card.gone, card.is_void) == ("m:1", mode, (A,), stage is Stage.BOOTSTRAPPING)
 
 
 @pytest.mark.parametrize(("is_complete", "is_loading"), [(False, False), (True, False), (False, True)])
@@ -174,19 +174,19 @@ def test_the_confirmation_of_a_founder_makes_an_empty_node_drop_its_answers(
     node: NodeHarness, asker: Card, is_empty: bool, drops: bool
 ) -> None:
     node.data.slots_with_keys = set() if is_empty else {0}
-    calls = node.start().calls
+    discovery = node.start().discovery
     node.has_answers(member("b"))
 
     node.asked_by(asker)
 
-    assert (not calls.answers()) == drops
+    assert (not discovery.answers()) == drops
 
 
 @pytest.mark.parametrize(
     ("last", "is_news"), [(None, True), (member("a"), False), (empty("a"), True), (member("z", entry="a:1"), True)]
 )
 def test_a_question_with_news_is_followed_by_a_call(node: NodeHarness, last: Card | None, is_news: bool) -> None:
-    contact = node.start().calls.contacts["a:1"]
+    contact = node.start().discovery.contacts["a:1"]
     node.has_answers(*filter(None, [last]))
     contact.called_ms = node.now_ms - HURRIED_MS
 
@@ -209,12 +209,12 @@ def test_a_member_uses_the_questions_of_others_and_the_answers_to_its_calls(
     node: NodeHarness, body_type: int, is_called: bool, sender: str, counts: bool
 ) -> None:
     node.peer("a")
-    contact = node.start(record_of()).calls.contacts["a:1"]
+    contact = node.start(record_of()).discovery.contacts["a:1"]
     contact.link = node.link_from("10.0.0.1")
 
     node.receive(member(sender, gone=(M,)), body_type, contact.link if is_called else None)
 
-    assert (node.forming.stage is Stage.REPLACED) == counts
+    assert (node.bootstrap.stage is Stage.REPLACED) == counts
 
 
 def test_a_node_that_was_reset_takes_nothing_from_cards(node: NodeHarness) -> None:
@@ -269,7 +269,7 @@ def test_the_founder_needs_two_rounds_of_calls_with_the_same_nodes() -> None:
     node.wait(100)
     node.has_answers(*cards_after_a_loss)
     assert reason_after(node) == CONNECT
-    assert node.forming.stage is Stage.FOUNDING
+    assert node.bootstrap.stage is Stage.BOOTSTRAPPING
     assert node.logs() == ["Cluster members: founding as m:1, a master with 5461 slots."]
 
 
@@ -307,12 +307,12 @@ def test_an_heir_with_one_answer_joins_when_that_cluster_has_called_it(caller: C
     assert (reason_after(node, *cards) == CONNECT) == joins
 
 
-def test_a_founding_member_needs_no_call_of_its_cluster() -> None:
+def test_a_bootstrap_member_needs_no_call_of_its_cluster() -> None:
     node = NodeHarness("abcm")
     node.start()
 
-    assert reason_after(node, empty(ME), member("a", map(master, "abcm"), stage=Stage.FOUNDING))
-    assert node.forming.stage is Stage.FOUNDING
+    assert reason_after(node, empty(ME), member("a", map(master, "abcm"), stage=Stage.BOOTSTRAPPING))
+    assert node.bootstrap.stage is Stage.BOOTSTRAPPING
 
 
 def test_an_empty_node_is_a_spare_after_some_time_beside_a_whole_cluster() -> None:
@@ -323,7 +323,7 @@ def test_an_empty_node_is_a_spare_after_some_time_beside_a_whole_cluster() -> No
         node.wait(duration_ms - 100)
         rows = (master("a", 1), master("b", 2), third)
         reason_after(node, member("a", rows), member("b", rows))
-        return node.forming.is_spare
+        return node.bootstrap.is_spare
 
     heard = master("c", 4)
     assert [is_spare_after(ms, heard) for ms in (100, SPARE_MS - 100, 100)] == [False, False, True]
@@ -349,7 +349,7 @@ def test_a_replaced_or_forgotten_node_is_a_spare_when_its_list_lacks_it(
 
     reason_after(node, member("a", knows=knows))
 
-    assert node.forming.is_spare == is_spare
+    assert node.bootstrap.is_spare == is_spare
 
 
 @pytest.mark.parametrize("waited_ms", [0, SPARE_MS])
@@ -362,9 +362,9 @@ def test_a_spare_stays_one_for_the_time_of_a_short_join(waited_ms: int) -> None:
 
     assert reason_after(node, *cards, empty("n")) == CONNECT
 
-    assert node.forming.is_spare == bool(waited_ms)
+    assert node.bootstrap.is_spare == bool(waited_ms)
     node.wait(SPARE_MS)
-    assert not node.forming.is_spare
+    assert not node.bootstrap.is_spare
 
 
 def test_a_node_that_was_reset_is_a_spare(node: NodeHarness) -> None:
@@ -390,7 +390,7 @@ def test_an_empty_node_refuses_replicas(node: NodeHarness) -> None:
 def test_a_reason_is_logged_once_and_not_at_once(node: NodeHarness) -> None:
     def logs_after(duration_ms: int) -> int:
         node.wait(duration_ms)
-        node.forming.tick()
+        node.bootstrap.tick()
         return len(node.logs())
 
     node.start()
@@ -411,20 +411,20 @@ def test_a_cluster_that_an_operator_has_made_gets_a_record(node: NodeHarness) ->
     assert "a:1" in node.state.members_record
 
 
-def test_a_founding_that_has_lost_a_disk_leaves_an_empty_node(node: NodeHarness) -> None:
+def test_a_bootstrap_that_has_lost_a_disk_leaves_an_empty_node(node: NodeHarness) -> None:
     node.peer("a"), node.peer("b")
-    node.start(record_of("abm", Stage.FOUNDING))
+    node.start(record_of("abm", Stage.BOOTSTRAPPING))
 
     reason_after(node, member("a", is_void=True), empty("z", at="b"), member(ME, is_void=True))
 
-    assert (node.forming.stage, node.state.members_record, node.state.is_held) == (Stage.EMPTY, "", False)
+    assert (node.bootstrap.stage, node.state.members_record, node.state.is_held) == (Stage.EMPTY, "", False)
 
 
 def test_a_node_that_was_reset_can_return_as_a_member_but_a_replaced_one_cannot(node: NodeHarness) -> None:
     node.start(record_of(stage=Stage.JOINING))
     assert "this node was reset" in reason_after(node)
     node.peer("a")
-    assert node.forming.stage is Stage.MEMBER
+    assert node.bootstrap.stage is Stage.MEMBER
 
     node.start(record_of(stage=Stage.REPLACED))
     assert "an empty node has replaced this one" in reason_after(node)
@@ -432,17 +432,17 @@ def test_a_node_that_was_reset_can_return_as_a_member_but_a_replaced_one_cannot(
 
 def test_a_node_with_keys_calls_no_entry(node: NodeHarness) -> None:
     node.data.slots_with_keys = {0}
-    calls = node.start().calls
+    discovery = node.start().discovery
 
     assert "this node has keys or slots" in reason_after(node)
-    assert calls.lookups == []
+    assert discovery.lookups == []
 
 
 @pytest.mark.parametrize(
     ("stage", "cards", "pauses_ms"),
     [
         pytest.param(Stage.MEMBER, [], (REST_MS, SEARCH_MS), id="a member"),
-        pytest.param(Stage.FOUNDING, [], (HURRIED_MS, HURRIED_MS), id="a new node"),
+        pytest.param(Stage.BOOTSTRAPPING, [], (HURRIED_MS, HURRIED_MS), id="a new node"),
         pytest.param(Stage.MEMBER, [empty("z", at="b")], (HURRIED_MS, HURRIED_MS), id="a vacancy"),
         pytest.param(Stage.MEMBER, [member("a")], (HURRIED_MS, HURRIED_MS), id="a forgotten node"),
     ],
@@ -452,7 +452,7 @@ def test_the_pauses_between_the_calls_of_a_heard_and_an_unresponsive_node(
 ) -> None:
     node.heard("a"), node.peer("b")
     found: list[int] = []
-    node.start(record_of("abm", stage)).calls.advance = lambda pause_ms, _card: found.extend(
+    node.start(record_of("abm", stage)).discovery.advance = lambda pause_ms, _card: found.extend(
         pause_ms(entry(letter)) for letter in "ab"
     )
 
@@ -480,7 +480,7 @@ def test_only_a_removed_node_without_keys_begins_anew(node: NodeHarness, has: st
 
     reason_after(node, member("a", lacks_asker=True))
 
-    assert (node.forming.stage, node.state.myself.node_id != M) == (stage, stage is Stage.EMPTY)
+    assert (node.bootstrap.stage, node.state.myself.node_id != M) == (stage, stage is Stage.EMPTY)
 
 
 @pytest.mark.parametrize("has_peer", [False, True])
@@ -493,4 +493,4 @@ def test_a_removed_node_that_runs_on_stays_out_when_the_lists_get_shorter(node: 
 
     reason_after(node, member("a", lacks_asker=True))
 
-    assert node.forming.stage is Stage.REMOVED
+    assert node.bootstrap.stage is Stage.REMOVED

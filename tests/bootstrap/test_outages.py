@@ -24,7 +24,7 @@ def test_a_member_names_the_unresponsive_masters_with_slots(members: str, card: 
     node = NodeHarness(members)
     node.state.assign_slots(1, node.peer("a"))
     node.peer("b")
-    contacts = node.calls().contacts
+    contacts = node.discovery().contacts
     if card is not None:
         contacts["a:1"].answer = answer(card)
 

@@ -8,14 +8,14 @@ from typing import Any
 import pytest
 
 from cluster.bootstrap.node_info import Card, Stage
-from cluster.bootstrap.reconciler import FORGOTTEN, HEARING_MS, TURN_MS, Upkeep
+from cluster.bootstrap.reconciler import FORGOTTEN, HEARING_MS, TURN_MS, Reconciler
 from cluster.bootstrap.waiting import LOST_MASTERS
 from cluster.gossip.effects import OpenLink
 from cluster.gossip.nodes import Condition, NodeFlags
 from cluster.gossip.state import Todo
 from cluster.gossip.wire.messages import MessageType
 from cluster.replication.replica import ReplicaState
-from tests.bootstrap.harness import ME, NodeHarness, answer, empty, ids, member, survey_of
+from tests.bootstrap.harness import ME, NodeHarness, answer, empty, ids, member, view_of
 from tests.support.engines import START_MS, of_kind, receivers, stranger
 
 A, B, C, M = ids("abcm")
@@ -28,22 +28,22 @@ def node() -> NodeHarness:
     return NodeHarness()
 
 
-def show(node: NodeHarness, upkeep: Upkeep, card: Card, address_of: str = "") -> None:
+def show(node: NodeHarness, reconciler: Reconciler, card: Card, address_of: str = "") -> None:
     """Show a card that comes from the usual address of its node, or from that of another one."""
     sender = stranger(address_of or card.node_id[0])
-    upkeep.on_card(node.link_from(sender.ip), node.header(sender, MessageType.MODULE), card)
+    reconciler.on_card(node.link_from(sender.ip), node.header(sender, MessageType.MODULE), card)
 
 
 # -- the record -----------------------------------------------------------------------------------
 
 
 def test_the_record_is_saved_only_after_a_change(node: NodeHarness) -> None:
-    upkeep = node.upkeep(ME)
-    upkeep.save()
-    assert node.state.members_record == str(upkeep.record)
+    reconciler = node.reconciler(ME)
+    reconciler.save()
+    assert node.state.members_record == str(reconciler.record)
 
     node.state.todo = Todo(0)
-    upkeep.save()
+    reconciler.save()
     assert not node.state.todo
 
 
@@ -52,8 +52,8 @@ def test_the_record_is_saved_only_after_a_change(node: NodeHarness) -> None:
     [
         (Stage.MEMBER, False, False),
         (Stage.JOINING, False, True),
-        (Stage.FOUNDING, False, True),
-        (Stage.FOUNDING, True, False),
+        (Stage.BOOTSTRAPPING, False, True),
+        (Stage.BOOTSTRAPPING, True, False),
         (Stage.REPLACED, True, True),
     ],
 )
@@ -61,29 +61,29 @@ def test_only_a_member_serves_and_a_master_whose_durable_shard_must_begin(
     node: NodeHarness, stage: Stage, must_begin: bool, is_held: bool
 ) -> None:
     node.own.must_begin, node.state.is_held = must_begin, not is_held
-    node.upkeep(stage=stage)
+    node.reconciler(stage=stage)
 
     assert node.state.is_held == is_held
-    assert node.own.replication.state.is_founding == (stage is Stage.FOUNDING)
+    assert node.own.replication.state.is_bootstrapping == (stage is Stage.BOOTSTRAPPING)
     assert node.own.replication.state.is_replaced == (stage is Stage.REPLACED)
 
 
 def test_an_entry_is_heard_if_all_of_its_nodes_are(node: NodeHarness) -> None:
     node.peer("a"), node.heard("b"), node.heard("c")
-    upkeep = node.upkeep("abcz")
-    upkeep.record.entries[B] = "a:1"
+    reconciler = node.reconciler("abcz")
+    reconciler.record.entries[B] = "a:1"
 
-    assert upkeep.heard_entries() == {"c:1"}
+    assert reconciler.heard_entries() == {"c:1"}
 
 
 def test_a_node_keeps_its_entry_while_it_answers_there_and_otherwise_gets_the_latest(node: NodeHarness) -> None:
     node.peer("a"), node.peer("b")
-    upkeep = node.upkeep("abz")
+    reconciler = node.reconciler("abz")
     older = [answer(card, START_MS - 1) for card in (member("a"), member("b", entry="d:1"))]
 
-    upkeep.advance(survey_of(*older, member("a", entry="c:1"), member("b", entry="e:1"), member("y")))
+    reconciler.advance(view_of(*older, member("a", entry="c:1"), member("b", entry="e:1"), member("y")))
 
-    assert upkeep.record.entries == {A: "a:1", B: "e:1"}
+    assert reconciler.record.entries == {A: "a:1", B: "e:1"}
 
 
 @pytest.mark.parametrize(
@@ -96,7 +96,7 @@ def test_a_node_takes_its_address_from_the_links_that_work(known: str, announced
     node.peer("c").link.local_ip = known
     node.heard("a").link.local_ip, node.heard("b").link.local_ip = "10.2.2.2", "10.3.3.3"
 
-    node.upkeep().advance(survey_of())
+    node.reconciler().advance(view_of())
 
     assert node.myself.ip == learnt
 
@@ -116,7 +116,7 @@ def test_a_node_prefers_the_address_at_which_it_is_reached(
     peer = node.heard("a")
     peer.inbound_link.local_ip, peer.link.local_ip = reached, source
 
-    node.upkeep().advance(survey_of())
+    node.reconciler().advance(view_of())
 
     assert node.myself.ip == learnt
 
@@ -131,7 +131,7 @@ def test_a_master_gives_its_shard_the_recorded_mode_unless_it_has_one(
     if is_replica:
         node.replicate(node.peer("a"))
 
-    node.upkeep(mode="yes").advance(survey_of())
+    node.reconciler(mode="yes").advance(view_of())
 
     assert node.own.wanted_mode == result
 
@@ -139,7 +139,7 @@ def test_a_master_gives_its_shard_the_recorded_mode_unless_it_has_one(
 def test_a_record_without_a_mode_leaves_the_setting_alone(node: NodeHarness) -> None:
     node.own.want_mode = pytest.fail
 
-    node.upkeep().advance(survey_of())
+    node.reconciler().advance(view_of())
 
 
 @pytest.mark.parametrize(("stage", "mode"), [(Stage.MEMBER, "no"), (Stage.JOINING, "yes")])
@@ -147,22 +147,22 @@ def test_the_record_keeps_the_mode_until_the_node_is_a_member_of_a_durable_shard
     node: NodeHarness, stage: Stage, mode: str
 ) -> None:
     node.own.is_active = True
-    upkeep = node.upkeep(stage=stage, mode="yes")
+    reconciler = node.reconciler(stage=stage, mode="yes")
 
-    upkeep.advance(survey_of())
+    reconciler.advance(view_of())
 
-    assert upkeep.record.mode == mode
+    assert reconciler.record.mode == mode
 
 
 # -- cards ----------------------------------------------------------------------------------------
 
 
 def test_a_node_that_a_card_names_as_replaced_stops(node: NodeHarness) -> None:
-    upkeep = node.upkeep()
+    reconciler = node.reconciler()
 
-    show(node, upkeep, member("a", gone=(M,)))
+    show(node, reconciler, member("a", gone=(M,)))
 
-    assert upkeep.record.stage is Stage.REPLACED
+    assert reconciler.record.stage is Stage.REPLACED
     assert node.state.is_held
 
 
@@ -180,7 +180,7 @@ def test_a_node_that_a_card_names_as_replaced_stops(node: NodeHarness) -> None:
 def test_only_a_newcomer_or_an_heir_adds_itself(node: NodeHarness, card: Card, is_added: bool) -> None:
     node.peer("a"), node.peer("b")
 
-    show(node, node.upkeep(gone=[B]), card)
+    show(node, node.reconciler(gone=[B]), card)
 
     assert (C in node.state.nodes) == is_added
 
@@ -192,7 +192,7 @@ def test_only_a_newcomer_or_an_heir_adds_itself(node: NodeHarness, card: Card, i
 def test_a_node_tries_the_address_on_the_card_of_a_newcomer_that_its_list_lacks(
     node: NodeHarness, claimed: str, ip: str, is_tried: bool
 ) -> None:
-    show(node, node.upkeep(), member("c", knows=ME, stage=Stage.JOINING, entry=claimed, ip=ip))
+    show(node, node.reconciler(), member("c", knows=ME, stage=Stage.JOINING, entry=claimed, ip=ip))
 
     newcomer = node.state.nodes[C]
     assert (newcomer.trial is not None and newcomer.tried_address[0] == ip) == is_tried
@@ -200,10 +200,10 @@ def test_a_node_tries_the_address_on_the_card_of_a_newcomer_that_its_list_lacks(
 
 def test_a_node_that_was_forgotten_or_replaced_does_not_add_itself(node: NodeHarness) -> None:
     node.state.forgotten[A] = node.now_ms + 1000
-    upkeep = node.upkeep(gone=[B])
+    reconciler = node.reconciler(gone=[B])
 
     for letter in "ab":
-        show(node, upkeep, member(letter, knows=ME, stage=Stage.JOINING))
+        show(node, reconciler, member(letter, knows=ME, stage=Stage.JOINING))
 
     assert list(node.state.nodes) == [M]
 
@@ -215,11 +215,11 @@ def test_a_card_gives_only_an_entry_that_the_own_calls_do_not_give(
     node: NodeHarness, recorded: str, claimed: str, result: str
 ) -> None:
     node.peer("a")
-    upkeep = node.upkeep(recorded)
+    reconciler = node.reconciler(recorded)
 
-    show(node, upkeep, member("a", knows=ME, entry=claimed))
+    show(node, reconciler, member("a", knows=ME, entry=claimed))
 
-    assert upkeep.record.entries[A] == result
+    assert reconciler.record.entries[A] == result
 
 
 @pytest.mark.parametrize(
@@ -230,7 +230,7 @@ def test_an_unresponsive_node_is_sought_at_the_address_of_its_card(
 ) -> None:
     node.heard("a") if is_heard else node.peer("a")
 
-    show(node, node.upkeep(), member("a", knows=ME), address_of)
+    show(node, node.reconciler(), member("a", knows=ME), address_of)
 
     assert [effect.host for effect in of_kind(node.ctx.take_bus(), OpenLink)] == [stranger("z").ip] * migrations
 
@@ -242,7 +242,7 @@ def test_an_unresponsive_node_gets_a_link_at_once_if_it_answers_a_call_at_a_new_
     peer, call = node.peer("a"), node.link_from(stranger(address_of).ip)
     peer.link, call.inbound = None, False
 
-    node.upkeep().on_card(call, node.header(stranger(address_of), MessageType.MODULE), member("a", knows=ME))
+    node.reconciler().on_card(call, node.header(stranger(address_of), MessageType.MODULE), member("a", knows=ME))
 
     assert (peer.ip, peer.link is not None) == (call.peer_ip, migrations)
 
@@ -256,7 +256,7 @@ def test_an_unresponsive_node_loses_the_address_that_an_empty_one_has(
 ) -> None:
     peer = node.heard("a") if is_heard else node.peer("a")
 
-    show(node, node.upkeep("a"), empty(sender), address_of)
+    show(node, node.reconciler("a"), empty(sender), address_of)
 
     assert (not peer.ip) == loses
 
@@ -266,7 +266,7 @@ def test_an_empty_node_makes_this_one_ping_the_quiet_nodes(node: NodeHarness) ->
     node.wait(HEARING_MS)
     node.heard("b")
 
-    show(node, node.upkeep("ab"), empty("z"))
+    show(node, node.reconciler("ab"), empty("z"))
 
     assert receivers(node.ctx.take_bus(), MessageType.PING) == {quiet}
 
@@ -276,11 +276,11 @@ def test_an_empty_node_makes_this_one_ping_the_quiet_nodes(node: NodeHarness) ->
 
 def test_a_node_is_outside_of_its_list_if_it_hears_others_at_all_entries(node: NodeHarness) -> None:
     node.heard("a")
-    upkeep = node.upkeep("a")
+    reconciler = node.reconciler("a")
 
-    assert upkeep.advance(survey_of(away="a")) == "no entry of cluster-members leads to this node"
-    assert upkeep.advance(survey_of(away="ab")) == ""
-    assert upkeep.advance(survey_of(MYSELF, away="a")) == ""
+    assert reconciler.advance(view_of(away="a")) == "no entry of cluster-members leads to this node"
+    assert reconciler.advance(view_of(away="ab")) == ""
+    assert reconciler.advance(view_of(MYSELF, away="a")) == ""
 
 
 @pytest.mark.parametrize(
@@ -295,7 +295,7 @@ def test_a_node_is_outside_of_its_list_if_it_hears_others_at_all_entries(node: N
 def test_a_node_names_members_that_do_not_know_it(node: NodeHarness, cards: list[Card], reason: str) -> None:
     node.peer("a"), node.peer("b")
 
-    assert node.upkeep().advance(survey_of(MYSELF, *cards)) == reason
+    assert node.reconciler().advance(view_of(MYSELF, *cards)) == reason
 
 
 # -- the beginning --------------------------------------------------------------------------------
@@ -304,9 +304,9 @@ def test_a_node_names_members_that_do_not_know_it(node: NodeHarness, cards: list
 @pytest.mark.parametrize(
     ("stage", "card", "waits"),
     [
-        (Stage.FOUNDING, member("a", knows=ME, stage=Stage.FOUNDING), True),
-        (Stage.FOUNDING, member("a"), True),
-        (Stage.FOUNDING, member("a", knows=ME), False),
+        (Stage.BOOTSTRAPPING, member("a", knows=ME, stage=Stage.BOOTSTRAPPING), True),
+        (Stage.BOOTSTRAPPING, member("a"), True),
+        (Stage.BOOTSTRAPPING, member("a", knows=ME), False),
         (Stage.JOINING, member("a", knows=ME, stage=Stage.JOINING), False),
     ],
 )
@@ -314,88 +314,88 @@ def test_a_new_node_waits_for_unresponsive_nodes_only_while_no_node_serves(
     node: NodeHarness, stage: Stage, card: Card, waits: bool
 ) -> None:
     node.heard("a"), node.peer("b")
-    upkeep = node.upkeep("abm", stage)
+    reconciler = node.reconciler("abm", stage)
 
-    assert upkeep.advance(survey_of(card, away=ME)) == "waiting for b:1 to connect" * waits
-    assert upkeep.record.stage is (stage if waits else Stage.MEMBER)
+    assert reconciler.advance(view_of(card, away=ME)) == "waiting for b:1 to connect" * waits
+    assert reconciler.record.stage is (stage if waits else Stage.MEMBER)
 
 
 def test_a_joining_node_waits_for_one_peer_but_not_for_a_handshake_or_a_copy(node: NodeHarness) -> None:
     node.peer("c").flags |= NodeFlags.HANDSHAKE
     peer = node.peer("a", of=node.myself)
-    upkeep = node.upkeep("am", Stage.JOINING)
-    assert upkeep.advance(survey_of(MYSELF)) == "waiting for a:1 to connect"
+    reconciler = node.reconciler("am", Stage.JOINING)
+    assert reconciler.advance(view_of(MYSELF)) == "waiting for a:1 to connect"
 
     peer.inbound_link = node.link_from(peer.ip)
-    assert upkeep.advance(survey_of(MYSELF)) == ""
+    assert reconciler.advance(view_of(MYSELF)) == ""
 
 
-def test_a_founding_master_waits_for_the_copies_of_its_working_replicas(node: NodeHarness) -> None:
+def test_a_bootstrap_master_waits_for_the_copies_of_its_working_replicas(node: NodeHarness) -> None:
     for letter in "abcd":
         node.heard(letter, of=node.myself).set_flag(NodeFlags.PFAIL, letter in "bd")
     link = SimpleNamespace(state=None)
     node.own.replication.feed.replicas.append(link)
     node.ctx.hooks.objection_to_removal = lambda _node: "ERR "
-    upkeep = node.upkeep(ME, Stage.FOUNDING, gone=[C])
-    assert upkeep.advance(survey_of(MYSELF)) == FIRST_COPY
-    assert upkeep.record.stage is Stage.FOUNDING
+    reconciler = node.reconciler(ME, Stage.BOOTSTRAPPING, gone=[C])
+    assert reconciler.advance(view_of(MYSELF)) == FIRST_COPY
+    assert reconciler.record.stage is Stage.BOOTSTRAPPING
 
     link.state = ReplicaState.ONLINE
-    assert upkeep.advance(survey_of(MYSELF)) == ""
+    assert reconciler.advance(view_of(MYSELF)) == ""
 
 
 @pytest.mark.parametrize("is_in_sync", [False, True])
-def test_a_founding_replica_waits_for_its_copy(node: NodeHarness, is_in_sync: bool) -> None:
+def test_a_bootstrap_replica_waits_for_its_copy(node: NodeHarness, is_in_sync: bool) -> None:
     node.replicate(node.heard("a"))
     node.data.is_link_up = is_in_sync
 
-    assert node.upkeep(ME, Stage.FOUNDING).advance(survey_of(MYSELF)) == ("" if is_in_sync else FIRST_COPY)
+    assert node.reconciler(ME, Stage.BOOTSTRAPPING).advance(view_of(MYSELF)) == ("" if is_in_sync else FIRST_COPY)
 
 
 @pytest.mark.parametrize(("mode", "is_active"), [("yes", False), ("no", True)])
-def test_a_founding_durable_shard_waits_until_all_its_nodes_are_members(
+def test_a_bootstrap_durable_shard_waits_until_all_its_nodes_are_members(
     node: NodeHarness, mode: str, is_active: bool
 ) -> None:
     node.replicate(node.heard("a"))
     node.own.is_active, node.own.voters = is_active, (A,)
-    upkeep = node.upkeep(ME, Stage.FOUNDING, mode=mode)
-    assert upkeep.advance(survey_of(MYSELF)) == FIRST_COPY
+    reconciler = node.reconciler(ME, Stage.BOOTSTRAPPING, mode=mode)
+    assert reconciler.advance(view_of(MYSELF)) == FIRST_COPY
 
     node.own.voters = (A, M)
-    assert upkeep.advance(survey_of(MYSELF)) == ""
+    assert reconciler.advance(view_of(MYSELF)) == ""
 
 
-def test_a_founding_master_without_replicas_waits_for_no_members(node: NodeHarness) -> None:
-    assert node.upkeep(ME, Stage.FOUNDING, mode="yes").advance(survey_of(MYSELF)) == ""
+def test_a_bootstrap_master_without_replicas_waits_for_no_members(node: NodeHarness) -> None:
+    assert node.reconciler(ME, Stage.BOOTSTRAPPING, mode="yes").advance(view_of(MYSELF)) == ""
 
 
 @pytest.mark.parametrize(
     ("stage", "voters", "keys", "is_void"),
     [
-        (Stage.FOUNDING, "a", set(), True),
+        (Stage.BOOTSTRAPPING, "a", set(), True),
         (Stage.JOINING, "", set(), False),
-        (Stage.FOUNDING, "am", set(), False),
-        (Stage.FOUNDING, "", {0}, False),
+        (Stage.BOOTSTRAPPING, "am", set(), False),
+        (Stage.BOOTSTRAPPING, "", {0}, False),
     ],
 )
-def test_a_founding_node_is_void_until_it_has_a_key_or_a_complete_durable_shard(
+def test_a_bootstrap_node_is_void_until_it_has_a_key_or_a_complete_durable_shard(
     node: NodeHarness, stage: Stage, voters: str, keys: set[int], is_void: bool
 ) -> None:
     node.replicate(node.heard("a"))
     node.own.voters, node.data.slots_with_keys = ids(voters), keys
 
-    assert node.upkeep(stage=stage).is_void == is_void
+    assert node.reconciler(stage=stage).is_void == is_void
 
 
-def test_a_founding_begins_anew_if_a_disk_is_lost_and_all_others_are_void(node: NodeHarness) -> None:
-    upkeep = node.upkeep("ab", Stage.FOUNDING)
+def test_a_bootstrap_begins_anew_if_a_disk_is_lost_and_all_others_are_void(node: NodeHarness) -> None:
+    reconciler = node.reconciler("ab", Stage.BOOTSTRAPPING)
     void, new_disk = member("a", is_void=True), empty("z", at="b")
 
-    assert upkeep.must_begin_anew(survey_of(void, new_disk))
-    assert not upkeep.must_begin_anew(survey_of(void, away="b"))
-    assert not upkeep.must_begin_anew(survey_of(void, empty("b")))
-    assert not upkeep.must_begin_anew(survey_of(member("a"), new_disk))
-    assert not node.upkeep("ab").must_begin_anew(survey_of(void, new_disk))
+    assert reconciler.must_begin_anew(view_of(void, new_disk))
+    assert not reconciler.must_begin_anew(view_of(void, away="b"))
+    assert not reconciler.must_begin_anew(view_of(void, empty("b")))
+    assert not reconciler.must_begin_anew(view_of(member("a"), new_disk))
+    assert not node.reconciler("ab").must_begin_anew(view_of(void, new_disk))
 
 
 # -- lost disks -----------------------------------------------------------------------------------
@@ -409,13 +409,13 @@ class Orphan(NodeHarness):
         self.master = self.peer("a", slots=slots)
         self.replicate(self.master)
         self.heard("x", slots=[1]), self.heard("y", slots=[2])
-        self.work = self.upkeep("am", stage)
-        self.survey = survey_of(MYSELF, empty("z", at="a"))
+        self.work = self.reconciler("am", stage)
+        self.view = view_of(MYSELF, empty("z", at="a"))
 
     def stands(self, after_ms: int = 0) -> bool:
         """Return whether the next tick begins an election."""
         self.wait(after_ms)
-        self.reason = self.work.advance(self.survey)
+        self.reason = self.work.advance(self.view)
         return any("Replacing it" in line for line in self.logs())
 
     def stands_at_all(self) -> bool:
@@ -432,7 +432,7 @@ def test_a_replica_replaces_a_master_that_has_lost_its_disk_and_tries_again_late
 
 def test_a_master_that_is_only_unresponsive_leaves_no_vacancy() -> None:
     node = Orphan()
-    node.survey = survey_of(MYSELF, away="a")
+    node.view = view_of(MYSELF, away="a")
 
     assert not node.stands_at_all()
     assert not node.work.has_vacancy
@@ -476,14 +476,18 @@ def test_a_replica_names_the_lack_of_a_majority() -> None:
 
 @pytest.mark.parametrize(
     ("stage", "card", "gives_up"),
-    [(Stage.FOUNDING, {"is_void": True}, True), (Stage.FOUNDING, {}, False), (Stage.MEMBER, {"is_void": True}, False)],
+    [
+        (Stage.BOOTSTRAPPING, {"is_void": True}, True),
+        (Stage.BOOTSTRAPPING, {}, False),
+        (Stage.MEMBER, {"is_void": True}, False),
+    ],
 )
 def test_a_member_gives_up_its_durable_shard_only_if_all_replicas_are_void(
     stage: Stage, card: dict[str, Any], gives_up: bool
 ) -> None:
     node = Orphan(stage=stage)
     node.state.durable_members = (A, M)
-    node.survey = survey_of(member(ME, **card), empty("z", at="a"))
+    node.view = view_of(member(ME, **card), empty("z", at="a"))
 
     assert not node.stands()
     assert node.own.has_given_up == gives_up
@@ -494,7 +498,7 @@ def test_a_replaced_node_is_forgotten_when_it_has_no_slots_and_its_shard_can_do_
     node.peer("a", slots=[0]), node.peer("b"), node.peer("c")
     node.ctx.hooks.objection_to_removal = lambda peer: "ERR c is a member" * (peer.node_id == C)
 
-    assert node.upkeep(gone=[A, B, C, M]).advance(survey_of(MYSELF)) == "c is a member"
+    assert node.reconciler(gone=[A, B, C, M]).advance(view_of(MYSELF)) == "c is a member"
     assert list(node.state.nodes) == [M, A, C]
 
 
@@ -511,7 +515,7 @@ def test_a_replica_follows_the_heir_of_its_master_unless_that_could_cost_keys(
     heir = node.peer("b", slots=new_slots)
     heir.own_shard_id, node.data.slots_with_keys = A, keys
 
-    node.upkeep(gone=[A]).advance(survey_of(MYSELF))
+    node.reconciler(gone=[A]).advance(view_of(MYSELF))
 
     assert node.myself.master is (heir if follows else old)
     assert (A in node.state.nodes) != follows
@@ -523,7 +527,7 @@ def test_a_replica_keeps_its_master_if_there_is_no_heir_or_another_node_is_repla
     node.peer("b"), node.peer("c")
     node.find("c").own_shard_id = B
 
-    node.upkeep(gone=[A, B]).advance(survey_of(MYSELF))
+    node.reconciler(gone=[A, B]).advance(view_of(MYSELF))
 
     assert node.myself.master is old
 
@@ -540,7 +544,7 @@ def test_a_node_prefers_its_outer_address_and_seeks_its_neighbours_there(
     neighbour.ip = silent.ip = "127.0.1.1"
     node.heard("b").link.local_ip = used
 
-    node.upkeep().advance(survey_of())
+    node.reconciler().advance(view_of())
 
     assert node.myself.ip == learnt
     assert [effect.host for effect in of_kind(node.ctx.take_bus(), OpenLink)] == [used] * (used != "127.0.0.1")
@@ -550,7 +554,7 @@ def test_a_node_prefers_its_outer_address_and_seeks_its_neighbours_there(
 def test_a_node_without_an_address_seeks_no_neighbour(node: NodeHarness) -> None:
     node.heard("a").ip = "127.0.1.1"
 
-    node.upkeep().advance(survey_of())
+    node.reconciler().advance(view_of())
 
     assert not of_kind(node.ctx.take_bus(), OpenLink)
 
@@ -559,8 +563,8 @@ def test_a_node_without_an_address_seeks_no_neighbour(node: NodeHarness) -> None
 def test_a_card_from_before_the_join_does_not_show_that_this_node_was_removed(age_ms: int) -> None:
     node = NodeHarness()
     node.heard("a")
-    upkeep = node.upkeep("am", Stage.JOINING)
+    reconciler = node.reconciler("am", Stage.JOINING)
 
-    reason = upkeep.advance(survey_of(answer(member("a"), node.now_ms - age_ms)))
+    reason = reconciler.advance(view_of(answer(member("a"), node.now_ms - age_ms)))
 
-    assert (upkeep.record.stage, "have removed this node" in reason) == (Stage.MEMBER, not age_ms)
+    assert (reconciler.record.stage, "have removed this node" in reason) == (Stage.MEMBER, not age_ms)

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.bootstrap.discovery_view import PATIENCE_MS
 from cluster.bootstrap.rejoin import is_dropped, is_undecided
-from tests.bootstrap.harness import ME, empty, entry, member, survey_of
+from tests.bootstrap.harness import ME, empty, entry, member, view_of
 
 
 @pytest.mark.parametrize(
@@ -14,12 +14,12 @@ from tests.bootstrap.harness import ME, empty, entry, member, survey_of
     [(entry(ME), False, False), (entry(ME), True, True), (entry("z"), False, True), ("", True, False)],
 )
 def test_a_node_is_dropped_if_a_list_lacks_its_entry(own: str, lacks_asker: bool, expected: bool) -> None:
-    survey = survey_of(member("a"), member("b", lacks_asker=lacks_asker), empty("c", lacks_asker=True), away=ME)
+    view = view_of(member("a"), member("b", lacks_asker=lacks_asker), empty("c", lacks_asker=True), away=ME)
 
-    assert is_dropped(survey, own) is expected
+    assert is_dropped(view, own) is expected
 
 
 def test_a_node_asks_until_all_have_answered_or_its_patience_ends() -> None:
-    assert is_undecided(survey_of(member("a"), away="b"), PATIENCE_MS - 1)
-    assert not is_undecided(survey_of(member("a"), away="b"), PATIENCE_MS)
-    assert not is_undecided(survey_of(member("a")), 0)
+    assert is_undecided(view_of(member("a"), away="b"), PATIENCE_MS - 1)
+    assert not is_undecided(view_of(member("a"), away="b"), PATIENCE_MS)
+    assert not is_undecided(view_of(member("a")), 0)

@@ -9,7 +9,7 @@ import pytest
 from cluster.bootstrap.node_info import Card, Row
 from cluster.bootstrap.replacements import is_durable, row_of_heir
 from cluster.bootstrap.waiting import LOST_MASTERS, LOST_MEMBERS, MustWait
-from tests.bootstrap.harness import ME, empty, ids, master, member, replica, silent, survey_of
+from tests.bootstrap.harness import ME, empty, ids, master, member, replica, silent, view_of
 from tests.support.engines import node_id
 
 LOST_MASTER = silent(master("a", 1))
@@ -26,7 +26,7 @@ def decide(
     former = next(row for row in rows if row.node_id == node_id("a"))
     pairs = {node_id(lost): node_id(heir) for lost, heir in ("a" + ME, *heirs.split())}
     try:
-        return row_of_heir(survey_of(source, me, *cards), source, me, former, pairs)
+        return row_of_heir(view_of(source, me, *cards), source, me, former, pairs)
     except MustWait as reason:
         return str(reason)
 

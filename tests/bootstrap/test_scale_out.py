@@ -7,7 +7,7 @@ import pytest
 from cluster.bootstrap.node_info import Card, Row, Stage
 from cluster.bootstrap.scale_out import row_of_newcomer
 from cluster.bootstrap.waiting import MustWait
-from tests.bootstrap.harness import ME, empty, ids, master, member, replica, silent, survey_of
+from tests.bootstrap.harness import ME, empty, ids, master, member, replica, silent, view_of
 from tests.support.engines import node_id
 
 FULL = [master("a", 1), replica("b", "a")]
@@ -18,9 +18,9 @@ TOO_FEW = "a new shard needs 2 new members, and the list has 1"
 def decide(rows: list[Row], *cards: Card, away: str = "", gone: str = "", replicas: int = 1) -> Row | str:
     """Return the row of ME, or its reason to wait. The node ``a`` shows the table."""
     source, me = member("a", rows, epoch=7, gone=ids(gone)), empty(ME)
-    survey = survey_of(source, me, *cards, away=away)
+    view = view_of(source, me, *cards, away=away)
     try:
-        return row_of_newcomer(survey, source, me, replicas, survey.heirs(rows))
+        return row_of_newcomer(view, source, me, replicas, view.heirs(rows))
     except MustWait as reason:
         return str(reason)
 

@@ -8,7 +8,7 @@ import pytest
 
 from cluster.bootstrap.node_info import Row
 from cluster.bootstrap.spares import is_whole_without
-from tests.bootstrap.harness import ME, empty, master, member, silent, survey_of
+from tests.bootstrap.harness import ME, empty, master, member, silent, view_of
 
 
 @pytest.mark.parametrize(
@@ -28,4 +28,4 @@ from tests.bootstrap.harness import ME, empty, master, member, silent, survey_of
 def test_a_node_that_may_have_a_place_to_fill_is_no_spare(row: Row, fields: dict[str, Any], is_whole: bool) -> None:
     source, me = member("a", [master("a", 1), row], **fields), empty(ME)
 
-    assert is_whole_without(survey_of(source, me, member("c"), away="b"), source, me) == is_whole
+    assert is_whole_without(view_of(source, me, member("c"), away="b"), source, me) == is_whole

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from cluster.bootstrap import table
-from cluster.bootstrap.assignments import Place
+from cluster.bootstrap.assignments import Assignment
 from cluster.bootstrap.node_info import Record, Row, Stage
 from cluster.gossip.nodes import Condition, NodeFlags
-from tests.bootstrap.harness import ME, NodeHarness, answer, ids, master, member, replica, survey_of
+from tests.bootstrap.harness import ME, NodeHarness, answer, ids, master, member, replica, view_of
 from tests.support.engines import node_id
 
 A, B, M, S = ids("abms")
@@ -16,7 +16,7 @@ A, B, M, S = ids("abms")
 
 def entered(*rows: Row, lost_master_id: str = "") -> NodeHarness:
     node = NodeHarness()
-    table.enter(node.ctx, Place(Stage.JOINING, rows, 9, "no", lost_master_id=lost_master_id), survey_of())
+    table.enter(node.ctx, Assignment(Stage.JOINING, rows, 9, "no", lost_master_id=lost_master_id), view_of())
     return node
 
 
@@ -82,8 +82,8 @@ def test_an_heir_records_that_it_has_taken_slots_without_their_keys() -> None:
     [("10.0.0.1", "127.0.1.1", ""), ("127.0.0.1", "127.0.1.1", "127.0.1.1"), ("10.0.0.1", "10.0.0.2", "10.0.0.2")],
 )
 def test_a_loopback_address_in_a_row_counts_only_on_one_machine(answered_at: str, named: str, taken: str) -> None:
-    node, survey = NodeHarness(), survey_of(answer(member("a"))._replace(address=(answered_at, 1, 0, 10001)))
+    node, view = NodeHarness(), view_of(answer(member("a"))._replace(address=(answered_at, 1, 0, 10001)))
 
-    table.enter(node.ctx, Place(Stage.JOINING, (master("a"), master("b", ip=named), master(ME)), 9, "no"), survey)
+    table.enter(node.ctx, Assignment(Stage.JOINING, (master("a"), master("b", ip=named), master(ME)), 9, "no"), view)
 
     assert node.find("b").ip == taken

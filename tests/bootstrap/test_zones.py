@@ -157,13 +157,13 @@ def test_a_replica_tries_twice() -> None:
     assert [bench.acts(after_ms) for after_ms in (0, 6000, RETRY_MS, RETRY_MS)] == [True, False, True, False]
 
 
-def test_a_failover_of_an_operator_or_a_founding_ends_the_chance() -> None:
-    ordered, founding = Bench(), Bench()
+def test_a_failover_of_an_operator_or_a_bootstrap_ends_the_chance() -> None:
+    ordered, bootstrap = Bench(), Bench()
     manual.start(ordered.ctx, Motive(Cause.COMMAND))
-    founding.step(stage=Stage.FOUNDING)
+    bootstrap.step(stage=Stage.BOOTSTRAPPING)
 
     assert not ordered.acts() and not ordered.acts(RETRY_MS)
-    assert not founding.acts() and founding.zones.reason_to_wait() is None
+    assert not bootstrap.acts() and bootstrap.zones.reason_to_wait() is None
 
 
 @pytest.mark.parametrize("has_replica", [True, False])

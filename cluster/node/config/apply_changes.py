@@ -248,7 +248,7 @@ class SettingsListeners:
             self._server.bus.tokens_changed()
 
     def _members(self) -> None:
-        if bool(self._server.settings.cluster_members) != (self._server.forming is not None):
+        if bool(self._server.settings.cluster_members) != (self._server.bootstrap is not None):
             raise ConfigError("Only a restart in cluster mode turns the list of members on or off")
 
     def _cluster(self) -> None:

@@ -44,8 +44,10 @@ def add_own_metrics(page: Page, server: Server) -> None:
         builds = server.search.progress
         page.add("hashslot_index_builds", "Search indexes that are being built.", builds.count)
         page.add("hashslot_index_build_ratio", "Progress of the build that is furthest behind, or 1.", builds.share)
-    if server.forming is not None:
-        page.add("hashslot_forming", "1 while the node waits for members.", server.forming.reason_to_wait() is not None)
+    if server.bootstrap is not None:
+        page.add(
+            "hashslot_forming", "1 while the node waits for members.", server.bootstrap.reason_to_wait() is not None
+        )
     if server.cluster is not None:
         _add_changes(page, server, server.cluster)
         _add_shard(page, server, server.cluster)

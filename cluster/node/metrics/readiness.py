@@ -23,7 +23,7 @@ def reason_to_wait(server: Server) -> str | None:
     reason = obstacle(server)
     if reason is None:
         return None if server.search is None else server.search.progress.reason_to_wait()
-    return reason if server.forming is None else server.forming.trouble() or reason
+    return reason if server.bootstrap is None else server.bootstrap.trouble() or reason
 
 
 def obstacle(server: Server) -> str | None:
@@ -34,9 +34,9 @@ def obstacle(server: Server) -> str | None:
         return "the node loads its data"
     if server.scripting.is_busy:
         return "a script is busy"
-    if server.forming is not None and server.forming.engine.is_spare:
+    if server.bootstrap is not None and server.bootstrap.engine.is_spare:
         return None
-    for adapter in (server.forming, server.sharing):
+    for adapter in (server.bootstrap, server.sharing):
         if adapter is not None and (reason := adapter.reason_to_wait()) is not None:
             return str(reason)
     of_role = _of_replica if server.replication.state.is_replica else _of_master
@@ -53,7 +53,7 @@ def _of_replica(server: Server) -> str | None:
     stream = server.replication.state
     if stream.failed_command:
         return "this replica lacks a write of its master"
-    if server.forming is not None and (reason := server.forming.zones.reason_to_wait()):
+    if server.bootstrap is not None and (reason := server.bootstrap.zones.reason_to_wait()):
         return reason
     was_in_sync = stream.has_synchronised and stream.has_complete_data and server.settings.replica_serve_stale_data
     if stream.link_up or (was_in_sync and _has_lost_master(server)):

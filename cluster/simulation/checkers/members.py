@@ -32,7 +32,7 @@ class Members(Rule):
 
     def started(self, node: Node) -> None:
         self._lists.pop(node, None)
-        if node.server.forming is not None:
+        if node.server.bootstrap is not None:
             self._lists[node], self._ids[node.node_id] = frozenset(node.settings.cluster_members), node
 
     def poll(self) -> None:
@@ -51,11 +51,11 @@ class Members(Rule):
         return next(filter(None, (self._trouble_of(node) for node in self.world.present if node in self._lists)), "")
 
     def _trouble_of(self, node: Node) -> str:
-        assert node.server.forming is not None
-        forming = node.server.forming.engine
-        if forming.stage is not Stage.MEMBER:
-            return f"{node} is {forming.stage.value}: {forming.reason}"
-        if reason := node.server.forming.zones.reason_to_wait():
+        assert node.server.bootstrap is not None
+        bootstrap = node.server.bootstrap.engine
+        if bootstrap.stage is not Stage.MEMBER:
+            return f"{node} is {bootstrap.stage.value}: {bootstrap.reason}"
+        if reason := node.server.bootstrap.zones.reason_to_wait():
             return f"{node}: {reason}"
         for node_id in (*node.state.nodes, *node.state.durable_members):
             if (machine := self._ids.get(node_id)) is not None and machine in self.world.present:

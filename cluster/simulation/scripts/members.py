@@ -7,7 +7,7 @@ from cluster.simulation.scenario import Scenario
 _STARTS: Final = """clients strings; pace 200; meanwhile change-shared 1500
     meanwhile wait 0..300, start node0; meanwhile wait 0..300, start node1; meanwhile wait 0..400, start nodes"""
 
-_FOUNDING: Final = tuple(
+_BOOTSTRAP: Final = tuple(
     story
     for members in ("3 2", "6 1", "3 0")
     for story in (
@@ -154,7 +154,7 @@ _SHARED: Final = (
 SCENARIOS: Final = {
     "members-founding": Scenario(
         "nodes found a cluster from their list, among crashes, lost disks, new addresses and partitions",
-        _FOUNDING,
+        _BOOTSTRAP,
         beginning="set appendfsync always; share",
     ),
     "members-healing": Scenario(

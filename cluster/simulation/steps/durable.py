@@ -42,7 +42,7 @@ def switch(node: Node, mode: str) -> None:
 
 def _seeks_its_place(node: Node) -> bool:
     """Return whether a node of a list is empty. After CLUSTER MEET it would be a new master, and replace no node."""
-    return node.server.forming is not None and node.server.forming.engine.stage is Stage.EMPTY
+    return node.server.bootstrap is not None and node.server.bootstrap.engine.stage is Stage.EMPTY
 
 
 def introduce(world: World, nodes: list[Node]) -> Iterator[Wait]:

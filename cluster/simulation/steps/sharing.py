@@ -59,7 +59,9 @@ def delete_user(world: World, nodes: list[Node], number: int) -> Iterator[Wait]:
     """Delete a user. A node that is in no cluster yet promises nothing."""
     name = b"user%d" % number
     ready = [node for node in nodes if node.is_ready]
-    members = [node for node in ready if node.server.forming is None or node.server.forming.reason_to_wait() is None]
+    members = [
+        node for node in ready if node.server.bootstrap is None or node.server.bootstrap.reason_to_wait() is None
+    ]
 
     def on_reply(node: Node, reply: Reply) -> None:
         if reply == 1 and node in members and node.settings.shares_users:

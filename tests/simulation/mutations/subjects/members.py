@@ -6,8 +6,8 @@ MUTATIONS = [
     Mutation(
         "founder-waits-for-nobody",
         "cluster/bootstrap/assignments.py",
-        "    if gaps := survey.gaps():  # An unresponsive",
-        "    if gaps := survey.gaps() * (len(survey.answers) < max(count - 1, 3)):  # An unresponsive",
+        "    if gaps := view.gaps():  # An unresponsive",
+        "    if gaps := view.gaps() * (len(view.answers) < max(count - 1, 3)):  # An unresponsive",
         "the first member founds a cluster without those that start later",
         "members-in-time",
     ),
@@ -22,8 +22,8 @@ MUTATIONS = [
     Mutation(
         "empty-member-founds-alone",
         "cluster/bootstrap/engine.py",
-        "return assignments.find_place(survey, me, replicas)",
-        'return Place(Stage.MEMBER, (assignments.Row(me.node_id, is_master=True, slots=2**16384 - 1),), 1, "no")',
+        "return assignments.find_place(view, me, replicas)",
+        'return Assignment(Stage.MEMBER, (assignments.Row(me.node_id, is_master=True, slots=2**16384 - 1),), 1, "no")',
         "an empty node founds a second cluster",
         "members-healing",
     ),
