@@ -286,16 +286,16 @@ def _failover(nodes: Sequence[Server], count: int, killed: set[Server]) -> float
     # Masters pause between their votes for one shard, so the shards of earlier runs come last.
     shards = sorted(shards, key=lambda shard: by_id[shard[0]] in killed)[:count]
     assert len(shards) == count, "too few masters have a replica"
-    heirs = [by_id[replica_id] for replica_id, _ in shards]
+    successors = [by_id[replica_id] for replica_id, _ in shards]
     victims = [by_id[master_id] for _, master_id in shards]
     killed.update(victims)
     time.sleep(FAILOVER_TIMEOUT_MS / 4000)  # The questions have kept the nodes busy.
     began = time.monotonic()
     _kill(victims)
-    _wait_for_each(heirs, lambda node: "role:master" in _ask(node, "INFO", "replication"), began)
-    heir_ids = {replica_id for replica_id, _ in shards}
+    _wait_for_each(successors, lambda node: "role:master" in _ask(node, "INFO", "replication"), began)
+    successor_ids = {replica_id for replica_id, _ in shards}
     living = [node for node in nodes if node not in victims]
-    _wait_for_each(living, lambda node: _serves(node) and heir_ids.issubset(_owners(node)), began)
+    _wait_for_each(living, lambda node: _serves(node) and successor_ids.issubset(_owners(node)), began)
     return time.monotonic() - began
 
 

@@ -14,7 +14,7 @@ from hashslot.connection import as_bytes
 from hashslot.directives import word_of
 from hashslot.errors import ReplyError, StartError
 from hashslot.lifecycle import Options
-from hashslot.server import Server, ask_all, fields, heirs_among
+from hashslot.server import Server, ask_all, fields, successors_among
 from hashslot.server_set import AnyServer, ServerSet
 from hashslot.slot_moves import SlotMove, SlotTraffic
 from hashslot.slots import SLOT_COUNT, key_slot
@@ -163,8 +163,8 @@ class Cluster(ServerSet):
             self.kill(master, noticed=False)
             self.wait_for(is_replaced, what)
         else:
-            heir = heirs_among(self.replicas_of(master))[0]
-            self._order(lambda: heir.call("CLUSTER", "FAILOVER"), is_replaced, what)
+            successor = successors_among(self.replicas_of(master))[0]
+            self._order(lambda: successor.call("CLUSTER", "FAILOVER"), is_replaced, what)
         self.wait_until_ok()
         return self.master_of(slot)
 
@@ -271,9 +271,9 @@ class Cluster(ServerSet):
         for master in lost:
             replicas = [node for node in nodes if views[node].master == self._ids[master.name]]
             if len(replicas) > (1 + self.replica_count) // 2:
-                heir = max(replicas, key=_durable_position)
+                successor = max(replicas, key=_durable_position)
                 with contextlib.suppress(ReplyError, TimeoutError):  # Another replica has won, or other faults hinder.
-                    heir.call("CLUSTER", "FAILOVER", "FORCE")
+                    successor.call("CLUSTER", "FAILOVER", "FORCE")
                     self.wait_for(partial(self._has_master, replicas), "a replica to take over", _ELECTION_S)
 
     def _has_master(self, shard: list[Server]) -> bool:

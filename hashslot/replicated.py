@@ -13,7 +13,7 @@ from hashslot.directives import quoted, values_of, word_of
 from hashslot.errors import ReplyError
 from hashslot.libraries import Entrance, sentinel_client, sentinel_url
 from hashslot.lifecycle import Options
-from hashslot.server import Server, ask_all, fields, heirs_among
+from hashslot.server import Server, ask_all, fields, successors_among
 from hashslot.server_set import AnyServer, ServerSet
 from hashslot.snapshots import empty_snapshot
 
@@ -104,8 +104,8 @@ class Replication(ServerSet):
         return self.master
 
     def _replace(self, master: Server) -> None:
-        heirs = heirs_among(self.replicas)
-        target = () if len(heirs) == len(self.replicas) else ("TO", heirs[0].host, heirs[0].port)
+        successors = successors_among(self.replicas)
+        target = () if len(successors) == len(self.replicas) else ("TO", successors[0].host, successors[0].port)
         master.call("FAILOVER", *target)
         self.wait_for(lambda: self.master is not master, "the failover")
         successor = self._successor = self.master
@@ -235,7 +235,7 @@ class Sentinel(Replication):
 
     def _replace(self, master: Server) -> None:
         for replica in self.replicas:
-            heirs_among([replica])  # The Sentinels may choose any replica.
+            successors_among([replica])  # The Sentinels may choose any replica.
         sentinel = next(node for node in self.sentinels if node.is_reachable)
         self._order(
             lambda: self._order_failover(sentinel),

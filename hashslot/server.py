@@ -331,11 +331,11 @@ def fields(text: bytes | str) -> dict[str, str]:
     return dict(line.split(":", 1) for line in decoded.splitlines() if ":" in line and not line.startswith("#"))
 
 
-def heirs_among(replicas: Sequence[Server]) -> list[Server]:
+def successors_among(replicas: Sequence[Server]) -> list[Server]:
     """Return the replicas that could run all commands of their master. Raises ValueError if there is none."""
-    heirs = [
+    successors = [
         node for node in replicas if not node.is_reachable or "replica_failed_command" not in node.info("replication")
     ]
-    if not heirs:
+    if not successors:
         raise ValueError(f"{list(replicas)!r} could not run a command of the master; see INFO replication")
-    return heirs
+    return successors

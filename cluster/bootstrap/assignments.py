@@ -1,4 +1,4 @@
-"""The place of an empty node: in a new cluster, as the heir of its former self, or as a newcomer.
+"""The place of an empty node: in a new cluster, as the replacement node of its former self, or as a newcomer.
 
 Role        Each rule returns a Place, or raises MustWait. None changes anything.
             replacements.py and scale_out.py choose the node's own row. This module adds that row to a member's table.
@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from cluster import placement
 from cluster.bootstrap.discovery_view import DiscoveryView
 from cluster.bootstrap.node_info import MODES, Card, Row, Stage
-from cluster.bootstrap.replacements import is_durable, row_of_heir
+from cluster.bootstrap.replacements import is_durable, row_of_replacement
 from cluster.bootstrap.scale_out import row_of_newcomer
 from cluster.bootstrap.waiting import MustWait
 from cluster.durability.bootstrap import least_mode
@@ -91,21 +91,21 @@ def find_place(view: DiscoveryView, me: Card, replicas: int) -> Assignment:
     if source.knows(me.node_id):  # The founder has given this node its place.
         return Assignment(Stage.BOOTSTRAPPING, source.rows, source.epoch, source.mode, gone)
 
-    heirs = view.heirs(source.rows)
-    formers = [row for row in source.rows if heirs.get(row.node_id) == me.node_id]
+    replacements = view.replacements(source.rows)
+    formers = [row for row in source.rows if replacements.get(row.node_id) == me.node_id]
     if formers:
-        mine = row_of_heir(view, source, me, formers[-1], heirs)
+        mine = row_of_replacement(view, source, me, formers[-1], replacements)
         if mine.is_master:
-            _require_no_other_heir(view, source, mine)
+            _require_no_other_replacement(view, source, mine)
     else:
-        mine = row_of_newcomer(view, source, me, replicas, heirs)
+        mine = row_of_newcomer(view, source, me, replicas, replacements)
 
     former_ids = tuple(row.node_id for row in formers)
     lost_master_id = next((row.node_id for row in source.rows if row.slots & mine.slots), "")
     gone += former_ids
     if lost_master_id and lost_master_id not in former_ids:
-        gone += (lost_master_id,)  # It leaves the table with its slots, although another node is its heir.
-    mode = _mode_of_shard(view, source, mine, is_heir=bool(formers))
+        gone += (lost_master_id,)  # It leaves the table with its slots, although another node is its replacement node.
+    mode = _mode_of_shard(view, source, mine, is_replacement=bool(formers))
     rows = _table_with(mine, source, gone)
     return Assignment(Stage.JOINING, rows, max(source.epoch, mine.epoch), mode, gone, former_ids, lost_master_id)
 
@@ -129,9 +129,12 @@ def _own_rows(view: DiscoveryView) -> dict[str, Row]:
     return {row.node_id: row for card in view.members() for row in card.rows if row.node_id == card.node_id}
 
 
-def _require_no_other_heir(view: DiscoveryView, source: Card, mine: Row) -> None:
-    """Wait while another heir may have become the master of this node's shard. The shard would fall into two."""
-    own_rows, lost = _own_rows(view), {*view.gone, *view.heirs(source.rows)}
+def _require_no_other_replacement(view: DiscoveryView, source: Card, mine: Row) -> None:
+    """Wait while another replacement node may have become the master of this node's shard.
+
+    The shard would fall into two.
+    """
+    own_rows, lost = _own_rows(view), {*view.gone, *view.replacements(source.rows)}
     for row in source.rows:
         card = view.cards.get(row.node_id)
         has_just_joined = card is not None and card.stage is Stage.EMPTY
@@ -162,11 +165,11 @@ def _table_with(mine: Row, source: Card, gone: tuple[str, ...]) -> tuple[Row, ..
     return (*rows, mine)
 
 
-def _mode_of_shard(view: DiscoveryView, source: Card, mine: Row, *, is_heir: bool) -> str:
+def _mode_of_shard(view: DiscoveryView, source: Card, mine: Row, *, is_replacement: bool) -> str:
     """Return the value of ``durable-writes`` that this node must give its shard."""
     if not mine.is_master:
         return "no"  # A replica gets the value from its master.
-    if is_heir and not is_durable(source, mine.shard_id):
+    if is_replacement and not is_durable(source, mine.shard_id):
         return "no"  # An ordinary shard stays one, also beside durable shards.
     # The shard is new, or has lost its value with its disks. It promises no less than any other shard.
     return max((card.mode for card in view.members()), key=MODES.index)

@@ -1,6 +1,7 @@
-"""The conclusions from the answers of all entries: who is missing, and which empty node is whose heir.
+"""The conclusions from the answers of all entries: who is missing, and which empty node is whose replacement node.
 
-Heirs       A node has lost its disk if it is silent, and an empty node answers at its entry. But a name can give an old
+Replacement nodes       A node has lost its disk if it is silent, and an empty node answers at its entry. But a name can
+                        give an old
             address for a while, and another member can have that address now. The empty node's real entry then has no
             answer of its own. So the conclusion waits for PATIENCE_MS, unless every entry is accounted for.
 """
@@ -83,21 +84,21 @@ class DiscoveryView:
         cards = sorted((entry, answer.card) for entry, answer in self.answers.items())
         return {entry: card.node_id for entry, card in cards if card.stage is Stage.EMPTY and card.node_id not in known}
 
-    def heirs(self, rows: Sequence[Row]) -> dict[str, str]:
-        """Return the id of the heir for the id of each node that has lost its disk."""
+    def replacements(self, rows: Sequence[Row]) -> dict[str, str]:
+        """Return the id of the replacement node for the id of each node that has lost its disk."""
         empty, is_sure = self.empty_nodes(rows), not self.gaps(rows)
         missing = [row for row in self.missing(rows) if row.node_id not in self.gone]
         # The usual case: an empty node answers at the entry of a missing one.
-        heirs = {
+        replacements = {
             row.node_id: empty[row.entry]
             for row in missing
             if row.entry in empty and (is_sure or self._now_ms - self.answers[row.entry].since_ms >= PATIENCE_MS)
         }
         if not is_sure:
-            return heirs
+            return replacements
         # In a list of addresses, the entries change hands when the addresses do. A known node then answers at the entry
         # of a missing one. Each node sorts both sides, so all of them form the same pairs.
         taken = {entry for row in rows for entry in self.entries_of(row.node_id)}
         displaced = sorted(row.node_id for row in missing if row.entry in taken)
-        spare = [node_id for node_id in empty.values() if node_id not in heirs.values()]
-        return heirs | dict(zip(displaced, spare, strict=False))
+        spare = [node_id for node_id in empty.values() if node_id not in replacements.values()]
+        return replacements | dict(zip(displaced, spare, strict=False))

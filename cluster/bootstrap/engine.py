@@ -9,7 +9,7 @@ Bootstrap    The node at the first entry, in sorted order, founds the cluster wh
 Invariants  An empty node answers no PING and feeds no replica. So no node takes it for the one that had its address.
             A node that was replaced gets no answer either. So it neither serves, nor follows a master that would
             replace its data.
-            Only an empty node changes its cluster. The list removes no node; only an heir does.
+            Only an empty node changes its cluster. The list removes no node; only a replacement node does.
 Usage       Call :meth:`BootstrapEngine.tick` with each tick, and :meth:`BootstrapEngine.on_card` for the messages of
             MODULE_ID.
 Units       Monotonic milliseconds.
@@ -256,7 +256,7 @@ class BootstrapEngine:
     def _call(self, stage: Stage) -> None:
         reconciler, hurried_ms = self._reconciler if stage is Stage.MEMBER else None, self.discovery.hurried_ms
         if reconciler is None or reconciler.has_vacancy or self.reason == FORGOTTEN:
-            # This node, or an heir, waits for the answers.
+            # This node, or a replacement node, waits for the answers.
             self.discovery.advance(lambda _entry: hurried_ms, self._card)
         else:
             heard = reconciler.heard_entries()

@@ -1,4 +1,4 @@
-"""The work of a node that is in a cluster: it begins to serve, follows addresses, and makes room for heirs.
+"""The work of a node that is in a cluster: it begins to serve, follows addresses, and makes room for replacement nodes.
 
 Invariants  A replaced node is forgotten only when it has no slots, and its durable shard can do without it.
             A replica whose master has lost its disk is elected as usual, only without the wait for the node timeout.
@@ -104,7 +104,8 @@ class Reconciler:
         gone = [node_id for node_id in card.gone if node_id in state.nodes and node_id not in record.gone]
         node = state.find(card.node_id)
         if node is None:
-            # Only a newcomer or an heir adds itself. Any other unknown node may be one that an operator has removed.
+            # Only a newcomer or a replacement node adds itself. Any other unknown node may be one that an operator has
+            # removed.
             is_new = card.stage is Stage.JOINING or bool(gone)
             if not is_new or membership.is_forgotten(ctx, card.node_id):
                 return
@@ -265,13 +266,13 @@ class Reconciler:
         self.has_vacancy = bool(view.missing(rows))
         if master is None:
             return ""
-        master.has_lost_disk = master.node_id in view.heirs(rows)
-        if not master.has_lost_disk or not master.slot_count:  # Without slots, the heir becomes the master.
+        master.has_lost_disk = master.node_id in view.replacements(rows)
+        if not master.has_lost_disk or not master.slot_count:  # Without slots, the replacement node becomes the master.
             self._orphaned_ms = 0
             return ""
         if ctx.state.rules.is_durable:  # A durable shard holds its own election.
             if self.is_void and view.are_void([node.node_id for node in master.replicas]):
-                self._own.give_up()  # The shard has never served. The heir begins it anew.
+                self._own.give_up()  # The shard has never served. The replacement node begins it anew.
             return ""
         if master.rules.is_durable:
             return ""  # This replica is no member yet, so it may lack acknowledged writes.
@@ -303,7 +304,7 @@ class Reconciler:
         reason = ""
         for node in filter(None, map(ctx.state.find, self.record.gone)):
             if node is myself.master and not node.slot_count:
-                self._follow_heir(node)
+                self._follow_replacement(node)
             if node.slot_count or node is myself.master or node is myself:
                 continue  # Slots must keep an owner, and a replica its master, until a successor has taken over.
             if objection := ctx.hooks.objection_to_removal(node):
@@ -315,11 +316,11 @@ class Reconciler:
             ctx.todo(SAVE_UPDATE_FSYNC)
         return reason
 
-    def _follow_heir(self, master: Node) -> None:
+    def _follow_replacement(self, master: Node) -> None:
         """Leave a replaced master without slots for the new master of its shard."""
         ctx = self._ctx
         heads = [node for node in ctx.state.nodes.values() if node.is_master and node.shard_id == master.shard_id]
-        heir = next((node for node in heads if node.node_id not in self.record.gone), None)
+        replacement = next((node for node in heads if node.node_id not in self.record.gone), None)
         # A master without slots may be empty. A replica with keys does not copy it.
-        if heir is not None and (heir.slot_count or ctx.facts.is_database_empty()):
-            slot_config.follow_successor(ctx, heir, is_successor=True)
+        if replacement is not None and (replacement.slot_count or ctx.facts.is_database_empty()):
+            slot_config.follow_successor(ctx, replacement, is_successor=True)

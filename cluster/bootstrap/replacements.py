@@ -1,10 +1,12 @@
-"""The place of an heir: an empty node at the entry of a node that has lost its disk.
+"""The place of a replacement node: an empty node at the entry of a node that has lost its disk.
 
-Role        An heir stays in the shard of its former self. It follows the shard's master, or it becomes the master.
-Danger      A master without data gives its replicas an empty copy. So the heir becomes the master only if no other node
-            can have the shard's keys. In each doubt it waits: an operator can end a wait, but cannot undo a copy.
-Invariants  An heir takes slots only if no replica can have their data. In an ordinary shard, a majority of the masters
-            must work too. In a durable shard, the survivors must show that the shard has never served.
+Role        A replacement node stays in the shard of its former self. It follows the shard's master, or it becomes the
+            master.
+Danger      A master without data gives its replicas an empty copy. So the replacement node becomes the master only if
+            no other node can have the shard's keys. In each doubt it waits: an operator can end a wait, but cannot undo
+            a copy.
+Invariants  A replacement node takes slots only if no replica can have their data. In an ordinary shard, a majority of
+            the masters must work too. In a durable shard, the survivors must show that the shard has never served.
 """
 
 from __future__ import annotations
@@ -20,11 +22,11 @@ _IF_STUCK: Final = "If it cannot, send it CLUSTER FAILOVER TAKEOVER, or remove i
 
 
 class _Shard:
-    """The shard of the heir's former self, in the table of ``source``."""
+    """The shard of the replacement node's former self, in the table of ``source``."""
 
-    def __init__(self, view: DiscoveryView, source: Card, former: Row, heirs: Mapping[str, str]) -> None:
-        self.lost = {*heirs, *view.gone}
-        """The ids of the nodes that have lost their disks, whether or not an heir has replaced them yet."""
+    def __init__(self, view: DiscoveryView, source: Card, former: Row, replacements: Mapping[str, str]) -> None:
+        self.lost = {*replacements, *view.gone}
+        """The ids of the nodes that have lost their disks, whether or not a replacement node has replaced them yet."""
         self.rows = [row for row in source.rows if row.shard_id == former.shard_id]
         # A table can show two masters after a failover. The slots tell the real one, or else the disk, or the epoch.
         self.master = max(
@@ -49,16 +51,18 @@ def is_durable(source: Card, shard_id: str) -> bool:
     return is_assumed or any(row.elects for row in rows)
 
 
-def row_of_heir(view: DiscoveryView, source: Card, me: Card, former: Row, heirs: Mapping[str, str]) -> Row:
+def row_of_replacement(
+    view: DiscoveryView, source: Card, me: Card, former: Row, replacements: Mapping[str, str]
+) -> Row:
     """Return the row with which this node replaces ``former``. Raises MustWait."""
-    shard = _Shard(view, source, former, heirs)
+    shard = _Shard(view, source, former, replacements)
     master = shard.master
     if _has_lost_most_members(shard):
         raise MustWait(LOST_MEMBERS)
     if not shard.has_lost_master:
         return _as_replica(me, master)
 
-    # The master has lost its disk. Each of the following cases keeps the heir from taking its place.
+    # The master has lost its disk. Each of the following cases keeps the replacement node from taking its place.
     if master.slots and not shard.is_durable and not _hears_most_masters(source):
         # This side may be the minority of a partition, while the majority has given the slots to another node.
         raise MustWait(LOST_MASTERS)
@@ -68,7 +72,7 @@ def row_of_heir(view: DiscoveryView, source: Card, me: Card, former: Row, heirs:
     if master.slots and shard.is_durable and not _has_never_served(shard):
         # A durable shard has promised to keep its writes. Only an operator may give them up.
         raise MustWait(LOST_MEMBERS)
-    if _first_heir(shard, heirs) != me.node_id:
+    if _first_replacement(shard, replacements) != me.node_id:
         raise MustWait(f"waiting for the heir of the master of my shard, {master.entry}")
     return Row(me.node_id, me.entry, master.shard_id, is_master=True, epoch=source.epoch + 1, slots=master.slots)
 
@@ -117,6 +121,10 @@ def _has_never_served(shard: _Shard) -> bool:
     return bool(shard.cards) and all(card.is_void or card.stage is Stage.EMPTY for card in shard.cards)
 
 
-def _first_heir(shard: _Shard, heirs: Mapping[str, str]) -> str:
-    """Return the one heir that becomes the master: that of the master, or else the one with the least id."""
-    return heirs.get(shard.master.node_id) or min(heirs[row.node_id] for row in shard.rows if row.node_id in heirs)
+def _first_replacement(shard: _Shard, replacements: Mapping[str, str]) -> str:
+    """Return the one replacement node that becomes the master: that of the master, or else the one with the least
+    id.
+    """
+    return replacements.get(shard.master.node_id) or min(
+        replacements[row.node_id] for row in shard.rows if row.node_id in replacements
+    )

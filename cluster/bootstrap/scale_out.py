@@ -2,7 +2,7 @@
 
 Role        A newcomer becomes a replica in a shard that lacks one. It founds a shard without slots only if the other
             newcomers suffice to complete all shards, including the new one.
-Invariants  A node is a newcomer only if it cannot be an heir.
+Invariants  A node is a newcomer only if it cannot be a replacement node.
             Newcomers go one at a time, in the order of their entries. So each sees the shards of those before it.
 """
 
@@ -16,11 +16,11 @@ from cluster.bootstrap.node_info import Card, Row, Stage
 from cluster.bootstrap.waiting import MustWait
 
 
-def row_of_newcomer(view: DiscoveryView, source: Card, me: Card, replicas: int, heirs: Mapping[str, str]) -> Row:
+def row_of_newcomer(view: DiscoveryView, source: Card, me: Card, replicas: int, replacements: Mapping[str, str]) -> Row:
     """Return the row with which this node enlarges the cluster. Raises MustWait."""
     rows = [row for row in source.rows if row.node_id not in view.gone]
-    _require_that_i_am_no_heir(view, rows, me, heirs)
-    if before := _entries_before_mine(view, rows, me, heirs):
+    _require_that_i_am_no_replacement(view, rows, me, replacements)
+    if before := _entries_before_mine(view, rows, me, replacements):
         raise MustWait(f"waiting for {before[0]} to join first")
 
     short = [shard for shard in _shards(rows) if len(shard) <= replicas]
@@ -38,24 +38,31 @@ def row_of_newcomer(view: DiscoveryView, source: Card, me: Card, replicas: int, 
     return Row(me.node_id, me.entry, master.shard_id, master_id=master.node_id)
 
 
-def _require_that_i_am_no_heir(view: DiscoveryView, rows: Sequence[Row], me: Card, heirs: Mapping[str, str]) -> None:
-    """Wait while this node may still prove to be an heir. As a newcomer, it would leave that shard a node short."""
+def _require_that_i_am_no_replacement(
+    view: DiscoveryView, rows: Sequence[Row], me: Card, replacements: Mapping[str, str]
+) -> None:
+    """Wait while this node may still prove to be a replacement node.
+
+    As a newcomer, it would leave that shard a node short.
+    """
     if gaps := view.gaps(rows):
         raise MustWait(gaps)  # A name may be outdated, so the silent entry may be this node's.
     for row in rows:
         if row.entry == me.entry and row.node_id not in view.cards:  # Its link may outlive its machine for a moment.
             raise MustWait(f"node {row.node_id} has my entry {me.entry}, and still answers the cluster")
     for row in view.missing(rows):
-        if row.node_id not in heirs:
+        if row.node_id not in replacements:
             raise MustWait(
                 f"node {row.node_id} answers at no entry. Start it, or remove it with redis-cluster-cli del-node"
             )
 
 
-def _entries_before_mine(view: DiscoveryView, rows: Sequence[Row], me: Card, heirs: Mapping[str, str]) -> list[str]:
+def _entries_before_mine(
+    view: DiscoveryView, rows: Sequence[Row], me: Card, replacements: Mapping[str, str]
+) -> list[str]:
     """Return the entries of the nodes whose places the table must show before this node can count the vacancies."""
     empty = view.empty_nodes(rows)
-    earlier = [entry for entry, node_id in empty.items() if node_id in heirs.values() or entry < me.entry]
+    earlier = [entry for entry, node_id in empty.items() if node_id in replacements.values() or entry < me.entry]
     placed = {row.node_id for row in rows if row.is_master or row.master_id}
     joining = [card.entry for card in view.members() if card.stage is not Stage.MEMBER or card.node_id not in placed]
     # The cluster already knows such a node, so its answer is outdated, and its row may lack its shard.

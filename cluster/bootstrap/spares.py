@@ -2,7 +2,7 @@
 
 Role        A spare counts as ready. A rolling update goes on only past ready nodes, and a spare may wait for the list
             that this update brings to other nodes. So the list and the number of nodes can change in any order.
-Invariants  A node that may be an heir is no spare. Its shard lacks a copy, so the update must wait for it.
+Invariants  A node that may be a replacement node is no spare. Its shard lacks a copy, so the update must wait for it.
 """
 
 from __future__ import annotations

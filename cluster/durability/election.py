@@ -247,7 +247,7 @@ class Election:
         """Begin this node's term as master. Its data set is that of the shard from now on."""
         shard = self._shard
         shard.leads, shard.voted_for, shard.term_began_ms = True, shard.my_id, self._ctx.now_ms
-        shard.has_resigned, shard.yields_to_heirs, shard.returned_ms = False, False, 0
+        shard.has_resigned, shard.yields_to_successors, shard.returned_ms = False, False, 0
         shard.confirm_data()
         shard.save()
         self._commits.begin_term()

@@ -171,7 +171,7 @@ class Durability:
             return NO_REPLICA
         if not shard.leads:
             return NO_MASTER
-        if shard.yields_to_heirs:
+        if shard.yields_to_successors:
             return BAD_DISK
         is_connected = len(self._replication.feed.replicas) + 1 >= shard.charter.quorum
         is_connected = is_connected and commits.answered_ms >= commits.partitioned_ms
@@ -205,7 +205,7 @@ class Durability:
                 if shard.charter.parents:  # A former majority that has missed the takeover elects under its epoch.
                     self._ctx.take_next_epoch()
                 shard.end()
-            elif self.commits.is_mark_due and (not shard.yields_to_heirs or self.commits.is_greeted()):
+            elif self.commits.is_mark_due and (not shard.yields_to_successors or self.commits.is_greeted()):
                 self.is_gathering = shard.charter.mode == "yes" and self.commits.expects_ack(now_ms)
                 if not self.is_gathering:
                     self.commits.mark(now_ms)
@@ -292,7 +292,7 @@ class Durability:
         heartbeat_ms = min(ctx.node_timeout_ms // HEARTBEATS_PER_TIMEOUT, HEARTBEAT_MS_MAX)
         self._charters.is_review_due = True
         step_down.stop_if_partitioned(self.shard, commits)
-        if step_down.review(self.shard, commits) or self.shard.yields_to_heirs:
+        if step_down.review(self.shard, commits) or self.shard.yields_to_successors:
             self._lead(self.shard.audience())
         if ctx.age_ms(self._reminded_ms) >= heartbeat_ms:
             self._reminded_ms = ctx.now_ms

@@ -79,9 +79,9 @@ class Shard:
         """True after a violated invariant, until the process ends. See invariants.py."""
         self.has_resigned = False
         """True on a master that asks for a successor (step_down.py)."""
-        self.yields_to_heirs = False
+        self.yields_to_successors = False
         """True if the reason is its disk. It only answers greetings then, because a mark delays the members' votes."""
-        self.resigned_ms = self.heirs_since_ms = 0
+        self.resigned_ms = self.successors_since_ms = 0
         self.heard_ms = 0
         """The last sign of life of the master of ``term``; 0: no such master is known."""
         self.term_began_ms = 0

@@ -21,7 +21,7 @@ from cluster.replication.replica import ReplicaState
 
 SILENCE_MS_MIN: Final = 1500
 """A replica that gets no marks, or loads a snapshot, gives a sign of life only once a second."""
-HEIRS_MS: Final = 150
+SUCCESSORS_MS: Final = 150
 """Disks that fill together, or are repaired together, report that within this time."""
 
 
@@ -30,16 +30,16 @@ def review(shard: Shard, commits: Commits) -> bool:
     ctx = shard.ctx
     is_late = ctx.age_ms(max(commits.answered_ms, shard.term_began_ms)) > ctx.node_timeout_ms
     has_resigned = is_late and _count_fed_members(shard) + 1 < shard.charter.quorum
-    is_replaceable = bool(ctx.state.failing_files) and not has_resigned and _has_heirs(shard, commits)
-    shard.heirs_since_ms = (shard.heirs_since_ms or ctx.now_ms) if is_replaceable else 0
-    shard.yields_to_heirs = is_replaceable and ctx.age_ms(shard.heirs_since_ms) >= HEIRS_MS
-    has_resigned |= shard.yields_to_heirs
+    is_replaceable = bool(ctx.state.failing_files) and not has_resigned and _has_successors(shard, commits)
+    shard.successors_since_ms = (shard.successors_since_ms or ctx.now_ms) if is_replaceable else 0
+    shard.yields_to_successors = is_replaceable and ctx.age_ms(shard.successors_since_ms) >= SUCCESSORS_MS
+    has_resigned |= shard.yields_to_successors
     if has_resigned:
         shard.resigned_ms = ctx.now_ms
     if has_resigned == shard.has_resigned:
         return False
     shard.has_resigned = has_resigned
-    reason = "my disk fails" if shard.yields_to_heirs else "no majority replicates from me"
+    reason = "my disk fails" if shard.yields_to_successors else "no majority replicates from me"
     shard.log(f"{reason}, so I step down." if has_resigned else "I go on as the master.")
     return True
 
@@ -58,7 +58,7 @@ def stop_if_partitioned(shard: Shard, commits: Commits) -> None:
         commits.partitioned_ms = ctx.now_ms
 
 
-def _has_heirs(shard: Shard, commits: Commits) -> bool:
+def _has_successors(shard: Shard, commits: Commits) -> bool:
     """Return whether the other members can elect a master and commit. Members of 0.1 report no failing disk."""
     sound = [
         node

@@ -164,6 +164,6 @@ class SlotOwners:
 
     def last_slot_may_be_gone(self, peer: Peer) -> None:
         """Let a master without slots follow the peer, if the settings say so."""
-        state, heir = self._ctx.state, self._master(peer)
-        if not state.myself.slot_count and not state.importing and heir is not None and heir.is_master:
-            slot_config.part_from_last_slot(self._ctx, heir)
+        state, successor = self._ctx.state, self._master(peer)
+        if not state.myself.slot_count and not state.importing and successor is not None and successor.is_master:
+            slot_config.part_from_last_slot(self._ctx, successor)

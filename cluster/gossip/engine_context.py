@@ -140,13 +140,13 @@ class Context:
             self.freed_slots.extend(bits_to_slots(bits & master.slot_bits))
         self.state.assign_slots(bits, node)
 
-    def hand_over_slots(self, owner: Node, heir: Node) -> bool:
-        """Give all slots of ``owner`` to ``heir``, which has none. Return False if one of them is being moved.
+    def hand_over_slots(self, owner: Node, successor: Node) -> bool:
+        """Give all slots of ``owner`` to ``successor``, which has none. Return False if one of them is being moved.
 
         Clients wait during a failover, so the slots do not move one by one.
         """
         slots, master = owner.slots, self.state.myself.shard_master
-        if not self.state.hand_over_slots(owner, heir):
+        if not self.state.hand_over_slots(owner, successor):
             return False
         if master is not None and owner.shard_master is master:
             self.freed_slots.extend(bitmap_to_slots(slots))

@@ -468,19 +468,25 @@ class ClusterState:
         node.slot_edges ^= {edge for first, last in bits_to_ranges(changed) for edge in (first, last + 1)}
         node.slots_text, node.known_bits = None, bits
 
-    def hand_over_slots(self, owner: Node, heir: Node) -> bool:
-        """Give all slots of ``owner`` to ``heir``, which has none. Return False if one of them is being moved."""
-        if heir.slot_count or self.importing or self.migrating or self.recent_migrations.imported or self.not_claimed:
+    def hand_over_slots(self, owner: Node, successor: Node) -> bool:
+        """Give all slots of ``owner`` to ``successor``, which has none. Return False if one of them is being moved."""
+        if (
+            successor.slot_count
+            or self.importing
+            or self.migrating
+            or self.recent_migrations.imported
+            or self.not_claimed
+        ):
             return False
         edges = sorted(owner.slot_edges)
         for first, end in zip(edges[::2], edges[1::2], strict=True):
-            self.owners[first:end] = [heir] * (end - first)
-        heir.slots, owner.slots = owner.slots, NO_SLOTS
-        heir.slot_count, owner.slot_count = owner.slot_count, 0
-        heir.slot_edges, owner.slot_edges = owner.slot_edges, set()
-        heir.slots_text = owner.slots_text = heir.known_bits = owner.known_bits = None
+            self.owners[first:end] = [successor] * (end - first)
+        successor.slots, owner.slots = owner.slots, NO_SLOTS
+        successor.slot_count, owner.slot_count = owner.slot_count, 0
+        successor.slot_edges, owner.slot_edges = owner.slot_edges, set()
+        successor.slots_text = owner.slots_text = successor.known_bits = owner.known_bits = None
         if self._masters_have_replicas():
-            heir.flags |= NodeFlags.MIGRATE_TO
+            successor.flags |= NodeFlags.MIGRATE_TO
         self.routing_version += 1
         return True
 

@@ -96,7 +96,7 @@ def measure_failover(world: LargeWorld, killed: int, *, is_unresponsive: bool = 
     masters = len(world.nodes) // 2
     victims = world.nodes[:killed]
     ids = [victim.state.myself.node_id for victim in victims]
-    heirs = world.nodes[masters : masters + killed]
+    successors = world.nodes[masters : masters + killed]
     others = world.nodes[killed:]
     failed_ms = world.now_ms
     for victim in victims:
@@ -104,10 +104,10 @@ def measure_failover(world: LargeWorld, killed: int, *, is_unresponsive: bool = 
     limit_ms = 10 * world.settings.cluster_node_timeout + 60_000
     world.run_until(lambda: any(node.state.nodes[ids[0]].is_fail for node in others), limit_ms)
     detect_ms = world.now_ms - failed_ms
-    world.run_until(lambda: all(heir.state.myself.is_master for heir in heirs), limit_ms)
+    world.run_until(lambda: all(successor.state.myself.is_master for successor in successors), limit_ms)
     elect_ms = world.now_ms - failed_ms
     slots = [index * SLOT_COUNT // masters for index in range(killed)]
-    new_owners = [heir.state.myself.node_id for heir in heirs]
+    new_owners = [successor.state.myself.node_id for successor in successors]
 
     def all_agree() -> bool:
         for node in others:

@@ -94,7 +94,7 @@ def test_an_empty_node_joins_neither_of_two_clusters() -> None:
         place_of(member("a", [master("a", 1)]), member("b", [master("b", 1)]))
 
 
-def test_the_heir_of_a_master_replaces_it_in_the_table() -> None:
+def test_the_replacement_of_a_master_replaces_it_in_the_table() -> None:
     rows = (silent(master("a", 1)), replica("b", "a"), *OTHER_SHARDS)
 
     place = place_of(member("x", rows, epoch=7), member("b", rows), at="a")
@@ -104,7 +104,7 @@ def test_the_heir_of_a_master_replaces_it_in_the_table() -> None:
     assert place == Assignment(Stage.JOINING, table, 8, "no", ids("a"), ids("a"), node_id("a"))
 
 
-def test_the_heir_of_a_replica_changes_no_other_row() -> None:
+def test_the_replacement_of_a_replica_changes_no_other_row() -> None:
     """The shard's master gives it the mode."""
     rows = (silent(replica("a", "x")), replica("b", "x"), *OTHER_SHARDS)
 
@@ -114,7 +114,7 @@ def test_the_heir_of_a_replica_changes_no_other_row() -> None:
     assert place == Assignment(Stage.JOINING, (*rows[1:], mine), 7, "no", ids("a"), ids("a"))
 
 
-def test_an_heir_that_takes_the_slots_of_another_node_replaces_that_too() -> None:
+def test_a_replacement_that_takes_the_slots_of_another_node_replaces_that_too() -> None:
     rows = (silent(replica("a", "b")), silent(master("b", 1)), *OTHER_SHARDS)
 
     place = place_of(member("x", rows, gone=ids("b")), at="a")
@@ -138,19 +138,19 @@ def test_a_new_shard_promises_as_much_as_the_strongest(modes: str, mode: str) ->
 
 
 @pytest.mark.parametrize(("was_durable", "mode"), [(False, "no"), (True, "yes")])
-def test_an_heir_keeps_the_kind_of_its_shard(was_durable: bool, mode: str) -> None:
+def test_a_replacement_keeps_the_kind_of_its_shard(was_durable: bool, mode: str) -> None:
     rows = (silent(master("a", elects=was_durable)), master("x", 2))
 
     assert place_of(member("x", rows, mode="yes"), at="a").mode == mode
 
 
-# -- the heirs of a whole shard -------------------------------------------------------------------
+# -- the replacement nodes of a whole shard -------------------------------------------------------------------
 
 LOST_REPLICA = silent(replica("a", "b", master_id=""))
-"""The former self of ME. The heir ``n`` has replaced its master ``b``."""
+"""The former self of ME. The replacement node ``n`` has replaced its master ``b``."""
 
 
-def test_an_heir_takes_the_shard_of_a_new_master_from_that_masters_own_row() -> None:
+def test_a_replacement_takes_the_shard_of_a_new_master_from_that_masters_own_row() -> None:
     seen = (LOST_REPLICA, master("n", 1), master("x", 2))
     own = (master("n", 1, shard_id=node_id("b")), master("x", 2))
 
@@ -172,7 +172,7 @@ def test_an_heir_takes_the_shard_of_a_new_master_from_that_masters_own_row() -> 
         pytest.param(silent(master("n", 1)), [empty("o", at="n")], "", False, id="a master without its disk"),
     ],
 )
-def test_an_heir_becomes_a_master_without_slots_only_if_no_master_can_be_of_its_shard(
+def test_a_replacement_becomes_a_master_without_slots_only_if_no_master_can_be_of_its_shard(
     other: Row, cards: list[Card], gone: str, waits: bool
 ) -> None:
     source = member("x", (LOST_REPLICA, other, master("x", 2)), epoch=1, gone=ids(gone))
@@ -181,13 +181,13 @@ def test_an_heir_becomes_a_master_without_slots_only_if_no_master_can_be_of_its_
         assert place_of(source, *cards, at="a", away="" if cards else "n").rows[-1].is_master
 
 
-def test_only_an_heir_that_would_be_a_master_without_slots_waits_for_the_names_of_shards() -> None:
+def test_only_a_replacement_that_would_be_a_master_without_slots_waits_for_the_names_of_shards() -> None:
     for former in (master("a", 1), replica("a", "x")):
         assert place_of(member("x", (silent(former), *OTHER_SHARDS)), at="a", away="y").stage is Stage.JOINING
     assert place_of(member("x", (silent(replica("a", "x")), *OTHER_SHARDS)), empty("y"), at="a").stage is Stage.JOINING
 
 
-def test_an_heir_names_a_node_without_an_entry_by_its_id() -> None:
+def test_a_replacement_names_a_node_without_an_entry_by_its_id() -> None:
     source = member("x", (LOST_REPLICA, master("n", entry=""), master("x", 2)))
 
     with pytest.raises(MustWait, match=f"waiting for {node_id('n')} to name its shard"):

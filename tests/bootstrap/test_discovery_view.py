@@ -73,28 +73,28 @@ def test_an_empty_node_that_the_cluster_knows_has_its_place() -> None:
     assert view_of(empty("a"), empty("m"), member("b")).empty_nodes([master("a")]) == {"m:1": M}
 
 
-def test_the_empty_node_at_the_entry_of_a_missing_one_is_its_heir() -> None:
-    assert view_of(empty("m", at="a"), age_ms=0).heirs([LOST]) == {A: M}
+def test_the_empty_node_at_the_entry_of_a_missing_one_is_its_replacement() -> None:
+    assert view_of(empty("m", at="a"), age_ms=0).replacements([LOST]) == {A: M}
 
 
 def test_a_node_is_replaced_only_once() -> None:
-    assert view_of(empty("m", at="a"), member("b", gone=(A,))).heirs([LOST]) == {}
+    assert view_of(empty("m", at="a"), member("b", gone=(A,))).replacements([LOST]) == {}
 
 
-@pytest.mark.parametrize(("age_ms", "heirs"), [(PATIENCE_MS - 1, {}), (PATIENCE_MS, {A: M})])
-def test_beside_an_unresponsive_entry_an_heir_waits_until_no_name_can_be_outdated(
-    age_ms: int, heirs: dict[str, str]
+@pytest.mark.parametrize(("age_ms", "replacements"), [(PATIENCE_MS - 1, {}), (PATIENCE_MS, {A: M})])
+def test_beside_an_unresponsive_entry_a_replacement_waits_until_no_name_can_be_outdated(
+    age_ms: int, replacements: dict[str, str]
 ) -> None:
-    assert view_of(empty("m", at="a"), away="z", age_ms=age_ms).heirs([LOST]) == heirs
+    assert view_of(empty("m", at="a"), away="z", age_ms=age_ms).replacements([LOST]) == replacements
 
 
-def test_after_a_swap_of_addresses_the_spare_empty_node_is_the_heir() -> None:
+def test_after_a_swap_of_addresses_the_spare_empty_node_is_the_replacement() -> None:
     rows = [LOST, master("c"), silent(master("b"))]
     cards = member("c", entry="a:1"), empty("m", at="b"), empty("n", at="c")
 
-    assert view_of(*cards).heirs(rows) == {A: N, B: M}
-    assert view_of(*cards, away="z").heirs(rows) == {B: M}
+    assert view_of(*cards).replacements(rows) == {A: N, B: M}
+    assert view_of(*cards, away="z").replacements(rows) == {B: M}
 
 
 def test_a_foreign_node_at_an_entry_shows_no_swap() -> None:
-    assert view_of(empty("z", at="a", stage=Stage.OCCUPIED), empty("m")).heirs([LOST]) == {}
+    assert view_of(empty("z", at="a", stage=Stage.OCCUPIED), empty("m")).replacements([LOST]) == {}

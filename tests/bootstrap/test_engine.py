@@ -280,7 +280,7 @@ def test_the_founder_needs_two_rounds_of_calls_with_the_same_nodes() -> None:
         (replica("a", "b"), [f"a replica of {'b' * 40}, in place of {A}"]),
     ],
 )
-def test_an_heir_logs_its_place_and_a_loss(former: Any, lines: list[str]) -> None:
+def test_a_replacement_logs_its_place_and_a_loss(former: Any, lines: list[str]) -> None:
     node = NodeHarness("ab")
     node.start()
     rows = (silent(former), master("b", 2), master("c", 4, entry=""))
@@ -296,7 +296,7 @@ def test_an_heir_logs_its_place_and_a_loss(former: Any, lines: list[str]) -> Non
 @pytest.mark.parametrize(
     ("caller", "joins"), [(member("b"), True), (member("b", entry="z:1"), False), (empty("b"), False)]
 )
-def test_an_heir_with_one_answer_joins_when_that_cluster_has_called_it(caller: Card, joins: bool) -> None:
+def test_a_replacement_with_one_answer_joins_when_that_cluster_has_called_it(caller: Card, joins: bool) -> None:
     node = NodeHarness("ab")
     node.start()
     cards = (empty(ME, at="a"), member("b", (silent(replica("a", "b")), master("b", 1))))

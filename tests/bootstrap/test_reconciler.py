@@ -177,7 +177,7 @@ def test_a_node_that_a_card_names_as_replaced_stops(node: NodeHarness) -> None:
         (member("c", knows=ME, gone=(A,), stage=Stage.REPLACED), False),
     ],
 )
-def test_only_a_newcomer_or_an_heir_adds_itself(node: NodeHarness, card: Card, is_added: bool) -> None:
+def test_only_a_newcomer_or_a_replacement_adds_itself(node: NodeHarness, card: Card, is_added: bool) -> None:
     node.peer("a"), node.peer("b")
 
     show(node, node.reconciler(gone=[B]), card)
@@ -506,22 +506,22 @@ def test_a_replaced_node_is_forgotten_when_it_has_no_slots_and_its_shard_can_do_
     ("old_slots", "new_slots", "keys", "follows"),
     [((), (), set(), True), ((), (1,), {1}, True), ((), (), {1}, False), ((0,), (), set(), False)],
 )
-def test_a_replica_follows_the_heir_of_its_master_unless_that_could_cost_keys(
+def test_a_replica_follows_the_replacement_of_its_master_unless_that_could_cost_keys(
     node: NodeHarness, old_slots: tuple[int, ...], new_slots: tuple[int, ...], keys: set[int], follows: bool
 ) -> None:
     old = node.peer("a", slots=old_slots)
     node.replicate(old)
     node.peer("x", slots=[9])
-    heir = node.peer("b", slots=new_slots)
-    heir.own_shard_id, node.data.slots_with_keys = A, keys
+    replacement = node.peer("b", slots=new_slots)
+    replacement.own_shard_id, node.data.slots_with_keys = A, keys
 
     node.reconciler(gone=[A]).advance(view_of(MYSELF))
 
-    assert node.myself.master is (heir if follows else old)
+    assert node.myself.master is (replacement if follows else old)
     assert (A in node.state.nodes) != follows
 
 
-def test_a_replica_keeps_its_master_if_there_is_no_heir_or_another_node_is_replaced(node: NodeHarness) -> None:
+def test_a_replica_keeps_its_master_if_there_is_no_replacement_or_another_node_is_replaced(node: NodeHarness) -> None:
     old = node.peer("a")
     node.replicate(old)
     node.peer("b"), node.peer("c")

@@ -1,4 +1,7 @@
-"""Tests of the place of an heir. The empty node ME answers at the entry of ``a``, which has lost its disk."""
+"""Tests of the place of a replacement node.
+
+The empty node ME answers at the entry of ``a``, which has lost its disk.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +10,7 @@ from typing import Any
 import pytest
 
 from cluster.bootstrap.node_info import Card, Row
-from cluster.bootstrap.replacements import is_durable, row_of_heir
+from cluster.bootstrap.replacements import is_durable, row_of_replacement
 from cluster.bootstrap.waiting import LOST_MASTERS, LOST_MEMBERS, MustWait
 from tests.bootstrap.harness import ME, empty, ids, master, member, replica, silent, view_of
 from tests.support.engines import node_id
@@ -19,14 +22,17 @@ WAITS_FOR_B = "waiting for b:1 to take over from my former self"
 
 
 def decide(
-    rows: list[Row], *cards: Card, heirs: str = "", gone: str = "", others: tuple[Row, ...] = OTHER_SHARDS
+    rows: list[Row], *cards: Card, replacements: str = "", gone: str = "", others: tuple[Row, ...] = OTHER_SHARDS
 ) -> Row | str:
-    """Return the row of ME, or its reason to wait. ``heirs`` has further pairs of a lost node and its heir."""
+    """Return the row of ME, or its reason to wait.
+
+    ``replacements`` has further pairs of a lost node and its replacement node.
+    """
     source, me = member("x", (*rows, *others), epoch=7, gone=ids(gone)), empty(ME, at="a")
     former = next(row for row in rows if row.node_id == node_id("a"))
-    pairs = {node_id(lost): node_id(heir) for lost, heir in ("a" + ME, *heirs.split())}
+    pairs = {node_id(lost): node_id(replacement) for lost, replacement in ("a" + ME, *replacements.split())}
     try:
-        return row_of_heir(view_of(source, me, *cards), source, me, former, pairs)
+        return row_of_replacement(view_of(source, me, *cards), source, me, former, pairs)
     except MustWait as reason:
         return str(reason)
 
@@ -42,7 +48,7 @@ def as_replica(of: str, shard: str = "") -> Row:
 # -- the master has its disk ----------------------------------------------------------------------
 
 
-def test_the_heir_of_a_replica_follows_the_master() -> None:
+def test_the_replacement_of_a_replica_follows_the_master() -> None:
     assert decide([silent(replica("a", "b")), master("b", 1)]) == as_replica("b")
 
 
@@ -50,12 +56,12 @@ def test_the_heir_of_a_replica_follows_the_master() -> None:
     ("head", "name"),
     [(silent(master("b", 1)), "b:1"), (silent(master("b", 1, entry="")), node_id("b")), (replica("c", "b"), "c:1")],
 )
-def test_an_heir_follows_only_a_master_that_the_cluster_hears(head: Row, name: str) -> None:
+def test_a_replacement_follows_only_a_master_that_the_cluster_hears(head: Row, name: str) -> None:
     assert decide([silent(replica("a", "b")), head]) == f"waiting for the master of my shard, {name}"
 
 
 @pytest.mark.parametrize(("old", "new"), [({"epoch": 5}, {"slots": 1}), ({"epoch": 5}, {})])
-def test_after_a_failover_the_heir_of_the_master_follows_the_successor(
+def test_after_a_failover_the_replacement_of_the_master_follows_the_successor(
     old: dict[str, Any], new: dict[str, Any]
 ) -> None:
     rows = [silent(master("a", **old)), master("b", shard_id=node_id("a"), **new)]
@@ -66,26 +72,26 @@ def test_after_a_failover_the_heir_of_the_master_follows_the_successor(
 # -- the master has lost its disk -----------------------------------------------------------------
 
 
-def test_the_heir_of_a_master_without_replicas_takes_its_slots() -> None:
+def test_the_replacement_of_a_master_without_replicas_takes_its_slots() -> None:
     assert decide([LOST_MASTER]) == as_master(1)
 
 
 @pytest.mark.parametrize(("row", "name"), [(replica("b", "a"), "b:1"), (replica("b", "a", entry=""), node_id("b"))])
-def test_an_heir_waits_for_a_replica_that_is_away(row: Row, name: str) -> None:
-    """Otherwise that replica would return with the only copy, and replace it with the heir's empty one."""
+def test_a_replacement_waits_for_a_replica_that_is_away(row: Row, name: str) -> None:
+    """Otherwise that replica would return with the only copy, and replace it with the replacement node's empty one."""
     assert f"waiting for {name} to take over from my former self" in decide([LOST_MASTER, silent(row)])
 
 
 @pytest.mark.parametrize("claim", [{"has_keys": True}, {"has_data": True}, {"voters": ids("ab")}])
-def test_an_heir_waits_for_a_replica_that_may_succeed(claim: dict[str, Any]) -> None:
+def test_a_replacement_waits_for_a_replica_that_may_succeed(claim: dict[str, Any]) -> None:
     assert WAITS_FOR_B in decide([LOST_MASTER, replica("b", "a")], member("b", **claim))
 
 
-def test_an_heir_does_not_wait_for_a_replica_that_has_nothing() -> None:
+def test_a_replacement_does_not_wait_for_a_replica_that_has_nothing() -> None:
     assert decide([LOST_MASTER, replica("b", "a")], member("b")) == as_master(1)
 
 
-def test_in_a_shard_without_slots_an_heir_waits_only_for_keys() -> None:
+def test_in_a_shard_without_slots_a_replacement_waits_only_for_keys() -> None:
     """No replica is elected there, so the wait would never end."""
     rows = [silent(master("a")), replica("b", "a")]
 
@@ -93,7 +99,7 @@ def test_in_a_shard_without_slots_an_heir_waits_only_for_keys() -> None:
     assert WAITS_FOR_B in decide(rows, member("b", has_keys=True))
 
 
-def test_an_heir_takes_slots_only_beside_a_majority_of_masters() -> None:
+def test_a_replacement_takes_slots_only_beside_a_majority_of_masters() -> None:
     """Half of them is no majority, and nodes without slots do not count."""
     others = (*OTHER_SHARDS, silent(master("z", 8)), master("v"), replica("w", "x"))
 
@@ -101,17 +107,17 @@ def test_an_heir_takes_slots_only_beside_a_majority_of_masters() -> None:
     assert decide([silent(master("a"))], others=(silent(master("z", 8)),)) == as_master(0)
 
 
-def test_the_heir_of_the_master_goes_before_that_of_a_replica() -> None:
+def test_the_replacement_of_the_master_goes_before_that_of_a_replica() -> None:
     rows = [silent(replica("a", "b")), silent(master("b", 1))]
 
-    assert decide(rows, heirs="bn") == "waiting for the heir of the master of my shard, b:1"
+    assert decide(rows, replacements="bn") == "waiting for the heir of the master of my shard, b:1"
 
 
-def test_for_a_master_without_an_heir_the_heir_with_the_least_id_steps_in() -> None:
+def test_for_a_master_without_a_replacement_the_replacement_with_the_least_id_steps_in() -> None:
     rows = [silent(replica("a", "b")), silent(master("b", 1)), silent(replica("c", "b"))]
 
-    assert decide(rows, heirs="cn", gone="b") == as_master(1, shard="b")
-    assert "waiting for the heir" in decide(rows, heirs="cl", gone="b")
+    assert decide(rows, replacements="cn", gone="b") == as_master(1, shard="b")
+    assert "waiting for the heir" in decide(rows, replacements="cl", gone="b")
 
 
 # -- durable shards -------------------------------------------------------------------------------
@@ -130,21 +136,21 @@ def test_a_shard_is_durable_by_its_rows_or_by_the_kind_of_the_source(rows: list[
     assert is_durable(member("x", rows, mode=mode), node_id("a")) == is_so
 
 
-def test_an_heir_takes_no_slots_of_a_durable_shard_that_may_have_served() -> None:
+def test_a_replacement_takes_no_slots_of_a_durable_shard_that_may_have_served() -> None:
     rows = [DURABLE_MASTER, replica("b", "a"), replica("c", "a")]
 
     assert decide([DURABLE_MASTER]) == LOST_MEMBERS
     assert decide(rows, member("b"), member("c", is_void=True)) == LOST_MEMBERS
 
 
-def test_an_heir_begins_a_durable_shard_anew_that_has_never_served() -> None:
+def test_a_replacement_begins_a_durable_shard_anew_that_has_never_served() -> None:
     """That needs no majority of masters: the cluster may have only this shard."""
     rows = [DURABLE_MASTER, replica("b", "a"), replica("c", "a")]
 
     assert decide(rows, member("b", is_void=True, has_data=True), empty("c"), others=()) == as_master(1)
 
 
-def test_an_heir_begins_a_durable_shard_without_slots_anew() -> None:
+def test_a_replacement_begins_a_durable_shard_without_slots_anew() -> None:
     assert decide([silent(master("a", elects=True))]) == as_master(0)
 
 
@@ -157,16 +163,16 @@ def test_an_heir_begins_a_durable_shard_without_slots_anew() -> None:
         ("abc", True, WAITS_FOR_B),
     ],
 )
-def test_an_heir_names_the_loss_of_most_members(voters: str, is_void: bool, reason: str) -> None:
+def test_a_replacement_names_the_loss_of_most_members(voters: str, is_void: bool, reason: str) -> None:
     rows = [DURABLE_MASTER, replica("b", "a"), silent(replica("c", "a"))]
 
-    assert reason in decide(rows, member("b", voters=ids(voters), is_void=is_void), heirs="cn")
+    assert reason in decide(rows, member("b", voters=ids(voters), is_void=is_void), replacements="cn")
 
 
-def test_an_heir_does_not_follow_a_master_that_has_lost_most_members() -> None:
+def test_a_replacement_does_not_follow_a_master_that_has_lost_most_members() -> None:
     rows = [silent(replica("a", "b")), master("b", 1, elects=True), silent(replica("c", "b"))]
 
-    assert decide(rows, member("b", voters=ids("abc")), heirs="cn") == LOST_MEMBERS
+    assert decide(rows, member("b", voters=ids("abc")), replacements="cn") == LOST_MEMBERS
     assert decide(rows[:2], member("b", voters=ids("ab"))) == as_replica("b")
 
 

@@ -20,7 +20,7 @@ def decide(rows: list[Row], *cards: Card, away: str = "", gone: str = "", replic
     source, me = member("a", rows, epoch=7, gone=ids(gone)), empty(ME)
     view = view_of(source, me, *cards, away=away)
     try:
-        return row_of_newcomer(view, source, me, replicas, view.heirs(rows))
+        return row_of_newcomer(view, source, me, replicas, view.replacements(rows))
     except MustWait as reason:
         return str(reason)
 
@@ -58,7 +58,7 @@ def test_the_vacancy_of_an_unresponsive_master_stays_reserved_if_it_has_slots() 
     assert decide([*FULL, silent(master("c"))], empty("n")) == NEW_SHARD
 
 
-def test_a_newcomer_waits_while_it_may_be_an_heir() -> None:
+def test_a_newcomer_waits_while_it_may_be_a_replacement() -> None:
     assert decide(FULL, away="z") == "waiting for z:1 (silent)"
     assert "has my entry m:1, and still answers" in decide([*FULL, master("c", entry="m:1")])
     assert "answers at no entry" in decide([*FULL, silent(master("c"))], member("z", entry="c:1"))

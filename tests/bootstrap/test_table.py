@@ -71,7 +71,7 @@ def test_a_row_without_a_possible_master_stays_without_one() -> None:
     assert [(node.find(letter).is_replica, node.find(letter).master) for letter in "bc"] == [(True, None)] * 2
 
 
-def test_an_heir_records_that_it_has_taken_slots_without_their_keys() -> None:
+def test_a_replacement_records_that_it_has_taken_slots_without_their_keys() -> None:
     node = entered(master(ME, 1), lost_master_id=node_id("a"))
 
     assert len(node.state.promotions) == 1

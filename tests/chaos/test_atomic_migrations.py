@@ -221,19 +221,19 @@ def test_a_flush_ends_the_move(cluster: ClusterFixture) -> None:
 
 def test_a_successor_holds_its_first_request_for_a_granted_slot(cluster: ClusterFixture) -> None:
     move = Move(cluster)
-    (heir,) = cluster.replicas_of(move.source)
-    with move.relayed() as relay, heir.raw() as client, move.source.raw() as blocked:
+    (successor,) = cluster.replicas_of(move.source)
+    with move.relayed() as relay, successor.raw() as client, move.source.raw() as blocked:
         blocked.send("BLPOP", move.tag + b"list", 0)
         move.begin_until(relay, b"FAILOVER-GRANTED")
         relay.cut()
         client.sendall(encode("CLUSTER", "FAILOVER", "TAKEOVER") + encode("GET", move.keys[0]))
         assert client.reply() == b"OK"
-        assert b" flags=b " in heir.call("CLIENT", "LIST")
+        assert b" flags=b " in successor.call("CLIENT", "LIST")
         assert str(blocked.reply()).startswith("MOVED")
         relay.mend()
         relay.release()
         assert str(client.reply()) == f"MOVED {move.slot} 127.0.0.1:{relay.port}"
-        move.wait_for(b"success", heir)
+        move.wait_for(b"success", successor)
     move.assert_moved()
 
 
@@ -251,18 +251,18 @@ def test_the_move_finishes_after_a_change_of_master(
 ) -> None:
     move = Move(cluster)
     victim = getattr(move, side)
-    (heir,) = cluster.replicas_of(victim)
+    (successor,) = cluster.replicas_of(victim)
     with move.relayed() as relay:
         move.begin_until(relay, message)
         if event == "failover":
-            heir.call("CLUSTER", "FAILOVER")
+            successor.call("CLUSTER", "FAILOVER")
         else:
             getattr(victim, event)()
         with cluster.detecting_failures() if event == "kill9" else nullcontext():
-            eventually(lambda: cluster.is_master(heir))
+            eventually(lambda: cluster.is_master(successor))
         relay.mend()
         relay.release()
-        move.wait_for(b"success", heir if side == "source" else move.source)
+        move.wait_for(b"success", successor if side == "source" else move.source)
     if not victim.running:
         victim.start()
     move.assert_moved()

@@ -202,13 +202,13 @@ def test_a_script_whose_master_is_replaced_meanwhile_is_not_acknowledged() -> No
                 writer.send("EVAL", script, 1, "k")
                 eventually(lambda: str(observer.ask("PING")).startswith("BUSY"))
                 replicas[0].call("CLUSTER", "FAILOVER", "FORCE")
-                heir = cluster.elected(replicas)
+                successor = cluster.elected(replicas)
             assert writer.recv_until_closed() == b""
         eventually(lambda: not cluster.is_master(master), ignore=NOT_YET)
         cluster.wait_in_sync()
         with master.raw() as reader:
             reader.call("READONLY")
-            assert heir.call("GET", "k") == reader.call("GET", "k") == b"old"
+            assert successor.call("GET", "k") == reader.call("GET", "k") == b"old"
 
 
 def test_a_majority_returns_from_its_append_only_files() -> None:

@@ -139,9 +139,9 @@ def test_replicas_that_load_a_snapshot_survive_the_end_of_their_master_and_their
         replicas = kill_during_loads(former)
         for node in replicas:
             node.call("CONFIG", "SET", "key-load-delay", 0)
-        heir = cluster.elected(replicas)
-        assert heir.call("MGET", *keys) == [b"kept"] * len(keys)
-        assert heir.call("INCR", "{k}count") == 1
+        successor = cluster.elected(replicas)
+        assert successor.call("MGET", *keys) == [b"kept"] * len(keys)
+        assert successor.call("INCR", "{k}count") == 1
         former.restart()
         cluster.wait_in_sync()
 

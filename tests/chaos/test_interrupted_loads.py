@@ -32,12 +32,12 @@ def loads(server: Server) -> int:
     return server.log_text().count(LOADING)
 
 
-def wait_master_with_all(cluster: ClusterFixture, heir: Server) -> None:
+def wait_master_with_all(cluster: ClusterFixture, successor: Server) -> None:
     eventually(
-        lambda: heir.call("ROLE")[0] == b"master" and heir.call("DBSIZE") == KEYS,
+        lambda: successor.call("ROLE")[0] == b"master" and successor.call("DBSIZE") == KEYS,
         2 * PATIENCE,
         ignore=(Exception,),
-        message=lambda: f"{heir} to be master of {KEYS} keys\n{cluster.describe()}",
+        message=lambda: f"{successor} to be master of {KEYS} keys\n{cluster.describe()}",
     )
 
 
@@ -65,7 +65,7 @@ def test_a_replica_is_not_promoted_before_its_load_is_over(kind: Kind) -> None:
 def test_a_failover_does_not_interrupt_the_loads_of_other_replicas(kind: Kind) -> None:
     """The promoted replica continues the replication history. So a loading replica only needs the newer commands."""
     with ClusterFixture(masters=3, replicas=2, kind=kind) as cluster:
-        master, heir, loading = cluster.nodes[0], cluster.nodes[3], cluster.nodes[6]
+        master, successor, loading = cluster.nodes[0], cluster.nodes[3], cluster.nodes[6]
         fill(master, cluster)
         cluster.wait_in_sync()
         loading.directives |= {"key-load-delay": LOAD_DELAY_US, "cluster-replica-no-failover": "yes"}
@@ -74,16 +74,16 @@ def test_a_failover_does_not_interrupt_the_loads_of_other_replicas(kind: Kind) -
         before = loads(loading)
         loading.restart(wait=False)  # With wait=True, this would wait for the end of the load.
         eventually(lambda: loads(loading) > before, message="the load")
-        assert heir.info("replication")["master_link_status"] == "up"
+        assert successor.info("replication")["master_link_status"] == "up"
         master.kill9()
 
-        wait_master_with_all(cluster, heir)
+        wait_master_with_all(cluster, successor)
         eventually(
             lambda: loading.info("replication")["master_link_status"] == "up" and loading.call("DBSIZE") == KEYS,
             2 * PATIENCE,
             ignore=(Exception,),
-            message=lambda: f"{loading} to follow {heir}\n{cluster.describe()}",
+            message=lambda: f"{loading} to follow {successor}\n{cluster.describe()}",
         )
-        assert int(loading.info("replication")["master_port"]) == heir.port
+        assert int(loading.info("replication")["master_port"]) == successor.port
         assert loads(loading) == before + 1
-        assert heir.info("stats")["sync_full"] == "0"
+        assert successor.info("stats")["sync_full"] == "0"

@@ -25,7 +25,7 @@ def read(node: Server, first: str, *request: str) -> object:
 def test_a_move_to_a_master_without_slots_outlasts_a_failover_on_each_side() -> None:
     with ClusterFixture(2, 1, repl_diskless_sync_delay=0, cluster_allow_replica_migration="no") as cluster:
         source, target = cluster.nodes[:2]
-        (reader,), (heir,) = cluster.replicas_of(source), cluster.replicas_of(target)
+        (reader,), (new_master,) = cluster.replicas_of(source), cluster.replicas_of(target)
         for node in (target, source):
             node.call("CLUSTER", "SETSLOT", "8192-16383", "NODE", cluster.node_id(source))
         cluster.wait_ok()
@@ -36,20 +36,20 @@ def test_a_move_to_a_master_without_slots_outlasts_a_failover_on_each_side() -> 
         source.call("CLUSTER", "SETSLOT", SLOT, "MIGRATING", cluster.node_id(target))
         source.call("MIGRATE", "127.0.0.1", target.port, "{b}moved", 0, 20_000)
         cluster.wait_in_sync()
-        assert (reader.call("DBSIZE"), heir.call("DBSIZE")) == (1, 1)
+        assert (reader.call("DBSIZE"), new_master.call("DBSIZE")) == (1, 1)
         assert str(read(reader, "READONLY", "LLEN", "{b}moved")) == f"ASK {SLOT} {target.address}"
         assert b"[" not in reader.call("CLUSTER", "NODES")
 
         target.kill9()
         with cluster.detecting_failures():
-            eventually(lambda: str(read(reader, "READONLY", "LLEN", "{b}moved")) == f"ASK {SLOT} {heir.address}")
+            eventually(lambda: str(read(reader, "READONLY", "LLEN", "{b}moved")) == f"ASK {SLOT} {new_master.address}")
         target.restart()
-        eventually(lambda: cluster.replicas_of(heir, on=target) == [target])
+        eventually(lambda: cluster.replicas_of(new_master, on=target) == [target])
         reader.call("CLUSTER", "FAILOVER")
         eventually(lambda: cluster.is_master(reader))
 
-        eventually(lambda: str(read(reader, "READONLY", "LLEN", "{b}moved")) == f"ASK {SLOT} {heir.address}")
-        eventually(lambda: read(heir, "ASKING", "LLEN", "{b}moved") == 6000)
+        eventually(lambda: str(read(reader, "READONLY", "LLEN", "{b}moved")) == f"ASK {SLOT} {new_master.address}")
+        eventually(lambda: read(new_master, "ASKING", "LLEN", "{b}moved") == 6000)
 
 
 def test_an_unresponsive_target_does_not_stop_other_clients(node: OurNode) -> None:

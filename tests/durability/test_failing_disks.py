@@ -91,14 +91,14 @@ def test_no_role_changes_without_a_majority_of_working_disks(count: int) -> None
 def test_a_restarted_member_joins_a_master_with_a_failing_disk_and_helps_to_replace_it(load_ms: int) -> None:
     """Its vote counts only after the master has answered its greeting. After a slow load, that master has resigned."""
     shard = ShardHarness(3, appendfsync="everysec", **LONG)
-    master, heir, late = shard.nodes
+    master, successor, late = shard.nodes
     late.kill()
     fail_file(shard, master)
     if load_ms:
         force_copies(master)
         shard.world.settings["key_load_delay"] = load_ms * 1000
     late.start()
-    shard.until(lambda: any(node.leads and node.admits_clients() for node in (heir, late)))
+    shard.until(lambda: any(node.leads and node.admits_clients() for node in (successor, late)))
 
 
 def test_a_member_with_a_failing_disk_is_no_candidate() -> None:

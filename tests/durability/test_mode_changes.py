@@ -67,15 +67,15 @@ def ignored_by(node: Node) -> bytes:
 @pytest.mark.slow
 def test_a_value_without_effect_is_shown_also_after_a_promotion_until_an_order_decides(order: str) -> None:
     shard = ordinary_shard()
-    master, heir, _ = shard.nodes
-    set_mode(heir, "yes")
-    shard.until(lambda: heir.has_logged("durable-writes yes has no effect"))
-    assert (ignored_by(master), ignored_by(heir)) == (b"", b"yes")
-    fail_over(heir, "TAKEOVER")
-    shard.until(lambda: len(heir.replication.feed.replicas) == 2 and accepts_queries(heir))
-    assert (heir.settings.durable_writes, ignored_by(heir)) == ("no", b"yes")
-    assert switch(heir, order) == b"OK"
-    assert (heir.shard.is_active, ignored_by(heir)) == (order == "yes", b"")
+    master, successor, _ = shard.nodes
+    set_mode(successor, "yes")
+    shard.until(lambda: successor.has_logged("durable-writes yes has no effect"))
+    assert (ignored_by(master), ignored_by(successor)) == (b"", b"yes")
+    fail_over(successor, "TAKEOVER")
+    shard.until(lambda: len(successor.replication.feed.replicas) == 2 and accepts_queries(successor))
+    assert (successor.settings.durable_writes, ignored_by(successor)) == ("no", b"yes")
+    assert switch(successor, order) == b"OK"
+    assert (successor.shard.is_active, ignored_by(successor)) == (order == "yes", b"")
 
 
 def test_the_replicas_of_a_new_durable_shard_warn_of_no_ignored_value() -> None:
@@ -114,13 +114,13 @@ def test_a_successor_completes_the_no_of_a_master_that_has_died() -> None:
     set_mode(master, "no")
     shard.until(lambda: replica.shard.charter.mode == "no")
     master.cut_power()
-    heir = shard.elected([replica, other])
-    shard.until(heir.admits_clients)
-    assert heir.shard.is_active
+    successor = shard.elected([replica, other])
+    shard.until(successor.admits_clients)
+    assert successor.shard.is_active
     shard.mend()
     master.start()
     shard.until(lambda: not any(node.durability.is_wanted for node in shard.nodes))
-    assert [node for node in shard.nodes if node.state.myself.is_master] == [heir]
+    assert [node for node in shard.nodes if node.state.myself.is_master] == [successor]
 
 
 def test_members_that_do_not_hear_of_the_end_elect_a_master_and_leave_one_later() -> None:
@@ -133,11 +133,11 @@ def test_members_that_do_not_hear_of_the_end_elect_a_master_and_leave_one_later(
         shard.cut(master)
 
     master.request([["CONFIG", "SET", "durable-writes", "no"]], answered)
-    heir = shard.elected(replicas)
+    successor = shard.elected(replicas)
     assert replies == [b"OK"]
     shard.mend()
     shard.until(lambda: not any(node.durability.is_wanted for node in shard.nodes))
-    shard.until(lambda: [node for node in shard.nodes if node.state.myself.is_master] == [heir])
+    shard.until(lambda: [node for node in shard.nodes if node.state.myself.is_master] == [successor])
 
 
 def test_a_node_that_was_removed_before_no_and_yes_is_told_so() -> None:

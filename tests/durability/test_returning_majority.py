@@ -19,7 +19,7 @@ def resharded_after_takeover() -> tuple[Story, Node]:
     """Return a story in which the taker has got a replica, and has moved SLOT to the other shard; and that replica."""
     story = Story(is_other_durable=False)
     story.master.kill()
-    story.heir.kill()
+    story.successor.kill()
     assert not story.take_over(story.taker)
     spare, taker = story.world.add_node(), contact(story.taker)
     story.until(lambda: spare.has_started)
@@ -36,10 +36,10 @@ def assert_other_serves_its_slot(story: Story) -> None:
 
 def test_the_old_members_leave_a_slot_that_the_taker_has_moved() -> None:
     story, _ = resharded_after_takeover()
-    for node in (story.master, story.heir):
+    for node in (story.master, story.successor):
         story.cut_between(node, story.taker)
 
-    story.start(story.master, story.heir)
+    story.start(story.master, story.successor)
     story.run(5 * TIMEOUT_MS)
     story.mend()
     story.run(5 * TIMEOUT_MS)
@@ -50,11 +50,11 @@ def test_the_old_members_leave_a_slot_that_the_taker_has_moved() -> None:
 
 def test_a_master_that_was_elected_before_it_heard_the_owner_does_not_outbid_it() -> None:
     story, _ = resharded_after_takeover()
-    story.cut(story.master, story.heir)
-    story.start(story.master, story.heir)
-    leader = story.elected([story.master, story.heir])
+    story.cut(story.master, story.successor)
+    story.start(story.master, story.successor)
+    leader = story.elected([story.master, story.successor])
     for node in story.nodes:
-        if node not in (story.master, story.heir, *story.others):
+        if node not in (story.master, story.successor, *story.others):
             node.kill()
 
     story.mend()
@@ -84,7 +84,7 @@ def test_the_old_members_go_on_with_their_other_slots_by_the_advice_of_log_and_t
     story, spare = resharded_after_takeover()
     story.taker.kill()
     spare.kill()
-    story.start(story.master, story.heir)
+    story.start(story.master, story.successor)
     story.run(12 * TIMEOUT_MS)
     assert story.master.has_logged(f"master {story.other.node_id} has got slot {SLOT}")
     tool = story.world.tool
@@ -118,14 +118,14 @@ def test_the_old_members_leave_the_slots_that_fix_has_given_away() -> None:
 def test_the_old_members_leave_the_slots_of_a_taker_that_has_ended_durable_writes() -> None:
     story = Story(1)
     story.master.kill()
-    story.heir.kill()
+    story.successor.kill()
     assert not story.take_over(story.taker)
     order(story.taker, "CONFIG", "SET", "durable-writes", "no")
     story.until(lambda: accepts_queries(story.taker))
     order(story.taker, "SET", LATER_KEY, "only copy")
     story.cut(story.taker)
-    story.start(story.master, story.heir)
-    story.elected([story.master, story.heir])
+    story.start(story.master, story.successor)
+    story.elected([story.master, story.successor])
 
     story.mend()
     story.run(5 * TIMEOUT_MS)

@@ -171,15 +171,15 @@ def test_a_new_master_serves_no_client_before_an_entry_of_its_term_is_committed(
     shard.write(master, 1)
     shard.run(20)
     master.kill()
-    heir = shard.elected(replicas)
-    shard.cut(heir)
-    reply = shard.read(heir)
+    successor = shard.elected(replicas)
+    shard.cut(successor)
+    reply = shard.read(successor)
     shard.run(LEASE_MS)
-    assert heir.shard.position[0] == heir.shard.charter.position[0] == heir.shard.term
-    assert not heir.admits_clients() and not reply.has_left
+    assert successor.shard.position[0] == successor.shard.charter.position[0] == successor.shard.term
+    assert not successor.admits_clients() and not reply.has_left
     shard.mend()
-    shard.until(lambda: heir.admits_clients() and reply.has_left)
-    assert shard.values(heir) == [1]
+    shard.until(lambda: successor.admits_clients() and reply.has_left)
+    assert shard.values(successor) == [1]
 
 
 def test_a_former_master_drops_what_was_never_committed_and_never_answers_it() -> None:
@@ -187,9 +187,9 @@ def test_a_former_master_drops_what_was_never_committed_and_never_answers_it() -
     master, *replicas = shard.nodes
     shard.cut(master)
     lost = shard.write(master, 1)
-    heir = shard.elected(replicas)
-    shard.until(heir.admits_clients)
-    shard.write(heir, 2)
+    successor = shard.elected(replicas)
+    shard.until(successor.admits_clients)
+    shard.write(successor, 2)
     shard.mend()
     shard.settle()
     assert [shard.values(node) for node in shard.nodes] == [[2]] * 3 and not lost.has_left
@@ -447,15 +447,15 @@ def test_without_a_file_a_member_acknowledges_what_it_has_received() -> None:
 
 def test_a_new_master_has_the_slots_and_the_open_migrations_of_the_charter() -> None:
     shard = ShardHarness(2, shards=2)
-    source, target, heir, _ = shard.nodes
+    source, target, successor, _ = shard.nodes
     shard.write(source, 1)
     source.state.set_migrating(SLOT, source.state.nodes[target.shard.my_id])
     shard.write(source, 2)
     shard.settle()
-    fail_over(heir)
-    shard.elected([heir])
-    assert heir.state.myself.slots == source.state.myself.slots
-    assert heir.state.migrating[SLOT].node_id == target.shard.my_id
+    fail_over(successor)
+    shard.elected([successor])
+    assert successor.state.myself.slots == source.state.myself.slots
+    assert successor.state.migrating[SLOT].node_id == target.shard.my_id
 
 
 def test_a_shard_answers_a_claim_to_its_slot_with_a_greater_config_epoch_in_the_same_term() -> None:
@@ -486,13 +486,13 @@ def test_a_slot_leaves_a_shard_by_a_charter_that_a_majority_commits() -> None:
 
 def test_other_shards_see_an_election_as_a_greater_config_epoch() -> None:
     shard = ShardHarness(2, shards=2)
-    former, observer, heir, _ = shard.nodes
+    former, observer, successor, _ = shard.nodes
     epoch = observer.state.current_epoch
-    fail_over(heir)
-    seen = observer.state.nodes[heir.shard.my_id]
+    fail_over(successor)
+    seen = observer.state.nodes[successor.shard.my_id]
     shard.until(lambda: observer.state.owners[SLOT] is seen)
     assert seen.config_epoch > epoch
-    assert not any(node.state.messages_sent[MessageType.FAILOVER_AUTH_REQUEST] for node in (former, heir))
+    assert not any(node.state.messages_sent[MessageType.FAILOVER_AUTH_REQUEST] for node in (former, successor))
 
 
 def test_without_durable_writes_the_engine_sends_saves_and_draws_nothing() -> None:

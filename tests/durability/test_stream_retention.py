@@ -32,17 +32,19 @@ def kept_bytes(node: Node) -> int:
 
 def test_a_successor_continues_the_stream_of_a_lagging_member_and_frees_it_then() -> None:
     shard = shard_with_absent_member()
-    master, heir, slow = shard.nodes
+    master, successor, slow = shard.nodes
     fill(shard, 300_000)
     shard.run(300)
-    assert kept_bytes(heir) > 300_000 and heir.server.memory_limit.not_counted_bytes() > 300_000 - MIN_SIZE_BYTES
+    assert (
+        kept_bytes(successor) > 300_000 and successor.server.memory_limit.not_counted_bytes() > 300_000 - MIN_SIZE_BYTES
+    )
     master.cut_power()
     shard.world.network.reset(next(end for end in slow.endpoints if end.is_outbound and end.port == slow.settings.port))
     master.start()
     shard.cut(master)
-    shard.world.network.cut -= {(heir.ip, slow.ip), (slow.ip, heir.ip)}
-    shard.until(lambda: heir.leads and heir.admits_clients(), 20_000)
-    assert heir.replication.sync_partial_ok and not heir.replication.full_sync.count
+    shard.world.network.cut -= {(successor.ip, slow.ip), (slow.ip, successor.ip)}
+    shard.until(lambda: successor.leads and successor.admits_clients(), 20_000)
+    assert successor.replication.sync_partial_ok and not successor.replication.full_sync.count
     shard.mend()
     shard.settle()
     shard.until(lambda: max(map(kept_bytes, shard.nodes)) < USUAL_BYTES, 1000)
@@ -53,18 +55,18 @@ def test_a_dead_member_costs_no_more_than_the_limit_and_nothing_beyond_it(
     limit: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shard = shard_with_absent_member()
-    heir = shard.nodes[1]
+    successor = shard.nodes[1]
     if limit == "constant":
         monkeypatch.setattr(feed, "RESERVE_BYTES_MAX", LIMIT_BYTES)
     else:
-        heir.command("CONFIG", "SET", "client-output-buffer-limit", f"replica {2 * LIMIT_BYTES} 0 0")
+        successor.command("CONFIG", "SET", "client-output-buffer-limit", f"replica {2 * LIMIT_BYTES} 0 0")
     shard.run(200)
     sizes = []
     for _ in range(30):
         fill(shard, 10_000)
-        sizes.append(kept_bytes(heir))
+        sizes.append(kept_bytes(successor))
     assert LIMIT_BYTES <= max(sizes) < LIMIT_BYTES + 2 * CHUNK_BYTES
-    shard.until(lambda: kept_bytes(heir) < USUAL_BYTES, 300)
+    shard.until(lambda: kept_bytes(successor) < USUAL_BYTES, 300)
 
 
 def test_members_in_sync_keep_only_their_backlog_soon_after_a_burst() -> None:

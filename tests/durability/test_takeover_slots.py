@@ -38,7 +38,7 @@ class Story(ShardHarness):
     def __init__(self, shards: int = 2, *, is_other_durable: bool = True) -> None:
         super().__init__(shards=shards, appendfsync="always", cluster_allow_replica_migration=False)
         self.members, self.others = self.nodes[::shards], self.nodes[shards - 1 :: shards]
-        self.master, self.heir, self.taker = self.members
+        self.master, self.successor, self.taker = self.members
         self.other = self.others[0]
         if not is_other_durable:
             order(self.other, "CONFIG", "SET", "durable-writes", "no")
@@ -218,7 +218,7 @@ def test_a_taker_claims_the_slot_of_an_unresponsive_shard_only_after_forget(role
 
 def test_an_unresponsive_shard_does_not_stop_a_taker_that_has_missed_no_move() -> None:
     story = Story(3)
-    for node in (*story.others, story.master, story.heir):
+    for node in (*story.others, story.master, story.successor):
         node.kill()
 
     assert not story.take_over(story.taker)
@@ -264,7 +264,7 @@ def test_the_outdated_claim_of_a_replica_costs_the_taker_no_slot() -> None:
     story.move(THEIRS, story.other, story.master)
     order(story.master, "SET", log_key(THEIRS), "")
     story.run(50)
-    for node in (story.master, story.heir, *story.others[:2]):
+    for node in (story.master, story.successor, *story.others[:2]):
         node.kill()
     story.start(outdated)
 
@@ -310,7 +310,7 @@ def test_a_node_whose_slots_have_all_left_keeps_its_keys() -> None:
 def gone_on_without_durable_writes() -> tuple[Story, Node]:
     """Return a shard that was taken over, and its ordinary master, which has never been in a durable shard."""
     story = Story(1)
-    for node in (story.master, story.heir):
+    for node in (story.master, story.successor):
         node.kill()
     story.take_over(story.taker)
     order(story.taker, "CONFIG", "SET", "durable-writes", "no")
@@ -347,13 +347,13 @@ def test_no_former_member_takes_over_while_a_replica_of_a_later_master_answers(h
     if has_begun_anew:
         story.run(TIMEOUT_MS)
         order(successor, "CONFIG", "SET", "durable-writes", "yes")
-    story.start(story.heir)
-    meet(story.heir, successor)
+    story.start(story.successor)
+    meet(story.successor, successor)
     story.run(TIMEOUT_MS)
     if not has_begun_anew:
         successor.kill()
 
-    assert f"gone on without this node, and node {story.taker.node_id}" in story.take_over(story.heir)
+    assert f"gone on without this node, and node {story.taker.node_id}" in story.take_over(story.successor)
 
     assert story.values(story.taker) == [1]
 
@@ -362,7 +362,7 @@ def test_no_node_takes_over_while_another_master_claims_its_slot_under_a_smaller
     story = Story(is_other_durable=False)
     story.master.inside(story.master.engine.context.take_next_epoch)
     story.run(TIMEOUT_MS)
-    for node in (story.master, story.heir, *story.others[1:]):
+    for node in (story.master, story.successor, *story.others[1:]):
         node.kill()
     order(story.other, "DEBUG", "DROP-CLUSTER-PACKET-FILTER", MessageType.UPDATE.value)
     story.other.inside(lambda: story.other.engine.context.assign_slot(SLOT, story.other.state.myself))

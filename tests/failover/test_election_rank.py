@@ -97,14 +97,14 @@ def test_replicas_of_masters_that_failed_together_take_turns() -> None:
     """Otherwise they would compete for the votes of one epoch. The masters' node ids give the order."""
     bench = Replica()
     earlier = bench.peer("0", slots=[9], epoch=4)
-    heir = bench.peer("h", of=earlier)
+    successor = bench.peer("h", of=earlier)
     earlier.flags |= NodeFlags.FAIL
     earlier.fail_since_ms = bench.now_ms
     bench.master_fails()
     bench.wait(100)
     assert bench.state.election.start_ms == bench.now_ms + 500
 
-    bench.hear(heir, MessageType.PONG, master_id=None, slots=[9], config_epoch=5, current_epoch=5)
+    bench.hear(successor, MessageType.PONG, master_id=None, slots=[9], config_epoch=5, current_epoch=5)
 
     assert bench.state.election.is_requested
     assert bench.state.election.epoch == 6
@@ -113,16 +113,16 @@ def test_replicas_of_masters_that_failed_together_take_turns() -> None:
 @pytest.mark.parametrize(("requester", "turns"), [("0", 2), ("1", 1), ("z", 2)])
 def test_the_turns_count_from_the_latest_request_of_another_shard(requester: str, turns: int) -> None:
     """A slow election delays the following ones. A shard that has let its turn pass delays none."""
-    bench, heirs = Replica(), {}
-    for slot, (name, heir) in enumerate(["0h", "1i", "zj"]):
+    bench, successors = Replica(), {}
+    for slot, (name, successor) in enumerate(["0h", "1i", "zj"]):
         other = bench.peer(name, slots=[slot], epoch=0)
         other.flags |= NodeFlags.FAIL
         other.fail_since_ms = bench.now_ms
-        heirs[name] = bench.peer(heir, of=other)
+        successors[name] = bench.peer(successor, of=other)
     bench.master_fails()
     bench.wait(400)
 
-    bench.hear(heirs[requester], MessageType.FAILOVER_AUTH_REQUEST, EMPTY, current_epoch=9)
+    bench.hear(successors[requester], MessageType.FAILOVER_AUTH_REQUEST, EMPTY, current_epoch=9)
     heard_ms = bench.now_ms
     bench.wait(100)
 
@@ -133,11 +133,11 @@ def test_a_replica_with_less_data_stays_behind_its_sibling_after_a_late_turn() -
     """Otherwise both would request votes at the moment when the other shard has won."""
     bench = Replica()
     bench.peer("s", of=bench.master).repl_offset = 200
-    heir = bench.peer("h", of=bench.b)
+    successor = bench.peer("h", of=bench.b)
     bench.master_fails()
     bench.wait(1000)
 
-    bench.hear(heir, MessageType.FAILOVER_AUTH_REQUEST, EMPTY, current_epoch=9)
+    bench.hear(successor, MessageType.FAILOVER_AUTH_REQUEST, EMPTY, current_epoch=9)
 
     assert sent(bench.wait(1400), MessageType.FAILOVER_AUTH_REQUEST) == []
     assert sent(bench.wait(700), MessageType.FAILOVER_AUTH_REQUEST)

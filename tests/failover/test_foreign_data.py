@@ -35,11 +35,11 @@ def test_the_first_message_in_the_new_shard_has_no_offset_and_subscribers_leave(
 
 def test_the_data_stays_foreign_if_the_new_master_is_replaced() -> None:
     bench, master = given_moved_replica()
-    heir = bench.peer("h", of=master)
+    successor = bench.peer("h", of=master)
 
-    bench.hear(heir, MessageType.PING, master_id=None, config_epoch=3)
+    bench.hear(successor, MessageType.PING, master_id=None, config_epoch=3)
 
-    assert bench.myself.master is heir
+    assert bench.myself.master is successor
     assert not has_data_of_shard(bench.engine.context)
 
 

@@ -155,12 +155,12 @@ def test_a_request_is_not_repeated_while_votes_arrive() -> None:
 def test_a_repeated_request_waits_for_the_election_of_an_earlier_shard() -> None:
     bench = given_candidate()
     earlier = bench.peer("0", slots=third(1)[:1], epoch=3)
-    heir = bench.peer("h", of=earlier)
+    successor = bench.peer("h", of=earlier)
     earlier.flags |= NodeFlags.FAIL
     earlier.fail_since_ms = bench.now_ms
     bench.wait(2 * PATIENCE_MS)
 
-    bench.hear(heir, MessageType.FAILOVER_AUTH_REQUEST, EMPTY, current_epoch=9)
+    bench.hear(successor, MessageType.FAILOVER_AUTH_REQUEST, EMPTY, current_epoch=9)
 
     assert messages_within(bench, 400, MessageType.FAILOVER_AUTH_REQUEST) == []
     assert messages_within(bench, 100, MessageType.FAILOVER_AUTH_REQUEST)

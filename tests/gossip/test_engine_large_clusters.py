@@ -250,8 +250,8 @@ def test_attempts_to_reach_a_dead_node_become_rare() -> None:
 
 def test_a_crashed_master_of_a_large_cluster_is_called_twice_and_then_once_in_a_node_timeout() -> None:
     bench, (crashed, *others) = given_crowd(cluster_node_timeout=LONG_TIMEOUT_MS)
-    heir = bench.peer("h", of=crashed)
-    heir.condition = Condition.WAS_IN_SYNC
+    successor = bench.peer("h", of=crashed)
+    successor.condition = Condition.WAS_IN_SYNC
     bench.state.health_clock.may_be_suspected = False
     bench.hear(crashed, MessageType.PING)
     assert crashed.link is not None and crashed.inbound_link is not None
@@ -264,7 +264,7 @@ def test_a_crashed_master_of_a_large_cluster_is_called_twice_and_then_once_in_a_
             calls_ms.append(bench.now_ms - began_ms)
             bench.do(bench.engine.link_failed(opened.link, "Connection refused", bench.now_ms, is_refused=True))
             assert crashed.is_pfail is (len(calls_ms) > 1)
-        effects = bench.ticks(100, answering=[heir, *others])
+        effects = bench.ticks(100, answering=[successor, *others])
 
     assert calls_ms == [0, 500, 500 + LONG_TIMEOUT_MS]
 
@@ -432,21 +432,21 @@ def test_new_replicas_of_other_shards_are_saved_once_a_second() -> None:
 
 def test_the_failover_of_another_shard_shares_the_save_of_its_epoch() -> None:
     bench, peers = given_crowd()
-    heir = bench.peer("h", of=peers[0])
+    successor = bench.peer("h", of=peers[0])
 
-    assert not claim(bench, heir, range(1, 2))
+    assert not claim(bench, successor, range(1, 2))
 
-    assert bench.state.owners[1] is heir
+    assert bench.state.owners[1] is successor
     assert of_kind(bench.hear(peers[30], MessageType.PING), SaveConfig) == [SaveConfig(fsync=True)]
     assert not bench.state.has_unsaved_news
 
 
 def test_a_failover_and_news_of_the_own_shard_are_saved_at_once() -> None:
     bench, _ = given_crowd()
-    heir, newcomer = bench.peer("h", of=bench.myself), bench.peer("n")
+    successor, newcomer = bench.peer("h", of=bench.myself), bench.peer("n")
     assert of_kind(bench.hear(newcomer, MessageType.PONG, master_id=bench.myself.node_id), SaveConfig)
 
-    assert claim(bench, heir, range(1)) == [SaveConfig(fsync=True)]
+    assert claim(bench, successor, range(1)) == [SaveConfig(fsync=True)]
 
 
 def test_the_loss_of_a_slot_is_synced_at_once_also_if_another_node_brought_the_epoch() -> None:

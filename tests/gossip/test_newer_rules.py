@@ -39,14 +39,14 @@ def test_masters_without_slots_do_not_declare_a_failure(dialect: str, is_valkey:
 
 def test_a_replica_follows_its_master_into_another_shard_without_its_offset() -> None:
     node = EngineHarness()
-    emptied, heir = node.peer("a"), node.peer("b", slots=[0])
+    emptied, successor = node.peer("a"), node.peer("b", slots=[0])
     node.replicate(emptied)
     node.data.offset, node.data.is_link_up = 500, False
 
     node.hear(emptied, MessageType.PONG, master_id=node_id("b"), flags=NodeFlags.SLAVE, slots=[0])
 
-    assert node.myself.master is heir
-    (pong,) = sent(node.hear(heir, MessageType.PING), MessageType.PONG)
+    assert node.myself.master is successor
+    (pong,) = sent(node.hear(successor, MessageType.PING), MessageType.PONG)
     assert pong.header.repl_offset == 0
 
 

@@ -31,15 +31,15 @@ def test_a_resharding_is_one_event_for_each_pair_and_displaces_no_failover() -> 
 def test_slots_that_have_no_owner_for_a_moment_are_still_a_failover() -> None:
     node, journal = EngineHarness(slots=[0]), Journal()
     former = node.peer("a", slots=[1, 2], epoch=1)
-    heir = node.peer("b", of=former)
+    successor = node.peer("b", of=former)
     observer = Observer(node.state, journal)
 
-    node.state.turn_into_master(heir)
+    node.state.turn_into_master(successor)
     node.state.assign_slots(former.slot_bits, None)
     assert observer.look(node.now_ms) == []
-    node.state.assign_slots(0b110, heir)
+    node.state.assign_slots(0b110, successor)
     assert observer.look(node.now_ms) == []  # Its epoch has not arrived.
-    heir.config_epoch = 2
+    successor.config_epoch = 2
 
     (event,) = observer.look(node.now_ms)
     assert (event.kind, event.epoch, event.slots) == (Kind.FAILOVER, 2, "1-2") and journal.events() == [event]

@@ -36,7 +36,7 @@ def ask(node: Server, database: int, *command: str) -> object:
 
 
 def test_fix_keeps_the_values_that_clients_see(cluster: ClusterFixture) -> None:
-    source, target, _, heir = cluster.nodes
+    source, target, _, successor = cluster.nodes
     database = 1 if source.call("CONFIG", "GET", "cluster-databases") else 0
 
     def values(node: Server) -> list[object]:
@@ -62,12 +62,12 @@ def test_fix_keeps_the_values_that_clients_see(cluster: ClusterFixture) -> None:
     refused = hashslot_cli("fix", source.address, "--fix-with-unreachable-masters")
 
     assert refused.returncode == 1
-    assert f"let its replica {heir.address} take over" in refused.stderr
+    assert f"let its replica {successor.address} take over" in refused.stderr
 
-    heir.call("CLUSTER", "FAILOVER", "TAKEOVER")
+    successor.call("CLUSTER", "FAILOVER", "TAKEOVER")
     for node in cluster.nodes[::2]:
-        eventually(lambda node=node: cluster.view_of(heir, on=node).slots)
+        eventually(lambda node=node: cluster.view_of(successor, on=node).slots)
     fixed = hashslot_cli("fix", source.address)
 
     assert fixed.returncode == 0, fixed.stdout + fixed.stderr
-    assert values(heir) == [b"new", b"same", b"moved"]
+    assert values(successor) == [b"new", b"same", b"moved"]

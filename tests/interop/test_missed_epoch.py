@@ -16,27 +16,30 @@ DIRECTIVES = {"cluster_node_timeout": 1000, "cluster_replica_validity_factor": 0
 def test_a_replica_that_missed_an_epoch_is_elected(voters: Kind, candidate: Kind) -> None:
     with (
         ClusterFixture(3, 0, voters, **DIRECTIVES) as cluster,
-        make_server(candidate, cluster=True, **DIRECTIVES) as heir,
+        make_server(candidate, cluster=True, **DIRECTIVES) as successor,
     ):
         master, *others = cluster.nodes
-        master_id, heir_id = cluster.node_id(master), heir.call("CLUSTER", "MYID").decode()
-        heir.call("CONFIG", "SET", "cluster-replica-no-failover", "yes")  # Until its restart, also on a busy machine.
+        master_id, successor_id = cluster.node_id(master), successor.call("CLUSTER", "MYID").decode()
+        # Until its restart, also on a busy machine.
+        successor.call("CONFIG", "SET", "cluster-replica-no-failover", "yes")
         eventually(lambda: master.call("SET", "b", "kept"), ignore=(ReplyError,))
         for node in cluster.nodes:
-            node.call("CLUSTER", "MEET", "127.0.0.1", heir.port)
-        eventually(lambda: heir.call("CLUSTER", "REPLICATE", master_id), ignore=(ReplyError,))
-        eventually(lambda: heir.info()["master_link_status"] == "up" and heir.cluster_info()["cluster_state"] == "ok")
-        eventually(lambda: all(nodes_seen_by(node)[heir_id].master_id for node in others), ignore=(KeyError,))
+            node.call("CLUSTER", "MEET", "127.0.0.1", successor.port)
+        eventually(lambda: successor.call("CLUSTER", "REPLICATE", master_id), ignore=(ReplyError,))
+        eventually(
+            lambda: successor.info()["master_link_status"] == "up" and successor.cluster_info()["cluster_state"] == "ok"
+        )
+        eventually(lambda: all(nodes_seen_by(node)[successor_id].master_id for node in others), ignore=(KeyError,))
         # A replica that restarts is elected only if its nodes.conf has the master's slots and the synchronisation.
-        eventually(lambda: "foreignData" not in (heir.directory / "nodes.conf").read_text())
-        heir.call("CLUSTER", "SAVECONFIG")
-        heir.call("SAVE")
-        heir.kill9()
+        eventually(lambda: "foreignData" not in (successor.directory / "nodes.conf").read_text())
+        successor.call("CLUSTER", "SAVECONFIG")
+        successor.call("SAVE")
+        successor.kill9()
         epoch = int(master.call("CLUSTER", "BUMPEPOCH").removeprefix(b"BUMPED "))
         eventually(lambda: all(nodes_seen_by(node)[master_id].config_epoch == epoch for node in others))
         master.kill9()
 
-        heir.start()
+        successor.start()
 
-        eventually(lambda: heir.info()["role"] == "master")
-        assert eventually(lambda: heir.call("GET", "b"), ignore=(ReplyError,)) == b"kept"
+        eventually(lambda: successor.info()["role"] == "master")
+        assert eventually(lambda: successor.call("GET", "b"), ignore=(ReplyError,)) == b"kept"

@@ -15,25 +15,25 @@ def test_a_master_at_whose_address_a_new_node_starts_is_replaced_by_its_replica(
     """With the delay, replication reaches the new node before the bus has its answer."""
     world = given_cluster(cluster_node_timeout=3 * TIMEOUT_MS)
     write_for_a_while(world)
-    heir = replica_of(world, world.nodes[0])
+    successor = replica_of(world, world.nodes[0])
     perform(world, f"kill node0; erase node0; start node0; delay PONG {bus_delay_ms}")
 
-    world.run_until(lambda: heir.serves(0), 8 * TIMEOUT_MS)
+    world.run_until(lambda: successor.serves(0), 8 * TIMEOUT_MS)
 
-    assert heir.key_count == 2
+    assert successor.key_count == 2
 
 
 @pytest.mark.parametrize("seed", [2, 4])
 def test_a_replica_that_missed_the_last_epoch_of_its_master_is_elected(seed: int) -> None:
     world = given_cluster(seed=seed)
     master = world.nodes[0]
-    heir = replica_of(world, master)
-    world.network.cut |= {(master.ip, heir.ip), (heir.ip, master.ip)}
+    successor = replica_of(world, master)
+    world.network.cut |= {(master.ip, successor.ip), (successor.ip, master.ip)}
     master.command("CLUSTER", "BUMPEPOCH")
     epoch = master.state.myself.config_epoch
     world.run_until(lambda: all(n.state.nodes[master.node_id].config_epoch == epoch for n in world.nodes[:3]), 1000)
     master.cut_power()
 
-    world.run_until(lambda: heir.serves(0), 4 * TIMEOUT_MS)
+    world.run_until(lambda: successor.serves(0), 4 * TIMEOUT_MS)
 
-    assert heir.state.myself.config_epoch > master.state.myself.config_epoch
+    assert successor.state.myself.config_epoch > master.state.myself.config_epoch

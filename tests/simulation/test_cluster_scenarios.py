@@ -68,16 +68,16 @@ def test_the_replica_of_a_killed_master_takes_over_and_the_master_returns_as_its
     world = given_cluster()
     write_for_a_while(world)
     victim = world.nodes[0]
-    heir = replica_of(world, victim)
+    successor = replica_of(world, victim)
 
     victim.kill()
     outage_ms = world.run_until(lambda: serves_all(world), 10_000)
     victim.start()
     world.check()
 
-    assert heir.state.myself.slot_count == SLOT_COUNT // 3
+    assert successor.state.myself.slot_count == SLOT_COUNT // 3
     assert victim.state.myself.master is not None
-    assert victim.state.myself.master.node_id == heir.state.myself.node_id
+    assert victim.state.myself.master.node_id == successor.state.myself.node_id
     # Detection: up to half a time-out until the ping, one until PFAIL; gossip; the election's delay of up to a second.
     assert outage_ms <= TIMEOUT_MS * 2 + 1500
 
@@ -86,17 +86,17 @@ def test_a_replica_that_loads_when_its_master_dies_takes_over_with_the_whole_dat
     world = given_cluster()
     write_for_a_while(world)
     master = world.nodes[0]
-    heir = replica_of(world, master)
+    successor = replica_of(world, master)
     perform(world, "load-time node3 9000; new-history node0; until node3 loading; kill node0")
 
-    world.run_until(lambda: heir.state.nodes[master.node_id].is_fail)
-    assert heir.is_loading and heir.state.myself.is_replica
-    world.run_until(lambda: heir.serves(0), 10_000)
+    world.run_until(lambda: successor.state.nodes[master.node_id].is_fail)
+    assert successor.is_loading and successor.state.myself.is_replica
+    world.run_until(lambda: successor.serves(0), 10_000)
 
-    assert heir.key_count == 2
+    assert successor.key_count == 2
     master.start()
     world.check()
-    assert replica_of(world, heir) is master
+    assert replica_of(world, successor) is master
 
 
 def test_a_master_stopped_for_longer_than_the_node_timeout_serves_nothing_when_it_wakes() -> None:
@@ -163,11 +163,11 @@ def test_a_master_cut_off_with_clients_stops_serving_before_it_is_replaced() -> 
     world = given_cluster()
     write_for_a_while(world)
     victim = world.nodes[0]
-    heir = replica_of(world, victim)
+    successor = replica_of(world, victim)
     world.partition([victim])
     cut_ms = world.now_ms
 
-    while not heir.serves(0):
+    while not successor.serves(0):
         world.run(20)
         assert world.now_ms - cut_ms < 20_000
     assert world.now_ms - cut_ms > TIMEOUT_MS
@@ -226,17 +226,17 @@ def test_manual_failover_swaps_the_roles_without_an_outage(mode: str) -> None:
     world = given_cluster()
     write_for_a_while(world)
     master = world.nodes[0]
-    heir = replica_of(world, master)
+    successor = replica_of(world, master)
     # Only a normal failover waits for what the master has sent last.
-    knows_all = heir if mode else master
+    knows_all = successor if mode else master
     offset = knows_all.replication.state.master_repl_offset
 
-    heir.command("CLUSTER", "FAILOVER", *mode.split())
-    took_ms = world.run_until(lambda: heir.serves(0), 5000)
+    successor.command("CLUSTER", "FAILOVER", *mode.split())
+    took_ms = world.run_until(lambda: successor.serves(0), 5000)
 
     world.check()
-    assert replica_of(world, heir) is master
-    assert heir.replication.state.master_repl_offset >= offset
+    assert replica_of(world, successor) is master
+    assert successor.replication.state.master_repl_offset >= offset
     assert took_ms <= (500 if mode else 1000)
 
 

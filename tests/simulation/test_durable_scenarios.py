@@ -42,30 +42,30 @@ def test_a_manual_failover_answers_every_write_and_needs_no_snapshot() -> None:
 def test_the_operator_chooses_the_next_master_of_a_large_shard(members: str, is_forced: bool) -> None:
     world = started(members)
     world.clients.is_writing = not is_forced  # FORCE needs a replica that lacks nothing.
-    for heir in world.nodes[1:4]:
+    for successor in world.nodes[1:4]:
         world.clients.hurry(2 * PROMISE_MS)
         world.run(PROMISE_MS)  # The master's own promise from its time as a replica would delay its vote.
-        term = heir.shard.term
-        heir.command("CLUSTER", "FAILOVER", *["FORCE"] * is_forced)
-        perform(world, f"expect-commits {heir} {600 if is_forced else 250}")
-        assert heir.shard.term == term + 1
+        term = successor.shard.term
+        successor.command("CLUSTER", "FAILOVER", *["FORCE"] * is_forced)
+        perform(world, f"expect-commits {successor} {600 if is_forced else 250}")
+        assert successor.shard.term == term + 1
         world.calm_down(5000)
 
 
 def test_a_candidate_with_only_the_vote_of_its_master_asks_again_once_a_tick() -> None:
     """The master answers each request with its vote. A new request for each vote would flood the bus."""
     world = started("5")
-    master, heir, *others = world.nodes
+    master, successor, *others = world.nodes
     world.network.delay_ms = (2, 2)
     world.run(PROMISE_MS)
-    term = heir.shard.term
-    heir.command("CLUSTER", "FAILOVER")
-    world.scheduler.run_until(world.now_ms + 1000, lambda: heir.shard.term > term)
+    term = successor.shard.term
+    successor.command("CLUSTER", "FAILOVER")
+    world.scheduler.run_until(world.now_ms + 1000, lambda: successor.shard.term > term)
     for node in others:  # They have supported the candidate, but its requests are still under way.
         node.kill()
     before = master.state.messages_sent[MessageType.MODULE]
     world.run(3 * REPEAT_MS)
-    assert master.shard.voted_for == heir.shard.my_id and not heir.shard.leads
+    assert master.shard.voted_for == successor.shard.my_id and not successor.shard.leads
     # A vote for the first request, one for the request that this vote causes, and one for each of three ticks.
     assert master.state.messages_sent[MessageType.MODULE] - before <= 5
 

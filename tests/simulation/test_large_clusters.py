@@ -64,21 +64,22 @@ def test_a_healthy_cluster_needs_few_pings() -> None:
 @pytest.mark.slow
 def test_masters_that_die_together_are_replaced_and_return() -> None:
     world = given_cluster()
-    victims, heirs = world.nodes[:3], world.nodes[NODES // 2 :][:3]
+    victims, successors = world.nodes[:3], world.nodes[NODES // 2 :][:3]
 
     def is_healed() -> bool:
-        view = view_of(heirs[0])
+        view = view_of(successors[0])
         return all(node.state.health is ClusterHealth.OK and view_of(node) == view for node in world.nodes)
 
     for victim in victims:
         victim.kill()
-    world.run_until(lambda: all(heir.state.myself.is_master for heir in heirs), TIMEOUT_MS + 1000)
+    world.run_until(lambda: all(successor.state.myself.is_master for successor in successors), TIMEOUT_MS + 1000)
     for victim in victims:
         victim.start()
     world.run_until(is_healed, 60_000)
 
     assert [victim.state.myself.master for victim in victims] == [
-        victim.state.nodes[heir.state.myself.node_id] for victim, heir in zip(victims, heirs, strict=True)
+        victim.state.nodes[successor.state.myself.node_id]
+        for victim, successor in zip(victims, successors, strict=True)
     ]
     assert len({node.state.myself.config_epoch for node in world.nodes if node.state.myself.is_master}) == NODES // 2
     assert not any(inconsistency(node.state) for node in world.nodes)
@@ -144,18 +145,18 @@ def test_ten_unresponsive_machines_are_replaced_with_one_election_each(delay_ms_
 def test_elections_overlap_only_if_many_votes_are_dispensable(lost: int, overlap: bool) -> None:
     world = LargeWorld(1, NODES // 2, TIMEOUT_MS, 100)
     world.run(2000)
-    heirs, most_at_once = world.nodes[NODES // 2 :][:lost], 0
+    successors, most_at_once = world.nodes[NODES // 2 :][:lost], 0
 
     def count(message: Message) -> Message:
         nonlocal most_at_once
-        most_at_once = max(most_at_once, sum(heir.state.election.is_requested for heir in heirs))
+        most_at_once = max(most_at_once, sum(successor.state.election.is_requested for successor in successors))
         return message
 
     world.carry = count
     scale.measure_failover(world, lost)
 
     assert (most_at_once > 1) is overlap
-    assert len({heir.state.myself.config_epoch for heir in heirs}) == lost
+    assert len({successor.state.myself.config_epoch for successor in successors}) == lost
 
 
 def test_quick_elections_do_not_overlap_and_need_one_request_each() -> None:
@@ -171,15 +172,15 @@ def test_quick_elections_do_not_overlap_and_need_one_request_each() -> None:
 def test_replicas_that_miss_the_fail_message_ask_the_masters(monkeypatch: pytest.MonkeyPatch) -> None:
     masters = NODES
     world = LargeWorld(1, masters, TIMEOUT_MS)
-    victim, heir, bystander = world.nodes[0], world.nodes[masters], world.nodes[masters + 1]
-    for node in (heir, bystander):
+    victim, successor, bystander = world.nodes[0], world.nodes[masters], world.nodes[masters + 1]
+    for node in (successor, bystander):
         monkeypatch.setitem(node.engine.context.handlers, MessageType.FAIL, lambda *_: None)
     world.run(1000)
 
     victim.kill()
     world.run(2 * TIMEOUT_MS)
 
-    assert heir.state.myself.is_master
+    assert successor.state.myself.is_master
     assert bystander.state.nodes[victim.state.myself.node_id].is_fail
 
 

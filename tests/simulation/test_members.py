@@ -182,7 +182,7 @@ def test_a_master_without_a_copy_takes_its_slots_again_and_its_former_self_keeps
 
 @pytest.mark.parametrize("was_master", [True, False])
 @pytest.mark.slow
-def test_a_replaced_node_at_the_address_of_its_heir_keeps_its_keys_and_leaves_the_master_alone(
+def test_a_replaced_node_at_the_address_of_its_successor_keeps_its_keys_and_leaves_the_master_alone(
     was_master: bool,
 ) -> None:
     """A former master hears of its successor in the pings for the heir. A former replica can continue the stream."""

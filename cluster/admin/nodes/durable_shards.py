@@ -236,13 +236,13 @@ def _majority_advice(
     If other masters serve all its slots, the shard has gone on elsewhere. With some, its master has missed a move.
     ``ahead`` are the nodes that have stopped because they have more data than a taker.
     """
-    heirs = [node for node in serving if not node.slots.isdisjoint(master.slots)]
-    if master.slots <= set().union(*(node.slots for node in heirs)):
-        return _REPLACED_ADVICE.format(", ".join(str(node.address) for node in heirs))
+    successors = [node for node in serving if not node.slots.isdisjoint(master.slots)]
+    if master.slots <= set().union(*(node.slots for node in successors)):
+        return _REPLACED_ADVICE.format(", ".join(str(node.address) for node in successors))
     if not with_bad_disk.isdisjoint(members):
         return "repair the disks of its members"
-    if heirs:
-        return _OUTBID_ADVICE.format(", ".join(str(node.address) for node in heirs))
+    if successors:
+        return _OUTBID_ADVICE.format(", ".join(str(node.address) for node in successors))
     if len(members) > 1:
         return NO_MAJORITY_ADVICE
     if richer := [str(node.address) for node in ahead if node.master_id == master.node_id]:

@@ -116,14 +116,16 @@ class _Planner:
         for node in self._answering:
             for slot, owner_id in node.owners.items():
                 self._credited.setdefault(owner_id, set()).add(slot)
-        self._successors = {node: heir for node in nodes if (heir := self._successor(node))}
+        self._successors = {node: successor for node in nodes if (successor := self._successor(node))}
 
     def plan(self, slot: int) -> Repair | Obstacle:
         claimants = [node for node in self._masters if node.claims(slot)]
         involved = [node for node in self._masters if node.claims(slot) or node.has_open(slot) or slot in node.keys]
         for node in involved:
-            if heir := self._successors.get(node):
-                return Obstacle(slot, f"{node.address} has not heard that {heir.address} has replaced it", _TRY_AGAIN)
+            if successor := self._successors.get(node):
+                return Obstacle(
+                    slot, f"{node.address} has not heard that {successor.address} has replaced it", _TRY_AGAIN
+                )
         owner = self._best_claimant(slot, claimants) if claimants else self._new_owner(slot, involved)
         target = self._target(slot, owner, involved)
         for away in (self._absent_owner(slot, owner), target):
@@ -160,10 +162,10 @@ class _Planner:
         slots = self._credited.get(node.node_id)
         if not slots or node.master_id is not None:
             return None
-        for heir in self._masters:
-            is_target = all(node.migrating.get(slot) == heir.node_id for slot in slots)
-            if heir.epoch > node.epoch and not is_target and all(map(heir.claims, slots)):
-                return heir
+        for successor in self._masters:
+            is_target = all(node.migrating.get(slot) == successor.node_id for slot in slots)
+            if successor.epoch > node.epoch and not is_target and all(map(successor.claims, slots)):
+                return successor
         return None
 
     def _master_of(self, node_id: str | None) -> Node | None:
@@ -201,8 +203,8 @@ class _Planner:
             return self._rng.choice([node for node in self._masters if node not in self._successors])
         votes = self._votes(slot)
         # A source that was told the new owner before its target names that target.
-        heirs = {self._master_of(node.owners.get(slot)) for node in votes if node and node.answers}
-        return max(involved, key=lambda node: (node in heirs, votes[node], node.key_count(slot)))
+        successors = {self._master_of(node.owners.get(slot)) for node in votes if node and node.answers}
+        return max(involved, key=lambda node: (node in successors, votes[node], node.key_count(slot)))
 
     def _absent_owner(self, slot: int, owner: Node) -> Node | None:
         """Return a master that does not answer, and has a better right to the slot than ``owner``."""
@@ -217,8 +219,8 @@ class _Planner:
         if target is None or target.answers or target.node_id in self._credited or self._replicas_of(target):
             return target
         # Redis 7.0 does not tell who has replaced a dead master. Only a former replica can have the keys that moved.
-        heirs = [node for node in involved if node is not owner and node.was_replica and node.epoch > target.epoch]
-        return heirs[0] if len(heirs) == 1 else target
+        successors = [node for node in involved if node is not owner and node.was_replica and node.epoch > target.epoch]
+        return successors[0] if len(successors) == 1 else target
 
     def _absence(self, slot: int, away: Node, *, is_target: bool) -> Obstacle | None:
         replicas = self._replicas_of(away)

@@ -149,8 +149,8 @@ def _adapt_role(ctx: Context, claimant: Node, claimed: int, lost: int, *, is_lea
     """Follow a new master after this ordinary shard has ``lost`` slots, if it has none left."""
     myself = ctx.state.myself
     loser = myself.shard_master if lost else None
-    if loser is not None and (heir := _heir_of(ctx, loser)) is not None:
-        reconfigure_as_replica_of(ctx, heir, is_successor=True)
+    if loser is not None and (successor := _successor_of(ctx, loser)) is not None:
+        reconfigure_as_replica_of(ctx, successor, is_successor=True)
         return
     lost_all = loser is not None and not loser.slot_count and not is_leaving
     # A successor has only slots of this shard, but so has an empty master that was given all of them at once.
@@ -166,7 +166,7 @@ def _adapt_role(ctx: Context, claimant: Node, claimed: int, lost: int, *, is_lea
         _log_last_slot_gone(ctx, claimant)
 
 
-def _heir_of(ctx: Context, master: Node) -> Node | None:
+def _successor_of(ctx: Context, master: Node) -> Node | None:
     """Return the node that has replaced ``master``, if that has no slots left but those of open atomic slot migrations.
 
     After a move, a successor has other slots than its predecessor. So the shard's id identifies the successor.
@@ -174,12 +174,12 @@ def _heir_of(ctx: Context, master: Node) -> Node | None:
     state = ctx.state
     if master.slot_bits & ~state.recent_migrations.moving:
         return None
-    heirs = [
+    successors = [
         node
         for node in state.nodes.values()
         if node.slot_count and node.config_epoch > master.config_epoch and node.shard_id == master.shard_id
     ]
-    return max(heirs, key=lambda node: node.config_epoch, default=None) if state.myself not in heirs else None
+    return max(successors, key=lambda node: node.config_epoch, default=None) if state.myself not in successors else None
 
 
 def follow_successor(ctx: Context, master: Node, *, is_successor: bool) -> None:
@@ -188,12 +188,12 @@ def follow_successor(ctx: Context, master: Node, *, is_successor: bool) -> None:
         reconfigure_as_replica_of(ctx, master, is_successor=is_successor)
 
 
-def part_from_last_slot(ctx: Context, heir: Node) -> None:
+def part_from_last_slot(ctx: Context, successor: Node) -> None:
     """Follow the master to which this one has moved its last slot, or stay an empty master."""
-    if _may_migrate_to(ctx, heir):
-        reconfigure_as_replica_of(ctx, heir, is_successor=False)
+    if _may_migrate_to(ctx, successor):
+        reconfigure_as_replica_of(ctx, successor, is_successor=False)
     else:
-        _log_last_slot_gone(ctx, heir)
+        _log_last_slot_gone(ctx, successor)
 
 
 def _may_migrate_to(ctx: Context, master: Node) -> bool:
@@ -202,9 +202,9 @@ def _may_migrate_to(ctx: Context, master: Node) -> bool:
     return are_ordinary and ctx.settings.cluster_allow_replica_migration
 
 
-def _log_last_slot_gone(ctx: Context, heir: Node) -> None:
+def _log_last_slot_gone(ctx: Context, successor: Node) -> None:
     if ctx.settings.dialect.logs_empty_master:
-        text = f"My last slot was migrated to node {ctx.named(heir)} in shard {heir.shard_id}."
+        text = f"My last slot was migrated to node {ctx.named(successor)} in shard {successor.shard_id}."
         ctx.log(LogLevel.NOTICE, f"{text} I am now an empty primary.")
 
 

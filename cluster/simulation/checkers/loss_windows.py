@@ -21,11 +21,11 @@ class Succession(NamedTuple):
 
     judge: Judge
     former: Node
-    heir: Node
+    successor: Node
 
     @property
     def has_complete_data(self) -> bool:
-        return self.judge.roles[self.heir].has_complete_data
+        return self.judge.roles[self.successor].has_complete_data
 
     @property
     def is_offered(self) -> bool:
@@ -35,51 +35,55 @@ class Succession(NamedTuple):
     @property
     def was_agreed(self) -> bool:
         """True if the former master has given its role up: in a manual failover, an orderly stop or a yield."""
-        roles, role = self.judge.roles, self.judge.roles[self.heir]
-        is_planned = roles.is_planned(self.heir) and self.former.started_ms <= role.planned_ms
+        roles, role = self.judge.roles, self.judge.roles[self.successor]
+        is_planned = roles.is_planned(self.successor) and self.former.started_ms <= role.planned_ms
         return is_planned or self.is_offered or role.left_by == (self.former, self.former.incarnation)
 
 
 def _is_forced(change: Succession) -> bool:
     """Return whether an operator has promoted the heir. The choice of elected Sentinels looks the same in its log."""
-    return change.judge.roles.is_forced(change.heir) and change.heir not in change.judge.sentinels.choices
+    return change.judge.roles.is_forced(change.successor) and change.successor not in change.judge.sentinels.choices
 
 
 def _cannot_compare(change: Succession) -> bool:
     """Return whether the manual lets a master yield to a replica that is behind it."""
-    former, heir = change.former, change.heir
+    former, successor = change.former, change.successor
     if former.saves_nothing:  # Its files are leftovers, and prove nothing.
         return True
     # A replica that has loaded an append-only file has no offset. Its keys can be newer than the master's snapshot.
-    has_no_offset = heir.settings.appendonly and not change.judge.roles[heir].was_linked
+    has_no_offset = successor.settings.appendonly and not change.judge.roles[successor].was_linked
     return has_no_offset and not former.server.aof_adapter.has_loaded_aof
 
 
 def _is_yield(change: Succession) -> bool:
     """Return whether a master that has just started gives way to a replica with keys that is not behind it."""
-    former, heir, judge = change.former, change.heir, change.judge
+    former, successor, judge = change.former, change.successor, change.judge
     loaded = judge.owners.loaded[former]
     is_fresh = change.is_offered or judge.files[former].versions == loaded
-    if not (is_fresh and change.has_complete_data and heir.key_count):
+    if not (is_fresh and change.has_complete_data and successor.key_count):
         return False
     if _cannot_compare(change):
         return True
-    return all(item.has_had(item.value_on(heir), version) for item, version in loaded.items() if heir.claims(item.slot))
+    return all(
+        item.has_had(item.value_on(successor), version)
+        for item, version in loaded.items()
+        if successor.claims(item.slot)
+    )
 
 
 def _is_backup(change: Succession) -> bool:
     """Return whether the heir has started with an operator's keys, so soon after its end that its role is only lent."""
-    heir = change.heir
-    is_lent = heir.started_ms - heir.ended_ms <= 2 * heir.settings.cluster_node_timeout
-    return change.judge.files[heir].is_edited and is_lent and change.judge.roles[heir].has_loaded_keys
+    successor = change.successor
+    is_lent = successor.started_ms - successor.ended_ms <= 2 * successor.settings.cluster_node_timeout
+    return change.judge.files[successor].is_edited and is_lent and change.judge.roles[successor].has_loaded_keys
 
 
 def _is_lost_cache(change: Succession) -> bool:
     """Return whether the heir saves nothing, and reaches no node of its shard that has a complete copy with keys."""
-    world, heir = change.judge.world, change.heir
-    others = [node for node in world.shard_of(heir) if node.is_ready and node.is_awake and node is not heir]
-    reached = [node for node in others if world.network.is_reachable(heir, node)]
-    return heir.saves_nothing and not any(
+    world, successor = change.judge.world, change.successor
+    others = [node for node in world.shard_of(successor) if node.is_ready and node.is_awake and node is not successor]
+    reached = [node for node in others if world.network.is_reachable(successor, node)]
+    return successor.saves_nothing and not any(
         node.key_count and world.judge.roles[node].has_complete_data for node in reached
     )
 
@@ -96,7 +100,7 @@ AT_SUCCESSION: Final[dict[str, Callable[[Succession], bool]]] = {
     # A cache has lost all its copies.
     "lost cache": _is_lost_cache,
     # The Sentinels have waited for ``failover-timeout``, and promote a replica without data.
-    "last resort": lambda change: change.judge.sentinels.choices.get(change.heir) == "last resort",
+    "last resort": lambda change: change.judge.sentinels.choices.get(change.successor) == "last resort",
 }
 """The windows of a new master. The first that applies counts.
 
@@ -130,14 +134,14 @@ def _is_taken_back(judge: Judge, slot: int, target: Node, source: Node) -> bool:
     return has_lost_all and bool(judge.migrations.older_than_grant.get(source, 0) >> slot & 1)
 
 
-def window_of_move(judge: Judge, slot: int, former: Node, heir: Node) -> str | None:
+def window_of_move(judge: Judge, slot: int, former: Node, successor: Node) -> str | None:
     """Return the window of a slot that passes to another shard, or None. All must remain that ``heir`` has."""
     if (grant := judge.migrations.grants.get(slot)) is not None and grant.is_shaken:
         return "shaken move"  # A master has failed while both shards had the keys, and either copy can win.
-    if _is_taken_back(judge, slot, former, heir):
+    if _is_taken_back(judge, slot, former, successor):
         return "taken back"
     # An operator has given both shards files from before the move.
-    are_restored = (judge.owners.restored.intersection(judge.world.shard_of(node)) for node in (former, heir))
+    are_restored = (judge.owners.restored.intersection(judge.world.shard_of(node)) for node in (former, successor))
     return "other files" if all(are_restored) else None
 
 

@@ -101,10 +101,10 @@ class Migrations(Rule):
     def _grants_of(self, attempt: str) -> dict[int, Grant]:
         return {slot: grant for slot, grant in self.grants.items() if grant.attempt == attempt}
 
-    def note_promotion(self, heir: Node) -> None:
+    def note_promotion(self, successor: Node) -> None:
         """Note that a replica has become a master."""
         for grant in self.grants.values():
-            grant.is_shaken |= any(master in grant.masters for master in self.world.shard_of(heir))
+            grant.is_shaken |= any(master in grant.masters for master in self.world.shard_of(successor))
 
     def ended(self, node: Node) -> None:
         for grant in self.grants.values():

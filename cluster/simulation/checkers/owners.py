@@ -68,8 +68,8 @@ class Owners(Rule):
         if judge.files[node].is_edited:
             self.restored.add(node)
         if window := window_of_start(judge, node):
-            if heirs := self._heirs_of_emptied(node):
-                self._emptied[node] = window, heirs
+            if successors := self._successors_of_emptied(node):
+                self._emptied[node] = window, successors
                 for item in self._items_of(node) if self.world.sentinels else ():
                     judge.replies.begin_side_line(item, node)  # It answers reads meanwhile.
             else:
@@ -84,35 +84,39 @@ class Owners(Rule):
         is_replaced = slot in self.of and self.of[slot].node is not node
         return is_replaced and node.claims(slot) and (not node.in_cluster or self.world.judge.replies.had_takeover)
 
-    def _heirs_of_emptied(self, node: Node) -> list[Node]:
+    def _successors_of_emptied(self, node: Node) -> list[Node]:
         """Return the replicas that must take over from a master that has started without keys."""
         if node.key_count or not (node.in_cluster or self.world.sentinels):
             return []
         roles = self.world.judge.roles
         replicas = [other for other in self.world.nodes if other.is_ready and other.master is node is not other]
-        heirs = [other for other in replicas if roles[other].was_linked and self._is_never_empty_since(other)]
-        return [heir for heir in heirs if roles[heir].has_complete_data and self._can_take_over(heir)]
+        successors = [other for other in replicas if roles[other].was_linked and self._is_never_empty_since(other)]
+        return [
+            successor
+            for successor in successors
+            if roles[successor].has_complete_data and self._can_take_over(successor)
+        ]
 
     def _is_never_empty_since(self, replica: Node) -> bool:
         """Return whether a replica has a key that no later write has deleted. It is ahead of an empty master."""
         versions = self.world.judge.files[replica].versions
         return any(not item.has_had(None, versions.get(item, 0)) for item in self._items_of(replica.master))
 
-    def _can_take_over(self, heir: Node) -> bool:
+    def _can_take_over(self, successor: Node) -> bool:
         """Return whether no fault hinders a replica. An empty master waits only for a while, and then serves."""
         world, network = self.world, self.world.network
         is_sound = not (network.cut or network.rejected or network.lost_percent or world.bus.late_ms)
         voters = [owner.node for owner in self.of.values()] + world.sentinels
-        others = [machine for machine in (*voters, *world.shard_of(heir)) if machine not in world.away]
-        is_quick = network.delay_ms[1] < 100 and not heir.has_bad_disk
-        if world.sentinels and heir.settings.masterauth and not heir.master.settings.requirepass:
+        others = [machine for machine in (*voters, *world.shard_of(successor)) if machine not in world.away]
+        is_quick = network.delay_ms[1] < 100 and not successor.has_bad_disk
+        if world.sentinels and successor.settings.masterauth and not successor.master.settings.requirepass:
             return False  # With a wrong password, it cannot tell its master of its keys.
-        return is_sound and is_quick and all(each.is_awake and not each.is_stopping for each in (heir, *others))
+        return is_sound and is_quick and all(each.is_awake and not each.is_stopping for each in (successor, *others))
 
     def poll(self) -> None:
         """Open the postponed window of an empty master as soon as faults hinder all its heirs."""
-        for node, (window, heirs) in list(self._emptied.items()):
-            if not any(map(self._can_take_over, heirs)):
+        for node, (window, successors) in list(self._emptied.items()):
+            if not any(map(self._can_take_over, successors)):
                 del self._emptied[node]
                 for item in self._items_of(node):
                     self.world.judge.replies.adopt_side_line(item, node, window)
@@ -173,39 +177,39 @@ class Owners(Rule):
         if rivals := [node for node in self.world.nodes if node.is_running and slot in self._claims[node].slots]:
             self._pass(slot, max(rivals, key=lambda node: self._claims[node].rank))
 
-    def _pass(self, slot: int, heir: Node) -> None:
+    def _pass(self, slot: int, successor: Node) -> None:
         """Make a node the owner of a slot, and open the window that the change allows, if any."""
         judge, former = self.world.judge, self.of[slot].node if slot in self.of else None
-        self.of[slot] = Owner(heir, self.world.now_ms)
+        self.of[slot] = Owner(successor, self.world.now_ms)
         if former is None:
             return
-        if is_succession := judge.roles.are_of_one_shard(former, heir):
+        if is_succession := judge.roles.are_of_one_shard(former, successor):
             self._emptied.pop(former, None)
-            window = window_of_succession(Succession(judge, former, heir))
+            window = window_of_succession(Succession(judge, former, successor))
         else:
-            window = window_of_move(judge, slot, former, heir)
-            for node in self.world.shard_of(heir):
+            window = window_of_move(judge, slot, former, successor)
+            for node in self.world.shard_of(successor):
                 if node.is_ready and not node.is_loading:
                     judge.files[node].take_over(self._items_in(slot))
-        self.world.trace("judge", f"slot {slot} passes from {former} to {heir}, window: {window or 'none'}")
+        self.world.trace("judge", f"slot {slot} passes from {former} to {successor}, window: {window or 'none'}")
         for item in self._items_in(slot):
-            judge.replies.end_side_line(item, heir)
+            judge.replies.end_side_line(item, successor)
             if window and slot in self._claims[former].slots:
                 judge.replies.leave_side_line(item, former)
-            if not is_succession and not heir.is_durable:
+            if not is_succession and not successor.is_durable:
                 judge.replies.end_promise(item)
         if window:
-            self._open(window, heir, self._items_in(slot))
-        judge.roles[heir].has_complete_data = True  # A master's data set is what it has.
+            self._open(window, successor, self._items_in(slot))
+        judge.roles[successor].has_complete_data = True  # A master's data set is what it has.
 
-    def _inherit_imports(self, heir: Node) -> None:
+    def _inherit_imports(self, successor: Node) -> None:
         """Treat a new master as the successor for imported keys too, although its shard does not own their slot."""
         judge = self.world.judge
         for slot, former in self._importers.items():
-            if former is not heir and judge.roles.are_of_one_shard(former, heir):
-                self._importers[slot] = heir
-                if window := window_of_succession(Succession(judge, former, heir)):
-                    self._open(window, heir, self._items_in(slot))
+            if former is not successor and judge.roles.are_of_one_shard(former, successor):
+                self._importers[slot] = successor
+                if window := window_of_succession(Succession(judge, former, successor)):
+                    self._open(window, successor, self._items_in(slot))
 
     def at_rest(self) -> None:
         self.restored.clear()
@@ -214,15 +218,15 @@ class Owners(Rule):
 
     # -- items ------------------------------------------------------------------------------------------
 
-    def _open(self, window: str, heir: Node, items: list[Item]) -> None:
+    def _open(self, window: str, successor: Node, items: list[Item]) -> None:
         """Let items have the values that ``heir`` has, unless it has had later ones."""
-        diary = self.world.judge.files[heir]
+        diary = self.world.judge.files[successor]
         diary.read_memory()
         for item in items:
             best = diary.best.get(item, 0)
             # No window excuses a value that the heir itself has had and dropped.
             has_dropped = diary.versions.get(item, 0) < best
-            value = item.history[best] if has_dropped else item.value_on(heir)
+            value = item.history[best] if has_dropped else item.value_on(successor)
             self.world.judge.replies.open_window(item, window, value, best)
 
     def _items_in(self, slot: int) -> list[Item]:

@@ -80,11 +80,11 @@ class Takeovers(Rule):
             if member.shard.has_data:
                 self._check_loss(member, taker, f"{taker} takes over although it reaches {member}")
 
-    def _check_loss(self, holder: Node, heir: Node, event: str) -> None:
+    def _check_loss(self, holder: Node, successor: Node, event: str) -> None:
         """Fail if ``holder`` has a write that was committed before the takeover, and ``heir`` lacks it."""
         replies = self.world.judge.replies
         for item in replies.items_of_shard(holder):
             held = item.since(item.value_on(holder))
             owed = item.since(replies.committed_before_takeover(item))
-            if item.value_on(heir) not in held + owed:
+            if item.value_on(successor) not in held + owed:
                 self.world.fail(f"{event}, and a committed write of {item} is lost")

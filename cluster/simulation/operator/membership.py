@@ -145,13 +145,13 @@ class DelNode(Removal):
 
     def words(self) -> Words:
         world, old = self.world, self._old
-        heirs = [node for node in world.present if node.master is old is not node]
-        if _has_slots(old) and heirs and "--move-slots" not in self._options:
-            heirs[0].order("CLUSTER", "FAILOVER")
+        successors = [node for node in world.present if node.master is old is not node]
+        if _has_slots(old) and successors and "--move-slots" not in self._options:
+            successors[0].order("CLUSTER", "FAILOVER")
             if self.is_troubled:  # The replica may be down, or the failover may time out. An operator then retries.
                 world.run_while(lambda: convergence.unrest(world))
                 if _has_slots(old):
-                    heirs[0].order("CLUSTER", "FAILOVER")
+                    successors[0].order("CLUSTER", "FAILOVER")
             world.run_while(lambda: _has_slots(old) or convergence.unrest(world), f"{old} is no replica")
         return self._removal(*self._options)
 

@@ -146,8 +146,8 @@ def write_back(world: World, nodes: list[Node], pause_ms: int) -> None:
     world.run(300)
     with clients.stopped():
         world.run_until(lambda: owner_of(world, items[0].slot) is not former)
-        heir = owner_of(world, items[0].slot)
-        lost, inherited = ({item: item.value_on(node) for item in items} for node in (former, heir))
+        successor = owner_of(world, items[0].slot)
+        lost, inherited = ({item: item.value_on(node) for item in items} for node in (former, successor))
         world.mend_network()
         world.calm_down()
     world.run(pause_ms)

@@ -56,23 +56,23 @@ def _lost_writes(versions: Versions, key: Key) -> Iterator[Suspect]:
     for write in versions.writes_to(key):
         if write.is_acknowledged and (version := write.made[key]) not in places:
             fork = next((places[each] for each in version.line() if each in places), -1)
-            heirs = (each for each in line[fork + 1 :] if each.index > version.index or each.rank > version.rank)
-            if (heir := next(heirs, None)) is None:
+            successors = (each for each in line[fork + 1 :] if each.index > version.index or each.rank > version.rank)
+            if (successor := next(successors, None)) is None:
                 continue
-            reason = _reason_of_loss(version, heir)
+            reason = _reason_of_loss(version, successor)
             reply = shortened(write.reply, _QUOTED_LENGTH_MAX)
             text = f"{version.node} acknowledged {_quoted(write)} of {write.outer.lane} with {reply}, but {reason}."
             yield _suspect("lost", write, key, f"A write was lost: {text}")
 
 
-def _reason_of_loss(lost: Version, heir: Version) -> str:
-    if heir.node is not lost.node:
-        if heir.at_ms < lost.at_ms:
-            return f"{heir.node} had already replaced it as the master"
-        return f"its successor {heir.node} does not have it"
-    if heir.history[0] != lost.history[0]:
-        return f"{heir.node} has started again without it"
-    return f"{heir.node} has since copied the key from another master"
+def _reason_of_loss(lost: Version, successor: Version) -> str:
+    if successor.node is not lost.node:
+        if successor.at_ms < lost.at_ms:
+            return f"{successor.node} had already replaced it as the master"
+        return f"its successor {successor.node} does not have it"
+    if successor.history[0] != lost.history[0]:
+        return f"{successor.node} has started again without it"
+    return f"{successor.node} has since copied the key from another master"
 
 
 def _doubled_writes(versions: Versions, requests: Iterable[Request]) -> Iterator[Suspect]:

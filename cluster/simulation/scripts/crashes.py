@@ -26,12 +26,12 @@ _RIVALS: Final = f"""
     kill node3; expect node0 serving {OUTAGE_MS}; heal; wait 300
     freeze node3; kill node0; expect node4 serving {OUTAGE_MS}
 """
-_HEIR_STOPS_LATE: Final = """
+_SUCCESSOR_STOPS_LATE: Final = """
     # A master that is back and serves counts as working, also if its replica repeats an old FAIL message.
     kill node0; wait 350; freeze node3; wait 400; start node0; expect node0 node1 node2 serving 1200
     wait 2000; thaw node3; wait 1000; expect node0 serving
 """
-_HEIR_STOPS_EARLY: Final = f"""
+_SUCCESSOR_STOPS_EARLY: Final = f"""
     # A master whose replica reports nothing keeps its role.
     freeze node3; kill node0; wait 600..2000; start node0; expect node0 node1 node2 serving {OUTAGE_MS}
     thaw node3; wait 1000; expect node0 serving
@@ -73,7 +73,7 @@ _UNRESPONSIVE_MASTERS: Final = tuple(
     """
     for silence in ("partition", "mute", "cut-power")
 )
-_UNRESPONSIVE_WITHOUT_HEIR: Final = """
+_UNRESPONSIVE_WITHOUT_SUCCESSOR: Final = """
     # A replica that has lost its master long before the voters is not elected early.
     cut node0 node3; wait 2400..3000; partition node0; wait 2000; mend; wait 1500; expect node0 serving
 """
@@ -113,7 +113,7 @@ SCENARIOS: Final = {
     ),
     "crashes-without-heir": Scenario(
         "a master crashes and returns, and its replica cannot replace it",
-        (_HEIR_STOPS_LATE, _HEIR_STOPS_EARLY),
+        (_SUCCESSOR_STOPS_LATE, _SUCCESSOR_STOPS_EARLY),
         beginning=f"{_PATIENT}; {ONE_REPLICA}",
     ),
     "crashes-without-replicas": Scenario(
@@ -140,7 +140,9 @@ SCENARIOS: Final = {
         beginning=_WATCHFUL,
     ),
     "silent-master-without-heir": Scenario(
-        "the same, after the master has served without its replica", (_UNRESPONSIVE_WITHOUT_HEIR,), beginning=_WATCHFUL
+        "the same, after the master has served without its replica",
+        (_UNRESPONSIVE_WITHOUT_SUCCESSOR,),
+        beginning=_WATCHFUL,
     ),
     "false-alarms": Scenario(
         "a switch stalls, packets are lost or processes stand still, and the silence timeout replaces no master",

@@ -53,14 +53,14 @@ def expect_no_log(world: World, nodes: list[Node], text: str) -> None:
             world.fail(f"{node} has logged {text!r}")
 
 
-def expect_best_heir(world: World, nodes: list[Node]) -> None:
+def expect_best_successor(world: World, nodes: list[Node]) -> None:
     """Fail unless the replica with the most writes replaces a master that is down. No other fault may hinder it."""
     replicas = [node for node in world.present if node.master is nodes[0] is not node]
     offsets = {node: node.replication.state.master_repl_offset for node in replicas}
     world.run_while(lambda: replicas and not any(node.is_master for node in replicas), f"{nodes[0]} has no successor")
-    for heir in replicas:
-        if heir.is_master and offsets[heir] < max(offsets.values()):
-            world.fail(f"{heir} replaces {nodes[0]}, although another replica has more writes: {offsets}")
+    for successor in replicas:
+        if successor.is_master and offsets[successor] < max(offsets.values()):
+            world.fail(f"{successor} replaces {nodes[0]}, although another replica has more writes: {offsets}")
 
 
 def expect_no_loss(world: World, _nodes: list[Node]) -> None:
@@ -75,6 +75,6 @@ STEPS: Final[Steps] = {
     "expect-service": expect_service,
     "expect-log": expect_log,
     "expect-no-log": expect_no_log,
-    "expect-best-heir": expect_best_heir,
+    "expect-best-heir": expect_best_successor,
     "expect-no-loss": expect_no_loss,
 }

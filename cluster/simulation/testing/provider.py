@@ -31,20 +31,22 @@ class Provider:
         is_changing = self._untold or not self.master.is_master or _hands_over(self.master)
         return "the servers have not got their new roles" if is_changing else ""
 
-    def promote(self, heir: Node) -> None:
+    def promote(self, successor: Node) -> None:
         """Make a server the master."""
         self._former.add(self.master)
-        self.master, self._untold, self._seen_ms = heir, list(self._world.nodes), self._world.now_ms
+        self.master, self._untold, self._seen_ms = successor, list(self._world.nodes), self._world.now_ms
         self._tell_roles()
 
     def _look(self) -> None:
         world, master = self._world, self.master
         world.scheduler.after(LOOK_MS, self._look)
-        heirs = [node for node in world.nodes if node is not master and node.is_awake and node.is_ready]
-        if not heirs or any(self._reaches_master(node) for node in heirs):
+        successors = [node for node in world.nodes if node is not master and node.is_awake and node.is_ready]
+        if not successors or any(self._reaches_master(node) for node in successors):
             self._seen_ms = world.now_ms
         if world.now_ms - self._seen_ms >= PATIENCE_MS:
-            self.promote(max(heirs, key=lambda node: (not node.is_master, node.replication.state.master_repl_offset)))
+            self.promote(
+                max(successors, key=lambda node: (not node.is_master, node.replication.state.master_repl_offset))
+            )
         elif master.is_ready and master not in self._untold and master.master is not master and not _hands_over(master):
             self.promote(master.master)  # The command FAILOVER has exchanged the roles.
         self._tell_roles()

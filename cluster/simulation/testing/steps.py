@@ -121,9 +121,9 @@ def force_failover(hit: Hit, victim: str) -> Iterator[Wait]:
         yield from begin_step(world, f"send any-sentinel SENTINEL FAILOVER {MASTER}")
     elif world.provider is None:
         yield from begin_step(world, f"send replica-of-{victim} CLUSTER FAILOVER FORCE")
-    elif heirs := [node for node in world.nodes if node.is_awake and node.is_ready and not node.is_master]:
-        world.trace("world", f"STEP promote {heirs[0]}")
-        world.provider.promote(heirs[0])
+    elif successors := [node for node in world.nodes if node.is_awake and node.is_ready and not node.is_master]:
+        world.trace("world", f"STEP promote {successors[0]}")
+        world.provider.promote(successors[0])
 
 
 def overtake_copy(hit: Hit, victim: str) -> Iterator[Wait]:

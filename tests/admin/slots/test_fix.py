@@ -306,15 +306,20 @@ def test_a_source_that_has_not_heard_of_its_targets_successor_stays_open_until_i
     cluster = three_masters()
     half_migrated(cluster)
     one, two, _ = cluster.nodes
-    heir = cluster.add("10.0.0.4", 7000)
+    successor = cluster.add("10.0.0.4", 7000)
     for node in cluster.nodes:
-        node.known[heir.node_id], heir.known[node.node_id] = heir, node
-    heir.master_id, heir.owners, heir.data, two.importing = two.node_id, dict(two.owners), dict(two.data), {}
+        node.known[successor.node_id], successor.known[node.node_id] = successor, node
+    successor.master_id, successor.owners, successor.data, two.importing = (
+        two.node_id,
+        dict(two.owners),
+        dict(two.data),
+        {},
+    )
     before = dict(one.owners)
-    heir.execute([b"CLUSTER", b"FAILOVER"])
-    one.owners, one.outdated_roles = before, {two.node_id: None, heir.node_id: two.node_id}
+    successor.execute([b"CLUSTER", b"FAILOVER"])
+    one.owners, one.outdated_roles = before, {two.node_id: None, successor.node_id: two.node_id}
 
-    with pytest.raises(Refused, match=f"{A} does not know {heir.address} as a master"):
+    with pytest.raises(Refused, match=f"{A} does not know {successor.address} as a master"):
         fix(cluster)
     assert not changes(cluster)
 
@@ -322,7 +327,7 @@ def test_a_source_that_has_not_heard_of_its_targets_successor_stays_open_until_i
     cluster.gossip()
     fixed, person = fix(cluster)
     assert fixed, person.seen
-    assert_whole(cluster, str(heir.address))
+    assert_whole(cluster, str(successor.address))
 
 
 def test_a_plan_that_the_cluster_has_outdated_does_not_run() -> None:

@@ -152,12 +152,12 @@ def test_a_master_reports_for_a_replica_of_redis(end: str) -> None:
 
 def test_a_replaced_master_does_not_announce_the_end_of_its_reports() -> None:
     cluster = Cluster()
-    bench, heir = cluster.bench, cluster.replicas[0]
-    heir.risk, bench.data.acknowledgements_ms = persistence_levels.UNKNOWN, (bench.now_ms,)
+    bench, successor = cluster.bench, cluster.replicas[0]
+    successor.risk, bench.data.acknowledgements_ms = persistence_levels.UNKNOWN, (bench.now_ms,)
     cluster.run(100)
-    bench.hear(heir, MessageType.PONG, master_id=None, flags=NodeFlags.MASTER, slots=third(0), config_epoch=9)
+    bench.hear(successor, MessageType.PONG, master_id=None, flags=NodeFlags.MASTER, slots=third(0), config_epoch=9)
 
-    assert bench.myself.master is heir
+    assert bench.myself.master is successor
     assert not sent(cluster.run(100), MessageType.PONG)
 
 

@@ -33,12 +33,12 @@ def test_the_source_follows_a_failover_of_the_target(dialect: str) -> None:
 @pytest.mark.parametrize(("successor", "slots"), [(Extensions.VALKEY, [0, 2]), (Extensions.REDIS_7, [])])
 def test_a_replaced_master_keeps_the_open_slots_unless_redis_succeeds(successor: Extensions, slots: list[int]) -> None:
     node = shards("redis-7.0")
-    heir = node.peer("c", of=node.myself)
-    heir.reads = successor
+    new_master = node.peer("c", of=node.myself)
+    new_master.reads = successor
     node.do(node.engine.operations.set_slot_migrating(0, node_id("a"), node.now_ms))
     node.do(node.engine.operations.set_slot_importing(2, node_id("a"), node.now_ms))
 
-    node.hear(heir, MessageType.PONG, **AS_MASTER)
+    node.hear(new_master, MessageType.PONG, **AS_MASTER)
 
     assert node.myself.is_replica
     assert [*node.state.migrating, *node.state.importing] == slots
@@ -82,12 +82,12 @@ def test_a_replica_sends_readers_to_the_target_until_it_hears_of_the_new_owner()
     assert not node.state.migrating
 
 
-def test_a_master_logs_the_loss_of_its_last_slot_with_the_name_of_the_heir() -> None:
+def test_a_master_logs_the_loss_of_its_last_slot_with_the_name_of_the_successor() -> None:
     node = shards(cluster_allow_replica_migration=False)
-    heir = node.find("a")
-    heir.profile = Profile("berlin")
+    new_master = node.find("a")
+    new_master.profile = Profile("berlin")
 
-    lines = logged(node.hear(heir, MessageType.PONG, slots=range(4)))
+    lines = logged(node.hear(new_master, MessageType.PONG, slots=range(4)))
 
-    text = f"My last slot was migrated to node {heir.node_id} (berlin) in shard {heir.shard_id}."
+    text = f"My last slot was migrated to node {new_master.node_id} (berlin) in shard {new_master.shard_id}."
     assert f"{text} I am now an empty primary." in lines

@@ -37,11 +37,11 @@ def test_the_shard_follows_the_successor(role: str) -> None:
     if role == "other replica":
         node.replicate(master := node.peer("b", epoch=2))
     node.state.set_importing(0, source)
-    heir = node.peer("c", of=master)
+    successor = node.peer("c", of=master)
 
-    promote(node, heir, master.shard_id)
+    promote(node, successor, master.shard_id)
 
-    assert node.myself.master is heir
+    assert node.myself.master is successor
     assert node.state.importing == {0: source} and not node.state.has_foreign_data
 
 
@@ -57,21 +57,21 @@ def test_a_replica_that_was_not_elected_is_no_successor(shard_id: str | None, ep
 def test_the_source_sends_clients_to_the_successor() -> None:
     node = EngineHarness(slots=[0], epoch=1)
     target = node.peer("b", epoch=2)
-    heir = node.peer("c", of=target)
+    successor = node.peer("c", of=target)
     node.state.set_migrating(0, target)
 
-    promote(node, heir, target.shard_id)
+    promote(node, successor, target.shard_id)
 
-    assert node.state.migrating == {0: heir}
+    assert node.state.migrating == {0: successor}
 
 
 @pytest.mark.parametrize("is_moving", [True, False])
 def test_a_master_follows_its_successor_if_it_keeps_only_slots_of_an_atomic_migration(is_moving: bool) -> None:
     node = EngineHarness(slots=[0, 1], epoch=2)
     node.state.recent_migrations.moving = int(is_moving)
-    heir = node.peer("c", of=node.myself)
+    successor = node.peer("c", of=node.myself)
     slots = (0b10).to_bytes(BITMAP_BYTES, "little")
 
-    promote(node, heir, node.myself.shard_id, slots=slots)
+    promote(node, successor, node.myself.shard_id, slots=slots)
 
-    assert node.myself.master is (heir if is_moving else None)
+    assert node.myself.master is (successor if is_moving else None)

@@ -164,15 +164,15 @@ def test_a_durable_shard_that_turns_the_aof_on_at_a_stop_of_all_members_serves_a
 def test_a_master_that_turns_the_aof_on_does_not_take_its_own_snapshot_for_a_backup() -> None:
     world = World(1, appendonly=False, save="3600 1", cluster_node_timeout=5000)
     world.start_cluster(3, 1)
-    master, heir = world.nodes[0], world.nodes[3]
+    master, successor = world.nodes[0], world.nodes[3]
     master.command("SET", "b", "old")
     master.shut_down()
-    world.run_until(lambda: not master.is_running and heir.state.myself.is_master, 5000)
-    heir.command("SET", "b", "new")
+    world.run_until(lambda: not master.is_running and successor.state.myself.is_master, 5000)
+    successor.command("SET", "b", "new")
     master.directives["appendonly"] = True
     master.start()
     world.run(4000)
-    assert heir.command("GET", "b") == b"new"
+    assert successor.command("GET", "b") == b"new"
 
 
 @pytest.mark.slow
