@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from cluster import placement
 from cluster.bootstrap.discovery_view import DiscoveryView
-from cluster.bootstrap.node_info import MODES, Card, Row, Stage
+from cluster.bootstrap.node_info import MODES, NodeInfo, Row, Stage
 from cluster.bootstrap.replacements import is_durable, row_of_replacement
 from cluster.bootstrap.scale_out import row_of_newcomer
 from cluster.bootstrap.waiting import MustWait
@@ -42,7 +42,7 @@ class Assignment(NamedTuple):
 # -- a new cluster --------------------------------------------------------------------------------
 
 
-def require_fit_founders(view: DiscoveryView, me: Card, replicas: int) -> None:
+def require_fit_founders(view: DiscoveryView, me: NodeInfo, replicas: int) -> None:
     """Raise MustWait unless the members can found a cluster now."""
     count = len(view.contacts)
     masters = placement.master_count(count, replicas)
@@ -53,9 +53,9 @@ def require_fit_founders(view: DiscoveryView, me: Card, replicas: int) -> None:
             "masters, or one master with 2 replicas"
         )
     for entry, answer in view.answers.items():
-        if answer.card.stage is not Stage.EMPTY:  # As a replica, it would lose its data.
-            raise MustWait(f"{entry} {_UNFIT.get(answer.card.stage, 'is in a cluster that has another list')}")
-        if answer.card.terms != me.terms:  # Another list could have another founder.
+        if answer.node_info.stage is not Stage.EMPTY:  # As a replica, it would lose its data.
+            raise MustWait(f"{entry} {_UNFIT.get(answer.node_info.stage, 'is in a cluster that has another list')}")
+        if answer.node_info.terms != me.terms:  # Another list could have another founder.
             raise MustWait(
                 f"{entry} has other values of cluster-members or cluster-replicas, or another number of databases"
             )
@@ -65,7 +65,7 @@ def require_fit_founders(view: DiscoveryView, me: Card, replicas: int) -> None:
 
 def found(view: DiscoveryView, replicas: int, mode: str) -> Assignment:
     """Return the cluster that ``redis-cluster-cli create`` makes of the members."""
-    nodes = [view.as_new_node(answer.card.node_id) for answer in view.answers.values()]
+    nodes = [view.as_new_node(answer.node_info.node_id) for answer in view.answers.values()]
     plan = placement.plan_creation(nodes, replicas, random.Random(0))
     rows = []
     for epoch, (entry, node) in enumerate(zip(view.answers, nodes, strict=True), start=1):
@@ -83,7 +83,7 @@ def found(view: DiscoveryView, replicas: int, mode: str) -> Assignment:
 # -- a cluster that exists ------------------------------------------------------------------------
 
 
-def find_place(view: DiscoveryView, me: Card, replicas: int) -> Assignment:
+def find_place(view: DiscoveryView, me: NodeInfo, replicas: int) -> Assignment:
     """Return the place of this empty node in the cluster that some members are in. Raises MustWait."""
     source = newest_table(view)
     _require_sound_bootstrap(view, source, me)
@@ -110,14 +110,14 @@ def find_place(view: DiscoveryView, me: Card, replicas: int) -> Assignment:
     return Assignment(Stage.JOINING, rows, max(source.epoch, mine.epoch), mode, gone, former_ids, lost_master_id)
 
 
-def newest_table(view: DiscoveryView) -> Card:
-    """Return the card whose table this node takes. Raises MustWait if the list leads into two clusters."""
+def newest_table(view: DiscoveryView) -> NodeInfo:
+    """Return the node info whose table this node takes. Raises MustWait if the list leads into two clusters."""
     members = view.members()
     # The greater epoch has seen more failovers. A node that still joins, or knows fewer nodes, may have missed some.
-    source = max(members, key=lambda card: (card.epoch, card.stage is Stage.MEMBER, len(card.rows)))
-    for card in members:
-        if not set(card.known) & set(source.known):
-            raise MustWait(f"{card.entry} and {source.entry} are in different clusters")
+    source = max(members, key=lambda node_info: (node_info.epoch, node_info.stage is Stage.MEMBER, len(node_info.rows)))
+    for node_info in members:
+        if not set(node_info.known) & set(source.known):
+            raise MustWait(f"{node_info.entry} and {source.entry} are in different clusters")
     # The first pings of a new master lack the id of its shard, so a table may have a made-up one. Its own row is right.
     told = {node_id[::-1]: row.shard_id for node_id, row in _own_rows(view).items()}
     rows = (row._replace(shard_id=told.get(row.shard_id, row.shard_id)) for row in source.rows)
@@ -126,18 +126,20 @@ def newest_table(view: DiscoveryView) -> Card:
 
 def _own_rows(view: DiscoveryView) -> dict[str, Row]:
     """Return the row that each member has for itself, by its id."""
-    return {row.node_id: row for card in view.members() for row in card.rows if row.node_id == card.node_id}
+    return {
+        row.node_id: row for node_info in view.members() for row in node_info.rows if row.node_id == node_info.node_id
+    }
 
 
-def _require_no_other_replacement(view: DiscoveryView, source: Card, mine: Row) -> None:
+def _require_no_other_replacement(view: DiscoveryView, source: NodeInfo, mine: Row) -> None:
     """Wait while another replacement node may have become the master of this node's shard.
 
     The shard would fall into two.
     """
     own_rows, lost = _own_rows(view), {*view.gone, *view.replacements(source.rows)}
     for row in source.rows:
-        card = view.cards.get(row.node_id)
-        has_just_joined = card is not None and card.stage is Stage.EMPTY
+        node_info = view.node_infos.get(row.node_id)
+        has_just_joined = node_info is not None and node_info.stage is Stage.EMPTY
         # If the shard has had slots, their new master has a made-up id for it in this table.
         may_have_my_slots = not mine.slots and bool(row.slots) and row.shard_id == row.node_id[::-1]
         can_tell = row.entry in view.contacts and row.node_id not in lost
@@ -145,18 +147,18 @@ def _require_no_other_replacement(view: DiscoveryView, source: Card, mine: Row) 
             raise MustWait(f"waiting for {row.entry or row.node_id} to name its shard, which may be mine")
 
 
-def _require_sound_bootstrap(view: DiscoveryView, source: Card, me: Card) -> None:
+def _require_sound_bootstrap(view: DiscoveryView, source: NodeInfo, me: NodeInfo) -> None:
     """Stay out of a bootstrap that may begin anew. Its table would outlive it in this node, as a second cluster."""
-    if not all(card.is_void for card in view.members()):
+    if not all(node_info.is_void for node_info in view.members()):
         return  # A member has got too far, so the bootstrap stands.
     if gaps := view.gaps():
         raise MustWait(gaps)
-    is_complete = all(row.node_id in view.cards for row in source.rows)
+    is_complete = all(row.node_id in view.node_infos for row in source.rows)
     if not (is_complete and source.knows(me.node_id)):
         raise MustWait("a member has lost its disk during the founding, which begins anew")
 
 
-def _table_with(mine: Row, source: Card, gone: tuple[str, ...]) -> tuple[Row, ...]:
+def _table_with(mine: Row, source: NodeInfo, gone: tuple[str, ...]) -> tuple[Row, ...]:
     """Return the table of ``source`` as it is when this node has entered."""
     # A replaced node stays while it has slots, or they would have no owner.
     rows = [row for row in source.rows if row.node_id not in gone or row.slots & ~mine.slots]
@@ -165,11 +167,11 @@ def _table_with(mine: Row, source: Card, gone: tuple[str, ...]) -> tuple[Row, ..
     return (*rows, mine)
 
 
-def _mode_of_shard(view: DiscoveryView, source: Card, mine: Row, *, is_replacement: bool) -> str:
+def _mode_of_shard(view: DiscoveryView, source: NodeInfo, mine: Row, *, is_replacement: bool) -> str:
     """Return the value of ``durable-writes`` that this node must give its shard."""
     if not mine.is_master:
         return "no"  # A replica gets the value from its master.
     if is_replacement and not is_durable(source, mine.shard_id):
         return "no"  # An ordinary shard stays one, also beside durable shards.
     # The shard is new, or has lost its value with its disks. It promises no less than any other shard.
-    return max((card.mode for card in view.members()), key=MODES.index)
+    return max((node_info.mode for node_info in view.members()), key=MODES.index)

@@ -11,14 +11,14 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from cluster.bootstrap.discovery_view import DiscoveryView
-from cluster.bootstrap.node_info import Card
+from cluster.bootstrap.node_info import NodeInfo
 from cluster.bootstrap.waiting import MustWait
 
 
-def require_own_cluster(view: DiscoveryView, source: Card, callers: Collection[str]) -> None:
+def require_own_cluster(view: DiscoveryView, source: NodeInfo, callers: Collection[str]) -> None:
     """Raise MustWait if ``source`` may be in a neighbour's cluster. ``callers`` are the ids that have called here."""
     listed = [row for row in source.rows if row.entry in view.contacts and row.node_id not in view.gone]
-    absent = [row for row in listed if row.node_id not in view.cards]
+    absent = [row for row in listed if row.node_id not in view.node_infos]
     if 2 * len(absent) < len(listed):
         return
     doubt = f"{source.entry} may lead into another cluster with the same list"

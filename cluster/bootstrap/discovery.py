@@ -1,9 +1,9 @@
-"""Calls: a node looks up an entry of its list, connects to the bus port there, and the two exchange their cards.
+"""Calls: a node looks up an entry of its list, connects to the bus port there, and the two exchange their node infos.
 
 Role        Finds out which node is behind each entry now. A call has a link of its own, which belongs to no node.
-Invariants  An entry has one call at a time, so its answers arrive in order. The header of a card names no sender. So
-            gossip takes nothing from it, and the other links between the two nodes stay as they are.
-            Redis, Valkey and nodes without a list ignore a card.
+Invariants  An entry has one call at a time, so its answers arrive in order. The header of a node info names no sender.
+            So gossip takes nothing from it, and the other links between the two nodes stay as they are.
+            Redis, Valkey and nodes without a list ignore a node info.
 Units       Monotonic milliseconds.
 """
 
@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 import attrs
 
-from cluster.bootstrap.node_info import Card, encode_card
+from cluster.bootstrap.node_info import NodeInfo, encode_node_info
 from cluster.gossip import links, membership, outgoing
 from cluster.gossip.effects import OpenLink
 from cluster.gossip.engine_context import Context
@@ -36,9 +36,9 @@ ANSWER_MS: Final = 5000
 
 
 class Answer(NamedTuple):
-    """The card from an entry."""
+    """The node info from an entry."""
 
-    card: Card
+    node_info: NodeInfo
     host: str
     """The address that was called."""
     address: tuple[str, int, int, int]
@@ -94,7 +94,7 @@ class Discovery:
                 links.close_link(self._ctx, contact.link)
             self.contacts = {entry: _new_contact(parse_member(entry)) for entry in entries}
 
-    def advance(self, pause_ms: Callable[[str], int], card: Callable[[], Card]) -> None:
+    def advance(self, pause_ms: Callable[[str], int], node_info: Callable[[], NodeInfo]) -> None:
         """End the calls that have failed, and call each entry whose pause is over."""
         ctx = self._ctx
         for entry, contact in self.contacts.items():
@@ -109,7 +109,7 @@ class Discovery:
                 contact.link.inbound = False
                 address = contact.addresses[contact.failures % len(contact.addresses)]
                 ctx.bus_effects.append(OpenLink(contact.link, address, contact.member.bus_port))
-                self.send(contact.link, QUESTION, card())
+                self.send(contact.link, QUESTION, node_info())
 
     def _check(self, contact: Contact, link: Link) -> None:
         if link.is_open and self._ctx.age_ms(contact.called_ms) < (ANSWER_MS if link.peer_ip else CONNECT_MS):
@@ -122,19 +122,19 @@ class Discovery:
         contact.link = contact.answer = None
         contact.failures += 1
 
-    def send(self, link: Link, kind: int, card: Card) -> None:
+    def send(self, link: Link, kind: int, node_info: NodeInfo) -> None:
         header = attrs.evolve(outgoing.build_header(self._ctx, MessageType.MODULE), sender="")
-        outgoing.send(self._ctx, (link,), header, Module(MODULE_ID, kind, encode_card(card)))
+        outgoing.send(self._ctx, (link,), header, Module(MODULE_ID, kind, encode_node_info(node_info)))
 
-    def note_answer(self, link: Link, header: Header, card: Card) -> bool:
+    def note_answer(self, link: Link, header: Header, node_info: NodeInfo) -> bool:
         """End the call on ``link``. Return False if there is none."""
         contact = next((contact for contact in self.contacts.values() if contact.link is link), None)
         if contact is None:
             return False
         now_ms, last = self._ctx.now_ms, contact.answer
-        since_ms = last.since_ms if last is not None and last.card.node_id == card.node_id else now_ms
+        since_ms = last.since_ms if last is not None and last.node_info.node_id == node_info.node_id else now_ms
         address = (membership.sender_address(link, header), header.port, header.plain_port, header.bus_port)
-        contact.answer = Answer(card, link.peer_ip, address, contact.called_ms, now_ms, since_ms)
+        contact.answer = Answer(node_info, link.peer_ip, address, contact.called_ms, now_ms, since_ms)
         contact.link, contact.problem = None, "its answer is due"
         links.close_link(self._ctx, link)
         return True

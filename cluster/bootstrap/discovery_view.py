@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from cluster.bootstrap.discovery import Discovery
-from cluster.bootstrap.node_info import IN_CLUSTER, Card, Row, Stage
+from cluster.bootstrap.node_info import IN_CLUSTER, NodeInfo, Row, Stage
 from cluster.placement import NewNode
 
 PATIENCE_MS: Final = 30_000
@@ -34,55 +34,65 @@ class DiscoveryView:
     def __init__(self, discovery: Discovery, now_ms: int) -> None:
         self.contacts = discovery.contacts
         self.answers = discovery.answers()
-        self.cards: dict[str, Card] = {answer.card.node_id: answer.card for answer in self.answers.values()}
-        """The cards by node id."""
-        self.gone = {node_id for card in self.cards.values() for node_id in card.gone}
+        self.node_infos: dict[str, NodeInfo] = {
+            answer.node_info.node_id: answer.node_info for answer in self.answers.values()
+        }
+        """The node infos by node id."""
+        self.gone = {node_id for node_info in self.node_infos.values() for node_id in node_info.gone}
         self._now_ms = now_ms
 
-    def members(self) -> list[Card]:
-        """Return the cards of the nodes that are in a cluster, and are themselves in this node's list."""
-        cards = [card for card in self.cards.values() if card.node_id not in self.gone]
-        return [card for card in cards if card.stage in IN_CLUSTER and card.entry in self.contacts]
+    def members(self) -> list[NodeInfo]:
+        """Return the node infos of the nodes that are in a cluster, and are themselves in this node's list."""
+        node_infos = [node_info for node_info in self.node_infos.values() if node_info.node_id not in self.gone]
+        return [
+            node_info for node_info in node_infos if node_info.stage in IN_CLUSTER and node_info.entry in self.contacts
+        ]
 
     def entries_of(self, node_id: str) -> list[str]:
-        return [entry for entry, answer in self.answers.items() if answer.card.node_id == node_id]
+        return [entry for entry, answer in self.answers.items() if answer.node_info.node_id == node_id]
 
     def as_new_node(self, node_id: str, ip: str = "") -> NewNode:
         """Return a node as the rules of placement take it. Only a node that answers has a zone."""
-        answer = next((answer for answer in self.answers.values() if answer.card.node_id == node_id), None)
-        return NewNode(node_id, ip) if answer is None else NewNode(node_id, answer.host, answer.card.zone)
+        answer = next((answer for answer in self.answers.values() if answer.node_info.node_id == node_id), None)
+        return NewNode(node_id, ip) if answer is None else NewNode(node_id, answer.host, answer.node_info.zone)
 
     def gaps(self, rows: Sequence[Row] = ()) -> str:
         """Return why not every entry has a node of its own, or nothing. A node that the cluster hears counts too."""
-        empty = [answer for answer in self.answers.values() if answer.card.stage is Stage.EMPTY]
+        empty = [answer for answer in self.answers.values() if answer.node_info.stage is Stage.EMPTY]
         # The cluster still hears a machine that has just lost its power. So its word counts only after CHECK_MS.
         is_checked = all(self._now_ms - answer.since_ms >= CHECK_MS for answer in empty)
         heard = {row.entry for row in rows if row.is_heard and is_checked}
         unresponsive = [entry for entry in self.contacts if entry not in self.answers and entry not in heard]
         if unresponsive:
             return f"waiting for {name_some([f'{entry} ({self.contacts[entry].problem})' for entry in unresponsive])}"
-        if len(self.cards) < len(self.answers):
-            entries = max(map(self.entries_of, self.cards), key=len)
+        if len(self.node_infos) < len(self.answers):
+            entries = max(map(self.entries_of, self.node_infos), key=len)
             return f"{entries[0]} and {entries[1]} lead to the same node"
         return ""
 
     def are_void(self, node_ids: Sequence[str]) -> bool:
         """Return whether these nodes have all answered as void, in calls that began after the last loss of a disk."""
         answers = self.answers.values()
-        lost_ms = max((answer.since_ms for answer in answers if answer.card.stage is Stage.EMPTY), default=0)
-        void = {answer.card.node_id for answer in answers if answer.card.is_void and answer.asked_ms >= lost_ms}
+        lost_ms = max((answer.since_ms for answer in answers if answer.node_info.stage is Stage.EMPTY), default=0)
+        void = {
+            answer.node_info.node_id for answer in answers if answer.node_info.is_void and answer.asked_ms >= lost_ms
+        }
         return void.issuperset(node_ids)
 
     def missing(self, rows: Sequence[Row]) -> list[Row]:
         """Return the nodes of the list that answer nowhere."""
-        unresponsive = [row for row in rows if not row.is_heard and row.node_id not in self.cards]
+        unresponsive = [row for row in rows if not row.is_heard and row.node_id not in self.node_infos]
         return [row for row in unresponsive if row.entry in self.contacts]
 
     def empty_nodes(self, rows: Sequence[Row]) -> dict[str, str]:
         """Return the ids of the empty nodes that the cluster does not know, by their sorted entries."""
         known = {row.node_id for row in rows}
-        cards = sorted((entry, answer.card) for entry, answer in self.answers.items())
-        return {entry: card.node_id for entry, card in cards if card.stage is Stage.EMPTY and card.node_id not in known}
+        node_infos = sorted((entry, answer.node_info) for entry, answer in self.answers.items())
+        return {
+            entry: node_info.node_id
+            for entry, node_info in node_infos
+            if node_info.stage is Stage.EMPTY and node_info.node_id not in known
+        }
 
     def replacements(self, rows: Sequence[Row]) -> dict[str, str]:
         """Return the id of the replacement node for the id of each node that has lost its disk."""

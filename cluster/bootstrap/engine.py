@@ -10,8 +10,8 @@ Invariants  An empty node answers no PING and feeds no replica. So no node takes
             A node that was replaced gets no answer either. So it neither serves, nor follows a master that would
             replace its data.
             Only an empty node changes its cluster. The list removes no node; only a replacement node does.
-Usage       Call :meth:`BootstrapEngine.tick` with each tick, and :meth:`BootstrapEngine.on_card` for the messages of
-            MODULE_ID.
+Usage       Call :meth:`BootstrapEngine.tick` with each tick, and :meth:`BootstrapEngine.on_node_info` for the messages
+            of MODULE_ID.
 Units       Monotonic milliseconds.
 """
 
@@ -29,10 +29,10 @@ from cluster.bootstrap.node_info import (
     GONE_MAX,
     IN_CLUSTER,
     SHORT_ID_LENGTH,
-    Card,
+    NodeInfo,
     Record,
     Stage,
-    decode_card,
+    decode_node_info,
     parse_record,
 )
 from cluster.bootstrap.outages import cause_of_outage
@@ -122,7 +122,9 @@ class BootstrapEngine:
         if self._reconciler is not None:
             return self._reconciler.record.entries.get(my_id, "")
         found = (
-            entry for entry, one in self.discovery.contacts.items() if one.answer and one.answer.card.node_id == my_id
+            entry
+            for entry, one in self.discovery.contacts.items()
+            if one.answer and one.answer.node_info.node_id == my_id
         )
         return next(found, "")
 
@@ -148,13 +150,13 @@ class BootstrapEngine:
             self._ctx, self._reconciler.record if self._reconciler else Record(), self.discovery.contacts
         )
 
-    def _card(self) -> Card:
+    def _node_info(self) -> NodeInfo:
         ctx, state, settings, shard = self._ctx, self._ctx.state, self._ctx.settings, self.own.shard
         record = Record() if self._reconciler is None else self._reconciler.record
         is_one_shard = master_count(len(settings.cluster_members), settings.cluster_replicas) == 1
         databases = settings.database_count() if is_one_shard else 0
         terms = (sorted(settings.cluster_members), settings.cluster_replicas, databases)
-        return Card(
+        return NodeInfo(
             state.myself.node_id,
             self.stage,
             self.entry,
@@ -185,39 +187,39 @@ class BootstrapEngine:
             return self.stage is Stage.EMPTY  # The sender would take this node for the one that had its address.
         return node_id in self._reconciler.record.gone  # With an answer, a replaced node would serve, or lose its data.
 
-    def on_card(self, link: Link, header: Header, body: Module) -> None:
+    def on_node_info(self, link: Link, header: Header, body: Module) -> None:
         """Answer a call, or take the answer to one."""
         try:
-            card = decode_card(body.payload)
+            node_info = decode_node_info(body.payload)
         except ValueError:
             return
-        is_mine = card.node_id == self._ctx.state.myself.node_id
+        is_mine = node_info.node_id == self._ctx.state.myself.node_id
         if body.type == QUESTION:
-            self._answer(link, card, is_mine=is_mine)
-        elif body.type != ANSWER or not self.discovery.note_answer(link, header, card):
+            self._answer(link, node_info, is_mine=is_mine)
+        elif body.type != ANSWER or not self.discovery.note_answer(link, header, node_info):
             return
         if self._reconciler is not None and not is_mine and self.stage in IN_CLUSTER:
-            self._reconciler.on_card(link, header, card)
+            self._reconciler.on_node_info(link, header, node_info)
 
-    def _answer(self, link: Link, asker: Card, *, is_mine: bool) -> None:
-        card = self._card()._replace(lacks_asker=asker.entry not in self._ctx.settings.cluster_members)
-        if asker.stage is Stage.EMPTY and card.stage in IN_CLUSTER:
+    def _answer(self, link: Link, asker: NodeInfo, *, is_mine: bool) -> None:
+        node_info = self._node_info()._replace(lacks_asker=asker.entry not in self._ctx.settings.cluster_members)
+        if asker.stage is Stage.EMPTY and node_info.stage in IN_CLUSTER:
             record = Record() if self._reconciler is None else self._reconciler.record
-            card = card._replace(rows=table.describe(self._ctx, record))
-        if card.stage is Stage.EMPTY and asker.is_confirming and not is_mine:
+            node_info = node_info._replace(rows=table.describe(self._ctx, record))
+        if node_info.stage is Stage.EMPTY and asker.is_confirming and not is_mine:
             self.discovery.drop_all()  # An answer that is under way may have the table of an earlier founder.
         if asker.stage in IN_CLUSTER and asker.entry in self.discovery.contacts:
             self._callers[asker.entry] = asker.node_id
         if self._is_news(asker):
             self.discovery.call_soon(asker.entry)
-        self.discovery.send(link, ANSWER, card)
+        self.discovery.send(link, ANSWER, node_info)
 
-    def _is_news(self, asker: Card) -> bool:
+    def _is_news(self, asker: NodeInfo) -> bool:
         """Return whether a question shows another node, or another stage, than the last answer from its entry."""
         contact = self.discovery.contacts.get(asker.entry)
         if contact is None or contact.answer is None:
             return True
-        return (contact.answer.card.node_id, contact.answer.card.stage) != (asker.node_id, asker.stage)
+        return (contact.answer.node_info.node_id, contact.answer.node_info.stage) != (asker.node_id, asker.stage)
 
     # -- time ---------------------------------------------------------------------------------------
 
@@ -257,10 +259,12 @@ class BootstrapEngine:
         reconciler, hurried_ms = self._reconciler if stage is Stage.MEMBER else None, self.discovery.hurried_ms
         if reconciler is None or reconciler.has_vacancy or self.reason == FORGOTTEN:
             # This node, or a replacement node, waits for the answers.
-            self.discovery.advance(lambda _entry: hurried_ms, self._card)
+            self.discovery.advance(lambda _entry: hurried_ms, self._node_info)
         else:
             heard = reconciler.heard_entries()
-            self.discovery.advance(lambda entry: max(hurried_ms, REST_MS if entry in heard else SEARCH_MS), self._card)
+            self.discovery.advance(
+                lambda entry: max(hurried_ms, REST_MS if entry in heard else SEARCH_MS), self._node_info
+            )
 
     def _seek(self, view: DiscoveryView) -> str:
         """Found the cluster, or take a place in it. Return the reason for which this node waits."""
@@ -273,10 +277,10 @@ class BootstrapEngine:
 
     def _choose_place(self, view: DiscoveryView) -> Assignment:
         """Return the place of this empty node. Raises MustWait."""
-        me, replicas = self._card(), self._ctx.settings.cluster_replicas
+        me, replicas = self._node_info(), self._ctx.settings.cluster_replicas
         last_round, self._round = self._round, None  # Each other reason to wait ends the confirmation.
         needless_ms, self._needless_ms = self._needless_ms, None
-        has_cluster = any(card.rows for card in view.members())
+        has_cluster = any(node_info.rows for node_info in view.members())
         if has_cluster:
             source = assignments.newest_table(view)
             if not source.knows(me.node_id):
@@ -295,7 +299,7 @@ class BootstrapEngine:
         founder = min(view.contacts)
         if me.entry != founder:
             raise MustWait(f"waiting for {founder} to found the cluster; it must reach all members")
-        ids = tuple(view.cards)
+        ids = tuple(view.node_infos)
         self._round = last_round if last_round and last_round[0] == ids else (ids, self._ctx.now_ms)
         if any(answer.asked_ms < self._round[1] for answer in view.answers.values()):
             raise MustWait("waiting for all members to confirm the founding")
@@ -329,7 +333,7 @@ class BootstrapEngine:
             self.discovery.drop_all()
             ctx.todo(SAVE_UPDATE_FSYNC)
         elif is_removed and rejoin.is_undecided(view, waited_ms):
-            self.discovery.advance(lambda _entry: max(self.discovery.hurried_ms, SEARCH_MS), self._card)
+            self.discovery.advance(lambda _entry: max(self.discovery.hurried_ms, SEARCH_MS), self._node_info)
         else:
             self._removed_ms = None
 

@@ -1,6 +1,6 @@
-"""The card that a node shows in a call, and the record that it keeps in nodes.conf.
+"""The node info that a node shows in a call, and the record that it keeps in nodes.conf.
 
-Format      A card is a JSON object. A reader ignores fields that it does not know, so later releases can add some.
+Format      A node info is a JSON object. A reader ignores fields that it does not know, so later releases can add some.
             The record is one word.
 Invariants  Reading raises only ValueError, and returns no text that could damage nodes.conf or a line of the log.
 """
@@ -61,7 +61,7 @@ class Row(NamedTuple):
     bus_port: int = 0
 
 
-class Card(NamedTuple):
+class NodeInfo(NamedTuple):
     """The facts that a node tells about itself."""
 
     node_id: str
@@ -96,15 +96,17 @@ class Card(NamedTuple):
         return node_id[:SHORT_ID_LENGTH] in self.known
 
 
-def encode_card(card: Card) -> bytes:
-    rows = [row._asdict() | {"slots": ",".join(map(str, bits_to_ranges(row.slots)))} for row in card.rows]
-    return json.dumps(card._asdict() | {"stage": card.stage.value, "rows": rows}, separators=(",", ":")).encode()
+def encode_node_info(node_info: NodeInfo) -> bytes:
+    rows = [row._asdict() | {"slots": ",".join(map(str, bits_to_ranges(row.slots)))} for row in node_info.rows]
+    return json.dumps(
+        node_info._asdict() | {"stage": node_info.stage.value, "rows": rows}, separators=(",", ":")
+    ).encode()
 
 
-def decode_card(payload: bytes) -> Card:
-    """Read what :func:`encode_card` has written. Raises ValueError."""
+def decode_node_info(payload: bytes) -> NodeInfo:
+    """Read what :func:`encode_node_info` has written. Raises ValueError."""
     try:
-        return Card(**_read(json.loads(payload), Card._fields))
+        return NodeInfo(**_read(json.loads(payload), NodeInfo._fields))
     except (TypeError, RecursionError, SlotRangeError) as damage:
         raise ValueError(damage) from None
 

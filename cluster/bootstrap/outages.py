@@ -37,6 +37,6 @@ def _describe(node: Node, record: Record, contacts: Mapping[str, Contact]) -> st
     contact = contacts.get(entry)
     if contact is None:
         return f"{name} (it is not in cluster-members)"
-    if contact.answer is not None and contact.answer.card.node_id != node.node_id:
+    if contact.answer is not None and contact.answer.node_info.node_id != node.node_id:
         return f"{name} (another node answers there)"
     return f"{name} ({contact.problem})"

@@ -12,7 +12,7 @@ from typing import Final
 
 from cluster.bootstrap import table
 from cluster.bootstrap.discovery_view import DiscoveryView
-from cluster.bootstrap.node_info import IN_CLUSTER, Card, Record, Stage
+from cluster.bootstrap.node_info import IN_CLUSTER, NodeInfo, Record, Stage
 from cluster.bootstrap.waiting import LOST_MASTERS
 from cluster.causes import Cause
 from cluster.durability.bootstrap import OwnShard
@@ -82,51 +82,53 @@ class Reconciler:
             heard[entry] = heard.get(entry, True) and node is not None and table.is_heard(self._ctx, node)
         return {entry for entry, is_heard in heard.items() if is_heard}
 
-    # -- cards --------------------------------------------------------------------------------------
+    # -- node infos --------------------------------------------------------------------------------------
 
-    def on_card(self, link: Link, header: Header, card: Card) -> None:
-        """Use the card of another node, from a question or from an answer."""
-        if self._ctx.state.myself.node_id in card.gone:
+    def on_node_info(self, link: Link, header: Header, node_info: NodeInfo) -> None:
+        """Use the node info of another node, from a question or from an answer."""
+        if self._ctx.state.myself.node_id in node_info.gone:
             self.record.stage = Stage.REPLACED
             self.save()
-        elif card.stage is Stage.EMPTY:
-            self._on_empty_node(card.node_id, (membership.sender_address(link, header), header.bus_port))
-        elif self._is_of_my_cluster(card):
-            self._on_peer(link, header, card)
+        elif node_info.stage is Stage.EMPTY:
+            self._on_empty_node(node_info.node_id, (membership.sender_address(link, header), header.bus_port))
+        elif self._is_of_my_cluster(node_info):
+            self._on_peer(link, header, node_info)
 
-    def _is_of_my_cluster(self, card: Card) -> bool:
-        """Return whether a card counts. A replaced node has an outdated view, and a foreign node another one."""
-        is_replaced = card.node_id in self.record.gone
-        return card.stage in IN_CLUSTER and not is_replaced and card.knows(self._ctx.state.myself.node_id)
+    def _is_of_my_cluster(self, node_info: NodeInfo) -> bool:
+        """Return whether a node info counts. A replaced node has an outdated view, and a foreign node another one."""
+        is_replaced = node_info.node_id in self.record.gone
+        return node_info.stage in IN_CLUSTER and not is_replaced and node_info.knows(self._ctx.state.myself.node_id)
 
-    def _on_peer(self, link: Link, header: Header, card: Card) -> None:
+    def _on_peer(self, link: Link, header: Header, node_info: NodeInfo) -> None:
         ctx, state, record = self._ctx, self._ctx.state, self.record
-        gone = [node_id for node_id in card.gone if node_id in state.nodes and node_id not in record.gone]
-        node = state.find(card.node_id)
+        gone = [node_id for node_id in node_info.gone if node_id in state.nodes and node_id not in record.gone]
+        node = state.find(node_info.node_id)
         if node is None:
             # Only a newcomer or a replacement node adds itself. Any other unknown node may be one that an operator has
             # removed.
-            is_new = card.stage is Stage.JOINING or bool(gone)
-            if not is_new or membership.is_forgotten(ctx, card.node_id):
+            is_new = node_info.stage is Stage.JOINING or bool(gone)
+            if not is_new or membership.is_forgotten(ctx, node_info.node_id):
                 return
-            node = Node(card.node_id, NodeFlags.NOADDR, created_ms=ctx.now_ms)
+            node = Node(node_info.node_id, NodeFlags.NOADDR, created_ms=ctx.now_ms)
             state.add_node(node)
         record.gone += gone
         # For an entry of this node's list, its own calls are the better evidence (_note_entries).
-        if card.entry and (card.entry not in ctx.settings.cluster_members or node.node_id not in record.entries):
-            record.entries[node.node_id] = card.entry
+        if node_info.entry and (
+            node_info.entry not in ctx.settings.cluster_members or node.node_id not in record.entries
+        ):
+            record.entries[node.node_id] = node_info.entry
         if not table.is_heard(ctx, node):
-            self._seek(node, link, header, card)
+            self._seek(node, link, header, node_info)
 
-    def _seek(self, node: Node, link: Link, header: Header, card: Card) -> None:
+    def _seek(self, node: Node, link: Link, header: Header, node_info: NodeInfo) -> None:
         """Find the address of an unresponsive peer.
 
-        If a proxy hides it and the list lacks it, only its card has that.
+        If a proxy hides it and the list lacks it, only its node info has that.
         """
         ctx = self._ctx
-        is_hidden = card.ip not in ("", membership.sender_address(link, header)) and not is_loopback(card.ip)
-        if is_hidden and card.entry not in ctx.settings.cluster_members:
-            address_verification.begin(ctx, node, card.ip, header.bus_port, link.created_ms)
+        is_hidden = node_info.ip not in ("", membership.sender_address(link, header)) and not is_loopback(node_info.ip)
+        if is_hidden and node_info.entry not in ctx.settings.cluster_members:
+            address_verification.begin(ctx, node, node_info.ip, header.bus_port, link.created_ms)
         elif membership.update_address(ctx, node, link, header):
             links.open_link(ctx, node)
             ctx.todo(SAVE)
@@ -155,7 +157,7 @@ class Reconciler:
 
     def _note_entries(self, view: DiscoveryView) -> None:
         ctx, record = self._ctx, self.record
-        for node_id in view.cards:
+        for node_id in view.node_infos:
             found = {entry: view.answers[entry].asked_ms for entry in view.entries_of(node_id)}
             if record.entries.get(node_id) not in found:
                 record.entries[node_id] = max(found, key=found.__getitem__)
@@ -196,14 +198,16 @@ class Reconciler:
         """Return the way in which the list does not fit this cluster, or nothing."""
         state, entries = self._ctx.state, set(view.contacts)
         for entry, answer in view.answers.items():
-            card = answer.card
-            if card.stage is Stage.MEMBER and not any(map(card.knows, state.nodes)):
+            node_info = answer.node_info
+            if node_info.stage is Stage.MEMBER and not any(map(node_info.knows, state.nodes)):
                 return f"{entry} is in another cluster"
         my_id = state.myself.node_id
-        # A card from before this node has joined cannot know it.
-        recent = {answer.card.node_id for answer in view.answers.values() if answer.asked_ms >= self._settled_ms}
-        peers = [card for card in view.members() if card.node_id in (recent & state.nodes.keys()) - {my_id}]
-        if peers and not any(card.knows(my_id) for card in peers):
+        # A node info from before this node has joined cannot know it.
+        recent = {answer.node_info.node_id for answer in view.answers.values() if answer.asked_ms >= self._settled_ms}
+        peers = [
+            node_info for node_info in view.members() if node_info.node_id in (recent & state.nodes.keys()) - {my_id}
+        ]
+        if peers and not any(node_info.knows(my_id) for node_info in peers):
             return FORGOTTEN
         is_unlisted = self.record.entries.get(my_id) not in entries and entries <= self.heard_entries()
         return "no entry of cluster-members leads to this node" if is_unlisted else ""
@@ -216,7 +220,10 @@ class Reconciler:
         if record.stage not in (Stage.BOOTSTRAPPING, Stage.JOINING):
             return ""
         peers = [node for node in ctx.state.nodes.values() if not node.is_myself and not node.in_handshake]
-        serves = any(card.stage is Stage.MEMBER and card.knows(myself.node_id) for card in view.cards.values())
+        serves = any(
+            node_info.stage is Stage.MEMBER and node_info.knows(myself.node_id)
+            for node_info in view.node_infos.values()
+        )
         if (
             record.stage is Stage.JOINING or serves
         ):  # A running cluster may have unresponsive nodes. At least one must connect.
@@ -253,15 +260,15 @@ class Reconciler:
         """Return whether a node of the bootstrap is lost, and all others are void."""
         if not self.is_void or view.gaps():
             return False
-        is_broken = any(node_id not in view.cards for node_id in self.record.entries)
-        return is_broken and view.are_void([card.node_id for card in view.members()])
+        is_broken = any(node_id not in view.node_infos for node_id in self.record.entries)
+        return is_broken and view.are_void([node_info.node_id for node_info in view.members()])
 
     # -- lost disks ---------------------------------------------------------------------------------
 
     def _take_over(self, view: DiscoveryView) -> str:
         """Replace this replica's master, if that has lost its disk."""
         ctx, master = self._ctx, self._ctx.state.myself.master
-        has_empty = any(card.stage is Stage.EMPTY for card in view.cards.values())
+        has_empty = any(node_info.stage is Stage.EMPTY for node_info in view.node_infos.values())
         rows = table.describe(ctx, self.record) if has_empty else ()
         self.has_vacancy = bool(view.missing(rows))
         if master is None:

@@ -13,7 +13,7 @@ from cluster.bootstrap.discovery_view import PATIENCE_MS, DiscoveryView
 
 def is_dropped(view: DiscoveryView, entry: str) -> bool:
     """Return whether the list of this node, or that of a member, lacks the entry of this node."""
-    return bool(entry) and (entry not in view.contacts or any(card.lacks_asker for card in view.members()))
+    return bool(entry) and (entry not in view.contacts or any(node_info.lacks_asker for node_info in view.members()))
 
 
 def is_undecided(view: DiscoveryView, waited_ms: int) -> bool:

@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from cluster.bootstrap.discovery_view import DiscoveryView
-from cluster.bootstrap.node_info import Card, Row, Stage
+from cluster.bootstrap.node_info import NodeInfo, Row, Stage
 from cluster.bootstrap.waiting import LOST_MASTERS, LOST_MEMBERS, MustWait
 
 _IF_STUCK: Final = "If it cannot, send it CLUSTER FAILOVER TAKEOVER, or remove it with redis-cluster-cli del-node"
@@ -24,7 +24,7 @@ _IF_STUCK: Final = "If it cannot, send it CLUSTER FAILOVER TAKEOVER, or remove i
 class _Shard:
     """The shard of the replacement node's former self, in the table of ``source``."""
 
-    def __init__(self, view: DiscoveryView, source: Card, former: Row, replacements: Mapping[str, str]) -> None:
+    def __init__(self, view: DiscoveryView, source: NodeInfo, former: Row, replacements: Mapping[str, str]) -> None:
         self.lost = {*replacements, *view.gone}
         """The ids of the nodes that have lost their disks, whether or not a replacement node has replaced them yet."""
         self.rows = [row for row in source.rows if row.shard_id == former.shard_id]
@@ -33,8 +33,8 @@ class _Shard:
             self.rows, key=lambda row: (bool(row.slots), row.is_master, row.node_id not in self.lost, row.epoch)
         )
         self.survivors = [row for row in self.rows if row.node_id not in self.lost]
-        self.cards = [view.cards[row.node_id] for row in self.survivors if row.node_id in view.cards]
-        """The cards of the survivors that answer."""
+        self.node_infos = [view.node_infos[row.node_id] for row in self.survivors if row.node_id in view.node_infos]
+        """The node infos of the survivors that answer."""
         self.is_durable = is_durable(source, former.shard_id)
 
     @property
@@ -42,7 +42,7 @@ class _Shard:
         return self.master.node_id in self.lost
 
 
-def is_durable(source: Card, shard_id: str) -> bool:
+def is_durable(source: NodeInfo, shard_id: str) -> bool:
     """Return whether a shard is durable, in the view of ``source``."""
     rows = [row for row in source.rows if row.shard_id == shard_id]
     # A source that has restarted does not know the kind of an unresponsive node. It assumes its own for a shard with
@@ -52,7 +52,7 @@ def is_durable(source: Card, shard_id: str) -> bool:
 
 
 def row_of_replacement(
-    view: DiscoveryView, source: Card, me: Card, former: Row, replacements: Mapping[str, str]
+    view: DiscoveryView, source: NodeInfo, me: NodeInfo, former: Row, replacements: Mapping[str, str]
 ) -> Row:
     """Return the row with which this node replaces ``former``. Raises MustWait."""
     shard = _Shard(view, source, former, replacements)
@@ -67,7 +67,7 @@ def row_of_replacement(
         # This side may be the minority of a partition, while the majority has given the slots to another node.
         raise MustWait(LOST_MASTERS)
     for row in shard.survivors:
-        if _may_succeed(view.cards.get(row.node_id), shard):
+        if _may_succeed(view.node_infos.get(row.node_id), shard):
             raise MustWait(f"waiting for {row.entry or row.node_id} to take over from my former self. {_IF_STUCK}")
     if master.slots and shard.is_durable and not _has_never_served(shard):
         # A durable shard has promised to keep its writes. Only an operator may give them up.
@@ -77,7 +77,7 @@ def row_of_replacement(
     return Row(me.node_id, me.entry, master.shard_id, is_master=True, epoch=source.epoch + 1, slots=master.slots)
 
 
-def _as_replica(me: Card, master: Row) -> Row:
+def _as_replica(me: NodeInfo, master: Row) -> Row:
     """Follow a master that works. The table may lack the master, or a failover may soon replace a silent one."""
     if not (master.is_master and master.is_heard):
         raise MustWait(f"waiting for the master of my shard, {master.entry or master.node_id}")
@@ -86,39 +86,45 @@ def _as_replica(me: Card, master: Row) -> Row:
 
 def _has_lost_most_members(shard: _Shard) -> bool:
     """Return whether a durable shard can neither elect a master nor admit a member, so that it needs TAKEOVER."""
-    # The master changes the members. While it has its disk, the card of a replica may be outdated.
-    cards = [card for card in shard.cards if shard.has_lost_master or card.node_id == shard.master.node_id]
-    return any(_lacks_majority(card, shard.lost) for card in cards)
+    # The master changes the members. While it has its disk, the node info of a replica may be outdated.
+    node_infos = [
+        node_info
+        for node_info in shard.node_infos
+        if shard.has_lost_master or node_info.node_id == shard.master.node_id
+    ]
+    return any(_lacks_majority(node_info, shard.lost) for node_info in node_infos)
 
 
-def _lacks_majority(card: Card, lost: set[str]) -> bool:
-    if card.is_void:
+def _lacks_majority(node_info: NodeInfo, lost: set[str]) -> bool:
+    if node_info.is_void:
         return False  # The shard has never served, and can begin anew.
-    if len(card.voters) <= 2:
+    if len(node_info.voters) <= 2:
         return False  # An ordinary shard has no voters. In a shard of two, the master alone replaces its replica.
-    return 2 * len([node_id for node_id in card.voters if node_id not in lost]) <= len(card.voters)
+    return 2 * len([node_id for node_id in node_info.voters if node_id not in lost]) <= len(node_info.voters)
 
 
-def _hears_most_masters(source: Card) -> bool:
+def _hears_most_masters(source: NodeInfo) -> bool:
     masters = [row for row in source.rows if row.slots]
     return 2 * sum(row.is_heard for row in masters) > len(masters)
 
 
-def _may_succeed(card: Card | None, shard: _Shard) -> bool:
-    """Return whether a survivor with this card has a better claim to the shard than an empty node."""
-    if card is None:
+def _may_succeed(node_info: NodeInfo | None, shard: _Shard) -> bool:
+    """Return whether a survivor with this node info has a better claim to the shard than an empty node."""
+    if node_info is None:
         return True  # It is away, and may have all keys. At its return it would copy the empty master.
-    if card.has_keys:
+    if node_info.has_keys:
         return True  # Even a part of the keys is more than none.
-    if card.voters:
+    if node_info.voters:
         return True  # It is a member of a durable shard, which elects its master by itself.
     # Its copy has no key yet, but is complete or under way. The masters elect it, and two claims would compete.
-    return card.has_data and bool(shard.master.slots) and not shard.is_durable
+    return node_info.has_data and bool(shard.master.slots) and not shard.is_durable
 
 
 def _has_never_served(shard: _Shard) -> bool:
     """Return whether the survivors show that a durable shard has acknowledged no write. That takes at least one."""
-    return bool(shard.cards) and all(card.is_void or card.stage is Stage.EMPTY for card in shard.cards)
+    return bool(shard.node_infos) and all(
+        node_info.is_void or node_info.stage is Stage.EMPTY for node_info in shard.node_infos
+    )
 
 
 def _first_replacement(shard: _Shard, replacements: Mapping[str, str]) -> str:

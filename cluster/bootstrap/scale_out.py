@@ -12,11 +12,13 @@ from collections.abc import Mapping, Sequence
 
 from cluster import placement
 from cluster.bootstrap.discovery_view import DiscoveryView
-from cluster.bootstrap.node_info import Card, Row, Stage
+from cluster.bootstrap.node_info import NodeInfo, Row, Stage
 from cluster.bootstrap.waiting import MustWait
 
 
-def row_of_newcomer(view: DiscoveryView, source: Card, me: Card, replicas: int, replacements: Mapping[str, str]) -> Row:
+def row_of_newcomer(
+    view: DiscoveryView, source: NodeInfo, me: NodeInfo, replicas: int, replacements: Mapping[str, str]
+) -> Row:
     """Return the row with which this node enlarges the cluster. Raises MustWait."""
     rows = [row for row in source.rows if row.node_id not in view.gone]
     _require_that_i_am_no_replacement(view, rows, me, replacements)
@@ -39,7 +41,7 @@ def row_of_newcomer(view: DiscoveryView, source: Card, me: Card, replicas: int, 
 
 
 def _require_that_i_am_no_replacement(
-    view: DiscoveryView, rows: Sequence[Row], me: Card, replacements: Mapping[str, str]
+    view: DiscoveryView, rows: Sequence[Row], me: NodeInfo, replacements: Mapping[str, str]
 ) -> None:
     """Wait while this node may still prove to be a replacement node.
 
@@ -48,7 +50,8 @@ def _require_that_i_am_no_replacement(
     if gaps := view.gaps(rows):
         raise MustWait(gaps)  # A name may be outdated, so the silent entry may be this node's.
     for row in rows:
-        if row.entry == me.entry and row.node_id not in view.cards:  # Its link may outlive its machine for a moment.
+        # Its link may outlive its machine for a moment.
+        if row.entry == me.entry and row.node_id not in view.node_infos:
             raise MustWait(f"node {row.node_id} has my entry {me.entry}, and still answers the cluster")
     for row in view.missing(rows):
         if row.node_id not in replacements:
@@ -58,16 +61,20 @@ def _require_that_i_am_no_replacement(
 
 
 def _entries_before_mine(
-    view: DiscoveryView, rows: Sequence[Row], me: Card, replacements: Mapping[str, str]
+    view: DiscoveryView, rows: Sequence[Row], me: NodeInfo, replacements: Mapping[str, str]
 ) -> list[str]:
     """Return the entries of the nodes whose places the table must show before this node can count the vacancies."""
     empty = view.empty_nodes(rows)
     earlier = [entry for entry, node_id in empty.items() if node_id in replacements.values() or entry < me.entry]
     placed = {row.node_id for row in rows if row.is_master or row.master_id}
-    joining = [card.entry for card in view.members() if card.stage is not Stage.MEMBER or card.node_id not in placed]
+    joining = [
+        node_info.entry
+        for node_info in view.members()
+        if node_info.stage is not Stage.MEMBER or node_info.node_id not in placed
+    ]
     # The cluster already knows such a node, so its answer is outdated, and its row may lack its shard.
-    known = [view.cards[row.node_id] for row in rows if row.node_id in view.cards]
-    just_joined = [card.entry for card in known if card.stage is Stage.EMPTY]
+    known = [view.node_infos[row.node_id] for row in rows if row.node_id in view.node_infos]
+    just_joined = [node_info.entry for node_info in known if node_info.stage is Stage.EMPTY]
     return earlier + joining + just_joined
 
 

@@ -54,7 +54,7 @@ def describe(ctx: Context, record: Record) -> tuple[Row, ...]:
 def enter(ctx: Context, place: Assignment, view: DiscoveryView) -> None:
     """Give this empty node the table of its cluster. One save stores all of it, so a crash leaves no part."""
     state, myself = ctx.state, ctx.state.myself
-    addresses = {answer.card.node_id: answer.address for answer in view.answers.values()}
+    addresses = {answer.node_info.node_id: answer.address for answer in view.answers.values()}
     is_one_machine = all(is_loopback(address[0]) for address in addresses.values())
     for row in place.rows:
         node = state.find(row.node_id)

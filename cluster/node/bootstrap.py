@@ -89,7 +89,7 @@ class BootstrapAdapter:
         self.zones.tick(self.engine.stage)
         replication = self._server.replication
         if replication.state.is_replaced and replication.state.link_up:
-            replication.link_lost()  # The link has begun before a card has named this node as replaced.
+            replication.link_lost()  # The link has begun before a node info has named this node as replaced.
         for replica in replication.feed.replicas:
             replica.member_ip = (self._address_of(replica.announced.node_id) or ("", 0))[0]
         names, self.engine.discovery.lookups = self.engine.discovery.lookups, []
@@ -106,8 +106,8 @@ class BootstrapAdapter:
         assert isinstance(message.body, Module)
         if message.body.module_id != MODULE_ID:
             self._on_other_module(link, sender, message)
-        elif not self._bus.cannot_save:  # A card must not promise what a restart would lose.
-            self.engine.on_card(link, message.header, message.body)
+        elif not self._bus.cannot_save:  # A node info must not promise what a restart would lose.
+            self.engine.on_node_info(link, message.header, message.body)
 
     async def _look_up(self, name: str) -> None:
         network, found = MACHINE.network, []

@@ -1,4 +1,4 @@
-"""Cards, rows and discovery views for the rules of forming, and one bootstrap engine whose peers the test plays.
+"""Node infos, rows and discovery views for the rules of forming, and one bootstrap engine whose peers the test plays.
 
 A node is a letter. Its id is forty times that letter, and its entry is ``a:1``. The node under test is ME.
 """
@@ -12,7 +12,15 @@ from typing import Any
 from cluster.bootstrap.discovery import ANSWER, MODULE_ID, QUESTION, Answer, Contact, Discovery
 from cluster.bootstrap.discovery_view import PATIENCE_MS, DiscoveryView
 from cluster.bootstrap.engine import BootstrapEngine
-from cluster.bootstrap.node_info import SHORT_ID_LENGTH, Card, Record, Row, Stage, decode_card, encode_card
+from cluster.bootstrap.node_info import (
+    SHORT_ID_LENGTH,
+    NodeInfo,
+    Record,
+    Row,
+    Stage,
+    decode_node_info,
+    encode_node_info,
+)
 from cluster.bootstrap.reconciler import Reconciler
 from cluster.gossip.effects import Log, Send
 from cluster.gossip.nodes import Link, Node
@@ -44,28 +52,28 @@ def silent(row: Row) -> Row:
     return row._replace(is_heard=False)
 
 
-def member(letter: str, rows: Iterable[Row] = (), *, knows: str = "", **fields: Any) -> Card:
-    """Return the card of a member that knows itself, the nodes of its table, and those in ``knows``."""
+def member(letter: str, rows: Iterable[Row] = (), *, knows: str = "", **fields: Any) -> NodeInfo:
+    """Return the node info of a member that knows itself, the nodes of its table, and those in ``knows``."""
     rows = tuple(rows)
     known = tuple(name[:SHORT_ID_LENGTH] for name in (*ids(letter + knows), *(row.node_id for row in rows)))
-    return Card(node_id(letter), Stage.MEMBER, entry(letter), known=known, rows=rows)._replace(**fields)
+    return NodeInfo(node_id(letter), Stage.MEMBER, entry(letter), known=known, rows=rows)._replace(**fields)
 
 
-def empty(letter: str, at: str = "", **fields: Any) -> Card:
-    """Return the card of an empty node, by default at the entry of its own letter."""
-    return Card(node_id(letter), Stage.EMPTY, entry(at or letter))._replace(**fields)
+def empty(letter: str, at: str = "", **fields: Any) -> NodeInfo:
+    """Return the node info of an empty node, by default at the entry of its own letter."""
+    return NodeInfo(node_id(letter), Stage.EMPTY, entry(at or letter))._replace(**fields)
 
 
-def answer(card: Card, now_ms: int = START_MS, age_ms: int = PATIENCE_MS) -> Answer:
-    return Answer(card, "10.0.0.1", ("10.0.0.1", 1, 0, 10001), now_ms, now_ms, now_ms - age_ms)
+def answer(node_info: NodeInfo, now_ms: int = START_MS, age_ms: int = PATIENCE_MS) -> Answer:
+    return Answer(node_info, "10.0.0.1", ("10.0.0.1", 1, 0, 10001), now_ms, now_ms, now_ms - age_ms)
 
 
-def view_of(*cards: Card | Answer, away: str = "", age_ms: int = PATIENCE_MS) -> DiscoveryView:
-    """Return a discovery view in which each card has answered at its entry for ``age_ms``, and no node at those of
+def view_of(*node_infos: NodeInfo | Answer, away: str = "", age_ms: int = PATIENCE_MS) -> DiscoveryView:
+    """Return a discovery view in which each node info has answered at its entry for ``age_ms``, and no node at those of
     ``away``.
     """
-    answers = [one if isinstance(one, Answer) else answer(one, age_ms=age_ms) for one in cards]
-    by_entry = {one.card.entry: one for one in answers}
+    answers = [one if isinstance(one, Answer) else answer(one, age_ms=age_ms) for one in node_infos]
+    by_entry = {one.node_info.entry: one for one in answers}
     contacts = {name: Contact(parse_member(name), problem="silent") for name in (*by_entry, *map(entry, away))}
     discovery: Any = SimpleNamespace(contacts=contacts, answers=lambda: by_entry)
     return DiscoveryView(discovery, START_MS)
@@ -125,10 +133,10 @@ class NodeHarness(EngineHarness):
         """Return the lines of the log since the last call."""
         return [effect.text for effect in self.ctx.take_local() if isinstance(effect, Log)]
 
-    def sent_cards(self) -> list[Card]:
-        """Return the cards that this node has sent since the last call."""
+    def sent_node_infos(self) -> list[NodeInfo]:
+        """Return the node infos that this node has sent since the last call."""
         bodies = [effect.message.body for effect in self.ctx.take_bus() if isinstance(effect, Send)]
-        return [decode_card(body.payload) for body in bodies if isinstance(body, Module)]
+        return [decode_node_info(body.payload) for body in bodies if isinstance(body, Module)]
 
     def start(self, record: Record | None = None) -> BootstrapEngine:
         """Start the bootstrap engine, with this record in nodes.conf."""
@@ -137,19 +145,21 @@ class NodeHarness(EngineHarness):
         self.bootstrap.discovery.follow_settings()
         return self.bootstrap
 
-    def has_answers(self, *cards: Card) -> None:
-        """Let these cards be the answers to calls that began now."""
-        for card in cards:
-            self.bootstrap.discovery.contacts[card.entry].answer = answer(card, self.now_ms)
+    def has_answers(self, *node_infos: NodeInfo) -> None:
+        """Let these node infos be the answers to calls that began now."""
+        for node_info in node_infos:
+            self.bootstrap.discovery.contacts[node_info.entry].answer = answer(node_info, self.now_ms)
 
-    def receive(self, card: Card, kind: int = ANSWER, link: Link | None = None) -> None:
+    def receive(self, node_info: NodeInfo, kind: int = ANSWER, link: Link | None = None) -> None:
         header = self.header(stranger("x"), MessageType.MODULE)
-        self.bootstrap.on_card(link or self.link_from("10.0.0.1"), header, Module(MODULE_ID, kind, encode_card(card)))
+        self.bootstrap.on_node_info(
+            link or self.link_from("10.0.0.1"), header, Module(MODULE_ID, kind, encode_node_info(node_info))
+        )
 
-    def asked_by(self, card: Card) -> Card:
+    def asked_by(self, node_info: NodeInfo) -> NodeInfo:
         """Return this node's answer to a question."""
-        self.receive(card, QUESTION)
-        return self.sent_cards()[-1]
+        self.receive(node_info, QUESTION)
+        return self.sent_node_infos()[-1]
 
 
 def record_of(letters: str = "", stage: Stage = Stage.MEMBER, **fields: Any) -> Record:

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from cluster.bootstrap.assignments import Assignment, find_place, found, require_fit_founders
-from cluster.bootstrap.node_info import Card, Row, Stage
+from cluster.bootstrap.node_info import NodeInfo, Row, Stage
 from cluster.bootstrap.waiting import MustWait
 from tests.bootstrap.harness import ME, empty, ids, master, member, replica, silent, view_of
 from tests.support.engines import node_id
@@ -16,9 +16,9 @@ from tests.support.engines import node_id
 OTHER_SHARDS = (master("x", 2), master("y", 4))
 
 
-def place_of(*cards: Card, at: str = ME, away: str = "") -> Assignment:
+def place_of(*node_infos: NodeInfo, at: str = ME, away: str = "") -> Assignment:
     me = empty(ME, at=at)
-    return find_place(view_of(me, *cards, away=away), me, 0)
+    return find_place(view_of(me, *node_infos, away=away), me, 0)
 
 
 # -- a new cluster --------------------------------------------------------------------------------
@@ -34,7 +34,7 @@ def place_of(*cards: Card, at: str = ME, away: str = "") -> Assignment:
         (None, 0, "waiting for b:1"),
     ],
 )
-def test_a_bootstrap_needs_all_members_empty_and_agreed(other: Card | None, replicas: int, reason: str) -> None:
+def test_a_bootstrap_needs_all_members_empty_and_agreed(other: NodeInfo | None, replicas: int, reason: str) -> None:
     view = view_of(empty(ME), empty("a"), other) if other else view_of(empty(ME), empty("a"), away="b")
 
     with pytest.raises(MustWait, match=reason):
@@ -132,9 +132,9 @@ def test_a_replaced_node_stays_in_the_table_while_it_has_slots() -> None:
     ("modes", "mode"), [("no no", "no"), ("on-request no", "on-request"), ("on-request yes", "yes")]
 )
 def test_a_new_shard_promises_as_much_as_the_strongest(modes: str, mode: str) -> None:
-    cards = [member(letter, OTHER_SHARDS, mode=its) for letter, its in zip("xy", modes.split(), strict=True)]
+    node_infos = [member(letter, OTHER_SHARDS, mode=its) for letter, its in zip("xy", modes.split(), strict=True)]
 
-    assert place_of(*cards).mode == mode
+    assert place_of(*node_infos).mode == mode
 
 
 @pytest.mark.parametrize(("was_durable", "mode"), [(False, "no"), (True, "yes")])
@@ -160,7 +160,7 @@ def test_a_replacement_takes_the_shard_of_a_new_master_from_that_masters_own_row
 
 
 @pytest.mark.parametrize(
-    ("other", "cards", "gone", "waits"),
+    ("other", "node_infos", "gone", "waits"),
     [
         pytest.param(master("n", 1), [], "", True, id="a master that has not named its shard"),
         pytest.param(master("n"), [empty("n")], "", True, id="an outdated answer"),
@@ -173,12 +173,12 @@ def test_a_replacement_takes_the_shard_of_a_new_master_from_that_masters_own_row
     ],
 )
 def test_a_replacement_becomes_a_master_without_slots_only_if_no_master_can_be_of_its_shard(
-    other: Row, cards: list[Card], gone: str, waits: bool
+    other: Row, node_infos: list[NodeInfo], gone: str, waits: bool
 ) -> None:
     source = member("x", (LOST_REPLICA, other, master("x", 2)), epoch=1, gone=ids(gone))
 
     with pytest.raises(MustWait, match="n:1 to name its shard") if waits else contextlib.nullcontext():
-        assert place_of(source, *cards, at="a", away="" if cards else "n").rows[-1].is_master
+        assert place_of(source, *node_infos, at="a", away="" if node_infos else "n").rows[-1].is_master
 
 
 def test_only_a_replacement_that_would_be_a_master_without_slots_waits_for_the_names_of_shards() -> None:

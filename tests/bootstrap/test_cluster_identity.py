@@ -7,7 +7,7 @@ import contextlib
 import pytest
 
 from cluster.bootstrap.cluster_identity import require_own_cluster
-from cluster.bootstrap.node_info import Card, Row
+from cluster.bootstrap.node_info import NodeInfo, Row
 from cluster.bootstrap.waiting import MustWait
 from tests.bootstrap.harness import ME, empty, ids, master, member, silent, view_of
 
@@ -31,7 +31,7 @@ CONTRADICTED = "hears another node than the one that answers at b:1"
     ],
 )
 def test_one_answer_does_not_show_whose_cluster_it_is(
-    rows: list[Row], at_b: Card | None, callers: str, gone: str, reason: str
+    rows: list[Row], at_b: NodeInfo | None, callers: str, gone: str, reason: str
 ) -> None:
     source = member("a", rows, gone=ids(gone))
     view = view_of(source, empty(ME, at="c"), *filter(None, [at_b]), away="b")

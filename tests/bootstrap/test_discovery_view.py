@@ -16,9 +16,9 @@ LOST = silent(master("a"))
 
 def test_members_are_in_a_cluster_and_in_the_list_and_not_replaced() -> None:
     view = view_of(member("a", gone=ids("b")), member("b"), empty("c"), member("d"))
-    view.cards[node_id("d")] = member("d", entry="elsewhere:1")
+    view.node_infos[node_id("d")] = member("d", entry="elsewhere:1")
 
-    assert [card.node_id for card in view.members()] == [A]
+    assert [node_info.node_id for node_info in view.members()] == [A]
 
 
 def test_only_a_node_that_answers_has_a_zone() -> None:
@@ -54,7 +54,7 @@ def test_a_node_that_the_cluster_hears_is_no_gap_once_the_cluster_has_checked() 
     assert view_of(empty("m"), away="a").gaps([LOST])
 
 
-def test_void_cards_count_only_from_calls_after_the_last_loss_of_a_disk() -> None:
+def test_void_node_infos_count_only_from_calls_after_the_last_loss_of_a_disk() -> None:
     void, new_disk = member("a", is_void=True), answer(empty("m"), age_ms=0)
 
     assert view_of(void, new_disk).are_void([A])
@@ -90,10 +90,10 @@ def test_beside_an_unresponsive_entry_a_replacement_waits_until_no_name_can_be_o
 
 def test_after_a_swap_of_addresses_the_spare_empty_node_is_the_replacement() -> None:
     rows = [LOST, master("c"), silent(master("b"))]
-    cards = member("c", entry="a:1"), empty("m", at="b"), empty("n", at="c")
+    node_infos = member("c", entry="a:1"), empty("m", at="b"), empty("n", at="c")
 
-    assert view_of(*cards).replacements(rows) == {A: N, B: M}
-    assert view_of(*cards, away="z").replacements(rows) == {B: M}
+    assert view_of(*node_infos).replacements(rows) == {A: N, B: M}
+    assert view_of(*node_infos, away="z").replacements(rows) == {B: M}
 
 
 def test_a_foreign_node_at_an_entry_shows_no_swap() -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from cluster.bootstrap.discovery import ANSWER, HURRIED_MS, MODULE_ID, QUESTION
 from cluster.bootstrap.engine import LOG_MS, REST_MS, SEARCH_MS, BootstrapEngine
-from cluster.bootstrap.node_info import Card, Stage
+from cluster.bootstrap.node_info import NodeInfo, Stage
 from cluster.bootstrap.spares import SPARE_MS
 from cluster.errors import ConfigError
 from cluster.gossip.effects import RefuseReplicas
@@ -27,23 +27,23 @@ def node() -> NodeHarness:
     return NodeHarness()
 
 
-def card_of(node: NodeHarness) -> Card:
+def node_info_of(node: NodeHarness) -> NodeInfo:
     return node.asked_by(member("z"))._replace(lacks_asker=False)
 
 
-def reason_after(node: NodeHarness, *cards: Card) -> str:
-    """Let these cards answer new calls, and return the reason to wait after the next tick."""
+def reason_after(node: NodeHarness, *node_infos: NodeInfo) -> str:
+    """Let these node infos answer new calls, and return the reason to wait after the next tick."""
     node.wait(100)
-    node.has_answers(*cards)
+    node.has_answers(*node_infos)
     node.bootstrap.tick()
     return node.bootstrap.reason
 
 
-def empty_members(node: NodeHarness, letters: str) -> list[Card]:
-    return [empty(letter, terms=card_of(node).terms) for letter in letters]
+def empty_members(node: NodeHarness, letters: str) -> list[NodeInfo]:
+    return [empty(letter, terms=node_info_of(node).terms) for letter in letters]
 
 
-# -- the card -------------------------------------------------------------------------------------
+# -- the node info -------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -66,15 +66,15 @@ def test_the_stage_of_a_node(recorded: Stage | None, has: str, stage: Stage) -> 
         node.peer("a").set_flag(NodeFlags.HANDSHAKE, has == "handshake")
 
     assert node.start(recorded and record_of(stage=recorded)).stage is stage
-    assert card_of(node).has_keys == (has == "keys")
+    assert node_info_of(node).has_keys == (has == "keys")
 
 
 @pytest.mark.parametrize(("announced", "told"), [("", "10.7.7.7"), ("any text", "")])
-def test_a_card_has_the_own_address_unless_one_is_announced(node: NodeHarness, announced: str, told: str) -> None:
+def test_a_node_info_has_the_own_address_unless_one_is_announced(node: NodeHarness, announced: str, told: str) -> None:
     node.start()
     node.myself.ip, node.ctx.settings.cluster_announce_ip = "10.7.7.7", announced
 
-    assert card_of(node).ip == told
+    assert node_info_of(node).ip == told
 
 
 def test_a_damaged_record_stops_the_start(node: NodeHarness) -> None:
@@ -88,20 +88,27 @@ def test_an_empty_node_has_the_entry_at_which_it_answers_itself(node: NodeHarnes
     node.start()
     node.has_answers(empty("b"), empty(ME))
 
-    assert card_of(node)._replace(terms="", known=()) == empty(ME, has_data=True)
+    assert node_info_of(node)._replace(terms="", known=()) == empty(ME, has_data=True)
 
 
 @pytest.mark.parametrize(
     ("stage", "is_active", "mode"), [(Stage.BOOTSTRAPPING, False, "yes"), (Stage.MEMBER, True, "on-request")]
 )
-def test_the_card_of_a_member_shows_its_record(node: NodeHarness, stage: Stage, is_active: bool, mode: str) -> None:
+def test_the_node_info_of_a_member_shows_its_record(
+    node: NodeHarness, stage: Stage, is_active: bool, mode: str
+) -> None:
     node.peer("a")
     node.own.is_active = is_active
     node.start(record_of(ME, stage, mode="yes", gone=[A]))
 
-    card = card_of(node)
+    node_info = node_info_of(node)
 
-    assert (card.entry, card.mode, card.gone, card.is_void) == ("m:1", mode, (A,), stage is Stage.BOOTSTRAPPING)
+    assert (node_info.entry, node_info.mode, node_info.gone, node_info.is_void) == (
+        "m:1",
+        mode,
+        (A,),
+        stage is Stage.BOOTSTRAPPING,
+    )
 
 
 @pytest.mark.parametrize(("is_complete", "is_loading"), [(False, False), (True, False), (False, True)])
@@ -112,14 +119,14 @@ def test_a_replica_has_data_if_its_copy_is_complete_or_under_way(
     node.data.is_complete, node.own.is_loading = is_complete, is_loading
     node.start()
 
-    assert card_of(node).has_data == (is_complete or is_loading)
+    assert node_info_of(node).has_data == (is_complete or is_loading)
 
 
 def test_a_master_has_data(node: NodeHarness) -> None:
     node.data.is_complete = False
     node.start()
 
-    assert card_of(node).has_data
+    assert node_info_of(node).has_data
 
 
 @pytest.mark.parametrize(("replicas", "must_agree"), [(2, True), (0, False)])
@@ -128,11 +135,11 @@ def test_only_the_founders_of_one_shard_must_agree_in_their_databases(
 ) -> None:
     node = NodeHarness(cluster_replicas=replicas)
     node.start()
-    terms = card_of(node).terms
+    terms = node_info_of(node).terms
 
     monkeypatch.setattr(type(node.settings), "database_count", lambda _settings: 7)
 
-    assert (card_of(node).terms != terms) == must_agree
+    assert (node_info_of(node).terms != terms) == must_agree
 
 
 # -- messages -------------------------------------------------------------------------------------
@@ -171,7 +178,7 @@ def test_only_an_empty_node_gets_the_table_and_only_from_a_node_in_a_cluster(nod
     ],
 )
 def test_the_confirmation_of_a_founder_makes_an_empty_node_drop_its_answers(
-    node: NodeHarness, asker: Card, is_empty: bool, drops: bool
+    node: NodeHarness, asker: NodeInfo, is_empty: bool, drops: bool
 ) -> None:
     node.data.slots_with_keys = set() if is_empty else {0}
     discovery = node.start().discovery
@@ -185,7 +192,7 @@ def test_the_confirmation_of_a_founder_makes_an_empty_node_drop_its_answers(
 @pytest.mark.parametrize(
     ("last", "is_news"), [(None, True), (member("a"), False), (empty("a"), True), (member("z", entry="a:1"), True)]
 )
-def test_a_question_with_news_is_followed_by_a_call(node: NodeHarness, last: Card | None, is_news: bool) -> None:
+def test_a_question_with_news_is_followed_by_a_call(node: NodeHarness, last: NodeInfo | None, is_news: bool) -> None:
     contact = node.start().discovery.contacts["a:1"]
     node.has_answers(*filter(None, [last]))
     contact.called_ms = node.now_ms - HURRIED_MS
@@ -217,7 +224,7 @@ def test_a_member_uses_the_questions_of_others_and_the_answers_to_its_calls(
     assert (node.bootstrap.stage is Stage.REPLACED) == counts
 
 
-def test_a_node_that_was_reset_takes_nothing_from_cards(node: NodeHarness) -> None:
+def test_a_node_that_was_reset_takes_nothing_from_node_infos(node: NodeHarness) -> None:
     node.start(record_of())
 
     node.asked_by(member("a", knows=ME, stage=Stage.JOINING))
@@ -225,29 +232,29 @@ def test_a_node_that_was_reset_takes_nothing_from_cards(node: NodeHarness) -> No
     assert list(node.state.nodes) == [M]
 
 
-def test_a_damaged_card_gets_no_answer(node: NodeHarness) -> None:
+def test_a_damaged_node_info_gets_no_answer(node: NodeHarness) -> None:
     header = node.header(stranger("a"), MessageType.MODULE)
 
-    node.start().on_card(node.link_from("10.0.0.1"), header, Module(MODULE_ID, QUESTION, b"{"))
+    node.start().on_node_info(node.link_from("10.0.0.1"), header, Module(MODULE_ID, QUESTION, b"{"))
 
-    assert node.sent_cards() == []
+    assert node.sent_node_infos() == []
 
 
 # -- an empty node --------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
-    ("cards", "reason"),
+    ("node_infos", "reason"),
     [
         ([empty(ME), empty(ME, at="a")], "a:1 and m:1 both lead to this node"),
         ([empty("a"), empty("b")], "waiting for m:1 (its name has no address yet)"),
         ([empty("a"), empty("b"), empty("z", at=ME)], "no entry of cluster-members leads to this node"),
     ],
 )
-def test_an_empty_node_needs_exactly_one_entry(node: NodeHarness, cards: list[Card], reason: str) -> None:
+def test_an_empty_node_needs_exactly_one_entry(node: NodeHarness, node_infos: list[NodeInfo], reason: str) -> None:
     node.start()
 
-    assert reason_after(node, *cards) == reason
+    assert reason_after(node, *node_infos) == reason
 
 
 def test_only_the_first_entry_founds_the_cluster(node: NodeHarness) -> None:
@@ -259,15 +266,15 @@ def test_only_the_first_entry_founds_the_cluster(node: NodeHarness) -> None:
 def test_the_founder_needs_two_rounds_of_calls_with_the_same_nodes() -> None:
     node = NodeHarness("mno")
     node.start()
-    cards = empty_members(node, "mno")
-    cards_after_a_loss = [*cards[:2], cards[2]._replace(node_id=A)]
-    for round_of_calls in (cards, cards_after_a_loss):
+    node_infos = empty_members(node, "mno")
+    node_infos_after_a_loss = [*node_infos[:2], node_infos[2]._replace(node_id=A)]
+    for round_of_calls in (node_infos, node_infos_after_a_loss):
         node.has_answers(*round_of_calls)
         assert reason_after(node) == CONFIRM
-    assert card_of(node).is_confirming
+    assert node_info_of(node).is_confirming
 
     node.wait(100)
-    node.has_answers(*cards_after_a_loss)
+    node.has_answers(*node_infos_after_a_loss)
     assert reason_after(node) == CONNECT
     assert node.bootstrap.stage is Stage.BOOTSTRAPPING
     assert node.logs() == ["Cluster members: founding as m:1, a master with 5461 slots."]
@@ -296,15 +303,15 @@ def test_a_replacement_logs_its_place_and_a_loss(former: Any, lines: list[str]) 
 @pytest.mark.parametrize(
     ("caller", "joins"), [(member("b"), True), (member("b", entry="z:1"), False), (empty("b"), False)]
 )
-def test_a_replacement_with_one_answer_joins_when_that_cluster_has_called_it(caller: Card, joins: bool) -> None:
+def test_a_replacement_with_one_answer_joins_when_that_cluster_has_called_it(caller: NodeInfo, joins: bool) -> None:
     node = NodeHarness("ab")
     node.start()
-    cards = (empty(ME, at="a"), member("b", (silent(replica("a", "b")), master("b", 1))))
-    assert "none has called this node" in reason_after(node, *cards)
+    node_infos = (empty(ME, at="a"), member("b", (silent(replica("a", "b")), master("b", 1))))
+    assert "none has called this node" in reason_after(node, *node_infos)
 
     node.asked_by(caller)
 
-    assert (reason_after(node, *cards) == CONNECT) == joins
+    assert (reason_after(node, *node_infos) == CONNECT) == joins
 
 
 def test_a_bootstrap_member_needs_no_call_of_its_cluster() -> None:
@@ -356,11 +363,11 @@ def test_a_replaced_or_forgotten_node_is_a_spare_when_its_list_lacks_it(
 def test_a_spare_stays_one_for_the_time_of_a_short_join(waited_ms: int) -> None:
     node = NodeHarness("amn")
     node.start()
-    cards = (member("a", [master("a", 1)]), empty(ME))
-    reason_after(node, *cards)
+    node_infos = (member("a", [master("a", 1)]), empty(ME))
+    reason_after(node, *node_infos)
     node.wait(waited_ms)
 
-    assert reason_after(node, *cards, empty("n")) == CONNECT
+    assert reason_after(node, *node_infos, empty("n")) == CONNECT
 
     assert node.bootstrap.is_spare == bool(waited_ms)
     node.wait(SPARE_MS)
@@ -439,7 +446,7 @@ def test_a_node_with_keys_calls_no_entry(node: NodeHarness) -> None:
 
 
 @pytest.mark.parametrize(
-    ("stage", "cards", "pauses_ms"),
+    ("stage", "node_infos", "pauses_ms"),
     [
         pytest.param(Stage.MEMBER, [], (REST_MS, SEARCH_MS), id="a member"),
         pytest.param(Stage.BOOTSTRAPPING, [], (HURRIED_MS, HURRIED_MS), id="a new node"),
@@ -448,15 +455,15 @@ def test_a_node_with_keys_calls_no_entry(node: NodeHarness) -> None:
     ],
 )
 def test_the_pauses_between_the_calls_of_a_heard_and_an_unresponsive_node(
-    node: NodeHarness, stage: Stage, cards: list[Card], pauses_ms: tuple[int, int]
+    node: NodeHarness, stage: Stage, node_infos: list[NodeInfo], pauses_ms: tuple[int, int]
 ) -> None:
     node.heard("a"), node.peer("b")
     found: list[int] = []
-    node.start(record_of("abm", stage)).discovery.advance = lambda pause_ms, _card: found.extend(
+    node.start(record_of("abm", stage)).discovery.advance = lambda pause_ms, _node_info: found.extend(
         pause_ms(entry(letter)) for letter in "ab"
     )
 
-    reason_after(node, *cards)
+    reason_after(node, *node_infos)
 
     assert tuple(found) == pauses_ms
 

@@ -1,4 +1,4 @@
-"""Tests of the card, of the record in nodes.conf, and of the entries of the list."""
+"""Tests of the node info, of the record in nodes.conf, and of the entries of the list."""
 
 from __future__ import annotations
 
@@ -6,17 +6,19 @@ import json
 
 import pytest
 
-from cluster.bootstrap.node_info import Card, Record, Row, Stage, decode_card, encode_card, parse_record
+from cluster.bootstrap.node_info import NodeInfo, Record, Row, Stage, decode_node_info, encode_node_info, parse_record
 from cluster.net.hosts import parse_member
 
 ID, OTHER = "a" * 40, "b" * 40
-CARD = Card(ID, Stage.MEMBER, "[::1]:7000@9", gone=(OTHER,), rows=(Row(ID, "a:1", slots=0b1110101, ip="::1", port=7),))
+NODE_INFO = NodeInfo(
+    ID, Stage.MEMBER, "[::1]:7000@9", gone=(OTHER,), rows=(Row(ID, "a:1", slots=0b1110101, ip="::1", port=7),)
+)
 
 
-def test_a_card_is_read_as_it_was_written_also_with_a_later_field() -> None:
-    later = json.loads(encode_card(CARD)) | {"later": 1}
+def test_a_node_info_is_read_as_it_was_written_also_with_a_later_field() -> None:
+    later = json.loads(encode_node_info(NODE_INFO)) | {"later": 1}
 
-    assert decode_card(json.dumps(later).encode()) == CARD
+    assert decode_node_info(json.dumps(later).encode()) == NODE_INFO
 
 
 @pytest.mark.parametrize(
@@ -31,9 +33,9 @@ def test_a_card_is_read_as_it_was_written_also_with_a_later_field() -> None:
         {"rows": [{"node_id": ID, "slots": "16384"}]},
     ],
 )
-def test_a_damaged_card_is_refused(damage: dict[str, object]) -> None:
+def test_a_damaged_node_info_is_refused(damage: dict[str, object]) -> None:
     with pytest.raises(ValueError):  # The text is of no use to anybody.
-        decode_card(json.dumps(json.loads(encode_card(CARD)) | damage).encode())
+        decode_node_info(json.dumps(json.loads(encode_node_info(NODE_INFO)) | damage).encode())
 
 
 def test_a_record_is_read_as_it_was_written() -> None:
@@ -43,11 +45,11 @@ def test_a_record_is_read_as_it_was_written() -> None:
     assert parse_record(str(Record())) == Record()
 
 
-def test_a_card_knows_nodes_by_the_beginnings_of_their_ids() -> None:
-    card = CARD._replace(known=(ID[:12],))
+def test_a_node_info_knows_nodes_by_the_beginnings_of_their_ids() -> None:
+    node_info = NODE_INFO._replace(known=(ID[:12],))
 
-    assert card.knows(ID)
-    assert not card.knows(OTHER)
+    assert node_info.knows(ID)
+    assert not node_info.knows(OTHER)
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.bootstrap.node_info import Card
+from cluster.bootstrap.node_info import NodeInfo
 from cluster.bootstrap.outages import cause_of_outage
 from cluster.gossip.nodes import ClusterHealth
 from cluster.gossip.state import Backup
@@ -12,7 +12,7 @@ from tests.bootstrap.harness import NodeHarness, answer, empty, member, record_o
 
 
 @pytest.mark.parametrize(
-    ("members", "card", "words"),
+    ("members", "node_info", "words"),
     [
         ("am", None, "its name has no address yet"),
         ("am", member("a"), "its name has no address yet"),
@@ -20,13 +20,15 @@ from tests.bootstrap.harness import NodeHarness, answer, empty, member, record_o
         ("m", None, "it is not in cluster-members"),
     ],
 )
-def test_a_member_names_the_unresponsive_masters_with_slots(members: str, card: Card | None, words: str) -> None:
+def test_a_member_names_the_unresponsive_masters_with_slots(
+    members: str, node_info: NodeInfo | None, words: str
+) -> None:
     node = NodeHarness(members)
     node.state.assign_slots(1, node.peer("a"))
     node.peer("b")
     contacts = node.discovery().contacts
-    if card is not None:
-        contacts["a:1"].answer = answer(card)
+    if node_info is not None:
+        contacts["a:1"].answer = answer(node_info)
 
     assert cause_of_outage(node.ctx, record_of("abm"), contacts) == f"no answer from master a:1 ({words})"
 

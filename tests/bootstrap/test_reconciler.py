@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from cluster.bootstrap.node_info import Card, Stage
+from cluster.bootstrap.node_info import NodeInfo, Stage
 from cluster.bootstrap.reconciler import FORGOTTEN, HEARING_MS, TURN_MS, Reconciler
 from cluster.bootstrap.waiting import LOST_MASTERS
 from cluster.gossip.effects import OpenLink
@@ -28,10 +28,10 @@ def node() -> NodeHarness:
     return NodeHarness()
 
 
-def show(node: NodeHarness, reconciler: Reconciler, card: Card, address_of: str = "") -> None:
-    """Show a card that comes from the usual address of its node, or from that of another one."""
-    sender = stranger(address_of or card.node_id[0])
-    reconciler.on_card(node.link_from(sender.ip), node.header(sender, MessageType.MODULE), card)
+def show(node: NodeHarness, reconciler: Reconciler, node_info: NodeInfo, address_of: str = "") -> None:
+    """Show a node info that comes from the usual address of its node, or from that of another one."""
+    sender = stranger(address_of or node_info.node_id[0])
+    reconciler.on_node_info(node.link_from(sender.ip), node.header(sender, MessageType.MODULE), node_info)
 
 
 # -- the record -----------------------------------------------------------------------------------
@@ -79,7 +79,7 @@ def test_an_entry_is_heard_if_all_of_its_nodes_are(node: NodeHarness) -> None:
 def test_a_node_keeps_its_entry_while_it_answers_there_and_otherwise_gets_the_latest(node: NodeHarness) -> None:
     node.peer("a"), node.peer("b")
     reconciler = node.reconciler("abz")
-    older = [answer(card, START_MS - 1) for card in (member("a"), member("b", entry="d:1"))]
+    older = [answer(node_info, START_MS - 1) for node_info in (member("a"), member("b", entry="d:1"))]
 
     reconciler.advance(view_of(*older, member("a", entry="c:1"), member("b", entry="e:1"), member("y")))
 
@@ -154,10 +154,10 @@ def test_the_record_keeps_the_mode_until_the_node_is_a_member_of_a_durable_shard
     assert reconciler.record.mode == mode
 
 
-# -- cards ----------------------------------------------------------------------------------------
+# -- node infos ----------------------------------------------------------------------------------------
 
 
-def test_a_node_that_a_card_names_as_replaced_stops(node: NodeHarness) -> None:
+def test_a_node_that_a_node_info_names_as_replaced_stops(node: NodeHarness) -> None:
     reconciler = node.reconciler()
 
     show(node, reconciler, member("a", gone=(M,)))
@@ -167,7 +167,7 @@ def test_a_node_that_a_card_names_as_replaced_stops(node: NodeHarness) -> None:
 
 
 @pytest.mark.parametrize(
-    ("card", "is_added"),
+    ("node_info", "is_added"),
     [
         (member("c", knows=ME, stage=Stage.JOINING), True),
         (member("c", knows=ME, gone=(A,)), True),
@@ -177,10 +177,10 @@ def test_a_node_that_a_card_names_as_replaced_stops(node: NodeHarness) -> None:
         (member("c", knows=ME, gone=(A,), stage=Stage.REPLACED), False),
     ],
 )
-def test_only_a_newcomer_or_a_replacement_adds_itself(node: NodeHarness, card: Card, is_added: bool) -> None:
+def test_only_a_newcomer_or_a_replacement_adds_itself(node: NodeHarness, node_info: NodeInfo, is_added: bool) -> None:
     node.peer("a"), node.peer("b")
 
-    show(node, node.reconciler(gone=[B]), card)
+    show(node, node.reconciler(gone=[B]), node_info)
 
     assert (C in node.state.nodes) == is_added
 
@@ -189,7 +189,7 @@ def test_only_a_newcomer_or_a_replacement_adds_itself(node: NodeHarness, card: C
     ("claimed", "ip", "is_tried"),
     [("z:1", "10.7.7.7", True), ("a:1", "10.7.7.7", False), ("z:1", "127.0.1.1", False), ("z:1", "", False)],
 )
-def test_a_node_tries_the_address_on_the_card_of_a_newcomer_that_its_list_lacks(
+def test_a_node_tries_the_address_on_the_node_info_of_a_newcomer_that_its_list_lacks(
     node: NodeHarness, claimed: str, ip: str, is_tried: bool
 ) -> None:
     show(node, node.reconciler(), member("c", knows=ME, stage=Stage.JOINING, entry=claimed, ip=ip))
@@ -211,7 +211,7 @@ def test_a_node_that_was_forgotten_or_replaced_does_not_add_itself(node: NodeHar
 @pytest.mark.parametrize(
     ("recorded", "claimed", "result"), [("", "b:1", "b:1"), ("a", "b:1", "a:1"), ("a", "z:1", "z:1"), ("a", "", "a:1")]
 )
-def test_a_card_gives_only_an_entry_that_the_own_calls_do_not_give(
+def test_a_node_info_gives_only_an_entry_that_the_own_calls_do_not_give(
     node: NodeHarness, recorded: str, claimed: str, result: str
 ) -> None:
     node.peer("a")
@@ -225,7 +225,7 @@ def test_a_card_gives_only_an_entry_that_the_own_calls_do_not_give(
 @pytest.mark.parametrize(
     ("is_heard", "address_of", "migrations"), [(False, "z", True), (True, "z", False), (False, "a", False)]
 )
-def test_an_unresponsive_node_is_sought_at_the_address_of_its_card(
+def test_an_unresponsive_node_is_sought_at_the_address_of_its_node_info(
     node: NodeHarness, is_heard: bool, address_of: str, migrations: bool
 ) -> None:
     node.heard("a") if is_heard else node.peer("a")
@@ -242,7 +242,7 @@ def test_an_unresponsive_node_gets_a_link_at_once_if_it_answers_a_call_at_a_new_
     peer, call = node.peer("a"), node.link_from(stranger(address_of).ip)
     peer.link, call.inbound = None, False
 
-    node.reconciler().on_card(call, node.header(stranger(address_of), MessageType.MODULE), member("a", knows=ME))
+    node.reconciler().on_node_info(call, node.header(stranger(address_of), MessageType.MODULE), member("a", knows=ME))
 
     assert (peer.ip, peer.link is not None) == (call.peer_ip, migrations)
 
@@ -284,7 +284,7 @@ def test_a_node_is_outside_of_its_list_if_it_hears_others_at_all_entries(node: N
 
 
 @pytest.mark.parametrize(
-    ("cards", "reason"),
+    ("node_infos", "reason"),
     [
         ([member("z")], "z:1 is in another cluster"),
         ([member("z", stage=Stage.JOINING)], ""),
@@ -292,17 +292,17 @@ def test_a_node_is_outside_of_its_list_if_it_hears_others_at_all_entries(node: N
         ([member("a"), member("b", knows=ME)], ""),
     ],
 )
-def test_a_node_names_members_that_do_not_know_it(node: NodeHarness, cards: list[Card], reason: str) -> None:
+def test_a_node_names_members_that_do_not_know_it(node: NodeHarness, node_infos: list[NodeInfo], reason: str) -> None:
     node.peer("a"), node.peer("b")
 
-    assert node.reconciler().advance(view_of(MYSELF, *cards)) == reason
+    assert node.reconciler().advance(view_of(MYSELF, *node_infos)) == reason
 
 
 # -- the beginning --------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
-    ("stage", "card", "waits"),
+    ("stage", "node_info", "waits"),
     [
         (Stage.BOOTSTRAPPING, member("a", knows=ME, stage=Stage.BOOTSTRAPPING), True),
         (Stage.BOOTSTRAPPING, member("a"), True),
@@ -311,12 +311,12 @@ def test_a_node_names_members_that_do_not_know_it(node: NodeHarness, cards: list
     ],
 )
 def test_a_new_node_waits_for_unresponsive_nodes_only_while_no_node_serves(
-    node: NodeHarness, stage: Stage, card: Card, waits: bool
+    node: NodeHarness, stage: Stage, node_info: NodeInfo, waits: bool
 ) -> None:
     node.heard("a"), node.peer("b")
     reconciler = node.reconciler("abm", stage)
 
-    assert reconciler.advance(view_of(card, away=ME)) == "waiting for b:1 to connect" * waits
+    assert reconciler.advance(view_of(node_info, away=ME)) == "waiting for b:1 to connect" * waits
     assert reconciler.record.stage is (stage if waits else Stage.MEMBER)
 
 
@@ -475,7 +475,7 @@ def test_a_replica_names_the_lack_of_a_majority() -> None:
 
 
 @pytest.mark.parametrize(
-    ("stage", "card", "gives_up"),
+    ("stage", "node_info", "gives_up"),
     [
         (Stage.BOOTSTRAPPING, {"is_void": True}, True),
         (Stage.BOOTSTRAPPING, {}, False),
@@ -483,11 +483,11 @@ def test_a_replica_names_the_lack_of_a_majority() -> None:
     ],
 )
 def test_a_member_gives_up_its_durable_shard_only_if_all_replicas_are_void(
-    stage: Stage, card: dict[str, Any], gives_up: bool
+    stage: Stage, node_info: dict[str, Any], gives_up: bool
 ) -> None:
     node = Orphan(stage=stage)
     node.state.durable_members = (A, M)
-    node.view = view_of(member(ME, **card), empty("z", at="a"))
+    node.view = view_of(member(ME, **node_info), empty("z", at="a"))
 
     assert not node.stands()
     assert node.own.has_given_up == gives_up
@@ -560,7 +560,7 @@ def test_a_node_without_an_address_seeks_no_neighbour(node: NodeHarness) -> None
 
 
 @pytest.mark.parametrize("age_ms", [0, 1])
-def test_a_card_from_before_the_join_does_not_show_that_this_node_was_removed(age_ms: int) -> None:
+def test_a_node_info_from_before_the_join_does_not_show_that_this_node_was_removed(age_ms: int) -> None:
     node = NodeHarness()
     node.heard("a")
     reconciler = node.reconciler("am", Stage.JOINING)

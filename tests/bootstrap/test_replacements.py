@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from cluster.bootstrap.node_info import Card, Row
+from cluster.bootstrap.node_info import NodeInfo, Row
 from cluster.bootstrap.replacements import is_durable, row_of_replacement
 from cluster.bootstrap.waiting import LOST_MASTERS, LOST_MEMBERS, MustWait
 from tests.bootstrap.harness import ME, empty, ids, master, member, replica, silent, view_of
@@ -22,7 +22,11 @@ WAITS_FOR_B = "waiting for b:1 to take over from my former self"
 
 
 def decide(
-    rows: list[Row], *cards: Card, replacements: str = "", gone: str = "", others: tuple[Row, ...] = OTHER_SHARDS
+    rows: list[Row],
+    *node_infos: NodeInfo,
+    replacements: str = "",
+    gone: str = "",
+    others: tuple[Row, ...] = OTHER_SHARDS,
 ) -> Row | str:
     """Return the row of ME, or its reason to wait.
 
@@ -32,7 +36,7 @@ def decide(
     former = next(row for row in rows if row.node_id == node_id("a"))
     pairs = {node_id(lost): node_id(replacement) for lost, replacement in ("a" + ME, *replacements.split())}
     try:
-        return row_of_replacement(view_of(source, me, *cards), source, me, former, pairs)
+        return row_of_replacement(view_of(source, me, *node_infos), source, me, former, pairs)
     except MustWait as reason:
         return str(reason)
 
@@ -178,6 +182,6 @@ def test_a_replacement_does_not_follow_a_master_that_has_lost_most_members() -> 
 
 def test_beside_a_master_the_members_that_a_replica_names_do_not_count() -> None:
     rows = [silent(replica("a", "b")), master("b", 1, elects=True), replica("d", "b")]
-    cards = member("b", voters=ids("abd")), member("d", voters=ids("acd"))
+    node_infos = member("b", voters=ids("abd")), member("d", voters=ids("acd"))
 
-    assert decide(rows, *cards, gone="c") == as_replica("b")
+    assert decide(rows, *node_infos, gone="c") == as_replica("b")

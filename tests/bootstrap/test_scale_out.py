@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.bootstrap.node_info import Card, Row, Stage
+from cluster.bootstrap.node_info import NodeInfo, Row, Stage
 from cluster.bootstrap.scale_out import row_of_newcomer
 from cluster.bootstrap.waiting import MustWait
 from tests.bootstrap.harness import ME, empty, ids, master, member, replica, silent, view_of
@@ -15,10 +15,10 @@ NEW_SHARD = Row(node_id(ME), "m:1", node_id(ME), is_master=True, epoch=8)
 TOO_FEW = "a new shard needs 2 new members, and the list has 1"
 
 
-def decide(rows: list[Row], *cards: Card, away: str = "", gone: str = "", replicas: int = 1) -> Row | str:
+def decide(rows: list[Row], *node_infos: NodeInfo, away: str = "", gone: str = "", replicas: int = 1) -> Row | str:
     """Return the row of ME, or its reason to wait. The node ``a`` shows the table."""
     source, me = member("a", rows, epoch=7, gone=ids(gone)), empty(ME)
-    view = view_of(source, me, *cards, away=away)
+    view = view_of(source, me, *node_infos, away=away)
     try:
         return row_of_newcomer(view, source, me, replicas, view.replacements(rows))
     except MustWait as reason:
@@ -69,7 +69,7 @@ def test_a_node_that_has_moved_away_from_my_entry_is_no_former_self() -> None:
 
 
 @pytest.mark.parametrize(
-    ("row", "card"),
+    ("row", "node_info"),
     [
         pytest.param(None, empty("c"), id="an earlier entry"),
         pytest.param(silent(replica("z", "a")), empty("n", at="z"), id="an heir"),
@@ -78,8 +78,8 @@ def test_a_node_that_has_moved_away_from_my_entry_is_no_former_self() -> None:
         pytest.param(replica("z", "a"), empty("z"), id="an outdated answer"),
     ],
 )
-def test_newcomers_go_one_at_a_time(row: Row | None, card: Card) -> None:
-    assert decide([*FULL, row] if row else FULL, card) == f"waiting for {card.entry} to join first"
+def test_newcomers_go_one_at_a_time(row: Row | None, node_info: NodeInfo) -> None:
+    assert decide([*FULL, row] if row else FULL, node_info) == f"waiting for {node_info.entry} to join first"
 
 
 def test_a_newcomer_does_not_wait_for_members_that_have_their_places() -> None:

@@ -38,7 +38,7 @@ MUTATIONS = [
     Mutation(
         "address-stays-old",
         "cluster/bootstrap/reconciler.py",
-        "self._seek(node, link, header, card)",
+        "self._seek(node, link, header, node_info)",
         "pass",
         "a cluster stays down on new addresses",
         "members-in-time",
