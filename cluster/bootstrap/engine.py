@@ -166,7 +166,7 @@ class BootstrapEngine:
             is_void=self.is_void,
             has_keys=not ctx.facts.is_database_empty(),
             has_data=state.myself.is_master or has_data_of_shard(ctx) or shard.is_loading,
-            mode=shard.charter.mode if shard.is_active else record.mode,
+            mode=shard.shard_config.mode if shard.is_active else record.mode,
             voters=self.own.voters,
             epoch=state.current_epoch,
             known=tuple(node_id[:SHORT_ID_LENGTH] for node_id in state.nodes),

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from typing import Final, TypeAlias
 
-from cluster.durability.records import format_charter, parse_charter
+from cluster.durability.records import format_shard_config, parse_shard_config
 from cluster.durability.shard import LEASE_MS, PROMISE_MS, Shard
 
 Ticket: TypeAlias = tuple[int, int, int, bool]
@@ -131,10 +131,13 @@ class Commits:
         return self._lease_until_ms - LEASE_MS >= since_ms
 
     def do_all_agree(self) -> bool:
-        """Return whether all members have stored the charter. A master may forget its only replica instead."""
-        charter, acks = self._shard.charter, [self.progress.get(node.node_id) for node in self._shard.peers()]
-        is_committed = self.committed >= charter.position[1] or len(charter.members) <= 2
-        return is_committed and all(ack is not None and ack.index >= charter.position[1] for ack in acks)
+        """Return whether all members have stored the shard configuration.
+
+        A master may forget its only replica instead.
+        """
+        shard_config, acks = self._shard.shard_config, [self.progress.get(node.node_id) for node in self._shard.peers()]
+        is_committed = self.committed >= shard_config.position[1] or len(shard_config.members) <= 2
+        return is_committed and all(ack is not None and ack.index >= shard_config.position[1] for ack in acks)
 
     def is_greeted(self) -> bool:
         """Return whether a replica waits for the mark that repeats its greeting."""
@@ -146,13 +149,16 @@ class Commits:
         return is_under_way and self._is_majority_near and now_ms - self.marked_ms <= GATHER_MS
 
     def mark(self, now_ms: int) -> None:
-        """Append a mark to the stream. It carries the charter if that is new, or if a replica has greeted."""
+        """Append a mark to the stream.
+
+        It carries the shard configuration if that is new, or if a replica has greeted.
+        """
         shard = self._shard
-        has_new_charter = shard.charter.position > shard.position
-        shard.position = shard.charter.position if has_new_charter else (shard.term, self.needed_index())
+        has_new_shard_config = shard.shard_config.position > shard.position
+        shard.position = shard.shard_config.position if has_new_shard_config else (shard.term, self.needed_index())
         text = b"%d %d %d %d" % (shard.term, shard.position[1], self.committed, now_ms)
-        if has_new_charter or self._greetings:
-            text = b" ".join([text, format_charter(shard.charter).encode(), *self._greetings])
+        if has_new_shard_config or self._greetings:
+            text = b" ".join([text, format_shard_config(shard.shard_config).encode(), *self._greetings])
             self._greetings = []
         self._feed.feed_without_database(_MARK % (len(text), text))
         self._marked_offset = self._stream.master_repl_offset
@@ -185,9 +191,9 @@ class Commits:
         if not self._has_news:
             return
         self._has_news = False
-        charter = self._shard.charter
-        quorum = max(charter.quorum, 2)
-        votes = [self.progress[node_id] for node_id in charter.members[1:] if node_id in self.progress]
+        shard_config = self._shard.shard_config
+        quorum = max(shard_config.quorum, 2)
+        votes = [self.progress[node_id] for node_id in shard_config.members[1:] if node_id in self.progress]
         votes.append(Progress(self._stored, now_ms, now_ms))
         if len(votes) < quorum:
             return
@@ -212,12 +218,12 @@ class Commits:
         if term < 0 or not 0 <= committed <= index:
             raise ValueError("invalid numbers")
         if len(words) > 4:
-            charter = parse_charter(words[4].decode())
-            if charter.shard_id != shard.charter.shard_id:
+            shard_config = parse_shard_config(words[4].decode())
+            if shard_config.shard_id != shard.shard_config.shard_id:
                 self._stream.required_replid = ""  # The next marks are another shard's. The master's LEAD settles it.
                 return
             shard.ctx.now_ms = now_ms
-            shard.adopt(charter)
+            shard.adopt(shard_config)
             if self._greeting() in words[5:]:
                 shard.confirm_data()
         if term == shard.term:

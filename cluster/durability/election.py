@@ -1,15 +1,15 @@
 """Elections inside a durable shard: a poll that changes nothing, then votes in a new term.
 
-Invariants  A member votes once in a term, for a candidate whose position and charter are not behind its own, and not
-            while the lease of a master depends on its promise. A winner has the votes of a majority. Among the voters
-            is a node of every majority that can have committed a write, with an intact memory of that write.
+Invariants  A member votes once in a term, for a candidate whose position and shard configuration are not behind its
+            own, and not while the lease of a master depends on its promise. A winner has the votes of a majority. Among
+            the voters is a node of every majority that can have committed a write, with an intact memory of that write.
 Exception   If all members vote, positions from files that were not synced count too. The winner then has all that is
             left in the shard.
             No node without complete data is a candidate, also not the only member. takeover.py has the operator's way.
             No node is a candidate against a master that has got the shard's slots in its absence (later_owners.py).
 Roles       After a stop of the whole cluster, the replicas leave the first election to their master for a while.
-Spec        Raft (Ongaro and Ousterhout) with PreVote. Charters spread and are compared as in "Design and Analysis of a
-            Logless Dynamic Reconfiguration Protocol" (Schultz and others).
+Spec        Raft (Ongaro and Ousterhout) with PreVote. Shard configurations spread and are compared as in "Design and
+            Analysis of a Logless Dynamic Reconfiguration Protocol" (Schultz and others).
 """
 
 from __future__ import annotations
@@ -112,7 +112,7 @@ class Election:
         if shard.leads or shard.exile or not (is_ordered or self.misses_master()):
             self._asked, self._attempts, self._complain_ms, self._ballot_until_ms = None, 0, 0, 0
             self._content_ms = ctx.now_ms
-        elif shard.charter.members == (shard.my_id,) and self._is_eligible():
+        elif shard.shard_config.members == (shard.my_id,) and self._is_eligible():
             shard.enter_term(shard.term + 1)
             self._win([shard.my_id])
         elif ctx.age_ms(self._asked_ms) >= REPEAT_MS:
@@ -120,7 +120,8 @@ class Election:
             self._complain()
             if ctx.now_ms >= self._ballot_until_ms:
                 self._collect(Kind.SUPPORT)
-                # A node that cannot be elected polls too: a master answers it, and so does a node with a later charter.
+                # A node that cannot be elected polls too: a master answers it, and so does a node with a later shard
+                # configuration.
                 shard.tell(shard.peers(), Kind.POLL, is_ordered=is_ordered)
             elif self._asked == (Kind.VOTE, shard.term):
                 self._request_votes()
@@ -135,7 +136,7 @@ class Election:
 
     def _has_consent(self) -> bool:
         """Return whether the last master is for this node. With its vote, it has given up its lease."""
-        master_id = self._shard.charter.members[0]
+        master_id = self._shard.shard_config.members[0]
         return master_id in self._answers or master_id == self._shard.my_id
 
     def on_answer(self, sender: Node, note: Note) -> None:
@@ -149,7 +150,7 @@ class Election:
             return
         if not self._has_enough_answers():
             # The master's vote frees the others from their promises. The master repeats that vote for each request.
-            if is_first and note.kind is Kind.VOTE and sender.node_id == shard.charter.members[0]:
+            if is_first and note.kind is Kind.VOTE and sender.node_id == shard.shard_config.members[0]:
                 self._request_votes()
             return
         if note.kind is Kind.VOTE:
@@ -191,12 +192,12 @@ class Election:
         if self.later_owners.is_listening() or self.later_owners.objection():
             return False
         is_willing = state.myself.is_master or state.manual.can_start or not state.myself.is_nofailover
-        return is_willing and shard.my_id in shard.charter.members
+        return is_willing and shard.my_id in shard.shard_config.members
 
     def _has_enough_answers(self) -> bool:
         shard = self._shard
         answers = self._answers | {shard.my_id: shard.memory}
-        return shard.is_enough([answers[node_id] for node_id in shard.charter.members if node_id in answers])
+        return shard.is_enough([answers[node_id] for node_id in shard.shard_config.members if node_id in answers])
 
     def _await_outcome(self) -> None:
         ctx = self._ctx
@@ -217,7 +218,7 @@ class Election:
         promotions.keep(ctx, promotion)
         for hook in ctx.hooks.on_promotion:
             hook()
-        if lineage.is_unused(shard.charter):  # Also after a restart, because a crash can undo the deletions.
+        if lineage.is_unused(shard.shard_config):  # Also after a restart, because a crash can undo the deletions.
             self.takeover.slots.drop_moved_keys()
         health.trust_configuration(ctx)
         ctx.todo(SAVE_UPDATE_FSYNC)
@@ -241,7 +242,7 @@ class Election:
     def _loss(self, voter_ids: list[str]) -> Loss:
         if not voter_ids:
             return Loss.POSSIBLE if self._shard.has_data else Loss.INCOMPLETE_COPY
-        return Loss.NONE if self._shard.charter.mode == "yes" else Loss.NONE_DURABLE
+        return Loss.NONE if self._shard.shard_config.mode == "yes" else Loss.NONE_DURABLE
 
     def lead(self) -> None:
         """Begin this node's term as master. Its data set is that of the shard from now on."""
@@ -255,10 +256,17 @@ class Election:
     def _take_over(self) -> None:
         """Found a new shard, as its master and only member. The other nodes decide whether they join (lineage.py)."""
         shard = self._shard
-        charter, loss = lineage.found(shard, self.takeover.slots.settle()), self._describe_loss()
-        shard.log(f"taking over without a majority (user request). I begin the new shard {charter.shard_id}. {loss}")
-        shard.charter, shard.members_since, shard.exile, shard.is_new = charter, charter.position, None, False
-        shard.enter_term(charter.position[0])
+        shard_config, loss = lineage.found(shard, self.takeover.slots.settle()), self._describe_loss()
+        shard.log(
+            f"taking over without a majority (user request). I begin the new shard {shard_config.shard_id}. {loss}"
+        )
+        shard.shard_config, shard.members_since, shard.exile, shard.is_new = (
+            shard_config,
+            shard_config.position,
+            None,
+            False,
+        )
+        shard.enter_term(shard_config.position[0])
         has_foreign_data = self._ctx.has_foreign_data()
         self._win([])
         if has_foreign_data:
@@ -299,8 +307,8 @@ class Election:
             self._has_master_stepped_down = True
             if note.position < shard.position:
                 shard.returned_ms = 0  # That master cannot be elected.
-        if shard.members_since <= note.position < shard.charter.position:
-            shard.send([sender], Note(Kind.MEMBERS, shard.term, shard.charter, shard.members_since))
+        if shard.members_since <= note.position < shard.shard_config.position:
+            shard.send([sender], Note(Kind.MEMBERS, shard.term, shard.shard_config, shard.members_since))
         if note.is_ordered:
             if not shard.leads:  # A master answers with LEAD.
                 shard.tell([sender], Kind.STATUS, has_data=shard.has_data or shard.is_loading)
@@ -314,7 +322,7 @@ class Election:
     def on_members(self, note: Note) -> None:
         """Take over the position since which the members are the same."""
         shard = self._shard
-        if note.charter.position == shard.charter.position and note.position < shard.members_since:
+        if note.shard_config.position == shard.shard_config.position and note.position < shard.members_since:
             shard.members_since = note.position
             shard.save()
 
@@ -351,7 +359,7 @@ class Election:
 
     def _is_up_to_date(self, note: Note) -> bool:
         shard = self._shard
-        is_informed = note.term == shard.term and note.charter.position >= shard.charter.position
+        is_informed = note.term == shard.term and note.shard_config.position >= shard.shard_config.position
         return is_informed and note.position >= shard.position
 
     def on_lead(self, master: Node, note: Note, claimed: int) -> None:

@@ -26,9 +26,9 @@ from cluster.durability.invariants import Invariants
 from cluster.durability.lineage import Lineage, is_unused, with_past
 from cluster.durability.members import Members
 from cluster.durability.mode_changes import Orders
-from cluster.durability.records import Charter, Kind, Note, decode_note
+from cluster.durability.records import Kind, Note, ShardConfig, decode_note
 from cluster.durability.shard import MODULE_ID, Shard
-from cluster.durability.shard_configs import Charters
+from cluster.durability.shard_configs import ShardConfigs
 from cluster.durability.storage import Storage
 from cluster.durability.stream_watchdog import StreamWatch
 from cluster.errors import ConfigError
@@ -85,7 +85,7 @@ class Durability:
         self._invariants = Invariants(self.shard, self.commits)
         self.members = Members(self.shard, self.commits)
         self.stream_watch = StreamWatch(self.shard)
-        self._charters = Charters(self.shard, self.commits, self.members)
+        self._shard_configs = ShardConfigs(self.shard, self.commits, self.members)
         self._outbid_ms: int | None = None
         """The time since which another node claims slots of this master under a greater epoch."""
         self._defended_ms = 0
@@ -144,7 +144,7 @@ class Durability:
         That includes a move of slots, because MIGRATE cannot ask for it, and a master whose own file lacks the writes.
         """
         state, shard = self._ctx.state, self.shard
-        if shard.wanted_mode == "yes" or (shard.is_active and shard.charter.mode != "on-request"):
+        if shard.wanted_mode == "yes" or (shard.is_active and shard.shard_config.mode != "on-request"):
             return True
         return bool(state.importing or state.migrating or (state.failing_files and state.myself.is_master))
 
@@ -167,13 +167,13 @@ class Durability:
     def refusal_of_master(self, now_ms: int) -> bytes:
         """Return the error of a master that is not elected or has no majority, or nothing."""
         shard, commits, timeout_ms = self.shard, self.commits, self._ctx.node_timeout_ms
-        if not shard.is_active or len(shard.charter.members) == 1:
+        if not shard.is_active or len(shard.shard_config.members) == 1:
             return NO_REPLICA
         if not shard.leads:
             return NO_MASTER
         if shard.yields_to_successors:
             return BAD_DISK
-        is_connected = len(self._replication.feed.replicas) + 1 >= shard.charter.quorum
+        is_connected = len(self._replication.feed.replicas) + 1 >= shard.shard_config.quorum
         is_connected = is_connected and commits.answered_ms >= commits.partitioned_ms
         return b"" if is_connected and commits.committed and now_ms - commits.answered_ms <= timeout_ms else NO_MAJORITY
 
@@ -188,7 +188,7 @@ class Durability:
     # -- the end of a pass ----------------------------------------------------------------------------
 
     def before_saving(self, now_ms: int) -> None:
-        """Count acknowledgements, and append a charter or a mark to the stream if one is due."""
+        """Count acknowledgements, and append a shard configuration or a mark to the stream if one is due."""
         shard, stream = self.shard, self._replication.state
         self._ctx.now_ms = now_ms
         self._follow_orders()
@@ -197,26 +197,26 @@ class Durability:
             self.commits.count(now_ms)
         self._invariants.check()
         if shard.leads and stream.master_host is None:
-            members = shard.charter.members
-            self._charters.review(now_ms)
-            if shard.charter.members is not members:
+            members = shard.shard_config.members
+            self._shard_configs.review(now_ms)
+            if shard.shard_config.members is not members:
                 self._invariants.check_members(members)
-            if shard.charter.mode == "no" and self.commits.do_all_agree():
-                if shard.charter.parents:  # A former majority that has missed the takeover elects under its epoch.
+            if shard.shard_config.mode == "no" and self.commits.do_all_agree():
+                if shard.shard_config.parents:  # A former majority that has missed the takeover elects under its epoch.
                     self._ctx.take_next_epoch()
                 shard.end()
             elif self.commits.is_mark_due and (not shard.yields_to_successors or self.commits.is_greeted()):
-                self.is_gathering = shard.charter.mode == "yes" and self.commits.expects_ack(now_ms)
+                self.is_gathering = shard.shard_config.mode == "yes" and self.commits.expects_ack(now_ms)
                 if not self.is_gathering:
                     self.commits.mark(now_ms)
         stream.awaits_election = shard.is_active and not shard.leads and stream.master_host is None
         if not shard.leads:
             stream.replicas_needed = 0
         elif self.commits.committed and now_ms - self.commits.answered_ms <= 2 * HEARTBEAT_MS_MAX:
-            stream.replicas_needed = shard.charter.quorum - 1 or 1
+            stream.replicas_needed = shard.shard_config.quorum - 1 or 1
         else:
-            stream.replicas_needed = len(shard.charter.members)
-        if stream.has_own_writes and shard.is_active and shard.charter.mode == "yes":
+            stream.replicas_needed = len(shard.shard_config.members)
+        if stream.has_own_writes and shard.is_active and shard.shard_config.mode == "yes":
             stream.has_own_writes = False  # No client got a reply for them, so they are no lost writes.
 
     def after_saving(self, now_ms: int, *, is_stored: bool) -> None:
@@ -232,8 +232,8 @@ class Durability:
         """Apply what an operator has changed: the node's shard, ``durable-writes``, or the append-only file."""
         shard, state = self.shard, self._ctx.state
         if shard.is_active and not state.durable_members:
-            if shard.charter.mode == "no":
-                shard.charter = shard.charter._replace(mode="yes")  # This node is no witness of an end.
+            if shard.shard_config.mode == "no":
+                shard.shard_config = shard.shard_config._replace(mode="yes")  # This node is no witness of an end.
             shard.leave()
         if not shard.is_active:
             # A master that serves has made sure that it was not replaced while it was away.
@@ -244,16 +244,16 @@ class Durability:
                 return
             shard.log("this master begins durable writes.")
             shard_id = new_node_id(self._ctx.rng)
-            first = Charter(shard_id, (1, 0), shard.wanted_mode, (shard.my_id,), slots.describe(shard))
+            first = ShardConfig(shard_id, (1, 0), shard.wanted_mode, (shard.my_id,), slots.describe(shard))
             shard.join(with_past(shard, first))
             shard.is_new = True
             self._election.lead()
         self.dropped_mode = ""
         self.storage.follow_settings()
-        if not shard.leads or shard.charter.mode == "no":
-            shard.want_mode(shard.charter.mode)
-        elif shard.wanted_mode != shard.charter.mode:
-            self._charters.is_review_due = True
+        if not shard.leads or shard.shard_config.mode == "no":
+            shard.want_mode(shard.shard_config.mode)
+        elif shard.wanted_mode != shard.shard_config.mode:
+            self._shard_configs.is_review_due = True
 
     def _on_promotion(self) -> None:
         if not self.shard.is_active and self.shard.wanted_mode != "no":
@@ -290,7 +290,7 @@ class Durability:
         """Show the replicas that this master lives, call those that do not answer, and defend the slots."""
         ctx, commits = self._ctx, self.commits
         heartbeat_ms = min(ctx.node_timeout_ms // HEARTBEATS_PER_TIMEOUT, HEARTBEAT_MS_MAX)
-        self._charters.is_review_due = True
+        self._shard_configs.is_review_due = True
         step_down.stop_if_partitioned(self.shard, commits)
         if step_down.review(self.shard, commits) or self.shard.yields_to_successors:
             self._lead(self.shard.audience())
@@ -343,7 +343,7 @@ class Durability:
     def _on_header(self, sender: Node, header: Header) -> None:
         is_gossip = header.type in (MessageType.PING, MessageType.PONG)
         if is_gossip and self._is_replaced_by(header):
-            self.shard.charter = self.shard.charter._replace(mode="no", position=(self.shard.term + 1, 0))
+            self.shard.shard_config = self.shard.shard_config._replace(mode="no", position=(self.shard.term + 1, 0))
             self.shard.end()
         if self.shard.is_active and is_gossip:
             self._election.later_owners.on_gossip(sender, header)
@@ -360,7 +360,7 @@ class Durability:
 
         The two epochs are often equal. A taker that resolved this collision would make the owner delete the keys.
         """
-        is_new_taker = self.shard.leads and is_unused(self.shard.charter)
+        is_new_taker = self.shard.leads and is_unused(self.shard.shard_config)
         return is_new_taker and bool(self._election.takeover.slots.claimed_later(sender, header))
 
     def _is_replaced_by(self, header: Header) -> bool:
@@ -404,29 +404,31 @@ class Durability:
     def _is_for_my_shard(self, sender: Node, note: Note) -> bool:
         """Return whether this node is in the sender's shard, or joins it now. Otherwise tell the sender."""
         shard = self.shard
-        is_known = note.charter.shard_id == shard.charter.shard_id
+        is_known = note.shard_config.shard_id == shard.shard_config.shard_id
         if is_known and shard.is_active:
             return True
         has_ended = is_known and shard.has_ended
-        if has_ended and (note.charter.mode == "no" or note.charter.position <= shard.charter.position):
+        if has_ended and (note.shard_config.mode == "no" or note.shard_config.position <= shard.shard_config.position):
             if note.kind is not Kind.NEWS:
                 shard.tell([sender], Kind.NEWS)
         elif note.kind is Kind.LEAD:
-            is_called = sender is self._ctx.state.myself.master or (has_ended and shard.my_id in note.charter.members)
+            is_called = sender is self._ctx.state.myself.master or (
+                has_ended and shard.my_id in note.shard_config.members
+            )
             if is_called and not shard.is_bound:
-                shard.join(note.charter)
+                shard.join(note.shard_config)
                 return True
             if is_called:
                 self._election.on_declined_call(sender)
-            shard.send([sender], Note(Kind.LEFT, note.term, note.charter))
+            shard.send([sender], Note(Kind.LEFT, note.term, note.shard_config))
         return False
 
     def _on_note(self, sender: Node, note: Note, header: Header) -> None:
         shard, election = self.shard, self._election
         shard.enter_term(note.term)
-        shard.adopt(note.charter)
+        shard.adopt(note.shard_config)
         has_left = note.kind is Kind.NEWS and Condition.IS_DURABLE not in header.condition
-        if has_left and shard.charter.mode == note.charter.mode == "no":
+        if has_left and shard.shard_config.mode == note.shard_config.mode == "no":
             shard.end()
             return
         election.takeover.on_note(sender, note)
@@ -444,11 +446,11 @@ class Durability:
             case Kind.STATUS if self._ctx.state.manual.accepts_loss and not shard.leads:
                 election.advance()
             case Kind.LEFT:
-                self._charters.on_left(sender)
+                self._shard_configs.on_left(sender)
         if shard.leads:
             if note.kind is Kind.POLL and shard.position[1]:
                 self._lead([sender])
             elif note.kind is Kind.LEAD and shard.position[1]:
                 shard.tell([sender], Kind.NEWS)
-        elif note.term < shard.term or note.charter.position < shard.charter.position:
+        elif note.term < shard.term or note.shard_config.position < shard.shard_config.position:
             shard.tell([sender], Kind.NEWS)

@@ -15,7 +15,7 @@ import re
 from typing import Final
 
 from cluster.durability.commits import Commits
-from cluster.durability.records import NOWHERE, Memory, Position, format_charter, parse_charter
+from cluster.durability.records import NOWHERE, Memory, Position, format_shard_config, parse_shard_config
 from cluster.durability.shard import Shard
 from cluster.replication.resume_points import Place
 
@@ -46,7 +46,14 @@ class Files:
         shard, stream = self._shard, self._stream
         if not shard.has_data:
             return ""
-        facts = (shard.charter.shard_id, shard.position, shard.memory, shard.storage, stream.replid, stream.last_write)
+        facts = (
+            shard.shard_config.shard_id,
+            shard.position,
+            shard.memory,
+            shard.storage,
+            stream.replid,
+            stream.last_write,
+        )
         if facts != self._bookmarked:
             self._bookmark, self._bookmarked = self._format(shard.storage), facts
         return self._bookmark
@@ -56,15 +63,19 @@ class Files:
         return self._format(min(self._shard.storage, Memory.WRITTEN))
 
     def snapshot_bookmark(self) -> str:
-        """Return the bookmark and the charter for a snapshot, or nothing."""
-        return f"{self._format(Memory.LOST)} {format_charter(self._shard.charter)}" if self._shard.has_data else ""
+        """Return the bookmark and the shard configuration for a snapshot, or nothing."""
+        return (
+            f"{self._format(Memory.LOST)} {format_shard_config(self._shard.shard_config)}"
+            if self._shard.has_data
+            else ""
+        )
 
     def _format(self, storage: Memory) -> str:
         shard, stream = self._shard, self._stream
         if not shard.has_data:
             return ""
         term, index = shard.position
-        head = f"{shard.charter.shard_id}:{term}:{index}:{int(min(shard.memory, storage))}"
+        head = f"{shard.shard_config.shard_id}:{term}:{index}:{int(min(shard.memory, storage))}"
         info = self._replication.full_sync.save_info()
         if info is None:
             return head
@@ -119,7 +130,9 @@ class Files:
         elif last is not None and last[1] is Memory.INTACT:
             memory = storage = Memory.INTACT
         if has_gap:
-            self.spare_bookmark = f"{shard.charter.shard_id}:{position[0]}:{position[1]}:{int(min(memory, storage))}"
+            self.spare_bookmark = (
+                f"{shard.shard_config.shard_id}:{position[0]}:{position[1]}:{int(min(memory, storage))}"
+            )
             return
         shard.memory = min(memory, storage)
         self._take_position(position)
@@ -133,23 +146,23 @@ class Files:
         its greeting. Its memory stays as it is, because a previous process may have acknowledged more.
         """
         shard, stream = self._shard, self._stream
-        bookmark, _, charter_text = text.partition(" ")
+        bookmark, _, shard_config_text = text.partition(" ")
         if not shard.is_active or (found := self._parse(bookmark)) is None:
             return
         try:
-            charter = parse_charter(charter_text)
+            shard_config = parse_shard_config(shard_config_text)
         except ValueError:
             return
         position, _memory, places = found
         if places is not None and places[1][:2] == (stream.replid, stream.master_repl_offset):
             stream.places.restore(places[0], stream.master_repl_offset, None)
-        if position < shard.position or charter.shard_id != shard.charter.shard_id:
+        if position < shard.position or shard_config.shard_id != shard.shard_config.shard_id:
             return
         shard.ctx.now_ms = now_ms
         shard.is_welcome = False
         self._commits.forget_marks()
         self._take_position(position)
-        shard.adopt(charter)
+        shard.adopt(shard_config)
 
     def _take_position(self, position: Position) -> None:
         shard = self._shard
@@ -159,7 +172,7 @@ class Files:
     def _parse(self, bookmark: str) -> tuple[Position, Memory, tuple[Place, Place] | None] | None:
         """Return the parts of a bookmark of this shard, or None."""
         match = _BOOKMARK.fullmatch(bookmark)
-        if match is None or match[1] != self._shard.charter.shard_id:
+        if match is None or match[1] != self._shard.shard_config.shard_id:
             return None
         places = None
         if match[5] and int(match[9]) < self._replication.settings.databases:

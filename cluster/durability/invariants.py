@@ -31,7 +31,11 @@ class Invariants:
     def check(self) -> None:
         """Check the state. Call this after each note, and in each pass before a mark or a reply leaves."""
         shard = self._shard
-        if shard.term != self._term or shard.voted_for != self._voted_for or shard.charter.shard_id != self._shard_id:
+        if (
+            shard.term != self._term
+            or shard.voted_for != self._voted_for
+            or shard.shard_config.shard_id != self._shard_id
+        ):
             self._check_ballot()
         committed = self._commits.committed
         if shard.leads and self._stream.master_host is None:
@@ -47,17 +51,20 @@ class Invariants:
 
     def _check_ballot(self) -> None:
         shard = self._shard
-        is_same_shard = shard.charter.shard_id == self._shard_id
+        is_same_shard = shard.shard_config.shard_id == self._shard_id
         if is_same_shard and shard.term < self._term:
             self._halt("the term has fallen")
         if is_same_shard and shard.term == self._term and self._voted_for:
             self._halt("the vote of a term has changed")
-        self._shard_id, self._term, self._voted_for = shard.charter.shard_id, shard.term, shard.voted_for
+        self._shard_id, self._term, self._voted_for = shard.shard_config.shard_id, shard.term, shard.voted_for
         self._committed = 0
 
     def check_members(self, old: tuple[str, ...]) -> None:
-        """Check the members of a charter that this master has just issued. A peer's charter may skip any number."""
-        if len(old) > 1 and len(set(old).symmetric_difference(self._shard.charter.members)) > 1:
+        """Check the members of a shard configuration that this master has just issued.
+
+        A peer's shard configuration may skip any number.
+        """
+        if len(old) > 1 and len(set(old).symmetric_difference(self._shard.shard_config.members)) > 1:
             self._halt("a charter changes more than one member")
 
     def _halt(self, defect: str) -> None:

@@ -4,8 +4,8 @@ Rule        A member that has started takes no config epoch against a later owne
             master it does not defend its slots. It keeps its keys, and TAKEOVER goes on with the other slots.
 Why         An operator can give up a majority, with TAKEOVER or ``fix``, and let other masters have its slots. If that
             majority returned and outbid these masters, they would delete keys of which they have the only copy.
-Not later   A claim that appears beside a working shard is outdated or a mistake, and the charter wins (slots.py).
-            Between the durable parts of one shard, lineage.py decides. An open move ends by its own rules.
+Not later   A claim that appears beside a working shard is outdated or a mistake, and the shard configuration wins
+            (slots.py). Between the durable parts of one shard, lineage.py decides. An open move ends by its own rules.
 Units       Sets of slots are numbers with one bit for each slot. Monotonic milliseconds.
 """
 
@@ -58,12 +58,12 @@ class LaterOwners:
         self._listens_until_ms = self._listens_until_ms or ctx.now_ms + LISTEN_MS
         if shard.is_welcome or not self._is_absent or ctx.now_ms >= self._listens_until_ms:
             return False
-        awaited = ctx.state.nodes.keys() - self._claims.keys() - {shard.my_id, *shard.charter.members}
+        awaited = ctx.state.nodes.keys() - self._claims.keys() - {shard.my_id, *shard.shard_config.members}
         return any(not ctx.state.nodes[node_id].refused_since_ms for node_id in awaited)
 
     def objection(self) -> str:
         """Return why this node must not take a config epoch, or nothing."""
-        state, slots = self._shard.ctx.state, self._shard.charter.slots
+        state, slots = self._shard.ctx.state, self._shard.shard_config.slots
         moving = [one for _, ranges in (*slots.migrating, *slots.importing) for one in ranges]
         settled = ranges_to_bits(slots.owned) & ~ranges_to_bits(moving) & ~state.recent_migrations.moving
         for node_id, claimed in self._claims.items():
@@ -74,7 +74,7 @@ class LaterOwners:
     def _is_later(self, node: Node) -> bool:
         """Return whether a master works, is no durable part of this shard, and wins against it by gossip's rule."""
         myself = self._shard.ctx.state.myself
-        is_of_my_shard = node.node_id in self._shard.charter.members or node.shard_id == myself.shard_id
+        is_of_my_shard = node.node_id in self._shard.shard_config.members or node.shard_id == myself.shard_id
         if node.is_suspected or node is myself.master or (is_of_my_shard and Condition.IS_DURABLE in node.condition):
             return False
         return node.config_epoch >= (myself.shard_master or myself).config_epoch

@@ -17,7 +17,7 @@ from typing import Final
 
 from cluster.durability import slots
 from cluster.durability.commits import Commits
-from cluster.durability.records import NOWHERE, PAST_MAX, Charter, Exile, Kind, Note, Position, Slots
+from cluster.durability.records import NOWHERE, PAST_MAX, Exile, Kind, Note, Position, ShardConfig, Slots
 from cluster.durability.shard import Shard
 from cluster.durability.takeover import Takeover
 from cluster.durability.takeover_cases import (
@@ -60,19 +60,22 @@ AHEAD: Final = (
 )
 
 
-def found(shard: Shard, held: Slots) -> Charter:
-    """Return the first charter of the shard that this node founds. A child that has never served is no parent."""
-    old = shard.charter
+def found(shard: Shard, held: Slots) -> ShardConfig:
+    """Return the first shard configuration of the shard that this node founds.
+
+    A child that has never served is no parent.
+    """
+    old = shard.shard_config
     parents = old.parents if is_unused(old) else ((old.shard_id, shard.position), *old.parents[: PAST_MAX - 1])
     if not shard.has_data:  # The position names writes that this node has dropped.
         parents = tuple((shard_id, _least_position(shard)) for shard_id, _ in parents)
     # Acknowledgements name no shard. In a new term, those that are under way do not count.
-    return Charter(new_node_id(shard.ctx.rng), (shard.term + 1, 0), old.mode, (shard.my_id,), held, parents)
+    return ShardConfig(new_node_id(shard.ctx.rng), (shard.term + 1, 0), old.mode, (shard.my_id,), held, parents)
 
 
-def with_past(shard: Shard, first: Charter) -> Charter:
-    """Give a first charter the parents and the removed ids of an ended shard that had some of its slots."""
-    old = shard.charter
+def with_past(shard: Shard, first: ShardConfig) -> ShardConfig:
+    """Give a first shard configuration the parents and the removed ids of an ended shard that had some of its slots."""
+    old = shard.shard_config
     if not shard.has_ended or not ranges_to_bits(old.slots.owned) & ranges_to_bits(first.slots.owned):
         return first
     # The ended shard went on as an ordinary one, so the new shard begins later than all its positions.
@@ -85,19 +88,26 @@ def _least_position(shard: Shard) -> Position:
     return NOWHERE if shard.ctx.facts.is_database_empty() or shard.ctx.has_foreign_data() else (0, 1)
 
 
-def is_unused(charter: Charter) -> bool:
+def is_unused(shard_config: ShardConfig) -> bool:
     """Return whether a takeover has founded this shard, and it cannot have acknowledged a write."""
-    return bool(charter.parents) and len(charter.members) == 1 and not charter.removed and charter.mode != "no"
+    return (
+        bool(shard_config.parents)
+        and len(shard_config.members) == 1
+        and not shard_config.removed
+        and shard_config.mode != "no"
+    )
 
 
-def _rank(charter: Charter, ancestor_id: str) -> Rank:
+def _rank(shard_config: ShardConfig, ancestor_id: str) -> Rank:
     """Return whether a shard can have writes of its own since this ancestor, and what it took from there."""
-    has_served = not is_unused(charter) or charter.parents[0][0] != ancestor_id
-    return Rank(has_served, dict(charter.parents)[ancestor_id], charter.shard_id)
+    has_served = not is_unused(shard_config) or shard_config.parents[0][0] != ancestor_id
+    return Rank(has_served, dict(shard_config.parents)[ancestor_id], shard_config.shard_id)
 
 
-def _common_id(mine: Charter, theirs: Charter) -> str:
-    """Return the id of the latest shard that both charters name, as their own or as a parent, or nothing."""
+def _common_id(mine: ShardConfig, theirs: ShardConfig) -> str:
+    """Return the id of the latest shard that both shard configurations name, as their own or as a parent, or
+    nothing.
+    """
     their_ids = (theirs.shard_id, *dict(theirs.parents))
     return next((one for one in (mine.shard_id, *dict(mine.parents)) if one in their_ids), "")
 
@@ -143,7 +153,7 @@ class Lineage:
 
     def takes(self, link: Link, sender: Node | None, header: Header, note: Note) -> bool:
         """Process a note, also of an unknown node. Return False if the rules inside of a shard go on with it."""
-        shard, mine, theirs = self._shard, self._shard.charter, note.charter
+        shard, mine, theirs = self._shard, self._shard.shard_config, note.shard_config
         common_id = _common_id(mine, theirs)
         if note.kind is Kind.POLL:
             self._answer(link, sender, header, note, common_id)
@@ -168,12 +178,13 @@ class Lineage:
                 shard.save()
         return shard.exile is not None
 
-    def _is_removed_by(self, theirs: Charter, common_id: str) -> bool:
-        """Return whether the charter in a note REMOVED ends this node's membership."""
+    def _is_removed_by(self, theirs: ShardConfig, common_id: str) -> bool:
+        """Return whether the shard configuration in a note REMOVED ends this node's membership."""
         if self._shard.my_id not in theirs.removed:
             return False
         if common_id:
-            return theirs.position >= self._shard.charter.position  # A later charter may have added this node again.
+            # A later shard configuration may have added this node again.
+            return theirs.position >= self._shard.shard_config.position
         # The shard has begun anew under another id, so positions prove nothing. A master with a majority counts more.
         return self._is_adrift()
 
@@ -182,11 +193,11 @@ class Lineage:
         if note.kind is Kind.LEAD:
             return note.term >= self._shard.term
         # After the end of durable writes no master calls. A superseded node still has writes to keep, and stays.
-        return note.kind is Kind.NEWS and note.charter.mode == "no" and self._shard.exile is Exile.REMOVED
+        return note.kind is Kind.NEWS and note.shard_config.mode == "no" and self._shard.exile is Exile.REMOVED
 
     def _answer(self, link: Link, sender: Node | None, header: Header, note: Note, common_id: str) -> None:
         """Answer a poll that no election of this node's shard will see."""
-        shard, mine, asking_id = self._shard, self._shard.charter, note.charter.shard_id
+        shard, mine, asking_id = self._shard, self._shard.shard_config, note.shard_config.shard_id
         poll = Poll(
             is_known=sender is not None,
             is_removed=sender is None and header.sender in mine.removed and (shard.is_active or shard.has_ended),
@@ -194,7 +205,7 @@ class Lineage:
             is_from_child=common_id == mine.shard_id != asking_id,
             is_ordered=note.is_ordered,
             leads=shard.leads and shard.position[1] > 0,
-            is_charter_committed=self._commits.committed >= mine.position[1],
+            is_shard_config_committed=self._commits.committed >= mine.position[1],
             serves_ended_shard=shard.has_ended and shard.ctx.state.myself.slot_count > 0,
         )
         match reply_to(poll):
@@ -222,15 +233,15 @@ class Lineage:
     def _answer_taker(self, link: Link, note: Note, common_id: str) -> None:
         """Tell a node that wants to take over what this one has, if it has stopped, or that it is an outsider."""
         shard = self._shard
-        is_my_shard = note.charter.shard_id == shard.charter.shard_id
+        is_my_shard = note.shard_config.shard_id == shard.shard_config.shard_id
         if shard.exile and is_my_shard:
-            shard.reply(link, Note(Kind.STATUS, shard.term, shard.charter, shard.position, flag=shard.has_data))
+            shard.reply(link, Note(Kind.STATUS, shard.term, shard.shard_config, shard.position, flag=shard.has_data))
         elif not (shard.is_active and common_id and (is_my_shard or shard.has_data)):
-            shard.reply(link, Note(Kind.LEFT, note.term, note.charter))
+            shard.reply(link, Note(Kind.LEFT, note.term, note.shard_config))
 
     def _on_relative(self, sender: Node, note: Note, common_id: str, claimed: int) -> bool:
         """Join the sender's shard, stop, or stay. Return False if this node has joined, and must follow the note."""
-        theirs = note.charter
+        theirs = note.shard_config
         match meaning_of(note.kind, is_from_parent=common_id == theirs.shard_id, has_ended=theirs.mode == "no"):
             case Meaning.PARENT_CLAIMS:
                 self._shard.tell([sender], Kind.POLL)
@@ -243,7 +254,7 @@ class Lineage:
     def _on_call(self, sender: Node, note: Note, common_id: str, claimed: int) -> bool:
         """Act on the call of a child's or a sibling's master. Return False if this node has joined a durable shard."""
         shard = self._shard
-        fate = self._fate(sender, _rank(note.charter, common_id), common_id)
+        fate = self._fate(sender, _rank(note.shard_config, common_id), common_id)
         if fate is Fate.JOIN:
             fate = fate_of_joiner(is_forgotten=note.kind is Kind.REMOVED, is_loading=shard.is_loading)
         if fate not in (Fate.STAY, Fate.AHEAD):
@@ -264,7 +275,7 @@ class Lineage:
 
     def _fate(self, sender: Node, theirs: Rank, common_id: str) -> Fate:
         """Return what the call of a child's or a sibling's master means for this node."""
-        shard, mine, least = self._shard, self._shard.charter, _least_position(self._shard)
+        shard, mine, least = self._shard, self._shard.shard_config, _least_position(self._shard)
         if common_id == mine.shard_id:
             has_own_master = not self._is_adrift() and sender is not shard.ctx.state.myself.master
             return fate_in_parent(max(shard.position, least), theirs, has_own_master=has_own_master)
@@ -281,19 +292,19 @@ class Lineage:
             shard.want_mode("no")
             shard.leave()
         else:
-            shard.join(note.charter)
+            shard.join(note.shard_config)
         return shard.is_active
 
     def _give_way_to_parent(self, master: Node, note: Note, claimed: int) -> None:
         """Return to a parent that lives. Stop instead if this child may have acknowledged writes of its own."""
         shard = self._shard
-        if _rank(shard.charter, note.charter.shard_id).has_served:
+        if _rank(shard.shard_config, note.shard_config.shard_id).has_served:
             self._stop(Exile.SUPERSEDED, master, claimed)
             return
         shard.log(f"the majority around node {master.node_id} lives, so I undo the takeover and return to it.")
         term = shard.term - 1  # The last term of the founder in the parent.
         self._follow(master, claimed)
-        shard.join(note.charter)
+        shard.join(note.shard_config)
         shard.enter_term(term)
         if shard.term == term:
             shard.voted_for = shard.my_id  # This node may have voted in that term.

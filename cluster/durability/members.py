@@ -64,7 +64,7 @@ class Members:
 
     def unresponsive(self) -> list[str]:
         """Return the members that do not answer."""
-        return [node_id for node_id in self._shard.charter.members if not self.answers(node_id)]
+        return [node_id for node_id in self._shard.shard_config.members if not self.answers(node_id)]
 
     def _unresponsive_ms(self, node_id: str) -> int:
         progress = self._commits.progress.get(node_id)
@@ -90,10 +90,10 @@ class Members:
             if len(members) == 1 or sum(map(self.answers, members)) >= majority_of(len(members)):
                 self.departed.intersection_update(members)
                 return members
-        return self._shard.charter.members
+        return self._shard.shard_config.members
 
     def _wanted_changes(self) -> Iterator[tuple[str, ...]]:
-        members, known = self._shard.charter.members, self._shard.ctx.state.nodes
+        members, known = self._shard.shard_config.members, self._shard.ctx.state.nodes
         leaving = [node_id for node_id in members[1:] if node_id in self.departed or node_id not in known]
         joining = [node_id for node_id in self._commits.progress if node_id not in members and self.answers(node_id)]
         if joining:
@@ -106,7 +106,7 @@ class Members:
 
     def warn(self) -> None:
         """Log the remedy when a further member has been silent for a node timeout."""
-        lost, count = self._lost(), len(self._shard.charter.members)
+        lost, count = self._lost(), len(self._shard.shard_config.members)
         spare = count - len(self.unresponsive()) - majority_of(count)
         if spare >= 0 and not set(lost) <= set(self._reported):
             self._shard.log(
@@ -120,15 +120,15 @@ class Members:
 
     def objection(self, node: Node) -> str:
         """Return the error for an order that takes ``node`` out of the shard, or nothing if the order may run."""
-        shard, charter, node_id = self._shard, self._shard.charter, node.node_id
-        count, has_slots = len(charter.members), bool(charter.slots.owned or charter.slots.importing)
-        if shard.exile or not (shard.is_active and has_slots and node_id in charter.members and count > 1):
+        shard, shard_config, node_id = self._shard, self._shard.shard_config, node.node_id
+        count, has_slots = len(shard_config.members), bool(shard_config.slots.owned or shard_config.slots.importing)
+        if shard.exile or not (shard.is_active and has_slots and node_id in shard_config.members and count > 1):
             return ""
-        answering = [other for other in charter.members if self.answers(other)]
+        answering = [other for other in shard_config.members if self.answers(other)]
         others = len(answering) - (node_id in answering)
         # An election and an unfinished change need a majority of the present members.
-        is_settled = not shard.leads or self._commits.committed >= charter.position[1]
-        is_direct = is_settled and self._has_master() and node_id != charter.members[0]
+        is_settled = not shard.leads or self._commits.committed >= shard_config.position[1]
+        is_direct = is_settled and self._has_master() and node_id != shard_config.members[0]
         needed = majority_of(count - is_direct)
         if others >= needed:
             return ""

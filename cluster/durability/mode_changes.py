@@ -1,8 +1,8 @@
 """The switch ``durable-writes``: when a master takes the order, and when it answers.
 
 Rules       A master changes the mode only after every node of its shard has answered since the order.
-            Its reply waits until every member has stored the charter with the new mode. shard_configs.py issues that.
-            A replica takes no value that its shard does not have, because its OK would promise nothing.
+            Its reply waits until every member has stored the shard configuration with the new mode. shard_configs.py
+            issues that. A replica takes no value that its shard does not have, because its OK would promise nothing.
             A sole member that waits for no replica needs nobody, because no other node can be elected in its shard.
 Units       Monotonic milliseconds.
 """
@@ -47,13 +47,13 @@ class Orders:
     def need_majority(self) -> bool:
         """Return whether this node is a master whose shard has other members."""
         shard = self._shard
-        return shard.is_active and len(shard.charter.members) > 1 and shard.ctx.state.myself.is_master
+        return shard.is_active and len(shard.shard_config.members) > 1 and shard.ctx.state.myself.is_master
 
     def needs_all(self, mode: str) -> bool:
         """Return whether this node takes the value ``mode`` only together with the other nodes of its shard."""
         shard, myself = self._shard, self._shard.ctx.state.myself
         if shard.is_active and not shard.is_new:
-            return mode != shard.charter.mode and myself.is_master and (self.need_majority() or not shard.leads)
+            return mode != shard.shard_config.mode and myself.is_master and (self.need_majority() or not shard.leads)
         return mode != "no" and myself.is_master and bool(myself.replicas)
 
     def refusal_of_replica(self, mode: str) -> str:
@@ -62,7 +62,7 @@ class Orders:
         if not shard.ctx.state.myself.is_replica:
             return ""
         if shard.is_active:
-            return "" if mode == shard.charter.mode else ON_MEMBER
+            return "" if mode == shard.shard_config.mode else ON_MEMBER
         return "" if mode == "no" else ON_REPLICA
 
     def unready_replica(self) -> Node | None:
@@ -115,7 +115,7 @@ class Orders:
         for node in shard.audience():
             if node.node_id not in progress or progress[node.node_id].marked_ms < asked_ms:
                 return NOT_IN_SYNC.format(node.node_id)
-        return NOT_SERVING if shard.charter.mode == "no" else ""
+        return NOT_SERVING if shard.shard_config.mode == "no" else ""
 
     def _unresponsive_replica(self, asked_ms: int) -> Node | None:
         """Return a replica of an ordinary shard that has not acknowledged the stream since this time.
@@ -136,7 +136,9 @@ class Orders:
         if mode == "no":
             is_done = not shard.is_active
         else:
-            is_done = shard.leads and not shard.is_new and shard.charter.mode == mode and self._commits.do_all_agree()
+            is_done = (
+                shard.leads and not shard.is_new and shard.shard_config.mode == mode and self._commits.do_all_agree()
+            )
         if is_done:
             return SEND
         is_open = shard.leads and shard.wanted_mode == mode and now_ms - ran_ms <= shard.ctx.node_timeout_ms

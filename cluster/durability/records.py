@@ -1,9 +1,10 @@
 """The values that the nodes of a durable shard exchange and save, and their texts.
 
-Invariants  The text of a charter has no space and no quote, so it is one word of nodes.conf. Parsers raise ValueError
-            and nothing else.
-Format      Nodes of 0.1 refuse a charter with further fields, but ignore moves without slots. So removed ids stand
-            among the migrations in that form. Each parent stands among the imports as two ids: itself and its position.
+Invariants  The text of a shard configuration has no space and no quote, so it is one word of nodes.conf. Parsers raise
+            ValueError and nothing else.
+Format      Nodes of 0.1 refuse a shard configuration with further fields, but ignore moves without slots. So removed
+            ids stand among the migrations in that form. Each parent stands among the imports as two ids: itself and its
+            position.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from cluster.slots.ranges import SlotRange, is_node_id, parse_range
 MODES: Final = ("no", "on-request", "yes")
 """The values of ``durable-writes``, from the weakest to the strictest."""
 PAST_MAX: Final = 16
-"""The most parents, and the most removed ids, of a charter."""
+"""The most parents, and the most removed ids, of a shard configuration."""
 _DIGITS_MAX: Final = 18
 
 Position: TypeAlias = tuple[int, int]
@@ -45,14 +46,20 @@ class Slots(NamedTuple):
     importing: Migrations = ()
 
 
-class Charter(NamedTuple):
-    """The members, the mode and the slots of a shard. Only a master issues a charter, and the later position wins."""
+class ShardConfig(NamedTuple):
+    """The members, the mode and the slots of a shard.
+
+    Only a master issues a shard configuration, and the later position wins.
+    """
 
     shard_id: str = ""
     position: Position = NOWHERE
     mode: str = "no"
     members: tuple[str, ...] = ()
-    """The ids of the nodes that count for majorities. The first is the master that has issued this charter."""
+    """The ids of the nodes that count for majorities.
+
+    The first is the master that has issued this shard configuration.
+    """
     slots: Slots = Slots()
     parents: tuple[tuple[str, Position], ...] = ()
     """The shards that takeovers have left for this one, the latest first, and the position that came from each."""
@@ -75,13 +82,13 @@ class Kind(enum.IntEnum):
     REQUEST = 3
     VOTE = 4
     NEWS = 5
-    """The sender has a later term or charter than the receiver."""
+    """The sender has a later term or shard configuration than the receiver."""
     LEFT = 6
     """The sender is not in this shard."""
     STATUS = 7
     """The answer of any member to an ordered POLL. A node whose kinds end at LEFT ignores this one and the next."""
     MEMBERS = 8
-    """The members of the charter have not changed since ``position``."""
+    """The members of the shard configuration have not changed since ``position``."""
     REMOVED = 9
     """As LEAD, for a former member that the sender has forgotten. Nodes of 0.1 ignore this kind and the next."""
     LIVES = 10
@@ -100,7 +107,7 @@ class Note(NamedTuple):
 
     kind: Kind
     term: int
-    charter: Charter
+    shard_config: ShardConfig
     position: Position = NOWHERE
     memory: Memory = Memory.LOST
     flag: bool = False
@@ -128,20 +135,20 @@ class Note(NamedTuple):
         return self.flag and self.kind is Kind.STATUS
 
 
-def format_charter(charter: Charter) -> str:
-    """Return the charter as one word."""
-    (term, index), slots = charter.position, charter.slots
-    parents = [word for name, (high, low) in charter.parents for word in (name, f"{high:020}{low:020}")]
+def format_shard_config(shard_config: ShardConfig) -> str:
+    """Return the shard configuration as one word."""
+    (term, index), slots = shard_config.position, shard_config.slots
+    parents = [word for name, (high, low) in shard_config.parents for word in (name, f"{high:020}{low:020}")]
     migrations = [
         "+".join([f"{node_id}={_format_ranges(ranges)}" for node_id, ranges in table] + [f"{word}=" for word in words])
-        for table, words in ((slots.migrating, charter.removed), (slots.importing, tuple(parents)))
+        for table, words in ((slots.migrating, shard_config.removed), (slots.importing, tuple(parents)))
     ]
-    head = f"{charter.shard_id}/{term}/{index}/{charter.mode}"
-    return "/".join([head, ",".join(charter.members), _format_ranges(slots.owned), *migrations])
+    head = f"{shard_config.shard_id}/{term}/{index}/{shard_config.mode}"
+    return "/".join([head, ",".join(shard_config.members), _format_ranges(slots.owned), *migrations])
 
 
-def parse_charter(text: str) -> Charter:
-    """Read the result of :func:`format_charter`."""
+def parse_shard_config(text: str) -> ShardConfig:
+    """Read the result of :func:`format_shard_config`."""
     shard_id, term, index, mode, names, owned, migrating, importing = text.split("/")
     members = tuple(map(_parse_id, names.split(",")))
     if mode not in MODES or len(set(members)) != len(members):
@@ -150,20 +157,22 @@ def parse_charter(text: str) -> Charter:
     slots, position = Slots(_parse_ranges(owned), leaving, arriving), (parse_number(term), parse_number(index))
     pairs = zip(words[::2], words[1::2], strict=True)
     parents = tuple((name, (int(word[:20]), int(word[20:]))) for name, word in pairs)
-    return Charter(_parse_id(shard_id), position, mode, members, slots, parents, removed)
+    return ShardConfig(_parse_id(shard_id), position, mode, members, slots, parents, removed)
 
 
 def encode_note(note: Note) -> bytes:
     """Return the payload of a bus message."""
     numbers = (note.kind, note.term, *note.position, note.memory, note.flag)
-    return b"%d %d %d %d %d %d " % numbers + f"{note.replid} {format_charter(note.charter)}".encode()
+    return b"%d %d %d %d %d %d " % numbers + f"{note.replid} {format_shard_config(note.shard_config)}".encode()
 
 
 def decode_note(payload: bytes) -> Note:
     """Read the result of :func:`encode_note`."""
-    *numbers, replid, charter = payload.decode("ascii").split(" ", 7)
+    *numbers, replid, shard_config = payload.decode("ascii").split(" ", 7)
     kind, term, data_term, index, memory, flag = map(parse_number, numbers)
-    return Note(Kind(kind), term, parse_charter(charter), (data_term, index), Memory(memory), bool(flag), replid)
+    return Note(
+        Kind(kind), term, parse_shard_config(shard_config), (data_term, index), Memory(memory), bool(flag), replid
+    )
 
 
 def parse_number(text: str) -> int:

@@ -1,6 +1,6 @@
 """The copies of a master's stream: the test whether every possible successor has it up to some point.
 
-Durable     A majority has committed the stream, and a charter with the master's present slots.
+Durable     A majority has committed the stream, and a shard configuration with the master's present slots.
 Ordinary    Every working replica of the cluster has acknowledged the stream on its own link. A replica works unless the
             bus suspects it, or it has had no link to this master for a node timeout. Followers outside the cluster do
             not count, because no election chooses them.
@@ -129,4 +129,4 @@ class _Commit:
         if verdict == DROP:
             self._renew(now_ms)
         has_slots = slots.is_described(shard)
-        return verdict == SEND and has_slots and commits.committed >= max(shard.charter.position[1], 1)
+        return verdict == SEND and has_slots and commits.committed >= max(shard.shard_config.position[1], 1)

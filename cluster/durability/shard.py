@@ -1,6 +1,6 @@
 """The state of one node in its durable shard, and the changes of it that several rules share.
 
-Invariants  Term, vote and charter are in nodes.conf before a vote or an acknowledgement depends on them.
+Invariants  Term, vote and shard configuration are in nodes.conf before a vote or an acknowledgement depends on them.
             With ``has_data``, the data set has every write up to ``position``, and perhaps later ones. A node that
             drops its data for a full synchronisation keeps the position: it still votes, but it cannot be elected.
             A replica accepts data only from the history that an elected master has named.
@@ -14,16 +14,16 @@ from typing import Final
 
 from cluster.durability.records import (
     NOWHERE,
-    Charter,
     Exile,
     Kind,
     Memory,
     Note,
     Position,
+    ShardConfig,
     encode_note,
-    format_charter,
-    parse_charter,
+    format_shard_config,
     parse_number,
+    parse_shard_config,
 )
 from cluster.gossip import outgoing
 from cluster.gossip.effects import FinishPass, LogLevel
@@ -48,13 +48,13 @@ class Shard:
     def __init__(self, ctx: Context, replication: Replication) -> None:
         self.ctx = ctx
         self.replication = replication
-        self.charter = Charter()
+        self.shard_config = ShardConfig()
         self.members_since: Position = NOWHERE
-        """All charters from this position on have the present members."""
+        """All shard configurations from this position on have the present members."""
         self.new_mode = ""
         """The value that the node has yet to give to ``durable-writes``, or nothing."""
         self.is_active = False
-        """True while this node is in the shard of ``charter``, and that shard is durable."""
+        """True while this node is in the shard of ``shard_config``, and that shard is durable."""
         self.exile: Exile | None = None
         """The reason for which this active node has stopped, if it has (lineage.py)."""
         self.term = 0
@@ -103,13 +103,16 @@ class Shard:
 
     @property
     def has_ended(self) -> bool:
-        """True if the shard of ``charter`` has ended. While this node is active, the mode ``no`` is only proposed."""
-        return not self.is_active and self.charter.mode == "no" and bool(self.charter.shard_id)
+        """True if the shard of ``shard_config`` has ended.
+
+        While this node is active, the mode ``no`` is only proposed.
+        """
+        return not self.is_active and self.shard_config.mode == "no" and bool(self.shard_config.shard_id)
 
     @property
     def is_bound(self) -> bool:
         """True if a promise can depend on this node, so that it follows its master into no other shard."""
-        return self.is_active and self.charter.mode != "no" and self.my_id in self.charter.members
+        return self.is_active and self.shard_config.mode != "no" and self.my_id in self.shard_config.members
 
     @property
     def has_data(self) -> bool:
@@ -122,12 +125,16 @@ class Shard:
 
     def is_enough(self, memories: list[Memory]) -> bool:
         """Return whether the votes of members with these memories elect this node."""
-        charter = self.charter
-        least = Memory.WRITTEN if len(memories) == len(charter.members) else Memory.INTACT
+        shard_config = self.shard_config
+        least = Memory.WRITTEN if len(memories) == len(shard_config.members) else Memory.INTACT
         witnesses = sum(memory >= least for memory in memories)
         # Writes from before a change of members can be on fewer of the present members than a majority.
-        needed = len(charter.members) - charter.quorum + 1 if self.position >= self.members_since else charter.quorum
-        return len(memories) >= charter.quorum and witnesses >= needed
+        needed = (
+            len(shard_config.members) - shard_config.quorum + 1
+            if self.position >= self.members_since
+            else shard_config.quorum
+        )
+        return len(memories) >= shard_config.quorum and witnesses >= needed
 
     def confirm_data(self) -> None:
         """Note that the present data set has all that this node has ever acknowledged, or that a majority needs."""
@@ -154,28 +161,31 @@ class Shard:
         self.term_began_ms = self.ctx.now_ms
         self.save()
 
-    def adopt(self, charter: Charter) -> None:
-        """Take over a charter of this shard if it is later than the known one."""
-        if charter.position <= self.charter.position:
+    def adopt(self, shard_config: ShardConfig) -> None:
+        """Take over a shard configuration of this shard if it is later than the known one."""
+        if shard_config.position <= self.shard_config.position:
             return
-        if charter.mode != self.charter.mode:
-            self.want_mode(charter.mode)
-        if not self.leads or set(charter.members) != set(self.charter.members):
-            self.members_since = charter.position  # Only a master knows that it has missed no charter.
-        self.charter = charter
-        self.is_new = self.is_new and charter.members == (self.my_id,)
-        self.enter_term(charter.position[0])
+        if shard_config.mode != self.shard_config.mode:
+            self.want_mode(shard_config.mode)
+        if not self.leads or set(shard_config.members) != set(self.shard_config.members):
+            self.members_since = shard_config.position  # Only a master knows that it has missed no shard configuration.
+        self.shard_config = shard_config
+        self.is_new = self.is_new and shard_config.members == (self.my_id,)
+        self.enter_term(shard_config.position[0])
         self.save()
 
-    def join(self, charter: Charter) -> None:
-        """Enter the shard of ``charter`` without a position. A node that returns to its shard keeps term and vote."""
+    def join(self, shard_config: ShardConfig) -> None:
+        """Enter the shard of ``shard_config`` without a position.
+
+        A node that returns to its shard keeps term and vote.
+        """
         self._forget_data()
         self.replication.state.places.forget()  # Outside the shard, the data set may have changed without a write.
-        if charter.shard_id != self.charter.shard_id:
-            self.charter, self.term, self.voted_for = Charter(), 0, ""
+        if shard_config.shard_id != self.shard_config.shard_id:
+            self.shard_config, self.term, self.voted_for = ShardConfig(), 0, ""
         self.is_active = True
         self.replication.state.required_replid = ""
-        self.adopt(charter)
+        self.adopt(shard_config)
         self.save()
 
     def leave(self) -> None:
@@ -202,36 +212,36 @@ class Shard:
     def save(self) -> None:
         """Let the next ``before_sleep`` of the cluster engine save this state, before it sends any message."""
         state = self.ctx.state
-        state.durable_members = self.charter.members if self.is_active else ()
+        state.durable_members = self.shard_config.members if self.is_active else ()
         if self.exile:
             state.durable_members = (self.my_id,)  # So CLUSTER REPLICATE with any master takes this node out.
         numbers = f"{int(self.exile or self.is_active + self.is_new)};{self.term};{int(self.storage)}"
-        state.durable_record = f"{numbers};{self.voted_for};{self.farewell};{format_charter(self.charter)}"
+        state.durable_record = f"{numbers};{self.voted_for};{self.farewell};{format_shard_config(self.shard_config)}"
         # With an odd number of members, `is_enough` does not depend on this position.
-        if len(self.charter.members) % 2 == 0 and self.members_since < self.charter.position:
+        if len(self.shard_config.members) % 2 == 0 and self.members_since < self.shard_config.position:
             state.durable_record += f";{self.members_since[0]};{self.members_since[1]}"
         self.ctx.todo(SAVE_FSYNC)
 
     def load(self, record: str) -> None:
         """Read what :meth:`save` has written. Raises ValueError."""
-        is_active, term, storage, self.voted_for, self.farewell, charter, *since = record.split(";")
+        is_active, term, storage, self.voted_for, self.farewell, shard_config, *since = record.split(";")
         self.is_active, self.is_new = parse_number(is_active) > 0, is_active == "2"
         self.exile = Exile(int(is_active)) if int(is_active) > 2 else None
         self.term, self.storage = parse_number(term), Memory(parse_number(storage))
-        self.charter = parse_charter(charter)
-        since_term, since_index = map(parse_number, since) if since else self.charter.position
+        self.shard_config = parse_shard_config(shard_config)
+        since_term, since_index = map(parse_number, since) if since else self.shard_config.position
         self.members_since = (since_term, since_index)
         if self.is_active:
             self.replication.state.required_replid = ""
             self.save()
         if self.is_active or self.has_ended:
-            self.want_mode(self.charter.mode)
+            self.want_mode(self.shard_config.mode)
 
     # -- other nodes ----------------------------------------------------------------------------------
 
     def peers(self) -> list[Node]:
         """Return the other members, as far as the cluster knows them."""
-        nodes = [self.ctx.state.find(node_id) for node_id in self.charter.members]
+        nodes = [self.ctx.state.find(node_id) for node_id in self.shard_config.members]
         return [node for node in nodes if node is not None and not node.is_myself]
 
     def audience(self) -> list[Node]:
@@ -250,7 +260,7 @@ class Shard:
         """Send a note with this node's state. Each keyword belongs to one kind, as the property of Note does."""
         is_restarted = kind is Kind.LEAD and self.replication.feed.begins_with_own_history()
         flag, replid = is_ordered or has_consent or has_data or is_restarted, self.replication.state.replid
-        self.send(nodes, Note(kind, self.term, self.charter, self.position, self.memory, flag, replid))
+        self.send(nodes, Note(kind, self.term, self.shard_config, self.position, self.memory, flag, replid))
 
     def send(self, nodes: Iterable[Node], note: Note) -> None:
         """Send a note to those of ``nodes`` to which a connection exists. Notes are repeated, so none is queued."""

@@ -1,12 +1,13 @@
-"""The charters that a master issues: the first of its term, and one for each change of members, mode or slots.
+"""The shard configurations that a master issues: the first of its term, and one for each change of members, mode or
+slots.
 
-Invariants  Members change one at a time, and only after the previous charter is committed in this master's term. So
-            the majorities of two charters that can both be in use have a node in common.
+Invariants  Members change one at a time, and only after the previous shard configuration is committed in this master's
+            term. So the majorities of two shard configurations that can both be in use have a node in common.
             members.py chooses the change.
 Beginning   A new shard has its master as the only member, and so commits nothing. When all replicas have joined, the
-            other masters can elect none of them. One charter then makes them all members.
-End         A charter with the mode ``no`` is an entry like any other, and a successor repeats it. The shard stays
-            durable until all members have stored it.
+            other masters can elect none of them. One shard configuration then makes them all members.
+End         A shard configuration with the mode ``no`` is an entry like any other, and a successor repeats it. The shard
+            stays durable until all members have stored it.
 """
 
 from __future__ import annotations
@@ -19,8 +20,8 @@ from cluster.durability.shard import Shard
 from cluster.gossip.nodes import Node
 
 
-class Charters:
-    """The issuer of one master's charters."""
+class ShardConfigs:
+    """The issuer of one master's shard configurations."""
 
     def __init__(self, shard: Shard, commits: Commits, members: Members) -> None:
         self._shard = shard
@@ -33,13 +34,16 @@ class Charters:
 
     def on_left(self, node: Node) -> None:
         """Note that ``node`` has left the shard."""
-        if node.node_id in self._shard.charter.members:
+        if node.node_id in self._shard.shard_config.members:
             self._members.departed.add(node.node_id)
         self._commits.progress.pop(node.node_id, None)
 
     def review(self, now_ms: int) -> None:
-        """Issue a charter if the present one is outdated. Call this before the replies of a pass get their ticket."""
-        shard, state, old = self._shard, self._shard.ctx.state, self._shard.charter
+        """Issue a shard configuration if the present one is outdated.
+
+        Call this before the replies of a pass get their ticket.
+        """
+        shard, state, old = self._shard, self._shard.ctx.state, self._shard.shard_config
         is_first, version = not shard.position[1], (state.routing_version, state.recent_migrations.granted)
         if not (is_first or self.is_review_due or version != self._version):
             return
@@ -75,9 +79,9 @@ class Charters:
             replication.feed.create_backlog()
 
     def _next_members(self) -> tuple[str, ...]:
-        commits, charter = self._commits, self._shard.charter
-        members = charter.members
-        if len(members) > 1 and commits.committed < charter.position[1]:
+        commits, shard_config = self._commits, self._shard.shard_config
+        members = shard_config.members
+        if len(members) > 1 and commits.committed < shard_config.position[1]:
             return members
         if self._shard.is_new:
             replica_ids = [node.node_id for node in self._shard.ctx.state.myself.replicas]

@@ -1,12 +1,13 @@
-"""The slots of a durable shard: the charter decides about them, and config epochs only inform the other shards.
+"""The slots of a durable shard: the shard configuration decides about them, and config epochs only inform the other
+shards.
 
-Invariants  A new master has the slots of the charter, with their marks for migration and import. So a move goes on
-            after a failover on either side. A shard gives up a slot on an operator's order, or if the slot is marked
-            as migrating and has no key left. Any other claim is answered with a greater config epoch.
-Atomic slot migrations Only the ledger (slots/ledger.py) has the grant. A charter spreads on the bus, and can outlive an
-entry
+Invariants  A new master has the slots of the shard configuration, with their marks for migration and import. So a move
+            goes on after a failover on either side. A shard gives up a slot on an operator's order, or if the slot is
+            marked as migrating and has no key left. Any other claim is answered with a greater config epoch.
+Atomic slot migrations Only the ledger (slots/ledger.py) has the grant. A shard configuration spreads on the bus, and
+can outlive an entry
             that was never committed. So it keeps granted slots until their release, which follows a committed grant.
-            A new master claims the slots of the charter, without those that its ledger has granted.
+            A new master claims the slots of the shard configuration, without those that its ledger has granted.
 """
 
 from __future__ import annotations
@@ -28,20 +29,22 @@ from cluster.slots.ranges import (
 
 
 def describe(shard: Shard) -> Slots:
-    """Return the slots of this master, for a charter."""
+    """Return the slots of this master, for a shard configuration."""
     state = shard.ctx.state
     return Slots(tuple(bits_to_ranges(_held(shard))), _migrations(state.migrating), _migrations(state.importing))
 
 
 def is_described(shard: Shard) -> bool:
-    """Return whether the charter has exactly the slots that this master holds."""
-    return ranges_to_bits(shard.charter.slots.owned) == _held(shard)
+    """Return whether the shard configuration has exactly the slots that this master holds."""
+    return ranges_to_bits(shard.shard_config.slots.owned) == _held(shard)
 
 
 def _held(shard: Shard) -> int:
-    """Return the slots that this master claims, and those of the charter that it has granted but not released."""
+    """Return the slots that this master claims, and those of the shard configuration that it has granted but not
+    released.
+    """
     granted = shard.ctx.state.recent_migrations.granted
-    kept = granted & ranges_to_bits(shard.charter.slots.owned) if granted and shard.is_active else 0
+    kept = granted & ranges_to_bits(shard.shard_config.slots.owned) if granted and shard.is_active else 0
     return shard.ctx.state.myself.slot_bits | kept
 
 
@@ -53,8 +56,8 @@ def _migrations(table: dict[int, Node]) -> Migrations:
 
 
 def assign(shard: Shard, master: Node, claimed: int) -> None:
-    """Give a new master of this shard those slots of the charter that it claims."""
-    ctx, owned = shard.ctx, ranges_to_bits(shard.charter.slots.owned) & claimed
+    """Give a new master of this shard those slots of the shard configuration that it claims."""
+    ctx, owned = shard.ctx, ranges_to_bits(shard.shard_config.slots.owned) & claimed
     former = ctx.state.owners[lowest_slot(owned)] if owned else None
     if former is not None and former.slot_bits == owned:
         if former is master or ctx.hand_over_slots(former, master):
@@ -64,16 +67,17 @@ def assign(shard: Shard, master: Node, claimed: int) -> None:
 
 
 def inherit(shard: Shard) -> None:
-    """Give this node, which is elected, the slots and the open moves of the charter."""
-    ctx, state, slots = shard.ctx, shard.ctx.state, shard.charter.slots
+    """Give this node, which is elected, the slots and the open moves of the shard configuration."""
+    ctx, state, slots = shard.ctx, shard.ctx.state, shard.shard_config.slots
     state.close_slots()
     surplus = set(bitmap_to_slots(state.myself.slots)).difference(expand(slots.owned))
     assign(shard, state.myself, ~state.recent_migrations.leaving)
     for node_id, ranges in slots.importing:
         for slot in expand(ranges):
             owner = state.owners[slot]
-            # A former master may have claimed the slot already. That counts for nothing without its charter.
-            is_foreign = owner is not None and owner.node_id not in shard.charter.members
+            # A former master may have claimed the slot already. That counts for nothing without its shard
+            # configuration.
+            is_foreign = owner is not None and owner.node_id not in shard.shard_config.members
             state.set_importing(slot, owner if is_foreign else state.find(node_id))
     for node_id, ranges in slots.migrating:
         target = state.find(node_id)
@@ -89,7 +93,7 @@ def may_give_up(shard: Shard, slot: int, claimant: Node) -> bool:
     """Return whether this master accepts another node's claim to one of its slots."""
     ctx = shard.ctx
     is_moved = slot in ctx.state.migrating and not ctx.facts.keys_in_slot(slot)
-    return shard.leads and is_moved and claimant.node_id not in shard.charter.members
+    return shard.leads and is_moved and claimant.node_id not in shard.shard_config.members
 
 
 def is_rival(shard: Shard, sender: Node, header: Header) -> bool:
@@ -97,8 +101,8 @@ def is_rival(shard: Shard, sender: Node, header: Header) -> bool:
 
     The first slot is enough, unless the master has the shard's id. Its first slot can be another one after a move.
     """
-    owned = shard.charter.slots.owned
-    if not owned or header.master_id is not None or sender.node_id in shard.charter.members:
+    owned = shard.shard_config.slots.owned
+    if not owned or header.master_id is not None or sender.node_id in shard.shard_config.members:
         return False
     is_of_my_shard = sender.shard_id == shard.ctx.state.myself.shard_id
     watched = ranges_to_bits(owned) if is_of_my_shard else 1 << owned[0].start

@@ -29,7 +29,7 @@ def review(shard: Shard, commits: Commits) -> bool:
     """Resign, or go on as the master. Return True if that has changed."""
     ctx = shard.ctx
     is_late = ctx.age_ms(max(commits.answered_ms, shard.term_began_ms)) > ctx.node_timeout_ms
-    has_resigned = is_late and _count_fed_members(shard) + 1 < shard.charter.quorum
+    has_resigned = is_late and _count_fed_members(shard) + 1 < shard.shard_config.quorum
     is_replaceable = bool(ctx.state.failing_files) and not has_resigned and _has_successors(shard, commits)
     shard.successors_since_ms = (shard.successors_since_ms or ctx.now_ms) if is_replaceable else 0
     shard.yields_to_successors = is_replaceable and ctx.age_ms(shard.successors_since_ms) >= SUCCESSORS_MS
@@ -66,7 +66,7 @@ def _has_successors(shard: Shard, commits: Commits) -> bool:
         if node.node_id in commits.progress and is_answering(shard.ctx, node)
         if Condition.HAS_BAD_DISK not in node.condition
     ]
-    return len(sound) >= shard.charter.quorum and not all(node.is_nofailover for node in sound)
+    return len(sound) >= shard.shard_config.quorum and not all(node.is_nofailover for node in sound)
 
 
 def _count_fed_members(shard: Shard) -> int:

@@ -85,8 +85,10 @@ class Takeover:
         self._ask(hearing_ms)
         mine = _Answer(shard.position, shard.memory, shard.has_data, shard.leads)
         known = self._answers | {shard.my_id: mine}
-        answers = {node_id: known[node_id] for node_id in shard.charter.members if node_id in known}
-        unresponsive = [node_id for node_id in shard.charter.members if node_id not in (*answers, *self._outsiders)]
+        answers = {node_id: known[node_id] for node_id in shard.shard_config.members if node_id in known}
+        unresponsive = [
+            node_id for node_id in shard.shard_config.members if node_id not in (*answers, *self._outsiders)
+        ]
         # A member has half of the hearing to answer. Only then does a new connection test its port.
         is_second_half = self._until_ms - ctx.now_ms <= hearing_ms // 2
         busy = [node_id for node_id in unresponsive if is_second_half and self._accepts(node_id)]
@@ -95,7 +97,7 @@ class Takeover:
         # A member with a later position gives no vote, even if it has dropped its data.
         voters = [answer.memory for answer in answers.values() if answer.position <= mine.position]
         hearing = Hearing(
-            has_master=len(answers) >= shard.charter.quorum and any(answer.leads for answer in answers.values()),
+            has_master=len(answers) >= shard.shard_config.quorum and any(answer.leads for answer in answers.values()),
             can_be_elected=mine.has_data and shard.is_enough(voters) and not self._later_owners.objection(),
             is_stopped=shard.exile is not None,
             is_loading=shard.is_loading,

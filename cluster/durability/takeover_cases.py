@@ -67,7 +67,7 @@ class Reply(enum.Enum):
     REMOVED = enum.auto()
     """The asker is forgotten, and its shard goes on here. Without this reply, it would go on claiming the slots."""
     CALL = enum.auto()
-    """The asker is in the parent or in a sibling. This master's charter lets it decide whether to join."""
+    """The asker is in the parent or in a sibling. This master's shard configuration lets it decide whether to join."""
     ENDED = enum.auto()
     """The shard goes on here without durable writes, so no master calls the asker."""
     PROVE_MAJORITY = enum.auto()
@@ -83,13 +83,13 @@ class Poll(NamedTuple):
     is_known: bool = True
     """False if the receiver has forgotten the asker, or has never known it."""
     is_removed: bool = False
-    """True if the asker is unknown, and the receiver's charter names it as a former member."""
+    """True if the asker is unknown, and the receiver's shard configuration names it as a former member."""
     is_from_parent_or_sibling: bool = False
     is_from_child: bool = False
     is_ordered: bool = False
     leads: bool = False
     """True if the receiver is an elected master, and has sent the first mark of its term."""
-    is_charter_committed: bool = False
+    is_shard_config_committed: bool = False
     serves_ended_shard: bool = False
     """True if the receiver has slots, and its shard has turned durable writes off."""
 
@@ -100,7 +100,7 @@ def reply_to(poll: Poll) -> Reply:
         return Reply.CALL if poll.is_known else Reply.REMOVED
     if poll.leads and poll.is_removed:
         # A successor can undo a removal that is not committed, and then needs the member.
-        return Reply.REMOVED if poll.is_charter_committed else Reply.NONE
+        return Reply.REMOVED if poll.is_shard_config_committed else Reply.NONE
     if poll.serves_ended_shard and (poll.is_from_parent_or_sibling or poll.is_removed):
         return Reply.ENDED if poll.is_known else Reply.REMOVED
     if poll.leads and poll.is_from_child and poll.is_known:

@@ -1,7 +1,7 @@
 """The slots of a node that takes over in a durable shard: they come from the cluster's present view.
 
-Why         The charter of a member that was away lacks the moves since then. The member takes the greatest config
-            epoch, so a claim to a slot that has left would make the slot's new owner delete the keys.
+Why         The shard configuration of a member that was away lacks the moves since then. The member takes the greatest
+            config epoch, so a claim to a slot that has left would make the slot's new owner delete the keys.
 Losses      A slot has left if a node of another shard answers, and claims it for the owner that gossip names. The
             new master deletes its keys of such slots, because they are older than the move.
 Gains       The new master also gets the slots that gossip gives to a former master of its shard. It lacks their keys.
@@ -69,7 +69,7 @@ class TakerSlots:
     @property
     def needs_hearing(self) -> bool:
         """True if the cluster has a node that is no member, and so may know of a move."""
-        return any(node_id not in self._shard.charter.members for node_id in self._state.nodes)
+        return any(node_id not in self._shard.shard_config.members for node_id in self._state.nodes)
 
     def ask(self) -> None:
         """Ping all nodes. A node that sees outdated slots in the ping sends an UPDATE."""
@@ -120,8 +120,8 @@ class TakerSlots:
     def _has_gone_on(self, node: Node, master: Node) -> bool:
         if Condition.IS_DURABLE in node.condition:
             return node is not master and {node.node_id, master.node_id} <= self._outsiders
-        # A replica of the charter's master may only have missed the beginning of durable writes.
-        has_later_master = master.node_id != self._shard.charter.members[0] and not master.is_myself
+        # A replica of the shard configuration's master may only have missed the beginning of durable writes.
+        has_later_master = master.node_id != self._shard.shard_config.members[0] and not master.is_myself
         return node is master or (has_later_master and Condition.HAS_KEYS in node.condition)
 
     def _unresponsive_master(self) -> str:
@@ -164,8 +164,11 @@ class TakerSlots:
     # -- the result -------------------------------------------------------------------------------------
 
     def settle(self) -> Slots:
-        """Return the slots for the first charter of the new shard. Give those that have left to their owners."""
-        shard, old = self._shard, self._shard.charter.slots
+        """Return the slots for the first shard configuration of the new shard.
+
+        Give those that have left to their owners.
+        """
+        shard, old = self._shard, self._shard.shard_config.slots
         left, gained = self._left(), self._gained()
         for owner, slots in self._losses():
             shard.ctx.assign_slots(slots & self._state.myself.slot_bits, owner)
@@ -178,7 +181,9 @@ class TakerSlots:
         return Slots(tuple(bits_to_ranges(owned)), _without(old.migrating, left), _without(old.importing, gained))
 
     def _losses(self) -> list[tuple[Node, int]]:
-        """Return the masters of other shards, each with the slots of the charter that an answer confirms for it."""
+        """Return the masters of other shards, each with the slots of the shard configuration that an answer confirms
+        for it.
+        """
         myself, losses = self._state.myself, []
         for node in self._heard():
             owner, (claimed, epoch) = node.shard_master, self._claims[node.node_id]
@@ -196,7 +201,8 @@ class TakerSlots:
         claimed_elsewhere = _union(
             self._claims[node.node_id][0] for node in self._heard() if node.is_master and not self._is_of_my_shard(node)
         )
-        # Slots that only this node's own table gives it are in no charter, so no majority has agreed to them.
+        # Slots that only this node's own table gives it are in no shard configuration, so no majority has agreed to
+        # them.
         excluded = state.myself.slot_bits | state.not_claimed | state.recent_migrations.leaving | claimed_elsewhere
         return held & ~excluded & ~self._owned
 
@@ -240,15 +246,18 @@ class TakerSlots:
 
     @property
     def _owned(self) -> int:
-        """The slots of the charter, without those that the ledger has granted. Their move ends by its own rules."""
-        return ranges_to_bits(self._shard.charter.slots.owned) & ~self._state.recent_migrations.leaving
+        """The slots of the shard configuration, without those that the ledger has granted.
+
+        Their move ends by its own rules.
+        """
+        return ranges_to_bits(self._shard.shard_config.slots.owned) & ~self._state.recent_migrations.leaving
 
     def _heard(self) -> list[Node]:
         return [node for node in map(self._state.find, self._claims) if node is not None]
 
     def _is_of_my_shard(self, node: Node) -> bool:
         """Return whether a node is or was in this shard. A member that was reset can lead another shard by now."""
-        is_member = node.node_id in self._shard.charter.members and node.node_id not in self._outsiders
+        is_member = node.node_id in self._shard.shard_config.members and node.node_id not in self._outsiders
         return is_member or node.shard_id == self._state.myself.shard_id
 
 

@@ -93,7 +93,7 @@ def _troubles_of_member(world: World, node: Node) -> dict[str, object]:
     return {
         "refuses clients": not node.admits_clients(),
         "is no full member of its shard": not shard.is_welcome or not shard.has_data,
-        "does not know all members of its shard": not ids <= set(shard.charter.members),
+        "does not know all members of its shard": not ids <= set(shard.shard_config.members),
     }
 
 

@@ -341,7 +341,7 @@ class Export(Job):
     def _deleting(self) -> None:
         ctx, entry = self._ctx, self.entry
         if self._awaits_majority():
-            return  # Without an open entry, a successor would claim the slots of an older charter.
+            return  # Without an open entry, a successor would claim the slots of an older shard configuration.
         if not entry.slots & ~ctx.deleted:
             self._record(entry._replace(phase=Phase.FAILED if entry.message else Phase.SUCCESS))
             self._log(f"has ended. {entry.message or 'The target has the slots'}.")

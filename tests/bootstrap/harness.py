@@ -87,7 +87,7 @@ class FakeShard:
         self.voters: tuple[str, ...] = ()
         self.must_begin = self.is_active = self.is_loading = self.has_given_up = False
         self.wanted_mode = "no"
-        self.charter = SimpleNamespace(mode="on-request")
+        self.shard_config = SimpleNamespace(mode="on-request")
         self.replication = SimpleNamespace(
             state=SimpleNamespace(is_bootstrapping=False), feed=SimpleNamespace(replicas=[])
         )

@@ -242,7 +242,7 @@ class ShardHarness:
     def hear(self, node: Node, sender: Node, kind: Kind, **changes: Any) -> list[Note]:
         """Give ``node`` a note with the sender's state, in which ``changes`` replace fields. Return its answers."""
         theirs = sender.shard
-        note = Note(kind, theirs.term, theirs.charter, theirs.position, theirs.memory)
+        note = Note(kind, theirs.term, theirs.shard_config, theirs.position, theirs.memory)
         note = note._replace(**{"replid": sender.replication.state.replid} | changes)
         header = outgoing.build_header(sender.engine.context, MessageType.MODULE)
         before = len(self.notes_of(node))

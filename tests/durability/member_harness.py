@@ -7,7 +7,7 @@ from typing import Any
 
 from cluster.causes import NO_MOTIVE
 from cluster.durability.later_owners import LaterOwners
-from cluster.durability.records import Charter, Kind, Memory, Note, Slots, decode_note
+from cluster.durability.records import Kind, Memory, Note, ShardConfig, Slots, decode_note
 from cluster.durability.shard import Shard
 from cluster.durability.takeover import Takeover
 from cluster.failover import manual
@@ -20,18 +20,18 @@ from tests.support.engines import node_id, of_kind
 from tests.support.rule_harness import RuleBench
 
 ME, A, B = map(node_id, "0ab")
-"""A charter takes only ids of hexadecimal digits."""
+"""A shard configuration takes only ids of hexadecimal digits."""
 TERM = 3
 POSITION = (TERM, 5)
 EARLIER, LATER = (TERM, 4), (TERM, 6)
 SLOTS = Slots((SlotRange(1, 1),))
-CHARTER = Charter(node_id("1"), (TERM, 1), "yes", (A, ME, B), SLOTS)
+SHARD_CONFIG = ShardConfig(node_id("1"), (TERM, 1), "yes", (A, ME, B), SLOTS)
 
 
 class MemberBench(RuleBench):
     """A replica of ``a`` beside ``b``. It has keys, and all data up to POSITION."""
 
-    def __init__(self, charter: Charter = CHARTER) -> None:
+    def __init__(self, shard_config: ShardConfig = SHARD_CONFIG) -> None:
         super().__init__()
         self.state.rename_node(self.myself, ME)
         self.a = self.peer("a", slots=[1])
@@ -39,7 +39,7 @@ class MemberBench(RuleBench):
         self.replicate(self.a)
         self.data.slots_with_keys, self.data.is_link_up = {1}, False
         self.shard = Shard(self.ctx, World().replication)
-        self.shard.join(charter)
+        self.shard.join(shard_config)
         self.shard.position = POSITION
         self.shard.confirm_data()
         self.later_owners = LaterOwners(self.shard)
@@ -58,9 +58,9 @@ class MemberBench(RuleBench):
         self.shard.replication.state.transfer = Transfer(self.now_ms, is_received=True)
 
 
-def note(kind: Kind, charter: Charter = CHARTER, **fields: Any) -> Note:
+def note(kind: Kind, shard_config: ShardConfig = SHARD_CONFIG, **fields: Any) -> Note:
     """Return the note of a node that is as far as the member of the bench."""
-    return Note(kind, TERM, charter, POSITION, Memory.INTACT)._replace(**fields)
+    return Note(kind, TERM, shard_config, POSITION, Memory.INTACT)._replace(**fields)
 
 
 def notes(effects: Iterable[Effect]) -> list[tuple[str, Note]]:

@@ -68,7 +68,7 @@ def test_a_shard_commits_nothing_before_all_its_replicas_know_that_it_is_durable
 def test_takeover_replaces_a_master_that_died_before_other_shards_heard_of_the_end() -> None:
     shard = ShardHarness(2, shards=3)
     master, voter = shard.nodes[:2]
-    replica = next(node for node in shard.nodes[3:] if node.shard.my_id in master.shard.charter.members)
+    replica = next(node for node in shard.nodes[3:] if node.shard.my_id in master.shard.shard_config.members)
     shard.run(TIMEOUT_MS)
     for node in shard.nodes[1:]:
         if node is not replica:
@@ -84,7 +84,7 @@ def test_takeover_replaces_a_master_that_died_before_other_shards_heard_of_the_e
 def test_other_masters_do_not_vote_for_a_replica_of_a_durable_shard() -> None:
     shard = ShardHarness(2, shards=2)
     master, voter = shard.nodes[:2]
-    candidate = next(node for node in shard.nodes[2:] if node.shard.my_id in master.shard.charter.members)
+    candidate = next(node for node in shard.nodes[2:] if node.shard.my_id in master.shard.shard_config.members)
     shard.run(TIMEOUT_MS)
     candidate.state.current_epoch += 1
     header = outgoing.build_header(candidate.engine.context, MessageType.FAILOVER_AUTH_REQUEST, MessageFlags.FORCEACK)
@@ -124,7 +124,7 @@ def test_a_forgotten_replica_does_not_keep_its_master_from_resigning() -> None:
     master, *members, forgotten = shard.nodes
     shard.forget(master, forgotten)
     shard.run(TIMEOUT_MS)
-    assert len(master.shard.charter.members) == 3
+    assert len(master.shard.shard_config.members) == 3
     for node in members:
         node.kill()
     shard.until(lambda: master.shard.has_resigned, 3 * TIMEOUT_MS)
@@ -170,7 +170,7 @@ def test_the_last_of_two_members_with_data_is_elected_although_it_has_missed_a_c
     master, replica = shard.nodes
     shard.cut(master)
     master.engine.context.unassign_slot(100)
-    shard.until(lambda: master.shard.charter.position > replica.shard.charter.position)
+    shard.until(lambda: master.shard.shard_config.position > replica.shard.shard_config.position)
     shard.world.network.reset(stream_end(master, replica))  # The stream's end never arrives.
     master.cut_power()
     master.start()

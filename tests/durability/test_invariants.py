@@ -11,7 +11,7 @@ import pytest
 
 from cluster.durability.engine import HALTED
 from cluster.durability.records import Kind, Memory
-from cluster.durability.shard_configs import Charters
+from cluster.durability.shard_configs import ShardConfigs
 from cluster.simulation.machines.node import Node
 from tests.durability.harness import ShardHarness, finish_pass
 
@@ -41,9 +41,9 @@ def test_a_false_invariant_ends_a_simulation(defect: str) -> None:
         finish_pass(master)
 
 
-def test_a_charter_that_changes_two_members_ends_a_simulation(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_shard_config_that_changes_two_members_ends_a_simulation(monkeypatch: pytest.MonkeyPatch) -> None:
     shard = ShardHarness()
-    monkeypatch.setattr(Charters, "_next_members", lambda *_: (shard.nodes[0].shard.my_id,))
+    monkeypatch.setattr(ShardConfigs, "_next_members", lambda *_: (shard.nodes[0].shard.my_id,))
     with pytest.raises(AssertionError, match=r"unexpected exception.*more than one member"):
         shard.run(200)
 
@@ -86,8 +86,8 @@ def test_no_note_mark_or_acknowledgement_makes_an_invariant_false() -> None:
             node.durability.commits.on_mark(b"%d %d %d 0" % (term, index, committed), node.now_ms)
         node.durability.commits.on_ack(f"{sender.shard.my_id} {term} {index} 0 {committed}".encode(), node.now_ms)
         position, members = (term, max(0, index)), tuple(rng.sample(ids, rng.randint(1, 3)))
-        charter = node.shard.charter._replace(position=position, members=members)
+        shard_config = node.shard.shard_config._replace(position=position, members=members)
         kind, memory = rng.choice(list(Kind)), rng.choice(list(Memory))
-        shard.hear(node, sender, kind, term=term, charter=charter, position=position, memory=memory)
+        shard.hear(node, sender, kind, term=term, shard_config=shard_config, position=position, memory=memory)
         shard.run(1)
     assert not any(node.shard.is_halted or node.server.statistics.internal_errors for node in shard.nodes)

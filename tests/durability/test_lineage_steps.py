@@ -7,16 +7,16 @@ from typing import Any
 import pytest
 
 from cluster.durability.lineage import AHEAD_MS, POLL_MS, REMEDIES, Lineage, found, is_unused, with_past
-from cluster.durability.records import NOWHERE, Charter, Exile, Kind, Note, Position, Slots
+from cluster.durability.records import NOWHERE, Exile, Kind, Note, Position, ShardConfig, Slots
 from cluster.gossip.nodes import Node
 from cluster.gossip.wire.messages import MessageType
 from cluster.slots.ranges import SlotRange
 from tests.durability.member_harness import (
-    CHARTER,
     EARLIER,
     LATER,
     ME,
     POSITION,
+    SHARD_CONFIG,
     SLOTS,
     TERM,
     A,
@@ -28,24 +28,24 @@ from tests.durability.member_harness import (
 from tests.support.engines import TIMEOUT_MS, logged, node_id
 
 E = node_id("e")
-PARENT_ID = CHARTER.shard_id
-UNRELATED = Charter(node_id("9"), (1, 1), "yes", (E,), SLOTS)
-ENDED = CHARTER._replace(mode="no")
+PARENT_ID = SHARD_CONFIG.shard_id
+UNRELATED = ShardConfig(node_id("9"), (1, 1), "yes", (E,), SLOTS)
+ENDED = SHARD_CONFIG._replace(mode="no")
 
 
-def child(origin: Position = POSITION, members: tuple[str, ...] = (E,), letter: str = "2") -> Charter:
+def child(origin: Position = POSITION, members: tuple[str, ...] = (E,), letter: str = "2") -> ShardConfig:
     """Return a child of CHARTER. It has served if it has a second member."""
-    return Charter(node_id(letter), (TERM + 1, 1), "yes", members, SLOTS, ((PARENT_ID, origin),))
+    return ShardConfig(node_id(letter), (TERM + 1, 1), "yes", members, SLOTS, ((PARENT_ID, origin),))
 
 
-def my_child(origin: Position = POSITION, members: tuple[str, ...] = (ME,)) -> Charter:
+def my_child(origin: Position = POSITION, members: tuple[str, ...] = (ME,)) -> ShardConfig:
     return child(origin, members, "3")
 
 
 class FakeCommits:
     """The two facts about marks that the lineage reads."""
 
-    committed = CHARTER.position[1]
+    committed = SHARD_CONFIG.position[1]
     followed_ms = 0
     """The time of the last mark that a majority has acknowledged."""
 
@@ -56,8 +56,8 @@ class FakeCommits:
 class Bench(MemberBench):
     """A member that misses its master, and knows the node ``e`` outside its shard."""
 
-    def __init__(self, charter: Charter = CHARTER, *facts: str) -> None:
-        super().__init__(charter)
+    def __init__(self, shard_config: ShardConfig = SHARD_CONFIG, *facts: str) -> None:
+        super().__init__(shard_config)
         self.e, self.commits, self.misses_master = self.peer("e"), FakeCommits(), True
         self.lineage = Lineage(self.shard, self.commits, self.takeover, lambda: self.misses_master)
         for fact in facts:
@@ -75,8 +75,10 @@ class Bench(MemberBench):
         header = self.message(sender, MessageType.PING, slots=[1]).header
         return self.lineage.takes(sender.link, sender if is_known else None, header, message)
 
-    def replies_to_poll(self, charter: Charter, *, is_known: bool = True, is_ordered: bool = False) -> list[Kind]:
-        self.gets(note(Kind.POLL, charter, flag=is_ordered), is_known=is_known)
+    def replies_to_poll(
+        self, shard_config: ShardConfig, *, is_known: bool = True, is_ordered: bool = False
+    ) -> list[Kind]:
+        self.gets(note(Kind.POLL, shard_config, flag=is_ordered), is_known=is_known)
         return [reply.kind for _, reply in notes(self.take())]
 
     @property
@@ -103,7 +105,7 @@ _FACTS: dict[str, Any] = {
 """The changes of a bench that the tables below name."""
 
 
-# -- charters -------------------------------------------------------------------------------------
+# -- shard configurations -------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -118,7 +120,7 @@ def test_only_a_durable_child_that_has_never_had_a_second_member_is_unused(chang
     [("", POSITION), ("dropped", (0, 1)), ("dropped empty", NOWHERE), ("dropped foreign", NOWHERE)],
 )
 def test_a_child_names_only_the_position_whose_data_its_founder_has(facts: str, origin: Position) -> None:
-    assert found(Bench(CHARTER, *facts.split()).shard, SLOTS).parents == ((PARENT_ID, origin),)
+    assert found(Bench(SHARD_CONFIG, *facts.split()).shard, SLOTS).parents == ((PARENT_ID, origin),)
 
 
 def test_a_child_that_has_never_served_is_no_parent() -> None:
@@ -131,11 +133,11 @@ def test_a_child_that_has_never_served_is_no_parent() -> None:
         pytest.param(my_child()._replace(mode="no"), 1, [node_id("3"), PARENT_ID], (B,), id="an ended child"),
         pytest.param(ENDED, 1, [], (B,), id="an ended shard without a takeover"),
         pytest.param(ENDED, 2, [], (), id="other slots"),
-        pytest.param(CHARTER, 1, [], (), id="a shard that goes on elsewhere"),
+        pytest.param(SHARD_CONFIG, 1, [], (), id="a shard that goes on elsewhere"),
     ],
 )
 def test_a_shard_that_begins_anew_with_the_same_slots_keeps_its_past(
-    old: Charter, slot: int, parent_ids: list[str], removed: tuple[str, ...]
+    old: ShardConfig, slot: int, parent_ids: list[str], removed: tuple[str, ...]
 ) -> None:
     shard = Bench(old._replace(removed=(B,)), "left").shard
 
@@ -161,7 +163,7 @@ def test_a_shard_that_begins_anew_with_the_same_slots_keeps_its_past(
 def test_no_election_sees_a_note_of_an_unknown_node_or_a_related_shard_or_on_a_stopped_node(
     facts: str, message: Note, is_known: bool, is_done: bool
 ) -> None:
-    bench = Bench(CHARTER, *facts.split())
+    bench = Bench(SHARD_CONFIG, *facts.split())
 
     assert bench.gets(message, is_known=is_known) is is_done
     assert bench.take() == []
@@ -174,7 +176,7 @@ def test_no_election_sees_a_note_of_an_unknown_node_or_a_related_shard_or_on_a_s
 def test_a_taker_does_not_wait_for_a_member_that_has_left_or_leads_a_poorer_child(
     message: Note, is_outsider: bool
 ) -> None:
-    bench = Bench(CHARTER._replace(members=(A, ME)))
+    bench = Bench(SHARD_CONFIG._replace(members=(A, ME)))
     bench.state.remove_node(bench.b)
     bench.state.remove_node(bench.e)
     bench.order_takeover()
@@ -198,37 +200,39 @@ def test_a_taker_does_not_wait_for_a_member_that_has_left_or_leads_a_poorer_chil
     ],
 )
 def test_only_a_master_with_a_mark_calls_a_node_of_its_parent(facts: str, is_known: bool, replies: list[Kind]) -> None:
-    assert Bench(my_child(), *facts.split()).replies_to_poll(CHARTER, is_known=is_known) == replies
+    assert Bench(my_child(), *facts.split()).replies_to_poll(SHARD_CONFIG, is_known=is_known) == replies
 
 
 @pytest.mark.parametrize(("facts", "replies"), [("leads left", [Kind.NEWS]), ("left", [])])
 def test_only_the_master_of_an_ended_child_tells_a_node_of_the_parent(facts: str, replies: list[Kind]) -> None:
-    assert Bench(my_child()._replace(mode="no"), *facts.split()).replies_to_poll(CHARTER) == replies
+    assert Bench(my_child()._replace(mode="no"), *facts.split()).replies_to_poll(SHARD_CONFIG) == replies
 
 
 def test_a_master_that_has_only_left_a_child_does_not_say_that_it_has_ended() -> None:
-    assert Bench(my_child(), "leads", "left").replies_to_poll(CHARTER) == []
+    assert Bench(my_child(), "leads", "left").replies_to_poll(SHARD_CONFIG) == []
 
 
 @pytest.mark.parametrize(
-    ("charter", "facts", "is_known", "replies"),
+    ("shard_config", "facts", "is_known", "replies"),
     [
-        pytest.param(CHARTER._replace(removed=(E,)), "leads", False, [Kind.REMOVED], id="removed"),
+        pytest.param(SHARD_CONFIG._replace(removed=(E,)), "leads", False, [Kind.REMOVED], id="removed"),
         pytest.param(ENDED._replace(removed=(E,)), "leads left", False, [Kind.REMOVED], id="removed before the end"),
-        pytest.param(CHARTER._replace(removed=(E,)), "leads uncommitted", False, [], id="not committed"),
-        pytest.param(CHARTER._replace(removed=(E,)), "leads", True, [], id="still known"),
-        pytest.param(CHARTER._replace(removed=(E,)), "left", False, [Kind.LEFT], id="the receiver has left"),
-        pytest.param(CHARTER, "leads", False, [], id="never a member"),
+        pytest.param(SHARD_CONFIG._replace(removed=(E,)), "leads uncommitted", False, [], id="not committed"),
+        pytest.param(SHARD_CONFIG._replace(removed=(E,)), "leads", True, [], id="still known"),
+        pytest.param(SHARD_CONFIG._replace(removed=(E,)), "left", False, [Kind.LEFT], id="the receiver has left"),
+        pytest.param(SHARD_CONFIG, "leads", False, [], id="never a member"),
     ],
 )
 def test_a_forgotten_member_hears_of_its_committed_removal(
-    charter: Charter, facts: str, is_known: bool, replies: list[Kind]
+    shard_config: ShardConfig, facts: str, is_known: bool, replies: list[Kind]
 ) -> None:
-    assert Bench(charter, *facts.split()).replies_to_poll(CHARTER, is_known=is_known, is_ordered=True) == replies
+    assert (
+        Bench(shard_config, *facts.split()).replies_to_poll(SHARD_CONFIG, is_known=is_known, is_ordered=True) == replies
+    )
 
 
 def test_a_master_proves_its_majority_with_a_mark_that_is_later_than_the_childs_first_poll_and_recent() -> None:
-    bench = Bench(CHARTER, "leads")
+    bench = Bench(SHARD_CONFIG, "leads")
     bench.commits.followed_ms = bench.now_ms - 1
     assert bench.replies_to_poll(child()) == []
 
@@ -239,29 +243,29 @@ def test_a_master_proves_its_majority_with_a_mark_that_is_later_than_the_childs_
     assert bench.replies_to_poll(child()) == []
 
 
-@pytest.mark.parametrize("charter", [CHARTER, UNRELATED])
-def test_only_a_child_gets_the_proof_of_a_majority(charter: Charter) -> None:
-    bench = Bench(CHARTER, "leads")
+@pytest.mark.parametrize("shard_config", [SHARD_CONFIG, UNRELATED])
+def test_only_a_child_gets_the_proof_of_a_majority(shard_config: ShardConfig) -> None:
+    bench = Bench(SHARD_CONFIG, "leads")
     bench.commits.followed_ms = bench.now_ms
 
-    assert bench.replies_to_poll(charter) == []
+    assert bench.replies_to_poll(shard_config) == []
 
 
 @pytest.mark.parametrize(
     ("facts", "asker", "replies"),
     [
-        pytest.param("superseded", CHARTER, [Kind.STATUS], id="stopped"),
-        pytest.param("dropped", CHARTER, [], id="the election answers"),
-        pytest.param("left", CHARTER, [Kind.LEFT], id="in no shard"),
+        pytest.param("superseded", SHARD_CONFIG, [Kind.STATUS], id="stopped"),
+        pytest.param("dropped", SHARD_CONFIG, [], id="the election answers"),
+        pytest.param("left", SHARD_CONFIG, [Kind.LEFT], id="in no shard"),
         pytest.param("", UNRELATED, [Kind.LEFT], id="in an unrelated shard"),
         pytest.param("dropped", child(), [Kind.LEFT], id="in a related shard, without data"),
         pytest.param("superseded", child(), [], id="in a related shard, with data"),
     ],
 )
 def test_a_node_tells_a_taker_that_it_is_an_outsider_only_if_it_has_none_of_the_shards_data(
-    facts: str, asker: Charter, replies: list[Kind]
+    facts: str, asker: ShardConfig, replies: list[Kind]
 ) -> None:
-    bench = Bench(CHARTER, *facts.split())
+    bench = Bench(SHARD_CONFIG, *facts.split())
 
     assert bench.replies_to_poll(asker, is_ordered=True) == replies
     assert bench.replies_to_poll(asker) == [], "only an ordered poll gets this answer"
@@ -297,21 +301,21 @@ def test_only_a_poll_gets_an_answer() -> None:
 def test_a_node_of_the_parent_joins_a_child_only_without_a_master_and_without_more_data(
     facts: str, message: Note, fate: str
 ) -> None:
-    bench = Bench(CHARTER, *facts.split())
+    bench = Bench(SHARD_CONFIG, *facts.split())
 
     is_done = bench.gets(message)
 
     assert bench.fate == fate
-    assert (bench.shard.charter == message.charter) is (fate == "joined")
+    assert (bench.shard.shard_config == message.shard_config) is (fate == "joined")
     assert is_done is (fate != "joined"), "a node that has joined follows the call"
 
 
 def test_a_node_follows_its_own_master_into_a_child() -> None:
-    bench = Bench(CHARTER, "led")
+    bench = Bench(SHARD_CONFIG, "led")
 
     bench.gets(note(Kind.LEAD, child(members=(A,))), bench.a)
 
-    assert bench.shard.charter == child(members=(A,))
+    assert bench.shard.shard_config == child(members=(A,))
 
 
 def test_a_grandchild_has_served_even_with_one_member() -> None:
@@ -336,7 +340,7 @@ def test_a_node_that_joins_an_ended_child_ends_its_durable_writes() -> None:
 def test_a_call_ends_the_order_to_take_over_unless_the_node_has_the_better_right(
     facts: str, origin: Position, keeps_order: bool
 ) -> None:
-    bench = Bench(CHARTER, *facts.split())
+    bench = Bench(SHARD_CONFIG, *facts.split())
     bench.order_takeover()
 
     bench.gets(note(Kind.LEAD, child(origin)))
@@ -402,11 +406,11 @@ def test_a_child_that_has_served_stops_beside_a_parent_that_lives() -> None:
 def test_an_unused_child_returns_to_its_parent_and_gives_no_second_vote_in_its_last_term(
     term: int, voted_for: str
 ) -> None:
-    bench, parent = Bench(my_child(), "leads"), CHARTER._replace(position=(term, 1))
+    bench, parent = Bench(my_child(), "leads"), SHARD_CONFIG._replace(position=(term, 1))
 
     bench.gets(note(Kind.LIVES, parent, term=term))
 
-    assert (bench.fate, bench.shard.charter) == ("joined", parent)
+    assert (bench.fate, bench.shard.shard_config) == ("joined", parent)
     assert (bench.shard.term, bench.shard.voted_for) == (term, voted_for)
 
 
@@ -414,19 +418,19 @@ def test_an_unused_child_returns_to_its_parent_and_gives_no_second_vote_in_its_l
 
 
 @pytest.mark.parametrize(
-    ("facts", "charter", "fate"),
+    ("facts", "shard_config", "fate"),
     [
-        pytest.param("led", CHARTER._replace(removed=(ME,)), "removed", id="its own shard"),
-        pytest.param("", CHARTER._replace(removed=(B,)), "stays", id="another member"),
-        pytest.param("", CHARTER._replace(removed=(ME,), position=(TERM, 0)), "stays", id="an outdated charter"),
+        pytest.param("led", SHARD_CONFIG._replace(removed=(ME,)), "removed", id="its own shard"),
+        pytest.param("", SHARD_CONFIG._replace(removed=(B,)), "stays", id="another member"),
+        pytest.param("", SHARD_CONFIG._replace(removed=(ME,), position=(TERM, 0)), "stays", id="an outdated charter"),
         pytest.param("", UNRELATED._replace(removed=(ME,)), "removed", id="a shard that has begun anew"),
         pytest.param("led", UNRELATED._replace(removed=(ME,), position=LATER), "stays", id="beside a master"),
     ],
 )
-def test_a_node_stops_when_it_hears_of_its_removal(facts: str, charter: Charter, fate: str) -> None:
-    bench = Bench(CHARTER, *facts.split())
+def test_a_node_stops_when_it_hears_of_its_removal(facts: str, shard_config: ShardConfig, fate: str) -> None:
+    bench = Bench(SHARD_CONFIG, *facts.split())
 
-    assert bench.gets(note(Kind.REMOVED, charter))
+    assert bench.gets(note(Kind.REMOVED, shard_config))
     assert bench.fate == fate
 
 
@@ -445,14 +449,14 @@ def test_a_node_stops_when_it_hears_of_its_removal(facts: str, charter: Charter,
 def test_a_stopped_node_goes_on_at_the_call_of_its_shard_and_a_removed_one_at_the_end_too(
     exile: str, message: Note, goes_on: bool
 ) -> None:
-    bench = Bench(CHARTER, exile)
+    bench = Bench(SHARD_CONFIG, exile)
 
     assert bench.gets(message) is not goes_on
     assert bench.fate == ("stays" if goes_on else exile)
 
 
 def test_a_stopped_node_acts_again_only_for_another_reason_or_another_master() -> None:
-    bench, removal = Bench(), note(Kind.REMOVED, CHARTER._replace(removed=(ME,)))
+    bench, removal = Bench(), note(Kind.REMOVED, SHARD_CONFIG._replace(removed=(ME,)))
     bench.gets(note(Kind.LEAD, child(EARLIER, (E, B))))
 
     bench.gets(removal)
@@ -466,7 +470,7 @@ def test_a_stopped_node_acts_again_only_for_another_reason_or_another_master() -
 
 @pytest.mark.parametrize(("facts", "counts"), [("superseded", [2, 0, 2]), ("", [0, 0, 0])])
 def test_only_a_stopped_node_polls_its_members_at_intervals(facts: str, counts: list[int]) -> None:
-    bench = Bench(CHARTER, *facts.split())
+    bench = Bench(SHARD_CONFIG, *facts.split())
     bench.ctx.hooks.on_tick.append(bench.lineage.tick)
 
     assert [len(notes(bench.step(after_ms))) for after_ms in (0, POLL_MS - 1, 1)] == counts
@@ -482,7 +486,7 @@ def test_only_a_stopped_node_polls_its_members_at_intervals(facts: str, counts: 
     ids=["a member", "removed", "superseded"],
 )
 def test_a_stopped_node_refuses_a_failover(facts: str, is_takeover: bool, error: str) -> None:
-    assert Bench(CHARTER, *facts.split()).lineage.objection(is_takeover) == error
+    assert Bench(SHARD_CONFIG, *facts.split()).lineage.objection(is_takeover) == error
 
 
 @pytest.mark.parametrize("other_part", ["calls", "has stopped calling", "has no link", "is forgotten"])

@@ -21,7 +21,7 @@ def ids(*nodes: Node) -> set[str]:
 
 
 def members(node: Node) -> set[str]:
-    return set(node.shard.charter.members)
+    return set(node.shard.shard_config.members)
 
 
 def with_spare(size: int) -> tuple[ShardHarness, Node]:
@@ -134,13 +134,13 @@ def test_a_member_follows_its_master_to_another_id_only_if_it_has_stored_the_end
     master, replica, _ = shard.nodes
     shard.cut_all()
     if follows:
-        last = master.shard.charter._replace(position=(master.shard.term, 1000), mode="no")
-        shard.hear(replica, master, Kind.NEWS, charter=last)
-    other = master.shard.charter._replace(shard_id="f" * 40, members=(master.shard.my_id,))
+        last = master.shard.shard_config._replace(position=(master.shard.term, 1000), mode="no")
+        shard.hear(replica, master, Kind.NEWS, shard_config=last)
+    other = master.shard.shard_config._replace(shard_id="f" * 40, members=(master.shard.my_id,))
 
-    shard.hear(replica, master, Kind.LEAD, charter=other)
+    shard.hear(replica, master, Kind.LEAD, shard_config=other)
 
-    assert (replica.shard.charter == other, replica.shard.has_data) == (follows, not follows)
+    assert (replica.shard.shard_config == other, replica.shard.has_data) == (follows, not follows)
 
 
 @pytest.mark.slow
@@ -149,10 +149,10 @@ def test_a_member_that_does_not_follow_its_master_advises_a_reset_while_that_mas
     master, replica, _ = shard.nodes
     shard.cut_all()
     nodes, slots = (master.shard.my_id, "e" * 40), Slots((SlotRange(1, SLOT_COUNT - 1),))
-    other = master.shard.charter._replace(shard_id="f" * 40, members=nodes, slots=slots)
+    other = master.shard.shard_config._replace(shard_id="f" * 40, members=nodes, slots=slots)
     shard.run(COMPLAIN_MS // 2)
 
-    shard.hear(replica, master, Kind.LEAD, charter=other)
+    shard.hear(replica, master, Kind.LEAD, shard_config=other)
     shard.run(2 * COMPLAIN_MS)
 
     called, alone = [line for line in replica.log if "no master can be elected" in line]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.durability.records import Exile, format_charter
+from cluster.durability.records import Exile, format_shard_config
 from cluster.errors import CommandError
 from cluster.simulation.machines.node import Node
 from tests.durability.harness import TIMEOUT_MS, ShardHarness, set_mode
@@ -82,13 +82,13 @@ def test_the_replicas_of_a_new_durable_shard_warn_of_no_ignored_value() -> None:
     assert not [line for line in ShardHarness(shards=2).logs() if "has no effect" in line]
 
 
-def test_at_the_ok_of_yes_all_nodes_have_stored_one_charter_under_a_new_id() -> None:
+def test_at_the_ok_of_yes_all_nodes_have_stored_one_shard_config_under_a_new_id() -> None:
     shard = ordinary_shard()
     master, *replicas = shard.nodes
-    ended_id = master.shard.charter.shard_id
+    ended_id = master.shard.shard_config.shard_id
     assert switch(master, "yes") == b"OK"
-    members = ",".join(master.shard.charter.members)
-    assert members.count(",") == 2 and master.shard.charter.shard_id != ended_id
+    members = ",".join(master.shard.shard_config.members)
+    assert members.count(",") == 2 and master.shard.shard_config.shard_id != ended_id
     assert all(members in node.synced_nodes_conf() for node in shard.nodes)
     master.cut_power()
     shard.until(shard.elected(replicas).admits_clients)
@@ -100,7 +100,7 @@ def test_no_takes_effect_only_when_all_members_have_stored_it() -> None:
     shard.cut(absent)
     set_mode(master, "no")
     shard.run(2 * TIMEOUT_MS)
-    assert replica.shard.charter.mode == "no" and replica.shard.is_active and master.admits_clients()
+    assert replica.shard.shard_config.mode == "no" and replica.shard.is_active and master.admits_clients()
     shard.cut(replica)
     assert not shard.write(master, 1).has_left
     shard.mend()
@@ -112,7 +112,7 @@ def test_a_successor_completes_the_no_of_a_master_that_has_died() -> None:
     master, replica, other = shard.nodes
     shard.cut_between(master, other)
     set_mode(master, "no")
-    shard.until(lambda: replica.shard.charter.mode == "no")
+    shard.until(lambda: replica.shard.shard_config.mode == "no")
     master.cut_power()
     successor = shard.elected([replica, other])
     shard.until(successor.admits_clients)
@@ -157,8 +157,8 @@ def test_a_member_acknowledges_no_marks_of_the_next_shard_before_it_has_joined()
     master, replica, _ = shard.nodes
     shard.cut_all()
     assert shard.mark(replica, 1, 100, 1)
-    charter = format_charter(master.shard.charter._replace(shard_id="f" * 40))
-    replica.inside(lambda: replica.durability.commits.on_mark(f"1 101 0 0 {charter}".encode(), replica.now_ms))
+    shard_config = format_shard_config(master.shard.shard_config._replace(shard_id="f" * 40))
+    replica.inside(lambda: replica.durability.commits.on_mark(f"1 101 0 0 {shard_config}".encode(), replica.now_ms))
     assert not shard.mark(replica, 1, 102, 1)
 
 

@@ -88,7 +88,7 @@ def test_replicas_that_have_loaded_a_snapshot_need_no_second_one() -> None:
     assert copies(shard) == before
 
 
-@pytest.mark.parametrize("bookmark", ["", "stale", "none {charter}", "{id}:9:9:0 damaged"])
+@pytest.mark.parametrize("bookmark", ["", "stale", "none {shard_config}", "{id}:9:9:0 damaged"])
 @pytest.mark.slow
 def test_a_member_keeps_its_old_file_until_its_new_data_has_a_position(
     bookmark: str, monkeypatch: pytest.MonkeyPatch
@@ -98,7 +98,7 @@ def test_a_member_keeps_its_old_file_until_its_new_data_has_a_position(
     stale = master.durability.files.snapshot_bookmark()
     shard.write(master, 2)
     shard.settle()
-    text = stale if bookmark == "stale" else bookmark.format(id=stale.split(":")[0], charter=stale.split()[1])
+    text = stale if bookmark == "stale" else bookmark.format(id=stale.split(":")[0], shard_config=stale.split()[1])
     monkeypatch.setattr(master.durability.files, "snapshot_bookmark", lambda: text)
     shard.slow_down_loads(300)
     force_copies(master)
@@ -203,7 +203,7 @@ def test_a_member_that_was_reset_does_not_name_its_data_by_the_last_write_of_the
     master, replica, _ = shard.nodes
     assert replica.replication.state.last_write == master.replication.state.last_write
     replica.command("CLUSTER", "RESET")
-    replica.shard.join(master.shard.charter)
+    replica.shard.join(master.shard.shard_config)
     assert replica.replication.state.last_write != master.replication.state.last_write
 
 
@@ -214,7 +214,7 @@ def test_a_node_that_joins_names_its_data_by_no_earlier_place() -> None:
     state = replica.replication.state
     assert state.last_write.offset < state.master_repl_offset
     replica.shard.leave()
-    replica.shard.join(master.shard.charter)
+    replica.shard.join(master.shard.shard_config)
     assert state.last_write == Place(state.replid, state.master_repl_offset)
 
 

@@ -1,4 +1,4 @@
-"""The texts of notes and charters."""
+"""The texts of notes and shard configurations."""
 
 from __future__ import annotations
 
@@ -8,13 +8,22 @@ from contextlib import suppress
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.durability.records import Charter, Kind, Memory, Note, Slots, decode_note, encode_note, format_charter
+from cluster.durability.records import (
+    Kind,
+    Memory,
+    Note,
+    ShardConfig,
+    Slots,
+    decode_note,
+    encode_note,
+    format_shard_config,
+)
 from cluster.slots.ranges import SlotRange
 
 RANGES = (SlotRange(0, 0), SlotRange(7, 16383))
 SLOTS = Slots(RANGES, (("d" * 40, RANGES[:1]), ("e" * 40, RANGES[1:])))
-CHARTER = Charter("a" * 40, (3, 9), "yes", ("b" * 40, "c" * 40), SLOTS, (("f" * 40, (2, 7)),), ("1" * 40,))
-NOTE = Note(Kind.VOTE, 4, CHARTER, (3, 11), Memory.INTACT, True)
+SHARD_CONFIG = ShardConfig("a" * 40, (3, 9), "yes", ("b" * 40, "c" * 40), SLOTS, (("f" * 40, (2, 7)),), ("1" * 40,))
+NOTE = Note(Kind.VOTE, 4, SHARD_CONFIG, (3, 11), Memory.INTACT, True)
 PAYLOAD = encode_note(NOTE)
 
 
@@ -23,7 +32,7 @@ def test_a_note_is_read_as_it_was_written() -> None:
 
 
 def test_parents_and_removed_ids_look_like_moves_without_slots_to_a_node_of_0_1() -> None:
-    *_, migrating, importing = fields = format_charter(CHARTER).split("/")
+    *_, migrating, importing = fields = format_shard_config(SHARD_CONFIG).split("/")
     assert len(fields) == 8 and migrating.endswith(f"+{'1' * 40}=")
     assert re.fullmatch(r"f{40}=\+[0-9a-f]{40}=", importing)
 

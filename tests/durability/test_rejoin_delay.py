@@ -15,7 +15,11 @@ def _two_shards() -> tuple[ShardHarness, Node, list[Node]]:
     """Return a cluster with Redis's longest rejoin delay, the master of one shard, and the nodes of the other."""
     harness = ShardHarness(shards=2, appendfsync="always", cluster_node_timeout=REJOIN_DELAY_MS_MAX)
     master = harness.nodes[0]
-    return harness, master, [node for node in harness.nodes if node.shard.my_id not in master.shard.charter.members]
+    return (
+        harness,
+        master,
+        [node for node in harness.nodes if node.shard.my_id not in master.shard.shard_config.members],
+    )
 
 
 @pytest.mark.slow
@@ -47,7 +51,7 @@ def test_a_master_serves_soon_after_the_only_other_shard_has_a_master_again() ->
 def test_a_master_that_returns_with_its_majority_does_not_serve_while_others_name_a_taker() -> None:
     harness = ShardHarness(shards=3, cluster_node_timeout=2 * TIMEOUT_MS)
     master, replica, taker = [
-        node for node in harness.nodes if node.shard.my_id in harness.nodes[0].shard.charter.members
+        node for node in harness.nodes if node.shard.my_id in harness.nodes[0].shard.shard_config.members
     ]
     harness.cut(master, replica)
     fail_over(taker, "TAKEOVER")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.durability.held import HeldMessages, Publication
-from cluster.durability.records import Kind, Memory, Slots, format_charter, parse_charter
+from cluster.durability.records import Kind, Memory, Slots, format_shard_config, parse_shard_config
 from cluster.durability.shard import LEASE_MS, PROMISE_MS
 from cluster.gossip.wire.messages import MessageType
 from cluster.simulation.machines.node import DIR, Node
@@ -98,12 +98,12 @@ def test_a_member_votes_only_for_a_position_that_is_not_behind_its_own() -> None
     assert votes == [False, False, True, True, True]
 
 
-def test_a_member_votes_only_for_a_charter_that_is_not_behind_its_own() -> None:
+def test_a_member_votes_only_for_a_shard_config_that_is_not_behind_its_own() -> None:
     shard = without_promises()
     _, voter, candidate = shard.nodes
-    term, index = voter.shard.charter.position
-    earlier = voter.shard.charter._replace(position=(term, index - 1))
-    assert not shard.votes(voter, candidate, term=term + 1, charter=earlier)
+    term, index = voter.shard.shard_config.position
+    earlier = voter.shard.shard_config._replace(position=(term, index - 1))
+    assert not shard.votes(voter, candidate, term=term + 1, shard_config=earlier)
     assert shard.votes(voter, candidate, term=term + 1)
 
 
@@ -120,12 +120,12 @@ def test_term_and_vote_are_on_disk_before_the_vote_leaves() -> None:
     assert (voter.shard.term, voter.shard.voted_for) == (term, candidate.shard.my_id)
 
 
-def test_a_charter_is_on_disk_before_an_acknowledgement_depends_on_it() -> None:
+def test_a_shard_config_is_on_disk_before_an_acknowledgement_depends_on_it() -> None:
     shard = without_promises()
     master, replica, _ = shard.nodes
     term, index = replica.shard.position
     replica.disk.is_failing = True
-    shard.hear(replica, master, Kind.NEWS, charter=master.shard.charter._replace(position=(term, index + 1)))
+    shard.hear(replica, master, Kind.NEWS, shard_config=master.shard.shard_config._replace(position=(term, index + 1)))
     assert shard.mark(replica, term, index + 1, index) == []
 
 
@@ -175,7 +175,7 @@ def test_a_new_master_serves_no_client_before_an_entry_of_its_term_is_committed(
     shard.cut(successor)
     reply = shard.read(successor)
     shard.run(LEASE_MS)
-    assert successor.shard.position[0] == successor.shard.charter.position[0] == successor.shard.term
+    assert successor.shard.position[0] == successor.shard.shard_config.position[0] == successor.shard.term
     assert not successor.admits_clients() and not reply.has_left
     shard.mend()
     shard.until(lambda: successor.admits_clients() and reply.has_left)
@@ -310,19 +310,19 @@ def add_replica(shard: ShardHarness, master: Node) -> Node:
     return node
 
 
-def test_members_change_one_at_a_time_and_only_after_the_previous_charter_is_committed() -> None:
+def test_members_change_one_at_a_time_and_only_after_the_previous_shard_config_is_committed() -> None:
     shard = ShardHarness(5)
     master, first, second, *leaving = shard.nodes
     shard.cut_all()
     for node in leaving:
         shard.forget(master, node)
     shard.run(LEASE_MS)
-    assert len(master.shard.charter.members) == 4
+    assert len(master.shard.shard_config.members) == 4
     shard.ack(master, first)
     shard.run(LEASE_MS)
-    assert len(master.shard.charter.members) == 4
+    assert len(master.shard.shard_config.members) == 4
     shard.ack(master, second)
-    shard.until(lambda: len(master.shard.charter.members) == 3, LEASE_MS)
+    shard.until(lambda: len(master.shard.shard_config.members) == 3, LEASE_MS)
 
 
 def test_a_new_replica_counts_after_its_first_complete_synchronisation() -> None:
@@ -333,8 +333,8 @@ def test_a_new_replica_counts_after_its_first_complete_synchronisation() -> None
     node = add_replica(shard, master)
     shard.until(lambda: node.is_loading)
     shard.until(lambda: not node.is_loading)
-    assert node.shard.my_id not in master.shard.charter.members
-    shard.until(lambda: node.shard.my_id in master.shard.charter.members)
+    assert node.shard.my_id not in master.shard.shard_config.members
+    shard.until(lambda: node.shard.my_id in master.shard.shard_config.members)
 
 
 def test_a_member_that_fails_stays_a_member_until_it_is_forgotten() -> None:
@@ -342,17 +342,17 @@ def test_a_member_that_fails_stays_a_member_until_it_is_forgotten() -> None:
     master, _, failed = shard.nodes
     failed.kill()
     shard.run(3 * TIMEOUT_MS)
-    assert failed.shard.my_id in master.shard.charter.members
+    assert failed.shard.my_id in master.shard.shard_config.members
     shard.forget(master, failed)
-    shard.until(lambda: failed.shard.my_id not in master.shard.charter.members, TIMEOUT_MS)
+    shard.until(lambda: failed.shard.my_id not in master.shard.shard_config.members, TIMEOUT_MS)
 
 
-def test_a_charter_is_one_word_of_nodes_conf() -> None:
-    charter = ShardHarness(2).nodes[0].shard.charter
+def test_a_shard_config_is_one_word_of_nodes_conf() -> None:
+    shard_config = ShardHarness(2).nodes[0].shard.shard_config
     migrations = (("a" * 40, (SlotRange(1, 2), SlotRange(5, 5))), ("b" * 40, (SlotRange(7, 7),)))
-    charter = charter._replace(slots=Slots((SlotRange(0, 9), SlotRange(20, 30)), migrations, migrations))
-    text = format_charter(charter)
-    assert not set(text) & set(" \"';\n") and parse_charter(text) == charter
+    shard_config = shard_config._replace(slots=Slots((SlotRange(0, 9), SlotRange(20, 30)), migrations, migrations))
+    text = format_shard_config(shard_config)
+    assert not set(text) & set(" \"';\n") and parse_shard_config(text) == shard_config
 
 
 # -- restarts and files -----------------------------------------------------------------------------------
@@ -445,7 +445,7 @@ def test_without_a_file_a_member_acknowledges_what_it_has_received() -> None:
 # -- slots and config epochs ------------------------------------------------------------------------------
 
 
-def test_a_new_master_has_the_slots_and_the_open_migrations_of_the_charter() -> None:
+def test_a_new_master_has_the_slots_and_the_open_migrations_of_the_shard_config() -> None:
     shard = ShardHarness(2, shards=2)
     source, target, successor, _ = shard.nodes
     shard.write(source, 1)
@@ -472,14 +472,14 @@ def test_a_shard_answers_a_claim_to_its_slot_with_a_greater_config_epoch_in_the_
     assert owner.shard.leads and owner.shard.term == term
 
 
-def test_a_slot_leaves_a_shard_by_a_charter_that_a_majority_commits() -> None:
+def test_a_slot_leaves_a_shard_by_a_shard_config_that_a_majority_commits() -> None:
     shard = ShardHarness()
     master, replica, _ = shard.nodes
     shard.cut_all()
     replies: list[object] = []
     master.request([["CLUSTER", "DELSLOTS", SLOT]], replies.extend)
     shard.run(0)
-    assert master.shard.charter.slots.owned[0].start == SLOT + 1 and not replies
+    assert master.shard.shard_config.slots.owned[0].start == SLOT + 1 and not replies
     shard.ack(master, replica)
     assert replies == [b"OK"]
 

@@ -24,7 +24,7 @@ def test_a_takeover_in_a_healthy_shard_is_an_ordinary_election() -> None:
     shard.elected([taker])
     shard.settle()
     assert reply.has_left and shard.values(taker) == [1]
-    assert (taker.shard.term, len(taker.shard.charter.members)) == (2, 3)
+    assert (taker.shard.term, len(taker.shard.shard_config.members)) == (2, 3)
 
 
 def test_a_taker_that_stands_still_during_the_hearing_does_not_go_on_alone() -> None:
@@ -62,7 +62,9 @@ def take_over_alone(shard: ShardHarness, *takers: Node) -> None:
 
 
 def test_takeovers_that_know_nothing_of_each_other_end_with_one_master() -> None:
-    """Each taker is the only member of its charter, so only their claims to the slots bring them together."""
+    """Each taker is the only member of its shard configuration, so only their claims to the slots bring them
+    together.
+    """
     shard = ShardHarness()
     master, first, second = shard.nodes
     master.cut_power()
@@ -81,7 +83,7 @@ def test_an_empty_replica_does_not_take_over_from_the_only_node_with_data() -> N
     fail_over(taker, "TAKEOVER")
     shard.run(HEARING_MS + 200)
     shard.settle()
-    assert [shard.values(node) for node in shard.nodes] == [[1]] * 3 and not master.shard.charter.parents
+    assert [shard.values(node) for node in shard.nodes] == [[1]] * 3 and not master.shard.shard_config.parents
 
 
 def test_a_replica_that_lags_does_not_take_over_while_the_other_one_loads_the_last_writes() -> None:
@@ -143,7 +145,7 @@ def test_a_node_takes_over_alone_when_no_majority_answers() -> None:
     shard.run(HEARING_MS - 200)
     assert not taker.shard.leads
     shard.elected([taker])
-    assert taker.shard.charter.members == (taker.shard.my_id,)
+    assert taker.shard.shard_config.members == (taker.shard.my_id,)
 
 
 def test_the_only_member_needs_an_operator_after_it_has_lost_its_data() -> None:
@@ -238,7 +240,7 @@ def test_a_member_with_more_data_keeps_it_until_the_operator_gives_it_a_master()
     shard.mend()
     shard.until(lambda: former.has_logged("no takeover"))
     former.command("CLUSTER", "REPLICATE", taker.node_id)
-    shard.until(lambda: former.node_id in taker.shard.charter.members)
+    shard.until(lambda: former.node_id in taker.shard.shard_config.members)
     assert shard.values(former) == [2]
 
 
@@ -395,7 +397,7 @@ def test_a_removed_master_redirects_takes_nothing_over_and_can_be_added_again() 
     for node in others:
         meet(node, former)
     shard.settle()
-    assert shard.values(former) == [1] and not master.shard.charter.removed
+    assert shard.values(former) == [1] and not master.shard.shard_config.removed
 
 
 def test_a_removal_is_remembered_through_an_end_and_a_new_beginning() -> None:
@@ -410,7 +412,7 @@ def test_a_removal_is_remembered_through_an_end_and_a_new_beginning() -> None:
     shard.run(TIMEOUT_MS)
     removed.start()
     shard.until(lambda: not removed.is_starting and removed.shard.exile is Exile.REMOVED)
-    assert removed.shard.charter.shard_id != master.shard.charter.shard_id
+    assert removed.shard.shard_config.shard_id != master.shard.shard_config.shard_id
 
 
 def removed_before_the_end() -> ShardHarness:

@@ -177,9 +177,11 @@ def test_a_taker_closes_the_slots_whose_moves_key_by_key_have_ended() -> None:
     story.move(THEIRS, story.other, story.master)
     story.move(SLOT, story.master, story.other)
     story.lose_all_but(taker)
-    charter, peer_id = taker.shard.charter, story.other.node_id
+    shard_config, peer_id = taker.shard.shard_config, story.other.node_id
     migrating, importing = ((peer_id, (SlotRange(SLOT, KEPT),)),), ((peer_id, (SlotRange(THEIRS, THEIRS + 1),)),)
-    taker.shard.charter = charter._replace(slots=charter.slots._replace(migrating=migrating, importing=importing))
+    taker.shard.shard_config = shard_config._replace(
+        slots=shard_config.slots._replace(migrating=migrating, importing=importing)
+    )
 
     assert not story.take_over(taker)
 

@@ -11,7 +11,7 @@ from cluster.durability.takeover import ASK_MS, HEARING_MS, RECONNECT_MS, STALL_
 from cluster.gossip.effects import OpenLink
 from cluster.gossip.nodes import NodeFlags
 from cluster.gossip.wire.messages import MessageType
-from tests.durability.member_harness import CHARTER, EARLIER, LATER, POSITION, TERM, MemberBench, note, notes
+from tests.durability.member_harness import EARLIER, LATER, POSITION, SHARD_CONFIG, TERM, MemberBench, note, notes
 from tests.support.engines import logged, node_id, of_kind, receivers
 
 TICK_MS = 100
@@ -175,7 +175,7 @@ def test_a_node_that_a_majority_can_elect_does_not_take_over_alone(obstacle: str
 def test_with_a_master_and_a_majority_the_order_becomes_an_ordinary_failover(
     answer: Note, further_members: str, asks_master: bool
 ) -> None:
-    bench = Taker(CHARTER._replace(members=(*CHARTER.members, *map(node_id, further_members))))
+    bench = Taker(SHARD_CONFIG._replace(members=(*SHARD_CONFIG.members, *map(node_id, further_members))))
     bench.answers("a", answer)
 
     assert not bench.takeover.decide()
@@ -223,7 +223,7 @@ def test_an_unresponsive_member_whose_port_has_just_accepted_a_connection_ends_t
 
 
 def test_a_member_that_is_forgotten_or_has_no_address_is_not_called() -> None:
-    bench = Taker(CHARTER._replace(members=(*CHARTER.members, node_id("c"))))
+    bench = Taker(SHARD_CONFIG._replace(members=(*SHARD_CONFIG.members, node_id("c"))))
     bench.b.flags |= NodeFlags.NOADDR
 
     assert bench.outcome(HEARING_MS) == "alone"

@@ -111,7 +111,7 @@ def test_unsynced_files_count_only_when_all_members_are_back() -> None:
 def test_a_replica_changes_its_shard() -> None:
     world = started("3 3")
     perform(world, "send node2 CLUSTER REPLICATE id:node1; heal")
-    world.run_until(lambda: [len(node.shard.charter.members) for node in world.nodes] == [2, 4, 4, 4, 2, 4], 2000)
+    world.run_until(lambda: [len(node.shard.shard_config.members) for node in world.nodes] == [2, 4, 4, 4, 2, 4], 2000)
 
 
 def test_a_successor_keeps_the_mode_of_the_shard() -> None:
@@ -120,19 +120,19 @@ def test_a_successor_keeps_the_mode_of_the_shard() -> None:
     for node in replicas:
         node.server.config.note("durable-writes", "no")  # CONFIG SET would refuse it.
     perform(world, "kill node0; expect-commits node1 node2 3000")
-    assert [node.shard.charter.mode for node in replicas if node.shard.leads] == ["yes"]
+    assert [node.shard.shard_config.mode for node in replicas if node.shard.leads] == ["yes"]
 
 
 def test_a_replica_that_missed_the_end_of_its_shard_joins_the_next_one() -> None:
     """Both shards are in term 1, and share a stream. So the marks of the second look like those of the first."""
     world = started(cluster_blacklist_ttl=1)
     master, _, replica = world.nodes
-    ended_id = master.shard.charter.shard_id
+    ended_id = master.shard.shard_config.shard_id
     perform(world, "writes off; send node0 CLUSTER FORGET id:node2; wait 50; switch node0 no; wait 50")
     perform(world, "switch node0 yes; wait 100; introduce node2")
-    world.run_until(lambda: replica.shard.my_id in master.shard.charter.members, 5000)
-    world.run_until(lambda: replica.shard.charter == master.shard.charter, 2000)
-    assert master.shard.charter.shard_id != ended_id
+    world.run_until(lambda: replica.shard.my_id in master.shard.shard_config.members, 5000)
+    world.run_until(lambda: replica.shard.shard_config == master.shard.shard_config, 2000)
+    assert master.shard.shard_config.shard_id != ended_id
 
 
 def test_a_damaged_record_stops_the_start() -> None:

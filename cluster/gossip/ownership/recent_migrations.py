@@ -31,7 +31,7 @@ class RecentMigrations:
     leaving: int = 0
     """The moving slots that this shard has granted."""
     granted: int = 0
-    """The leaving slots that are not yet released. The charter of a durable shard keeps them."""
+    """The leaving slots that are not yet released. The shard configuration of a durable shard keeps them."""
     imported: dict[int, tuple[Node, int]] = attrs.field(factory=dict)
     """The slots that were moved to this node lately, each with its former owner and the time, in order of time."""
     given: int = 0

@@ -117,7 +117,7 @@ def _assign_one_by_one(ctx: Context, claimant: Node, config_epoch: int, slots: i
             continue
         if owner is myself:
             if state.rules.commits_slots and ctx.hooks.keeps_slot(slot, claimant):
-                continue  # The charter wins over epochs.
+                continue  # The shard configuration wins over epochs.
             is_new_here = state.recent_migrations.is_newly_imported(slot, ctx.now_ms, ctx.node_timeout_ms)
             if is_new_here and claimant.shard_id != myself.shard_id:
                 imported.append(slot)

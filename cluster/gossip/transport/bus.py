@@ -220,7 +220,7 @@ class ClusterBus:
         return self.saver.has_failed
 
     def has_synced_durable_record(self) -> bool:
-        """Return whether term, vote and charter of the durable shard are on disk."""
+        """Return whether term, vote and shard configuration of the durable shard are on disk."""
         return self.saver.synced_record == self._engine.state.durable_record
 
     def tokens_changed(self) -> None:

@@ -265,7 +265,7 @@ class DurableMode(ShardHooks):
     def info(self) -> str:
         shard = self.engine.shard
         fields = {
-            "writes": shard.charter.mode if shard.is_active else self._server.settings.durable_writes,
+            "writes": shard.shard_config.mode if shard.is_active else self._server.settings.durable_writes,
             "state": "fail" if self._refusal else "disk-error" if shard.ctx.state.failing_files else "ok",
             "term": str(shard.term),
             "position": f"{shard.position[0]}-{shard.position[1]}" if shard.has_data else "none",

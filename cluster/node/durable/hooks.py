@@ -88,7 +88,7 @@ class ShardHooks:
         return ""
 
     def snapshot_bookmark(self) -> str:
-        """Return the position and the charter for a snapshot, or nothing."""
+        """Return the position and the shard configuration for a snapshot, or nothing."""
         return ""
 
     def file_switched(self) -> None:

@@ -59,7 +59,7 @@ class DurableElections(Rule):
 
     def after_pass(self, node: Node) -> None:
         if node.leads:
-            term = Term(node.shard.charter.shard_id, node.shard.term)
+            term = Term(node.shard.shard_config.shard_id, node.shard.term)
             if self._masters.setdefault(term, (node, self.world.now_ms))[0] is not node:
                 self.world.fail(f"{node} is the second master of term {term.number}")
             before, self._slots[term] = self._slots.get(term, []), list(filter(node.claims, self.world.slots))
@@ -73,14 +73,14 @@ class DurableElections(Rule):
         has_keys = has_had_items or master.engine.context.facts.keys_in_slot(slot) > 0
         is_deleted_by_order = master.state.owners[slot] is None
         is_moved = master.migrations.engine.ledger.slots_in() >> slot & 1
-        has_missed_a_move = is_unused(master.shard.charter)  # A taker gives way until it has a replica.
+        has_missed_a_move = is_unused(master.shard.shard_config)  # A taker gives way until it has a replica.
         if has_keys and not (is_deleted_by_order or is_moved or has_missed_a_move):
             self.world.fail(f"{master} has given up slot {slot}, of which it has the keys")
 
     def committed(self, item: Item, node: Node, value: Value, sent_ms: int) -> None:
         if node.leads:
             for term, (master, elected_ms) in self._masters.items():
-                is_later = term.shard_id == node.shard.charter.shard_id and term.number > node.shard.term
+                is_later = term.shard_id == node.shard.shard_config.shard_id and term.number > node.shard.term
                 if is_later and elected_ms < sent_ms:
                     self.world.fail(f"{node} answers a request for {item} that is later than the election of {master}")
 
@@ -103,7 +103,7 @@ class DurableElections(Rule):
         if note.kind not in (Kind.VOTE, Kind.REQUEST):
             return
         chosen = _id_of(target, known_to=node) if note.kind is Kind.VOTE else voter
-        if self._votes.setdefault((Term(note.charter.shard_id, note.term), voter), chosen) != chosen:
+        if self._votes.setdefault((Term(note.shard_config.shard_id, note.term), voter), chosen) != chosen:
             self.world.fail(f"{node} votes twice in term {note.term}")
         if not _has_saved_vote(node, note.term, chosen):
             self.world.fail(f"{node} votes in term {note.term} before that is on disk")

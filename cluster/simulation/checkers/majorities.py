@@ -39,16 +39,16 @@ class Majorities(Rule):
                     had.append(value)
 
     def committed(self, item: Item, node: Node, value: Value, sent_ms: int) -> None:
-        charter, position = node.shard.charter, node.shard.position
-        # Until a charter is committed, a majority of the former members may be the one that has the value.
-        is_settled = position >= charter.position and node.durability.commits.committed >= charter.position[1]
+        shard_config, position = node.shard.shard_config, node.shard.position
+        # Until a shard configuration is committed, a majority of the former members may be the one that has the value.
+        is_settled = position >= shard_config.position and node.durability.commits.committed >= shard_config.position[1]
         owner = self.world.judge.owners.of.get(item.slot)
         is_own = owner is not None and self.world.judge.roles.are_of_one_shard(owner.node, node)
         if value is None or not is_settled or not is_own:
             return
-        members = [other for other in self.world.nodes if other.in_cluster and other.node_id in charter.members]
+        members = [other for other in self.world.nodes if other.in_cluster and other.node_id in shard_config.members]
         lacking = [member for member in members if not self._has_had(member, item, item.since(value))]
-        if len(charter.members) - len(lacking) < charter.quorum:
+        if len(shard_config.members) - len(lacking) < shard_config.quorum:
             self.world.fail(f"{node} shows {item} as {short(value)}, which no majority has: {lacking} lack it")
 
     def _has_had(self, member: Node, item: Item, values: list[Value]) -> bool:
@@ -91,5 +91,5 @@ class Majorities(Rule):
             self._check_mode(promiser.master, mode)
 
     def _check_mode(self, node: Node, mode: str) -> None:
-        if not node.is_durable or node.shard.charter.mode != mode:
+        if not node.is_durable or node.shard.shard_config.mode != mode:
             self.world.fail(f"{node} is in no shard with durable-writes {mode}, although an operator has got an OK")

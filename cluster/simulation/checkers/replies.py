@@ -264,7 +264,7 @@ class Replies(Rule):
         if not self.world.judge.files[node].is_whole:
             self._forgetful.add(node)
             shard = self.world.shard_of(node)
-            voters = max((len(other.shard.charter.members) for other in shard if other.is_durable), default=0)
+            voters = max((len(other.shard.shard_config.members) for other in shard if other.is_durable), default=0)
             if len(self._forgetful.intersection(shard)) > voters // 2:
                 for item in self.items_of_shard(node):
                     self.end_promise(item)
@@ -290,5 +290,5 @@ def _proves_last_write(item: Item, line: Line, value: Value) -> bool:
 
 def _waits_for_majority(item: Item, node: Node) -> bool:
     """Return whether this node gives the item's client the promise of durable writes."""
-    mode = node.shard.charter.mode if node.is_durable else "no"
+    mode = node.shard.shard_config.mode if node.is_durable else "no"
     return mode == "yes" or (mode == "on-request" and item.asks_for_durability)

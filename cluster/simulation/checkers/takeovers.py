@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from cluster.durability.records import Charter
+from cluster.durability.records import ShardConfig
 from cluster.simulation.checkers.roles import TAKES_OVER_ALONE
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import Node
@@ -26,7 +26,7 @@ _JOINS: Final = re.compile(r"node (\w+) (?:has taken over, and has all my data|l
 class Member(NamedTuple):
     """The state of a member after its last pass. A line of its log comes only after the change that it reports."""
 
-    charter: Charter
+    shard_config: ShardConfig
     has_data: bool
     is_stopped: bool
 
@@ -42,7 +42,7 @@ class Takeovers(Rule):
 
     def after_pass(self, node: Node) -> None:
         if node.is_durable:
-            self._members[node] = Member(node.shard.charter, node.shard.has_data, node.shard.exile is not None)
+            self._members[node] = Member(node.shard.shard_config, node.shard.has_data, node.shard.exile is not None)
         if node.is_durable and node.state.manual.accepts_loss:
             self._reached[node] = self._still_reached(node)
         else:
@@ -54,8 +54,10 @@ class Takeovers(Rule):
     def _can_answer(self, member: Node, taker: Node) -> bool:
         if member is taker or not (member.is_ready and member.is_awake and member.is_durable):
             return False
-        charter, network, bus = self._members[taker].charter, self.world.network, self.world.bus
-        is_member = member.node_id in charter.members and member.shard.charter.shard_id == charter.shard_id
+        shard_config, network, bus = self._members[taker].shard_config, self.world.network, self.world.bus
+        is_member = (
+            member.node_id in shard_config.members and member.shard.shard_config.shard_id == shard_config.shard_id
+        )
         are_acquainted = member.node_id in taker.state.nodes and taker.node_id in member.state.nodes
         delay_ms = max(network.delay_ms[1], bus.uneven_ms, member.disk.sync_ms, *bus.late_ms.values())
         is_quick = delay_ms < QUICK_MS and not network.lost_percent
@@ -73,7 +75,7 @@ class Takeovers(Rule):
 
     def _check_taker(self, taker: Node, reached: list[Node]) -> None:
         before = self._members[taker]
-        has_majority = len(reached) + 1 >= before.charter.quorum
+        has_majority = len(reached) + 1 >= before.shard_config.quorum
         if has_majority and any(member.leads for member in reached) and not before.is_stopped:
             self.world.fail(f"{taker} takes over alone although it reaches a master and a majority")
         for member in reached:

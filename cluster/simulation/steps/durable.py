@@ -122,7 +122,7 @@ def forge_acks(world: World, nodes: list[Node], duration_ms: int) -> Iterator[Wa
     """Let a replica's link acknowledge its master's marks for the other members. A master must believe its own name."""
     impostor, master = nodes[0], nodes[0].master
     links = [end for end in impostor.endpoints if end.port == PORT and end.is_outbound]
-    others = [node_id for node_id in master.shard.charter.members[1:] if node_id != impostor.node_id]
+    others = [node_id for node_id in master.shard.shard_config.members[1:] if node_id != impostor.node_id]
     for _ in range(duration_ms // FORGE_MS):
         (term, index), marked_ms = master.shard.position, master.durability.commits.marked_ms
         for node_id in others:
@@ -146,7 +146,7 @@ def expect_commits(world: World, nodes: list[Node], within_ms: int = HEARTBEAT_M
 
 def expect_own_shards(world: World, nodes: list[Node]) -> None:
     """Fail unless each of the nodes leads a shard with an id of its own."""
-    if len({node.shard.charter.shard_id for node in nodes if node.leads}) < len(nodes):
+    if len({node.shard.shard_config.shard_id for node in nodes if node.leads}) < len(nodes):
         world.fail(f"{nodes} do not lead different shards")
 
 

@@ -81,7 +81,7 @@ def _is_spare(world: World, node: Node) -> bool:
     """Return whether the world can be calm without this node."""
     others = [other for other in world.shard_of(node) if other is not node and other not in world.away]
     if node.is_durable:
-        return len(others) >= node.shard.charter.quorum
+        return len(others) >= node.shard.shard_config.quorum
     if not node.is_master:
         return not any(other.master is node for other in world.nodes if other is not node)
     voters = sum(other.in_cluster and other.state.myself.slot_count > 0 for other in world.present)

@@ -65,7 +65,7 @@ def follow_the_page(world: World, member: Node, *keepers: Node) -> None:
 
 
 def test_a_taker_claims_slots_that_have_left_its_shard(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(TakerSlots, "settle", lambda self: self._shard.charter.slots)
+    monkeypatch.setattr(TakerSlots, "settle", lambda self: self._shard.shard_config.slots)
     story = test_takeover_slots.Story(is_other_durable=False)
     changed, created = ([f"{{06S}}{name}{number}" for number in range(10)] for name in ("changed", "created"))
     write(story.master, changed, "old")

@@ -111,7 +111,7 @@ MUTATIONS = [
     Mutation(
         "durable-members-change-at-once",
         "cluster/durability/shard_configs.py",
-        "if len(members) > 1 and commits.committed < charter.position[1]:",
+        "if len(members) > 1 and commits.committed < shard_config.position[1]:",
         "if False:",
         "members change again before the last change is committed",
         "durable-members",
@@ -152,7 +152,7 @@ MUTATIONS = [
         "durable-slots-need-witnesses",
         "cluster/durability/shard.py",
         "self.position >= self.members_since",
-        "self.position >= charter.position",
+        "self.position >= shard_config.position",
         "a change of slots counts as a change of members",
         "durable-pairs",
     ),
@@ -256,7 +256,7 @@ MUTATIONS = [
     Mutation(
         "durable-yields-slots",
         "cluster/durability/slots.py",
-        "return shard.leads and is_moved and claimant.node_id not in shard.charter.members",
+        "return shard.leads and is_moved and claimant.node_id not in shard.shard_config.members",
         "return True",
         "a slot returns to a master with a greater epoch",
         "durable-epochs",

@@ -20,7 +20,7 @@ MUTATIONS = [
     Mutation(
         "move-ignores-commits",
         _COPIES,
-        "return verdict == SEND and has_slots and commits.committed >= max(shard.charter.position[1], 1)",
+        "return verdict == SEND and has_slots and commits.committed >= max(shard.shard_config.position[1], 1)",
         "return True",
         "a move goes on after entries that no majority has",
         "moves-stories",
