@@ -1,15 +1,16 @@
 """Marks in the replication stream, their acknowledgements, and the decision when a reply may leave.
 
-Marks       A master runs commands at once, and then appends a mark to its stream. The index of a mark grows if the
-            stream has grown since the last one. A mark is committed when a majority of members has stored it.
-            It is ``REPLCONF GETACK "term index committed time [charter greetings]"``, which any replica can run.
-Greetings   A replica with a new process or data set first sends a random greeting. The mark that repeats the greeting
-            is later than all that this replica has acknowledged before. Only then does the replica count again.
-Gathering   Where a mark returns within GATHER_MS, the next one waits for it. So concurrent writes share the work of a
-            round. On a slower network, marks overlap, and no write waits for two round trips.
-Tickets     A reply gets a ticket with the next mark and the time. The reply may leave when that mark is committed, and
-            when no other master can have existed at that time.
-Units       Monotonic milliseconds. A replica returns the time of a mark unchanged, so no two clocks are compared.
+Marks       A master runs commands at once, and then appends a log marker to its stream. The index of a log marker grows
+            if the stream has grown since the last one. A log marker is committed when a majority of members has stored
+            it. It is ``REPLCONF GETACK "term index committed time [charter greetings]"``, which any replica can run.
+Greetings   A replica with a new process or data set first sends a random greeting. The log marker that repeats the
+            greeting is later than all that this replica has acknowledged before. Only then does the replica count
+            again.
+Gathering   Where a log marker returns within GATHER_MS, the next one waits for it. So concurrent writes share the work
+            of a round. On a slower network, marks overlap, and no write waits for two round trips.
+Tickets     A reply gets a ticket with the next log marker and the time. The reply may leave when that log marker is
+            committed, and when no other master can have existed at that time.
+Units       Monotonic milliseconds. A replica returns the time of a log marker unchanged, so no two clocks are compared.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from cluster.durability.records import format_shard_config, parse_shard_config
 from cluster.durability.shard import LEASE_MS, PROMISE_MS, Shard
 
 Ticket: TypeAlias = tuple[int, int, int, bool]
-"""The term, the index of the mark, the time, and whether a master gives the reply."""
+"""The term, the index of the log marker, the time, and whether a master gives the reply."""
 
 WAIT: Final = 0
 SEND: Final = 1
@@ -28,7 +29,7 @@ DROP: Final = 2
 """The verdict for a reply whose write may be kept or lost. The client is disconnected."""
 
 GATHER_MS: Final = 3
-_MARK: Final = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$%d\r\n%b\r\n"
+_MARKER: Final = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$%d\r\n%b\r\n"
 _ACK: Final = b"*5\r\n$8\r\nREPLCONF\r\n$3\r\nACK\r\n$%d\r\n%b\r\n$7\r\nDURABLE\r\n$%d\r\n%b\r\n"
 _GREETING_BYTES_MAX: Final = 40
 
@@ -49,7 +50,7 @@ class Progress:
 
 
 class Commits:
-    """The marks of one node, as a master or as a replica."""
+    """The log markers of one node, as a master or as a replica."""
 
     def __init__(self, shard: Shard) -> None:
         self._shard = shard
@@ -58,10 +59,10 @@ class Commits:
         self.committed = 0
         """The index of the last committed mark in the term of ``shard.position``."""
         self._marked_offset = -1
-        """The offset of the stream behind the last mark."""
+        """The offset of the stream behind the last log marker."""
         self.marked_ms = 0
-        """The time of the last mark, by the clock of its master."""
-        self.is_mark_due = False
+        """The time of the last log marker, by the clock of its master."""
+        self.is_marker_due = False
         # On a master:
         self.progress: dict[str, Progress] = {}
         self.answered_ms = 0
@@ -82,7 +83,7 @@ class Commits:
         self._acknowledged_data_set = -1
 
     def needed_index(self) -> int:
-        """Return the index of the mark that covers the present data set. The mark may not exist yet."""
+        """Return the index of the log marker that covers the present data set. The log marker may not exist yet."""
         return self._shard.position[1] + (1 if self._stream.master_repl_offset != self._marked_offset else 0)
 
     # -- replies --------------------------------------------------------------------------------------
@@ -103,10 +104,10 @@ class Commits:
         return DROP if is_partitioned or now_ms - issued_ms > shard.ctx.node_timeout_ms else WAIT
 
     def hurry(self, now_ms: int) -> None:
-        """Ask for what the replies of this pass will need: a mark, a longer lease, or news of the master."""
+        """Ask for what the replies of this pass will need: a log marker, a longer lease, or news of the master."""
         if self._shard.leads:
             if self.needed_index() > self._shard.position[1] or now_ms - self.marked_ms > LEASE_MS // 2:
-                self.is_mark_due = True
+                self.is_marker_due = True
         elif self.needed_index() > max(self.committed, self._awaited):
             self._awaited = self.needed_index()
             self._owes_ack = True
@@ -114,7 +115,7 @@ class Commits:
     # -- the master -----------------------------------------------------------------------------------
 
     def begin_term(self) -> None:
-        """Count from the start. Writes of earlier terms are committed with the first mark of this one."""
+        """Count from the start. Writes of earlier terms are committed with the first log marker of this one."""
         self._shard.position = (self._shard.term, 0)
         self.progress = {}
         self.committed = self._stored = self._told_committed = self._awaited = 0
@@ -127,7 +128,7 @@ class Commits:
         return self._told_committed == self.needed_index()
 
     def has_majority_since(self, since_ms: int) -> bool:
-        """Return whether a majority has acknowledged a mark of this time or later."""
+        """Return whether a majority has acknowledged a log marker of this time or later."""
         return self._lease_until_ms - LEASE_MS >= since_ms
 
     def do_all_agree(self) -> bool:
@@ -140,16 +141,16 @@ class Commits:
         return is_committed and all(ack is not None and ack.index >= shard_config.position[1] for ack in acks)
 
     def is_greeted(self) -> bool:
-        """Return whether a replica waits for the mark that repeats its greeting."""
+        """Return whether a replica waits for the log marker that repeats its greeting."""
         return bool(self._greetings)
 
     def expects_ack(self, now_ms: int) -> bool:
-        """Return whether the last mark is under way, and will probably be committed in a moment."""
+        """Return whether the last log marker is under way, and will probably be committed in a moment."""
         is_under_way = self.committed < self._shard.position[1]
         return is_under_way and self._is_majority_near and now_ms - self.marked_ms <= GATHER_MS
 
-    def mark(self, now_ms: int) -> None:
-        """Append a mark to the stream.
+    def append_marker(self, now_ms: int) -> None:
+        """Append a log marker to the stream.
 
         It carries the shard configuration if that is new, or if a replica has greeted.
         """
@@ -160,11 +161,11 @@ class Commits:
         if has_new_shard_config or self._greetings:
             text = b" ".join([text, format_shard_config(shard.shard_config).encode(), *self._greetings])
             self._greetings = []
-        self._feed.feed_without_database(_MARK % (len(text), text))
+        self._feed.feed_without_database(_MARKER % (len(text), text))
         self._marked_offset = self._stream.master_repl_offset
         self._told_committed = self.committed
         self.marked_ms = now_ms
-        self.is_mark_due = False
+        self.is_marker_due = False
 
     def on_ack(self, text: bytes, now_ms: int) -> None:
         """Process a replica's greeting or acknowledgement. Raises ValueError."""
@@ -173,7 +174,7 @@ class Commits:
             return
         if text.isalnum() and len(text) <= _GREETING_BYTES_MAX:
             self._greetings.append(text)
-            self.is_mark_due = True
+            self.is_marker_due = True
             return
         name, term, index, marked_ms, awaited = text.split(b" ")
         node_id = name.decode()
@@ -183,7 +184,7 @@ class Commits:
             self._has_news = True
 
     def note_stored(self) -> None:
-        """Count this master among the nodes that have the last mark."""
+        """Count this master among the nodes that have the last log marker."""
         self._stored = self._shard.position[1]
 
     def count(self, now_ms: int) -> None:
@@ -204,12 +205,12 @@ class Commits:
             self._lease_until_ms = lease_until_ms
         self.answered_ms = sorted([vote.received_ms for vote in votes])[-quorum]
         if self._awaited > self._shard.position[1] or self._told_committed < min(self._awaited, self.committed):
-            self.is_mark_due = True
+            self.is_marker_due = True
 
     # -- a replica ------------------------------------------------------------------------------------
 
-    def on_mark(self, text: bytes, now_ms: int) -> None:
-        """Process a mark. The stream is applied, and counted, up to the byte before it. Raises ValueError."""
+    def on_marker(self, text: bytes, now_ms: int) -> None:
+        """Process a log marker. The stream is applied, and counted, up to the byte before it. Raises ValueError."""
         shard = self._shard
         if shard.leads or self._stream.replid != self._stream.required_replid:
             return
@@ -234,10 +235,10 @@ class Commits:
                 self._awaited = 0
             shard.position = (term, index)
             self.committed, self.marked_ms = committed, marked_ms
-            self._marked_offset = self._stream.master_repl_offset + len(_MARK % (len(text), text))
+            self._marked_offset = self._stream.master_repl_offset + len(_MARKER % (len(text), text))
 
-    def forget_marks(self) -> None:
-        """Forget what the marks of the previous data set have told."""
+    def forget_markers(self) -> None:
+        """Forget what the log markers of the previous data set have told."""
         self.committed = self.marked_ms = self._awaited = 0
         self._marked_offset = -1
 
@@ -259,7 +260,7 @@ class Commits:
         return format_ack(self._stream.master_repl_offset, text)
 
     def has_acknowledged(self) -> bool:
-        """Return whether this replica has stored and acknowledged a mark with its present data set."""
+        """Return whether this replica has stored and acknowledged a log marker with its present data set."""
         return self._shard.has_data and self._acknowledged_data_set == self._shard.data_set
 
     def _greeting(self) -> bytes:

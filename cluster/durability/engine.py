@@ -1,4 +1,6 @@
-"""The durability engine of one node. It adds its rules to the cluster engine, and its marks to the replication stream.
+"""The durability engine of one node.
+
+It adds its rules to the cluster engine, and its log markers to the replication stream.
 
 Usage       While ``is_wanted``, each pass ends with these steps:
             1. ``commits.hurry`` if the pass has replies that need a ticket, then :meth:`Durability.before_saving`.
@@ -98,7 +100,7 @@ class Durability:
         self._has_warned = False
         self._ignored_since_ms = 0
         self.is_gathering = False
-        """True if the writes of this pass wait for the next mark, and with them all replies that show data."""
+        """True if the writes of this pass wait for the next log marker, and with them all replies that show data."""
         if ctx.state.durable_record:
             try:
                 self.shard.load(ctx.state.durable_record)
@@ -188,7 +190,7 @@ class Durability:
     # -- the end of a pass ----------------------------------------------------------------------------
 
     def before_saving(self, now_ms: int) -> None:
-        """Count acknowledgements, and append a shard configuration or a mark to the stream if one is due."""
+        """Count acknowledgements, and append a shard configuration or a log marker to the stream if one is due."""
         shard, stream = self.shard, self._replication.state
         self._ctx.now_ms = now_ms
         self._follow_orders()
@@ -205,10 +207,10 @@ class Durability:
                 if shard.shard_config.parents:  # A former majority that has missed the takeover elects under its epoch.
                     self._ctx.take_next_epoch()
                 shard.end()
-            elif self.commits.is_mark_due and (not shard.yields_to_successors or self.commits.is_greeted()):
+            elif self.commits.is_marker_due and (not shard.yields_to_successors or self.commits.is_greeted()):
                 self.is_gathering = shard.shard_config.mode == "yes" and self.commits.expects_ack(now_ms)
                 if not self.is_gathering:
-                    self.commits.mark(now_ms)
+                    self.commits.append_marker(now_ms)
         stream.awaits_election = shard.is_active and not shard.leads and stream.master_host is None
         if not shard.leads:
             stream.replicas_needed = 0
@@ -220,7 +222,10 @@ class Durability:
             stream.has_own_writes = False  # No client got a reply for them, so they are no lost writes.
 
     def after_saving(self, now_ms: int, *, is_stored: bool) -> None:
-        """Acknowledge the last mark. ``is_stored``: nodes.conf and the append-only file, if any, are up to date."""
+        """Acknowledge the last log marker.
+
+        ``is_stored``: nodes.conf and the append-only file, if any, are up to date.
+        """
         is_stored = is_stored and not self.shard.farewell
         if self.shard.leads:
             if is_stored:
@@ -301,7 +306,7 @@ class Durability:
             self._lead([node for node in self.shard.audience() if node.node_id not in recent])
         is_awaited = ctx.state.manual.end_ms or not commits.are_replicas_informed()
         if (is_awaited or ctx.age_ms(commits.marked_ms) >= heartbeat_ms) and not self.shard.has_resigned:
-            commits.is_mark_due = True
+            commits.is_marker_due = True
         # A predecessor can have taken an epoch of which the voters had not heard. Its claims would win.
         if any(node.config_epoch > ctx.state.myself.config_epoch for node in self.shard.peers()):
             self._note_rival_claim()
@@ -313,7 +318,7 @@ class Durability:
             self._outbid_ms = self._ctx.now_ms
 
     def _defend_slots(self, outbid_ms: int) -> None:
-        """Take a new epoch when a majority has acknowledged a mark that is later than the claim, and recent.
+        """Take a new epoch when a majority has acknowledged a log marker that is later than the claim, and recent.
 
         Older acknowledgements can arrive after a partition, in which a successor has moved the slots away.
         """
@@ -328,7 +333,7 @@ class Durability:
             self.shard.log(f"another node claims my slots. New configEpoch set to {ctx.state.myself.config_epoch}")
             ctx.todo(Todo.ANNOUNCE)
         elif not self.shard.has_resigned:
-            self.commits.is_mark_due = True
+            self.commits.is_marker_due = True
 
     def _lead(self, nodes: list[Node]) -> None:
         """Name this master's stream. After a resignation a poll follows, so that the nodes miss their master."""

@@ -142,8 +142,8 @@ class Files:
     def snapshot_received(self, text: str, now_ms: int) -> None:
         """Take the position from the master's snapshot, directly after its load. ``text`` is its bookmark, if any.
 
-        A snapshot can be older than a mark that this member has acknowledged. The member then waits for the answer to
-        its greeting. Its memory stays as it is, because a previous process may have acknowledged more.
+        A snapshot can be older than a log marker that this member has acknowledged. The member then waits for the
+        answer to its greeting. Its memory stays as it is, because a previous process may have acknowledged more.
         """
         shard, stream = self._shard, self._stream
         bookmark, _, shard_config_text = text.partition(" ")
@@ -160,7 +160,7 @@ class Files:
             return
         shard.ctx.now_ms = now_ms
         shard.is_welcome = False
-        self._commits.forget_marks()
+        self._commits.forget_markers()
         self._take_position(position)
         shard.adopt(shard_config)
 

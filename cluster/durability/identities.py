@@ -63,7 +63,7 @@ class Identities:
         entry = (self._shard.term, key)
         if self._shard.leads and len(key) <= _KEY_BYTES_MAX and self._keys.get(sender.node_id) != entry:
             self._keys[sender.node_id] = entry
-            self._commits.is_mark_due = True  # The last acknowledgement may have come too early to count.
+            self._commits.is_marker_due = True  # The last acknowledgement may have come too early to count.
 
     def on_ack(self, replica: Replica, text: bytes, now_ms: int) -> None:
         """Process a key, a greeting or an acknowledgement of a replication link. Raises ValueError."""

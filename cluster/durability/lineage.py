@@ -84,7 +84,10 @@ def with_past(shard: Shard, first: ShardConfig) -> ShardConfig:
 
 
 def _least_position(shard: Shard) -> Position:
-    """Return the position that a node has without a mark. Keys count for more than none, and for less than any mark."""
+    """Return the position that a node has without a log marker.
+
+    Keys count for more than none, and for less than any mark.
+    """
     return NOWHERE if shard.ctx.facts.is_database_empty() or shard.ctx.has_foreign_data() else (0, 1)
 
 

@@ -88,7 +88,7 @@ class Orders:
             del self._asked_ms[client_id]
             return obstacle
         if self._shard.is_active:
-            self._commits.is_mark_due = True
+            self._commits.is_marker_due = True
         else:
             self._shard.replication.feed.waits.requests_acks = True
         return None

@@ -21,7 +21,7 @@ PAST_MAX: Final = 16
 _DIGITS_MAX: Final = 18
 
 Position: TypeAlias = tuple[int, int]
-"""A term, and the index of a mark in the stream of that term's master."""
+"""A term, and the index of a log marker in the stream of that term's master."""
 NOWHERE: Final[Position] = (0, 0)
 Ranges: TypeAlias = tuple[SlotRange, ...]
 Migrations: TypeAlias = tuple[tuple[str, Ranges], ...]

@@ -118,7 +118,7 @@ class _Commit:
 
     def _renew(self, now_ms: int) -> None:
         self._ticket = self._commits.ticket(now_ms)
-        self._commits.is_mark_due = True
+        self._commits.is_marker_due = True
 
     def is_done(self, now_ms: int) -> bool:
         shard, commits = self._shard, self._commits

@@ -36,7 +36,7 @@ from cluster.replication.manager import Replication
 MODULE_ID: Final = int.from_bytes(b"Hashslot")
 """Notes travel as messages of a module with this id. Redis ignores the messages of modules that it does not have."""
 LEASE_MS: Final = 250
-"""A master answers reads by itself for this long after it has sent a mark that a majority has acknowledged."""
+"""A master answers reads by itself for this long after it has sent a log marker that a majority has acknowledged."""
 PROMISE_MS: Final = 300
 """A member gives no vote for this long after an acknowledgement. The excess over the lease covers unequal clocks."""
 _NO_DATA_SET: Final = -1
@@ -80,7 +80,10 @@ class Shard:
         self.has_resigned = False
         """True on a master that asks for a successor (step_down.py)."""
         self.yields_to_successors = False
-        """True if the reason is its disk. It only answers greetings then, because a mark delays the members' votes."""
+        """True if the reason is its disk.
+
+        It only answers greetings then, because a log marker delays the members' votes.
+        """
         self.resigned_ms = self.successors_since_ms = 0
         self.heard_ms = 0
         """The last sign of life of the master of ``term``; 0: no such master is known."""

@@ -64,7 +64,7 @@ class ShardConfigs:
             if len(members) != len(old.members):
                 shard.log(f"the members are now {', '.join(members)}.")
             shard.adopt(new._replace(position=(shard.term, shard.position[1] + 1)))
-            self._commits.mark(now_ms)
+            self._commits.append_marker(now_ms)
         if is_first or self._announced_replid != shard.replication.state.replid:
             self._announced_replid = shard.replication.state.replid
             shard.tell(shard.audience(), Kind.LEAD)

@@ -88,7 +88,7 @@ class Poll(NamedTuple):
     is_from_child: bool = False
     is_ordered: bool = False
     leads: bool = False
-    """True if the receiver is an elected master, and has sent the first mark of its term."""
+    """True if the receiver is an elected master, and has sent the first log marker of its term."""
     is_shard_config_committed: bool = False
     serves_ended_shard: bool = False
     """True if the receiver has slots, and its shard has turned durable writes off."""

@@ -83,7 +83,7 @@ class Passes:
         server = self._server
         self.has_changes = False
         if server.durable is not None:
-            server.durable.mark_stream()
+            server.durable.append_marker()
         if server.bus is not None:
             server.bus.before_sleep()
         if server.sentinel is not None:

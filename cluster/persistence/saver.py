@@ -27,7 +27,7 @@ from cluster.keyspace.keyspace import Keyspace
 from cluster.machine import MACHINE
 from cluster.persistence.child import ChildExit, ChildKind, ChildProcess, ChildReporter, fork_child
 from cluster.persistence.snapshot import Log, SnapshotOptions, remove_temp_file, save_file, write_snapshot
-from cluster.persistence.write_marker import WriteMark
+from cluster.persistence.write_marker import WriteMarker
 from cluster.replication.server_view import SaveInfo
 from cluster.settings import Settings
 from cluster.slots.ledger import Entry
@@ -64,7 +64,7 @@ class SnapshotScheduler:
     aof_stamp: Callable[[], str] = str
     """Returns the words about the append-only file for ``dbfilename``, or nothing."""
 
-    write_mark: WriteMark = attrs.field(factory=WriteMark)
+    write_marker: WriteMarker = attrs.field(factory=WriteMarker)
     child: ChildProcess | None = None
     last_save_unix_s: int = 0
     """The time of the last successful snapshot, or of the server's start (LASTSAVE)."""
@@ -132,7 +132,9 @@ class SnapshotScheduler:
                 origin=self.origin(),
                 ledger=self.ledger(),
                 indexes=self.indexes(),
-                written_offset=self.write_mark.for_snapshot(self.keyspace, self.offset(), has_place=place is not None),
+                written_offset=self.write_marker.for_snapshot(
+                    self.keyspace, self.offset(), has_place=place is not None
+                ),
                 functions=self.functions(),
                 usage=saved_use(settings.maxmemory_policy),
             ),

@@ -26,7 +26,7 @@ _OFFSET_DIGITS_MAX: Final = 18
 
 
 @attrs.define
-class WriteMark:
+class WriteMarker:
     """One server's knowledge that its data set has been written to."""
 
     is_set: bool = False

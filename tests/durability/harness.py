@@ -253,17 +253,19 @@ class ShardHarness:
         """Ask ``node`` for its vote, as :meth:`hear` does. Return whether the vote leaves."""
         return any(note.kind is Kind.VOTE for note in self.hear(node, candidate, Kind.REQUEST, **changes))
 
-    def mark(self, replica: Node, term: int, index: int, committed: int) -> list[tuple[int, int]]:
-        """Add a mark to the stream of a replica that stays cut off. Return the positions that it acknowledges."""
+    def marker(self, replica: Node, term: int, index: int, committed: int) -> list[tuple[int, int]]:
+        """Add a log marker to the stream of a replica that stays cut off. Return the positions that it acknowledges."""
         before = len(self.acks_of(replica))
         _arrive(stream_end(replica), encode("REPLCONF", "GETACK", f"{term} {index} {committed} {replica.now_ms}"))
         return self.acks_of(replica)[before:]
 
     def ack(self, master: Node, replica: Node, position: tuple[int, int] | None = None) -> None:
-        """Let a replica acknowledge a position; by default that of the master's last mark, which is sent first."""
+        """Let a replica acknowledge a position; by default that of the master's last log marker, which is sent
+        first.
+        """
         commits = master.durability.commits
-        if commits.is_mark_due:
-            master.inside(lambda: commits.mark(master.now_ms))
+        if commits.is_marker_due:
+            master.inside(lambda: commits.append_marker(master.now_ms))
         term, index = position or master.shard.position
         text = f"{replica.shard.my_id} {term} {index} {commits.marked_ms} 0"
         _arrive(stream_end(master, replica), encode("REPLCONF", "ACK", 0, "DURABLE", text))

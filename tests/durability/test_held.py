@@ -22,7 +22,7 @@ def with_queue() -> tuple[ShardHarness, HeldQueue[str]]:
     return shard, queue
 
 
-def test_items_leave_in_order_and_each_with_its_own_mark() -> None:
+def test_items_leave_in_order_and_each_with_its_own_marker() -> None:
     shard, queue = with_queue()
     master, replica, _ = shard.nodes
     first = master.shard.position

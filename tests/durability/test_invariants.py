@@ -73,7 +73,7 @@ def test_a_halted_replica_gives_no_reply_and_no_acknowledgement_until_its_restar
     shard.settle()
 
 
-def test_no_note_mark_or_acknowledgement_makes_an_invariant_false() -> None:
+def test_no_note_marker_or_acknowledgement_makes_an_invariant_false() -> None:
     shard, rng = ShardHarness(), random.Random(1)
     shard.cut_all()
     shard.world.fail = lambda _text: None  # type: ignore[method-assign, assignment]  # The peers lie.
@@ -83,7 +83,7 @@ def test_no_note_mark_or_acknowledgement_makes_an_invariant_false() -> None:
         term = max(0, node.shard.term + rng.choice((-1, *[0] * 30, 1)))
         index, committed = (node.shard.position[1] + rng.randint(-9, 3) for _ in range(2))
         with contextlib.suppress(ValueError):
-            node.durability.commits.on_mark(b"%d %d %d 0" % (term, index, committed), node.now_ms)
+            node.durability.commits.on_marker(b"%d %d %d 0" % (term, index, committed), node.now_ms)
         node.durability.commits.on_ack(f"{sender.shard.my_id} {term} {index} 0 {committed}".encode(), node.now_ms)
         position, members = (term, max(0, index)), tuple(rng.sample(ids, rng.randint(1, 3)))
         shard_config = node.shard.shard_config._replace(position=position, members=members)

@@ -47,7 +47,7 @@ class FakeCommits:
 
     committed = SHARD_CONFIG.position[1]
     followed_ms = 0
-    """The time of the last mark that a majority has acknowledged."""
+    """The time of the last log marker that a majority has acknowledged."""
 
     def has_majority_since(self, since_ms: int) -> bool:
         return self.followed_ms >= since_ms
@@ -199,7 +199,9 @@ def test_a_taker_does_not_wait_for_a_member_that_has_left_or_leads_a_poorer_chil
         ("", True, []),
     ],
 )
-def test_only_a_master_with_a_mark_calls_a_node_of_its_parent(facts: str, is_known: bool, replies: list[Kind]) -> None:
+def test_only_a_master_with_a_marker_calls_a_node_of_its_parent(
+    facts: str, is_known: bool, replies: list[Kind]
+) -> None:
     assert Bench(my_child(), *facts.split()).replies_to_poll(SHARD_CONFIG, is_known=is_known) == replies
 
 
@@ -231,7 +233,7 @@ def test_a_forgotten_member_hears_of_its_committed_removal(
     )
 
 
-def test_a_master_proves_its_majority_with_a_mark_that_is_later_than_the_childs_first_poll_and_recent() -> None:
+def test_a_master_proves_its_majority_with_a_marker_that_is_later_than_the_childs_first_poll_and_recent() -> None:
     bench = Bench(SHARD_CONFIG, "leads")
     bench.commits.followed_ms = bench.now_ms - 1
     assert bench.replies_to_poll(child()) == []

@@ -151,15 +151,15 @@ def test_a_node_that_was_removed_before_no_and_yes_is_told_so() -> None:
     shard.until(lambda: removed.shard.exile is Exile.REMOVED)
 
 
-def test_a_member_acknowledges_no_marks_of_the_next_shard_before_it_has_joined() -> None:
+def test_a_member_acknowledges_no_markers_of_the_next_shard_before_it_has_joined() -> None:
     """Both shards are in term 1, and share a stream."""
     shard = ShardHarness()
     master, replica, _ = shard.nodes
     shard.cut_all()
-    assert shard.mark(replica, 1, 100, 1)
+    assert shard.marker(replica, 1, 100, 1)
     shard_config = format_shard_config(master.shard.shard_config._replace(shard_id="f" * 40))
-    replica.inside(lambda: replica.durability.commits.on_mark(f"1 101 0 0 {shard_config}".encode(), replica.now_ms))
-    assert not shard.mark(replica, 1, 102, 1)
+    replica.inside(lambda: replica.durability.commits.on_marker(f"1 101 0 0 {shard_config}".encode(), replica.now_ms))
+    assert not shard.marker(replica, 1, 102, 1)
 
 
 def test_the_record_of_an_end_wins_over_the_configuration_file() -> None:

@@ -80,7 +80,7 @@ def test_replicas_that_have_loaded_a_snapshot_need_no_second_one() -> None:
     master, *replicas = shard.nodes
     shard.slow_down_loads(1000)
     force_copies(master)
-    master.inside(lambda: master.durability.commits.mark(master.now_ms))
+    master.inside(lambda: master.durability.commits.append_marker(master.now_ms))
     shard.until(lambda: all(node.is_loading for node in replicas))
     master.cut_power()
     before = copies(shard)
@@ -248,7 +248,7 @@ def test_a_replica_continues_in_the_database_that_its_bookmark_names(mode: str) 
     assert Place(cached.replid, cached.applied_offset, cached.database) == (replid, int(offset), 3)
 
 
-def test_only_pings_and_marks_count_as_no_write() -> None:
+def test_only_pings_and_markers_count_as_no_write() -> None:
     idle = encode("REPLCONF", "GETACK", "1 2 2 99") + encode("PING") + encode("REPLCONF", "GETACK", "*")
     assert WITHOUT_WRITES.fullmatch(idle)
     for write in (encode("FLUSHALL"), encode("SET", "k", idle)):

@@ -42,9 +42,9 @@ def test_a_member_acknowledges_only_the_master_of_the_greatest_term_that_it_know
     shard = without_promises()
     _, replica, other = shard.nodes
     term, index = replica.shard.position
-    assert shard.mark(replica, term, index + 1, index) == [(term, index + 1)]
+    assert shard.marker(replica, term, index + 1, index) == [(term, index + 1)]
     shard.hear(replica, other, Kind.NEWS, term=term + 1)
-    assert shard.mark(replica, term, index + 2, index) == []
+    assert shard.marker(replica, term, index + 2, index) == []
 
 
 def test_a_vote_ends_the_acknowledgements_to_the_older_master() -> None:
@@ -52,7 +52,7 @@ def test_a_vote_ends_the_acknowledgements_to_the_older_master() -> None:
     _, replica, candidate = shard.nodes
     term, index = replica.shard.position
     assert shard.votes(replica, candidate, term=term + 1)
-    assert shard.mark(replica, term, index + 1, index) == []
+    assert shard.marker(replica, term, index + 1, index) == []
 
 
 def test_a_master_counts_only_acknowledgements_of_its_own_term() -> None:
@@ -66,13 +66,13 @@ def test_a_master_counts_only_acknowledgements_of_its_own_term() -> None:
     assert reply.has_left
 
 
-def test_a_replica_takes_marks_only_from_the_history_that_an_elected_master_has_named() -> None:
+def test_a_replica_takes_markers_only_from_the_history_that_an_elected_master_has_named() -> None:
     shard = without_promises()
     master, replica, _ = shard.nodes
     term, index = replica.shard.position
     shard.hear(replica, master, Kind.LEAD, replid="f" * 40)
     # The node has closed the link of the old history.
-    replica.durability.commits.on_mark(b"%d %d %d 0" % (term, index + 1, index), replica.now_ms)
+    replica.durability.commits.on_marker(b"%d %d %d 0" % (term, index + 1, index), replica.now_ms)
     assert replica.shard.position == (term, index)
 
 
@@ -126,7 +126,7 @@ def test_a_shard_config_is_on_disk_before_an_acknowledgement_depends_on_it() -> 
     term, index = replica.shard.position
     replica.disk.is_failing = True
     shard.hear(replica, master, Kind.NEWS, shard_config=master.shard.shard_config._replace(position=(term, index + 1)))
-    assert shard.mark(replica, term, index + 1, index) == []
+    assert shard.marker(replica, term, index + 1, index) == []
 
 
 def test_a_winner_has_the_votes_of_a_majority() -> None:
@@ -199,10 +199,10 @@ def test_a_reply_of_an_earlier_term_is_dropped_when_its_index_is_committed_in_a_
     shard = without_promises()
     _, replica, _ = shard.nodes
     term, index = replica.shard.position
-    shard.mark(replica, term, index + 1, index)
+    shard.marker(replica, term, index + 1, index)
     reply = shard.read(replica)
     shard.hear(replica, shard.nodes[0], Kind.NEWS, term=term + 1)
-    shard.mark(replica, term + 1, index + 5, index + 5)
+    shard.marker(replica, term + 1, index + 5, index + 5)
     assert not reply.has_left
 
 
@@ -238,10 +238,10 @@ def test_a_replica_holds_a_read_until_the_master_reports_the_commit() -> None:
     shard = without_promises()
     replica = shard.nodes[1]
     term, index = replica.shard.position
-    shard.mark(replica, term, index + 1, index)
+    shard.marker(replica, term, index + 1, index)
     reply = shard.read(replica)
     assert not reply.has_left
-    shard.mark(replica, term, index + 1, index + 1)
+    shard.marker(replica, term, index + 1, index + 1)
     assert reply.has_left
 
 
@@ -278,7 +278,7 @@ def test_a_member_gives_no_vote_while_a_lease_depends_on_its_acknowledgement() -
     shard = without_promises()
     _, voter, candidate = shard.nodes
     term, index = voter.shard.position
-    assert shard.mark(voter, term, index, index)
+    assert shard.marker(voter, term, index, index)
     shard.run(LEASE_MS)
     assert not shard.votes(voter, candidate, term=term + 1)
     shard.run(PROMISE_MS - LEASE_MS)

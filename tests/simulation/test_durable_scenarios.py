@@ -71,7 +71,9 @@ def test_a_candidate_with_only_the_vote_of_its_master_asks_again_once_a_tick() -
 
 
 @pytest.mark.parametrize(("delay_ms", "marks", "round_trips"), [(1, 2, 2), (20, 10, 1)], ids=["near", "far"])
-def test_concurrent_writes_share_a_mark_if_that_costs_little_time(delay_ms: int, marks: int, round_trips: int) -> None:
+def test_concurrent_writes_share_a_marker_if_that_costs_little_time(
+    delay_ms: int, marks: int, round_trips: int
+) -> None:
     world = World(1, durable_writes="yes")
     world.start_cluster(1, 2)
     world.network.delay_ms = (delay_ms, delay_ms)
@@ -124,7 +126,7 @@ def test_a_successor_keeps_the_mode_of_the_shard() -> None:
 
 
 def test_a_replica_that_missed_the_end_of_its_shard_joins_the_next_one() -> None:
-    """Both shards are in term 1, and share a stream. So the marks of the second look like those of the first."""
+    """Both shards are in term 1, and share a stream. So the log markers of the second look like those of the first."""
     world = started(cluster_blacklist_ttl=1)
     master, _, replica = world.nodes
     ended_id = master.shard.shard_config.shard_id

@@ -232,7 +232,7 @@ def replconf(client: Session, argv: list[bytes]) -> bytes | None:
         if name == b"ack":
             _acknowledge(client, value, argv[3:])
             return None
-        if name == b"getack" and value != b"*" and client.is_master_link and client.server.shard.takes_mark(value):
+        if name == b"getack" and value != b"*" and client.is_master_link and client.server.shard.takes_marker(value):
             return None
         if name == b"getack":
             client.server.replication.perform(client.server.replication.engine.send_ack())

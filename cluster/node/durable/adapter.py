@@ -210,12 +210,12 @@ class DurableMode(ShardHooks):
     def _is_in_grace(self, now_ms: int) -> bool:
         return now_ms - self.engine.shard.term_began_ms < GRACE_MS
 
-    def takes_mark(self, text: bytes) -> bool:
+    def takes_marker(self, text: bytes) -> bool:
         if not self._is_loaded:
             self._bookmark = text.decode("latin-1")
         elif not self._server.loader.is_loading and not self.drops_data_with_gap():
             try:
-                self.engine.commits.on_mark(text, clock.monotonic_ms())
+                self.engine.commits.on_marker(text, clock.monotonic_ms())
             except ValueError:
                 self._server.log.warning("Ignoring an invalid mark in the master's stream.")
             self._set_mode()
@@ -232,7 +232,10 @@ class DurableMode(ShardHooks):
         return True
 
     def takes_ack(self, client: Session, argv: list[bytes]) -> bool:
-        """Process a replica's request if it acknowledges a mark. That is frequent, and of the checks needs only ACL."""
+        """Process a replica's request if it acknowledges a log marker.
+
+        That is frequent, and of the checks needs only ACL.
+        """
         replica, server = client.replica, self._server
         if replica is None or len(argv) != 5 or argv[3] != b"DURABLE" or argv[:2] != [b"REPLCONF", b"ACK"]:
             return False
@@ -288,7 +291,7 @@ class DurableMode(ShardHooks):
 
     # The end of a pass --------------------------------------------------------------------------------------
 
-    def mark_stream(self) -> None:
+    def append_marker(self) -> None:
         """Take the first step, before nodes.conf is saved: count acknowledgements, and mark the writes of the pass."""
         if not self._is_loaded:
             return
@@ -300,7 +303,7 @@ class DurableMode(ShardHooks):
             self._publish(messages.release(now_ms, is_in_unit=server.scripting.is_busy), now_ms)
 
     def store_and_acknowledge(self) -> bool:
-        """Take the second step, after nodes.conf is saved. Return False if the stream waits for the next mark."""
+        """Take the second step, after nodes.conf is saved. Return False if the stream waits for the next log marker."""
         if not self._is_loaded:
             return True
         engine, now_ms = self.engine, clock.monotonic_ms()

@@ -59,8 +59,10 @@ class ShardHooks:
         """Return the time at which a majority of the shard has last answered this master, or 0."""
         return 0
 
-    def takes_mark(self, text: bytes) -> bool:
-        """Take a mark of the master's stream, or a bookmark of the append-only file at the start, or return False."""
+    def takes_marker(self, text: bytes) -> bool:
+        """Take a log marker of the master's stream, or a bookmark of the append-only file at the start, or return
+        False.
+        """
         return False
 
     def drops_data_with_gap(self) -> bool:

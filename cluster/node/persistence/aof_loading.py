@@ -175,10 +175,10 @@ class AofLoader:
                 keys = parser.counts.keys_loaded
             self._server.ledger_records.snapshot_loaded(parser)
             self._server.loader.take_indexes(parser)
-            self._server.saving.saver.write_mark.note_snapshot(parser.counts, parser.aux)
+            self._server.saving.saver.write_marker.note_snapshot(parser.counts, parser.aux)
             self._logged.ends_with_bookmark = BOOKMARK_FIELD in parser.aux
             if self._logged.ends_with_bookmark:
-                self._server.shard.takes_mark(parser.aux[BOOKMARK_FIELD])
+                self._server.shard.takes_marker(parser.aux[BOOKMARK_FIELD])
             offset = parser.offset
             head = parser.leftover()
             self._logged.valid_up_to = offset

@@ -23,7 +23,7 @@ _OFFSET: Final = re.compile(re.escape(WRITTEN_ANNOTATION + OFFSET_ANNOTATION) + 
 
 def note_load(server: Server) -> None:
     """Take the mark of an append-only file, and the offset of emptied files, at the end of the start's load."""
-    mark, state, cluster = server.saving.saver.write_mark, server.replication.state, server.cluster
+    mark, state, cluster = server.saving.saver.write_marker, server.replication.state, server.cluster
     if server.aof_adapter.has_loaded_aof:
         head = _head_of_base(server)
         mark.is_set |= _has_commands(server) or WRITTEN_ANNOTATION in head or any(map(len, server.keyspace.databases))
@@ -40,7 +40,7 @@ def note_load(server: Server) -> None:
 
 def has_logged_writes(server: Server) -> bool:
     """Return whether the start has loaded an append-only file of a data set that has been written to."""
-    return server.aof_adapter.has_loaded_aof and server.saving.saver.write_mark.is_set
+    return server.aof_adapter.has_loaded_aof and server.saving.saver.write_marker.is_set
 
 
 def was_emptied(server: Server) -> bool:
@@ -48,7 +48,7 @@ def was_emptied(server: Server) -> bool:
 
     A server without save points does not keep its snapshot current, so that file proves nothing.
     """
-    mark = server.saving.saver.write_mark
+    mark = server.saving.saver.write_marker
     if not mark.is_set or any(map(len, server.keyspace.databases)):
         return False
     if server.aof_adapter.has_loaded_aof:

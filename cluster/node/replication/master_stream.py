@@ -158,7 +158,7 @@ class MasterStream:
             self._applied(self._parser.release_before_last())
             if row.name == b"replconf":
                 self.asked_ms = server.passes.now_ms
-                if len(argv) == 3 and argv[1] == b"GETACK" and argv[2] != b"*" and server.shard.takes_mark(argv[2]):
+                if len(argv) == 3 and argv[1] == b"GETACK" and argv[2] != b"*" and server.shard.takes_marker(argv[2]):
                     return  # Marks are frequent, and need none of the checks.
         statistics = server.statistics
         failures = statistics.error_replies + statistics.internal_errors
