@@ -1,4 +1,4 @@
-"""Elections inside a durable shard: a poll that changes nothing, then votes in a new term.
+"""Elections inside a durable shard: a PreVote that changes nothing, then votes in a new term.
 
 Invariants  A member votes once in a term, for a candidate whose position and shard configuration are not behind its
             own, and not while the lease of a master depends on its promise. A winner has the votes of a majority. Among
@@ -119,10 +119,10 @@ class Election:
             self._asked_ms = ctx.now_ms
             self._complain()
             if ctx.now_ms >= self._ballot_until_ms:
-                self._collect(Kind.SUPPORT)
+                self._collect(Kind.PRE_VOTE_RESPONSE)
                 # A node that cannot be elected polls too: a master answers it, and so does a node with a later shard
                 # configuration.
-                shard.tell(shard.peers(), Kind.POLL, is_ordered=is_ordered)
+                shard.tell(shard.peers(), Kind.PRE_VOTE, is_ordered=is_ordered)
             elif self._asked == (Kind.VOTE, shard.term):
                 self._request_votes()
 
@@ -140,7 +140,7 @@ class Election:
         return master_id in self._answers or master_id == self._shard.my_id
 
     def on_answer(self, sender: Node, note: Note) -> None:
-        """Count SUPPORT or a VOTE."""
+        """Count PRE_VOTE_RESPONSE or a VOTE."""
         shard, ctx = self._shard, self._ctx
         if self._asked != (note.kind, note.term) or note.term != shard.term or shard.leads:
             return
@@ -299,7 +299,7 @@ class Election:
 
     # -- the voter ------------------------------------------------------------------------------------
 
-    def on_poll(self, sender: Node, note: Note) -> None:
+    def on_pre_vote(self, sender: Node, note: Note) -> None:
         """Tell a node whether it would get this node's vote."""
         shard, commits = self._shard, self._commits
         if sender is self._ctx.state.myself.master and note.term == shard.term and not note.is_ordered:
@@ -317,7 +317,7 @@ class Election:
             is_open = self.misses_master() and self._ctx.now_ms >= self._ballot_until_ms
             is_open = is_open and not self._goes_first(sender, note)
         if is_open and self._is_up_to_date(note):
-            shard.tell([sender], Kind.SUPPORT)
+            shard.tell([sender], Kind.PRE_VOTE_RESPONSE)
 
     def on_members(self, note: Note) -> None:
         """Take over the position since which the members are the same."""

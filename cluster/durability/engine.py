@@ -336,10 +336,10 @@ class Durability:
             self.commits.is_marker_due = True
 
     def _lead(self, nodes: list[Node]) -> None:
-        """Name this master's stream. After a resignation a poll follows, so that the nodes miss their master."""
+        """Name this master's stream. After a resignation a PreVote follows, so that the nodes miss their master."""
         self.shard.tell(nodes, Kind.LEAD)
         if self.shard.has_resigned:
-            self.shard.tell(nodes, Kind.POLL)
+            self.shard.tell(nodes, Kind.PRE_VOTE)
 
     def _on_todo(self, _todo: Todo) -> None:
         if self._ctx.state.durable_members and self._ctx.state.manual.can_start:
@@ -358,7 +358,7 @@ class Durability:
         if self.shard.leads and self._ctx.state.migrating:
             slots.follow_target(self._ctx.state, sender, header)
         if self.shard.is_active and is_gossip and slots.is_rival(self.shard, sender, header):
-            self.shard.tell([sender], Kind.POLL)  # Its answer shows whether a takeover relates the two shards.
+            self.shard.tell([sender], Kind.PRE_VOTE)  # Its answer shows whether a takeover relates the two shards.
 
     def _must_yield(self, sender: Node, header: Header) -> bool:
         """Return whether this node is a taker that has never served, and another shard has a later claim to its slots.
@@ -440,11 +440,11 @@ class Durability:
         match note.kind:
             case Kind.LEAD:
                 election.on_lead(sender, note, int.from_bytes(header.slots, "little"))
-            case Kind.POLL:
-                election.on_poll(sender, note)
+            case Kind.PRE_VOTE:
+                election.on_pre_vote(sender, note)
             case Kind.REQUEST:
                 election.on_request(sender, note)
-            case Kind.SUPPORT | Kind.VOTE:
+            case Kind.PRE_VOTE_RESPONSE | Kind.VOTE:
                 election.on_answer(sender, note)
             case Kind.MEMBERS:
                 election.on_members(note)
@@ -453,7 +453,7 @@ class Durability:
             case Kind.LEFT:
                 self._shard_configs.on_left(sender)
         if shard.leads:
-            if note.kind is Kind.POLL and shard.position[1]:
+            if note.kind is Kind.PRE_VOTE and shard.position[1]:
                 self._lead([sender])
             elif note.kind is Kind.LEAD and shard.position[1]:
                 shard.tell([sender], Kind.NEWS)

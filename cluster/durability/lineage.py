@@ -23,7 +23,7 @@ from cluster.durability.takeover import Takeover
 from cluster.durability.takeover_cases import (
     Fate,
     Meaning,
-    Poll,
+    PreVote,
     Rank,
     Reply,
     fate_in_parent,
@@ -152,13 +152,13 @@ class Lineage:
         shard = self._shard
         if shard.exile and shard.ctx.age_ms(self._polled_ms) >= POLL_MS:
             self._polled_ms = shard.ctx.now_ms
-            shard.tell(shard.peers(), Kind.POLL)
+            shard.tell(shard.peers(), Kind.PRE_VOTE)
 
     def takes(self, link: Link, sender: Node | None, header: Header, note: Note) -> bool:
         """Process a note, also of an unknown node. Return False if the rules inside of a shard go on with it."""
         shard, mine, theirs = self._shard, self._shard.shard_config, note.shard_config
         common_id = _common_id(mine, theirs)
-        if note.kind is Kind.POLL:
+        if note.kind is Kind.PRE_VOTE:
             self._answer(link, sender, header, note, common_id)
         if sender is None or not shard.is_active:
             return sender is None
@@ -199,9 +199,9 @@ class Lineage:
         return note.kind is Kind.NEWS and note.shard_config.mode == "no" and self._shard.exile is Exile.REMOVED
 
     def _answer(self, link: Link, sender: Node | None, header: Header, note: Note, common_id: str) -> None:
-        """Answer a poll that no election of this node's shard will see."""
+        """Answer a PreVote that no election of this node's shard will see."""
         shard, mine, asking_id = self._shard, self._shard.shard_config, note.shard_config.shard_id
-        poll = Poll(
+        pre_vote = PreVote(
             is_known=sender is not None,
             is_removed=sender is None and header.sender in mine.removed and (shard.is_active or shard.has_ended),
             is_from_parent_or_sibling=common_id not in ("", mine.shard_id),
@@ -211,7 +211,7 @@ class Lineage:
             is_shard_config_committed=self._commits.committed >= mine.position[1],
             serves_ended_shard=shard.has_ended and shard.ctx.state.myself.slot_count > 0,
         )
-        match reply_to(poll):
+        match reply_to(pre_vote):
             case Reply.REMOVED:
                 shard.reply(link, Note(Kind.REMOVED, shard.term, mine))
             case Reply.ENDED:
@@ -247,7 +247,7 @@ class Lineage:
         theirs = note.shard_config
         match meaning_of(note.kind, is_from_parent=common_id == theirs.shard_id, has_ended=theirs.mode == "no"):
             case Meaning.PARENT_CLAIMS:
-                self._shard.tell([sender], Kind.POLL)
+                self._shard.tell([sender], Kind.PRE_VOTE)
             case Meaning.PARENT_LIVES:
                 self._give_way_to_parent(sender, note, claimed)
             case Meaning.CALL:

@@ -76,9 +76,9 @@ class Kind(enum.IntEnum):
 
     LEAD = 0
     """The sender is the master of its term."""
-    POLL = 1
-    """The sender asks whether it would get a vote. A poll changes no term, so it does not disturb a master."""
-    SUPPORT = 2
+    PRE_VOTE = 1
+    """The sender asks whether it would get a vote. A PreVote changes no term, so it does not disturb a master."""
+    PRE_VOTE_RESPONSE = 2
     REQUEST = 3
     VOTE = 4
     NEWS = 5
@@ -86,7 +86,7 @@ class Kind(enum.IntEnum):
     LEFT = 6
     """The sender is not in this shard."""
     STATUS = 7
-    """The answer of any member to an ordered POLL. A node whose kinds end at LEFT ignores this one and the next."""
+    """The answer of any member to an ordered PRE_VOTE. A node whose kinds end at LEFT ignores this one and the next."""
     MEMBERS = 8
     """The members of the shard configuration have not changed since ``position``."""
     REMOVED = 9
@@ -116,8 +116,8 @@ class Note(NamedTuple):
 
     @property
     def is_ordered(self) -> bool:
-        """True in a POLL if an operator has ordered the failover."""
-        return self.flag and self.kind is Kind.POLL
+        """True in a PRE_VOTE if an operator has ordered the failover."""
+        return self.flag and self.kind is Kind.PRE_VOTE
 
     @property
     def has_consent(self) -> bool:

@@ -129,7 +129,7 @@ class Takeover:
         self._decided_ms = ctx.now_ms
         if ctx.age_ms(self._asked_ms) >= ASK_MS:
             self._asked_ms = ctx.now_ms
-            shard.tell(self._asked_nodes(), Kind.POLL, is_ordered=True)
+            shard.tell(self._asked_nodes(), Kind.PRE_VOTE, is_ordered=True)
         self.slots.ask()
 
     def _asked_nodes(self) -> list[Node]:

@@ -58,11 +58,11 @@ def verdict_of(hearing: Hearing) -> Verdict:
     return next((verdict for verdict, applies in cases if applies), Verdict.ALONE)
 
 
-# -- the node that gets a poll --------------------------------------------------------------------------
+# -- the node that gets a PreVote --------------------------------------------------------------------------
 
 
 class Reply(enum.Enum):
-    """The replies to a poll, apart from those of an election."""
+    """The replies to a PreVote, apart from those of an election."""
 
     REMOVED = enum.auto()
     """The asker is forgotten, and its shard goes on here. Without this reply, it would go on claiming the slots."""
@@ -77,8 +77,8 @@ class Reply(enum.Enum):
     NONE = enum.auto()
 
 
-class Poll(NamedTuple):
-    """The facts about a poll and its receiver."""
+class PreVote(NamedTuple):
+    """The facts about a PreVote and its receiver."""
 
     is_known: bool = True
     """False if the receiver has forgotten the asker, or has never known it."""
@@ -94,19 +94,19 @@ class Poll(NamedTuple):
     """True if the receiver has slots, and its shard has turned durable writes off."""
 
 
-def reply_to(poll: Poll) -> Reply:
+def reply_to(pre_vote: PreVote) -> Reply:
     """Return the first reply that applies."""
-    if poll.leads and poll.is_from_parent_or_sibling:
-        return Reply.CALL if poll.is_known else Reply.REMOVED
-    if poll.leads and poll.is_removed:
+    if pre_vote.leads and pre_vote.is_from_parent_or_sibling:
+        return Reply.CALL if pre_vote.is_known else Reply.REMOVED
+    if pre_vote.leads and pre_vote.is_removed:
         # A successor can undo a removal that is not committed, and then needs the member.
-        return Reply.REMOVED if poll.is_shard_config_committed else Reply.NONE
-    if poll.serves_ended_shard and (poll.is_from_parent_or_sibling or poll.is_removed):
-        return Reply.ENDED if poll.is_known else Reply.REMOVED
-    if poll.leads and poll.is_from_child and poll.is_known:
+        return Reply.REMOVED if pre_vote.is_shard_config_committed else Reply.NONE
+    if pre_vote.serves_ended_shard and (pre_vote.is_from_parent_or_sibling or pre_vote.is_removed):
+        return Reply.ENDED if pre_vote.is_known else Reply.REMOVED
+    if pre_vote.leads and pre_vote.is_from_child and pre_vote.is_known:
         return Reply.PROVE_MAJORITY
     # A removed node takes the silent receiver for a busy member, and so takes nothing over.
-    return Reply.OWN_STATE if poll.is_ordered and not poll.is_removed else Reply.NONE
+    return Reply.OWN_STATE if pre_vote.is_ordered and not pre_vote.is_removed else Reply.NONE
 
 
 # -- the node that gets a note from a related shard -----------------------------------------------------
@@ -129,7 +129,7 @@ def meaning_of(kind: Kind, *, is_from_parent: bool, has_ended: bool) -> Meaning:
     """Return the meaning of a note. ``has_ended``: the sender's shard has turned durable writes off."""
     if is_from_parent:
         return {Kind.LEAD: Meaning.PARENT_CLAIMS, Kind.LIVES: Meaning.PARENT_LIVES}.get(kind, Meaning.NONE)
-    # The master of an ended shard sends no LEAD. It answers a poll with NEWS.
+    # The master of an ended shard sends no LEAD. It answers a PreVote with NEWS.
     is_call = kind in (Kind.LEAD, Kind.REMOVED) or (kind is Kind.NEWS and has_ended)
     return Meaning.CALL if is_call else Meaning.NONE
 

@@ -75,10 +75,10 @@ class Bench(MemberBench):
         header = self.message(sender, MessageType.PING, slots=[1]).header
         return self.lineage.takes(sender.link, sender if is_known else None, header, message)
 
-    def replies_to_poll(
+    def replies_to_pre_vote(
         self, shard_config: ShardConfig, *, is_known: bool = True, is_ordered: bool = False
     ) -> list[Kind]:
-        self.gets(note(Kind.POLL, shard_config, flag=is_ordered), is_known=is_known)
+        self.gets(note(Kind.PRE_VOTE, shard_config, flag=is_ordered), is_known=is_known)
         return [reply.kind for _, reply in notes(self.take())]
 
     @property
@@ -202,16 +202,16 @@ def test_a_taker_does_not_wait_for_a_member_that_has_left_or_leads_a_poorer_chil
 def test_only_a_master_with_a_marker_calls_a_node_of_its_parent(
     facts: str, is_known: bool, replies: list[Kind]
 ) -> None:
-    assert Bench(my_child(), *facts.split()).replies_to_poll(SHARD_CONFIG, is_known=is_known) == replies
+    assert Bench(my_child(), *facts.split()).replies_to_pre_vote(SHARD_CONFIG, is_known=is_known) == replies
 
 
 @pytest.mark.parametrize(("facts", "replies"), [("leads left", [Kind.NEWS]), ("left", [])])
 def test_only_the_master_of_an_ended_child_tells_a_node_of_the_parent(facts: str, replies: list[Kind]) -> None:
-    assert Bench(my_child()._replace(mode="no"), *facts.split()).replies_to_poll(SHARD_CONFIG) == replies
+    assert Bench(my_child()._replace(mode="no"), *facts.split()).replies_to_pre_vote(SHARD_CONFIG) == replies
 
 
 def test_a_master_that_has_only_left_a_child_does_not_say_that_it_has_ended() -> None:
-    assert Bench(my_child(), "leads", "left").replies_to_poll(SHARD_CONFIG) == []
+    assert Bench(my_child(), "leads", "left").replies_to_pre_vote(SHARD_CONFIG) == []
 
 
 @pytest.mark.parametrize(
@@ -229,20 +229,21 @@ def test_a_forgotten_member_hears_of_its_committed_removal(
     shard_config: ShardConfig, facts: str, is_known: bool, replies: list[Kind]
 ) -> None:
     assert (
-        Bench(shard_config, *facts.split()).replies_to_poll(SHARD_CONFIG, is_known=is_known, is_ordered=True) == replies
+        Bench(shard_config, *facts.split()).replies_to_pre_vote(SHARD_CONFIG, is_known=is_known, is_ordered=True)
+        == replies
     )
 
 
-def test_a_master_proves_its_majority_with_a_marker_that_is_later_than_the_childs_first_poll_and_recent() -> None:
+def test_a_master_proves_its_majority_with_a_marker_that_is_later_than_the_childs_first_pre_vote_and_recent() -> None:
     bench = Bench(SHARD_CONFIG, "leads")
     bench.commits.followed_ms = bench.now_ms - 1
-    assert bench.replies_to_poll(child()) == []
+    assert bench.replies_to_pre_vote(child()) == []
 
     bench.commits.followed_ms = bench.now_ms
     bench.wait(TIMEOUT_MS)
-    assert bench.replies_to_poll(child()) == [Kind.LIVES]
+    assert bench.replies_to_pre_vote(child()) == [Kind.LIVES]
     bench.wait(1)
-    assert bench.replies_to_poll(child()) == []
+    assert bench.replies_to_pre_vote(child()) == []
 
 
 @pytest.mark.parametrize("shard_config", [SHARD_CONFIG, UNRELATED])
@@ -250,7 +251,7 @@ def test_only_a_child_gets_the_proof_of_a_majority(shard_config: ShardConfig) ->
     bench = Bench(SHARD_CONFIG, "leads")
     bench.commits.followed_ms = bench.now_ms
 
-    assert bench.replies_to_poll(shard_config) == []
+    assert bench.replies_to_pre_vote(shard_config) == []
 
 
 @pytest.mark.parametrize(
@@ -269,11 +270,11 @@ def test_a_node_tells_a_taker_that_it_is_an_outsider_only_if_it_has_none_of_the_
 ) -> None:
     bench = Bench(SHARD_CONFIG, *facts.split())
 
-    assert bench.replies_to_poll(asker, is_ordered=True) == replies
-    assert bench.replies_to_poll(asker) == [], "only an ordered poll gets this answer"
+    assert bench.replies_to_pre_vote(asker, is_ordered=True) == replies
+    assert bench.replies_to_pre_vote(asker) == [], "only an ordered poll gets this answer"
 
 
-def test_only_a_poll_gets_an_answer() -> None:
+def test_only_a_pre_vote_gets_an_answer() -> None:
     bench = Bench(my_child(), "leads")
 
     bench.gets(note(Kind.NEWS))
@@ -391,7 +392,7 @@ def test_a_child_asks_the_master_of_its_parent_for_a_proof() -> None:
 
     bench.gets(note(Kind.LEAD))
 
-    assert [(letter, poll.kind) for letter, poll in notes(bench.take())] == [("e", Kind.POLL)]
+    assert [(letter, pre_vote.kind) for letter, pre_vote in notes(bench.take())] == [("e", Kind.PRE_VOTE)]
     assert bench.shard.leads
 
 

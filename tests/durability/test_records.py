@@ -45,7 +45,12 @@ def test_a_damaged_note_is_refused_or_valid(at: int, length: int, text: str) -> 
 
 
 def test_the_flag_of_a_note_has_one_meaning_for_each_of_four_kinds() -> None:
-    names = {Kind.POLL: "is_ordered", Kind.REQUEST: "has_consent", Kind.LEAD: "is_restarted", Kind.STATUS: "has_data"}
+    names = {
+        Kind.PRE_VOTE: "is_ordered",
+        Kind.REQUEST: "has_consent",
+        Kind.LEAD: "is_restarted",
+        Kind.STATUS: "has_data",
+    }
     for kind in Kind:
         for flag in (False, True):
             payload = encode_note(NOTE._replace(kind=kind, flag=flag))

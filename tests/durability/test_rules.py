@@ -28,10 +28,10 @@ def without_promises(members: int = 3) -> ShardHarness:
 def make_candidate(shard: ShardHarness, node: Node, supporters: list[Node]) -> None:
     """Let a node that is cut off miss its master, and ask for votes."""
     term = node.shard.term
-    shard.hear(node, shard.nodes[0], Kind.POLL)  # A master polls after its restart.
-    shard.until(lambda: Kind.POLL in [note.kind for note in shard.notes_of(node)[-1:]])
+    shard.hear(node, shard.nodes[0], Kind.PRE_VOTE)  # A master polls after its restart.
+    shard.until(lambda: Kind.PRE_VOTE in [note.kind for note in shard.notes_of(node)[-1:]])
     for supporter in supporters:
-        shard.hear(node, supporter, Kind.SUPPORT, term=term)
+        shard.hear(node, supporter, Kind.PRE_VOTE_RESPONSE, term=term)
     assert node.shard.term == term + 1
 
 
@@ -150,13 +150,13 @@ def test_a_winner_needs_a_voter_with_intact_memory_from_each_majority() -> None:
     assert candidate.shard.leads
 
 
-def test_a_poll_changes_no_term() -> None:
+def test_a_pre_vote_changes_no_term() -> None:
     shard = ShardHarness()
     master, replica, _ = shard.nodes
     term = master.shard.term
     shard.cut_between(replica, master)
     shard.run(2 * TIMEOUT_MS)
-    assert Kind.POLL in [note.kind for note in shard.notes_of(replica)]
+    assert Kind.PRE_VOTE in [note.kind for note in shard.notes_of(replica)]
     shard.mend()
     shard.settle()
     assert master.shard.leads and [node.shard.term for node in shard.nodes] == [term] * 3
@@ -366,9 +366,9 @@ def test_a_member_that_has_lost_its_data_acknowledges_nothing_and_is_no_candidat
     empty.kill()
     empty.start()
     term, acks = empty.shard.term, shard.acks_of(empty)
-    shard.until(lambda: Kind.POLL in [note.kind for note in shard.notes_of(empty)[-1:]])
+    shard.until(lambda: Kind.PRE_VOTE in [note.kind for note in shard.notes_of(empty)[-1:]])
     for supporter in (master, other):
-        shard.hear(empty, supporter, Kind.SUPPORT)
+        shard.hear(empty, supporter, Kind.PRE_VOTE_RESPONSE)
     assert empty.shard.term == term and shard.acks_of(empty) == acks
 
 

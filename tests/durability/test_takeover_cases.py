@@ -9,7 +9,7 @@ from cluster.durability.takeover_cases import (
     Fate,
     Hearing,
     Meaning,
-    Poll,
+    PreVote,
     Rank,
     Reply,
     Verdict,
@@ -60,8 +60,8 @@ def test_the_verdict_of_a_hearing(facts: str, verdict: Verdict) -> None:
         ("is_known is_ordered", Reply.OWN_STATE),
     ],
 )
-def test_the_reply_to_a_poll(facts: str, reply: Reply) -> None:
-    assert reply_to(Poll(*(name in facts.split() for name in Poll._fields))) is reply
+def test_the_reply_to_a_pre_vote(facts: str, reply: Reply) -> None:
+    assert reply_to(PreVote(*(name in facts.split() for name in PreVote._fields))) is reply
 
 
 UNUSED = Rank(False, (1, 5), "b")

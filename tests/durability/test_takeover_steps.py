@@ -77,7 +77,7 @@ def test_a_node_does_not_take_over_during_its_load() -> None:
     assert bench.outcome(HEARING_MS) == "open"
 
 
-def test_the_poll_goes_to_the_members_and_the_other_nodes_of_the_shard_and_is_repeated() -> None:
+def test_the_pre_vote_goes_to_the_members_and_the_other_nodes_of_the_shard_and_is_repeated() -> None:
     bench = Taker()
     bench.peer("c", of=bench.a)
     bench.peer("e")
@@ -88,7 +88,7 @@ def test_the_poll_goes_to_the_members_and_the_other_nodes_of_the_shard_and_is_re
     assert notes(bench.take()) == []
     bench.wait(1)
     bench.outcome()
-    assert [(letter, poll.is_ordered) for letter, poll in notes(bench.take())] == [(one, True) for one in "abc"]
+    assert [(letter, pre_vote.is_ordered) for letter, pre_vote in notes(bench.take())] == [(one, True) for one in "abc"]
 
 
 def test_an_answer_to_an_earlier_order_does_not_count() -> None:

@@ -33,8 +33,8 @@ _MEANINGS: Final = {
 }
 _NOTES: Final = {
     records.Kind.LEAD: "The sender is the master of this term.",
-    records.Kind.POLL: "The sender asks whether it would get a vote.",
-    records.Kind.SUPPORT: "The sender would give its vote.",
+    records.Kind.PRE_VOTE: "The sender asks whether it would get a vote.",
+    records.Kind.PRE_VOTE_RESPONSE: "The sender would give its vote.",
     records.Kind.REQUEST: "The sender asks for a vote in this term.",
     records.Kind.VOTE: "The sender gives its vote.",
     records.Kind.NEWS: "The sender has a later term or charter than the receiver.",
@@ -126,5 +126,6 @@ def _describe_module(body: Module) -> tuple[Kind, str, str]:
     except ValueError:
         return Kind.MESSAGE, "MODULE: durable shard", ""
     position = f"{note.position[0]}:{note.position[1]}"
-    text = f"POLL, data at {position}" if note.kind is records.Kind.POLL else f"{note.kind.name}, term {note.term}"
+    label = "SUPPORT" if note.kind is records.Kind.PRE_VOTE_RESPONSE else note.kind.name
+    text = f"POLL, data at {position}" if note.kind is records.Kind.PRE_VOTE else f"{label}, term {note.term}"
     return Kind.MESSAGE, text, f"{_NOTES.get(note.kind, '')} The sender's data is at {position} (term:mark).".strip()
