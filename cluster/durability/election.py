@@ -20,7 +20,7 @@ from cluster.causes import Cause, Loss
 from cluster.durability import lineage, slots
 from cluster.durability.commits import Commits
 from cluster.durability.later_owners import LaterOwners
-from cluster.durability.records import Kind, Memory, Note
+from cluster.durability.records import Kind, LogIntegrity, ShardMessage
 from cluster.durability.shard import Shard
 from cluster.durability.takeover import Takeover
 from cluster.failover import manual
@@ -65,7 +65,7 @@ class Election:
         self._commits = commits
         self.later_owners = LaterOwners(shard)
         self.takeover = Takeover(shard, self.later_owners)
-        self._answers: dict[str, Memory] = {}
+        self._answers: dict[str, LogIntegrity] = {}
         self._asked: tuple[Kind, int] | None = None
         """The kind and the term of the answers that this node collects."""
         self._asked_ms = 0
@@ -139,7 +139,7 @@ class Election:
         master_id = self._shard.shard_config.members[0]
         return master_id in self._answers or master_id == self._shard.my_id
 
-    def on_answer(self, sender: Node, note: Note) -> None:
+    def on_answer(self, sender: Node, note: ShardMessage) -> None:
         """Count PRE_VOTE_RESPONSE or a VOTE."""
         shard, ctx = self._shard, self._ctx
         if self._asked != (note.kind, note.term) or note.term != shard.term or shard.leads:
@@ -299,7 +299,7 @@ class Election:
 
     # -- the voter ------------------------------------------------------------------------------------
 
-    def on_pre_vote(self, sender: Node, note: Note) -> None:
+    def on_pre_vote(self, sender: Node, note: ShardMessage) -> None:
         """Tell a node whether it would get this node's vote."""
         shard, commits = self._shard, self._commits
         if sender is self._ctx.state.myself.master and note.term == shard.term and not note.is_ordered:
@@ -308,7 +308,7 @@ class Election:
             if note.position < shard.position:
                 shard.returned_ms = 0  # That master cannot be elected.
         if shard.members_since <= note.position < shard.shard_config.position:
-            shard.send([sender], Note(Kind.MEMBERS, shard.term, shard.shard_config, shard.members_since))
+            shard.send([sender], ShardMessage(Kind.MEMBERS, shard.term, shard.shard_config, shard.members_since))
         if note.is_ordered:
             if not shard.leads:  # A master answers with LEAD.
                 shard.tell([sender], Kind.STATUS, has_data=shard.has_data or shard.is_loading)
@@ -319,14 +319,14 @@ class Election:
         if is_open and self._is_up_to_date(note):
             shard.tell([sender], Kind.PRE_VOTE_RESPONSE)
 
-    def on_members(self, note: Note) -> None:
+    def on_members(self, note: ShardMessage) -> None:
         """Take over the position since which the members are the same."""
         shard = self._shard
         if note.shard_config.position == shard.shard_config.position and note.position < shard.members_since:
             shard.members_since = note.position
             shard.save()
 
-    def _goes_first(self, rival: Node, note: Note) -> bool:
+    def _goes_first(self, rival: Node, note: ShardMessage) -> bool:
         """Return whether this node is the better one of two equal candidates, which would otherwise split the votes.
 
         The node with the longer stream spares the other one a full synchronisation.
@@ -339,7 +339,7 @@ class Election:
             return False
         return (self._ctx.facts.replication_offset(), shard.my_id) > (rival.repl_offset, rival.node_id)
 
-    def on_request(self, sender: Node, note: Note) -> None:
+    def on_request(self, sender: Node, note: ShardMessage) -> None:
         """Vote for a candidate, if the rules allow it."""
         shard = self._shard
         if shard.voted_for not in ("", sender.node_id) or not self._is_up_to_date(note):
@@ -357,12 +357,12 @@ class Election:
         shard.save()  # If that fails, the vote is not sent.
         shard.tell([sender], Kind.VOTE)
 
-    def _is_up_to_date(self, note: Note) -> bool:
+    def _is_up_to_date(self, note: ShardMessage) -> bool:
         shard = self._shard
         is_informed = note.term == shard.term and note.shard_config.position >= shard.shard_config.position
         return is_informed and note.position >= shard.position
 
-    def on_lead(self, master: Node, note: Note, claimed: int) -> None:
+    def on_lead(self, master: Node, note: ShardMessage, claimed: int) -> None:
         """Follow the master of the present term, which claims these slots."""
         shard, ctx, stream = self._shard, self._ctx, self._shard.replication.state
         if note.term != shard.term or shard.leads:

@@ -28,7 +28,7 @@ from cluster.durability.invariants import Invariants
 from cluster.durability.lineage import Lineage, is_unused, with_past
 from cluster.durability.members import Members
 from cluster.durability.mode_changes import Orders
-from cluster.durability.records import Kind, Note, ShardConfig, decode_note
+from cluster.durability.records import Kind, ShardConfig, ShardMessage, decode_shard_message
 from cluster.durability.shard import MODULE_ID, Shard
 from cluster.durability.shard_configs import ShardConfigs
 from cluster.durability.storage import Storage
@@ -394,7 +394,7 @@ class Durability:
             self._ctx.emit(FinishPass())
             return
         try:
-            note = decode_note(body.payload)
+            note = decode_shard_message(body.payload)
         except ValueError:
             return
         self._follow_orders()
@@ -406,7 +406,7 @@ class Durability:
         self._invariants.check()
         self._ctx.emit(FinishPass())
 
-    def _is_for_my_shard(self, sender: Node, note: Note) -> bool:
+    def _is_for_my_shard(self, sender: Node, note: ShardMessage) -> bool:
         """Return whether this node is in the sender's shard, or joins it now. Otherwise tell the sender."""
         shard = self.shard
         is_known = note.shard_config.shard_id == shard.shard_config.shard_id
@@ -425,10 +425,10 @@ class Durability:
                 return True
             if is_called:
                 self._election.on_declined_call(sender)
-            shard.send([sender], Note(Kind.LEFT, note.term, note.shard_config))
+            shard.send([sender], ShardMessage(Kind.LEFT, note.term, note.shard_config))
         return False
 
-    def _on_note(self, sender: Node, note: Note, header: Header) -> None:
+    def _on_note(self, sender: Node, note: ShardMessage, header: Header) -> None:
         shard, election = self.shard, self._election
         shard.enter_term(note.term)
         shard.adopt(note.shard_config)

@@ -15,7 +15,7 @@ import re
 from typing import Final
 
 from cluster.durability.commits import Commits
-from cluster.durability.records import NOWHERE, Memory, Position, format_shard_config, parse_shard_config
+from cluster.durability.records import NOWHERE, LogIntegrity, Position, format_shard_config, parse_shard_config
 from cluster.durability.shard import Shard
 from cluster.replication.resume_points import Place
 
@@ -60,17 +60,17 @@ class Files:
 
     def base_bookmark(self) -> str:
         """Return the word for the base of an append-only file, or nothing."""
-        return self._format(min(self._shard.storage, Memory.WRITTEN))
+        return self._format(min(self._shard.storage, LogIntegrity.WRITTEN))
 
     def snapshot_bookmark(self) -> str:
         """Return the bookmark and the shard configuration for a snapshot, or nothing."""
         return (
-            f"{self._format(Memory.LOST)} {format_shard_config(self._shard.shard_config)}"
+            f"{self._format(LogIntegrity.LOST)} {format_shard_config(self._shard.shard_config)}"
             if self._shard.has_data
             else ""
         )
 
-    def _format(self, storage: Memory) -> str:
+    def _format(self, storage: LogIntegrity) -> str:
         shard, stream = self._shard, self._stream
         if not shard.has_data:
             return ""
@@ -91,7 +91,7 @@ class Files:
         ``with_cluster``: all other nodes stop too.
         """
         if self._shard.has_data:
-            trust = Memory.INTACT if self._shard.ctx.settings.cluster_members else Memory.WRITTEN
+            trust = LogIntegrity.INTACT if self._shard.ctx.settings.cluster_members else LogIntegrity.WRITTEN
             self._shard.farewell = f"{_WITH_CLUSTER if with_cluster else ''}{name}={self._format(trust)}"
             self._shard.save()
 
@@ -115,9 +115,9 @@ class Files:
             return
         name, _, last_bookmark = shard.farewell.removeprefix(_WITH_CLUSTER).partition("=")
         if snapshot_name and name == snapshot_name:
-            bookmark, storage = last_bookmark, Memory.WRITTEN
+            bookmark, storage = last_bookmark, LogIntegrity.WRITTEN
         elif snapshot_name:
-            storage = Memory.LOST
+            storage = LogIntegrity.LOST
         shard.returned_ms = now_ms if shard.farewell.startswith(_WITH_CLUSTER) else 0
         shard.farewell = ""  # The snapshot is outdated with the next acknowledgement.
         shard.save()
@@ -126,9 +126,9 @@ class Files:
         position, memory, places = found
         if (last := self._parse(last_bookmark)) is not None and position < last[0]:
             shard.log("my files are older than my last shutdown, so I may lack writes that I have acknowledged.")
-            storage = Memory.LOST
-        elif last is not None and last[1] is Memory.INTACT:
-            memory = storage = Memory.INTACT
+            storage = LogIntegrity.LOST
+        elif last is not None and last[1] is LogIntegrity.INTACT:
+            memory = storage = LogIntegrity.INTACT
         if has_gap:
             self.spare_bookmark = (
                 f"{shard.shard_config.shard_id}:{position[0]}:{position[1]}:{int(min(memory, storage))}"
@@ -169,7 +169,7 @@ class Files:
         shard.position, shard.data_set = position, self._stream.data_set_number
         shard.enter_term(position[0])
 
-    def _parse(self, bookmark: str) -> tuple[Position, Memory, tuple[Place, Place] | None] | None:
+    def _parse(self, bookmark: str) -> tuple[Position, LogIntegrity, tuple[Place, Place] | None] | None:
         """Return the parts of a bookmark of this shard, or None."""
         match = _BOOKMARK.fullmatch(bookmark)
         if match is None or match[1] != self._shard.shard_config.shard_id:
@@ -177,4 +177,4 @@ class Files:
         places = None
         if match[5] and int(match[9]) < self._replication.settings.databases:
             places = Place(match[5], int(match[6])), Place(match[7], int(match[8]), int(match[9]))
-        return (int(match[2]), int(match[3])), Memory(int(match[4])), places
+        return (int(match[2]), int(match[3])), LogIntegrity(int(match[4])), places

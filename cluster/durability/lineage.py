@@ -17,7 +17,7 @@ from typing import Final
 
 from cluster.durability import slots
 from cluster.durability.commits import Commits
-from cluster.durability.records import NOWHERE, PAST_MAX, Exile, Kind, Note, Position, ShardConfig, Slots
+from cluster.durability.records import NOWHERE, PAST_MAX, Exile, Kind, Position, ShardConfig, ShardMessage, Slots
 from cluster.durability.shard import Shard
 from cluster.durability.takeover import Takeover
 from cluster.durability.takeover_cases import (
@@ -154,7 +154,7 @@ class Lineage:
             self._polled_ms = shard.ctx.now_ms
             shard.tell(shard.peers(), Kind.PRE_VOTE)
 
-    def takes(self, link: Link, sender: Node | None, header: Header, note: Note) -> bool:
+    def takes(self, link: Link, sender: Node | None, header: Header, note: ShardMessage) -> bool:
         """Process a note, also of an unknown node. Return False if the rules inside of a shard go on with it."""
         shard, mine, theirs = self._shard, self._shard.shard_config, note.shard_config
         common_id = _common_id(mine, theirs)
@@ -191,14 +191,14 @@ class Lineage:
         # The shard has begun anew under another id, so positions prove nothing. A master with a majority counts more.
         return self._is_adrift()
 
-    def _is_called_back(self, note: Note) -> bool:
+    def _is_called_back(self, note: ShardMessage) -> bool:
         """Return whether a note of its own shard lets this stopped node go on."""
         if note.kind is Kind.LEAD:
             return note.term >= self._shard.term
         # After the end of durable writes no master calls. A superseded node still has writes to keep, and stays.
         return note.kind is Kind.NEWS and note.shard_config.mode == "no" and self._shard.exile is Exile.REMOVED
 
-    def _answer(self, link: Link, sender: Node | None, header: Header, note: Note, common_id: str) -> None:
+    def _answer(self, link: Link, sender: Node | None, header: Header, note: ShardMessage, common_id: str) -> None:
         """Answer a PreVote that no election of this node's shard will see."""
         shard, mine, asking_id = self._shard, self._shard.shard_config, note.shard_config.shard_id
         pre_vote = PreVote(
@@ -213,9 +213,9 @@ class Lineage:
         )
         match reply_to(pre_vote):
             case Reply.REMOVED:
-                shard.reply(link, Note(Kind.REMOVED, shard.term, mine))
+                shard.reply(link, ShardMessage(Kind.REMOVED, shard.term, mine))
             case Reply.ENDED:
-                shard.reply(link, Note(Kind.NEWS, shard.term, mine))
+                shard.reply(link, ShardMessage(Kind.NEWS, shard.term, mine))
             case Reply.CALL:
                 assert sender is not None
                 shard.tell([sender], Kind.LEAD)
@@ -233,16 +233,18 @@ class Lineage:
         if self._commits.has_majority_since(max(self._child[1], ctx.now_ms - ctx.node_timeout_ms)):
             shard.tell([sender], Kind.LIVES)
 
-    def _answer_taker(self, link: Link, note: Note, common_id: str) -> None:
+    def _answer_taker(self, link: Link, note: ShardMessage, common_id: str) -> None:
         """Tell a node that wants to take over what this one has, if it has stopped, or that it is an outsider."""
         shard = self._shard
         is_my_shard = note.shard_config.shard_id == shard.shard_config.shard_id
         if shard.exile and is_my_shard:
-            shard.reply(link, Note(Kind.STATUS, shard.term, shard.shard_config, shard.position, flag=shard.has_data))
+            shard.reply(
+                link, ShardMessage(Kind.STATUS, shard.term, shard.shard_config, shard.position, flag=shard.has_data)
+            )
         elif not (shard.is_active and common_id and (is_my_shard or shard.has_data)):
-            shard.reply(link, Note(Kind.LEFT, note.term, note.shard_config))
+            shard.reply(link, ShardMessage(Kind.LEFT, note.term, note.shard_config))
 
-    def _on_relative(self, sender: Node, note: Note, common_id: str, claimed: int) -> bool:
+    def _on_relative(self, sender: Node, note: ShardMessage, common_id: str, claimed: int) -> bool:
         """Join the sender's shard, stop, or stay. Return False if this node has joined, and must follow the note."""
         theirs = note.shard_config
         match meaning_of(note.kind, is_from_parent=common_id == theirs.shard_id, has_ended=theirs.mode == "no"):
@@ -254,7 +256,7 @@ class Lineage:
                 return self._on_call(sender, note, common_id, claimed)
         return True
 
-    def _on_call(self, sender: Node, note: Note, common_id: str, claimed: int) -> bool:
+    def _on_call(self, sender: Node, note: ShardMessage, common_id: str, claimed: int) -> bool:
         """Act on the call of a child's or a sibling's master. Return False if this node has joined a durable shard."""
         shard = self._shard
         fate = self._fate(sender, _rank(note.shard_config, common_id), common_id)
@@ -286,7 +288,7 @@ class Lineage:
         my_rank, has_keys = _rank(mine, common_id), least != NOWHERE
         return fate_in_sibling(my_rank, theirs, is_founder=is_founder, has_keys=has_keys, is_adrift=self._is_adrift())
 
-    def _join(self, master: Node, note: Note, claimed: int) -> bool:
+    def _join(self, master: Node, note: ShardMessage, claimed: int) -> bool:
         """Become a replica of a master that has all data of this node. Return whether its shard is durable."""
         shard = self._shard
         shard.log(f"node {master.node_id} has taken over, and has all my data. I join its shard.")
@@ -298,7 +300,7 @@ class Lineage:
             shard.join(note.shard_config)
         return shard.is_active
 
-    def _give_way_to_parent(self, master: Node, note: Note, claimed: int) -> None:
+    def _give_way_to_parent(self, master: Node, note: ShardMessage, claimed: int) -> None:
         """Return to a parent that lives. Stop instead if this child may have acknowledged writes of its own."""
         shard = self._shard
         if _rank(shard.shard_config, note.shard_config.shard_id).has_served:

@@ -28,7 +28,7 @@ Migrations: TypeAlias = tuple[tuple[str, Ranges], ...]
 """Slots that are being moved, by the id of the master at the other end."""
 
 
-class Memory(enum.IntEnum):
+class LogIntegrity(enum.IntEnum):
     """The degree to which a node's position covers all that the node has ever acknowledged."""
 
     LOST = 0
@@ -102,14 +102,14 @@ class Exile(enum.IntEnum):
     REMOVED = 4
 
 
-class Note(NamedTuple):
+class ShardMessage(NamedTuple):
     """A message on the bus between two nodes of a shard."""
 
     kind: Kind
     term: int
     shard_config: ShardConfig
     position: Position = NOWHERE
-    memory: Memory = Memory.LOST
+    memory: LogIntegrity = LogIntegrity.LOST
     flag: bool = False
     """One bit, whose meaning depends on the kind. Read it through the properties below."""
     replid: str = ""
@@ -160,18 +160,18 @@ def parse_shard_config(text: str) -> ShardConfig:
     return ShardConfig(_parse_id(shard_id), position, mode, members, slots, parents, removed)
 
 
-def encode_note(note: Note) -> bytes:
+def encode_shard_message(note: ShardMessage) -> bytes:
     """Return the payload of a bus message."""
     numbers = (note.kind, note.term, *note.position, note.memory, note.flag)
     return b"%d %d %d %d %d %d " % numbers + f"{note.replid} {format_shard_config(note.shard_config)}".encode()
 
 
-def decode_note(payload: bytes) -> Note:
-    """Read the result of :func:`encode_note`."""
+def decode_shard_message(payload: bytes) -> ShardMessage:
+    """Read the result of :func:`encode_shard_message`."""
     *numbers, replid, shard_config = payload.decode("ascii").split(" ", 7)
     kind, term, data_term, index, memory, flag = map(parse_number, numbers)
-    return Note(
-        Kind(kind), term, parse_shard_config(shard_config), (data_term, index), Memory(memory), bool(flag), replid
+    return ShardMessage(
+        Kind(kind), term, parse_shard_config(shard_config), (data_term, index), LogIntegrity(memory), bool(flag), replid
     )
 
 

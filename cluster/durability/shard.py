@@ -16,11 +16,11 @@ from cluster.durability.records import (
     NOWHERE,
     Exile,
     Kind,
-    Memory,
-    Note,
+    LogIntegrity,
     Position,
     ShardConfig,
-    encode_note,
+    ShardMessage,
+    encode_shard_message,
     format_shard_config,
     parse_number,
     parse_shard_config,
@@ -61,14 +61,14 @@ class Shard:
         self.is_new = False
         """True on a master that calls its replicas into a new shard. It has promised nothing, and can retreat."""
         self.voted_for = ""
-        self.storage = Memory.LOST
+        self.storage = LogIntegrity.LOST
         """The memory that this node has after a restart, according to its settings for the append-only file."""
         self.farewell = ""
         """After a shutdown: the name of the last snapshot, if any, and the position of the files."""
         self.returned_ms = 0
         """The time of a start after a stop of the whole cluster, until the shard has a master again; otherwise 0."""
         self.position: Position = NOWHERE
-        self.memory = Memory.LOST
+        self.memory = LogIntegrity.LOST
         self.data_set = _NO_DATA_SET
         """The number of the data set that ``position`` describes (ReplicationState.data_set_number)."""
         self.is_welcome = False
@@ -126,10 +126,10 @@ class Shard:
         transfer = self.replication.state.transfer
         return transfer is not None and transfer.is_received
 
-    def is_enough(self, memories: list[Memory]) -> bool:
+    def is_enough(self, memories: list[LogIntegrity]) -> bool:
         """Return whether the votes of members with these memories elect this node."""
         shard_config = self.shard_config
-        least = Memory.WRITTEN if len(memories) == len(shard_config.members) else Memory.INTACT
+        least = LogIntegrity.WRITTEN if len(memories) == len(shard_config.members) else LogIntegrity.INTACT
         witnesses = sum(memory >= least for memory in memories)
         # Writes from before a change of members can be on fewer of the present members than a majority.
         needed = (
@@ -142,7 +142,7 @@ class Shard:
     def confirm_data(self) -> None:
         """Note that the present data set has all that this node has ever acknowledged, or that a majority needs."""
         self.data_set = self.replication.state.data_set_number
-        self.memory = Memory.INTACT
+        self.memory = LogIntegrity.INTACT
         if not self.is_welcome and not self.leads:
             self.ctx.todo(Todo.ANNOUNCE)  # With this node's offset, other shards list it in CLUSTER SLOTS.
         self.is_welcome = True
@@ -206,7 +206,7 @@ class Shard:
         self.tell(self.audience(), Kind.NEWS)
 
     def _forget_data(self) -> None:
-        self.position, self.memory, self.data_set = NOWHERE, Memory.LOST, _NO_DATA_SET
+        self.position, self.memory, self.data_set = NOWHERE, LogIntegrity.LOST, _NO_DATA_SET
         self.leads = self.is_welcome = self.is_new = False
         self.exile = None
 
@@ -230,7 +230,7 @@ class Shard:
         is_active, term, storage, self.voted_for, self.farewell, shard_config, *since = record.split(";")
         self.is_active, self.is_new = parse_number(is_active) > 0, is_active == "2"
         self.exile = Exile(int(is_active)) if int(is_active) > 2 else None
-        self.term, self.storage = parse_number(term), Memory(parse_number(storage))
+        self.term, self.storage = parse_number(term), LogIntegrity(parse_number(storage))
         self.shard_config = parse_shard_config(shard_config)
         since_term, since_index = map(parse_number, since) if since else self.shard_config.position
         self.members_since = (since_term, since_index)
@@ -263,20 +263,20 @@ class Shard:
         """Send a note with this node's state. Each keyword belongs to one kind, as the property of Note does."""
         is_restarted = kind is Kind.LEAD and self.replication.feed.begins_with_own_history()
         flag, replid = is_ordered or has_consent or has_data or is_restarted, self.replication.state.replid
-        self.send(nodes, Note(kind, self.term, self.shard_config, self.position, self.memory, flag, replid))
+        self.send(nodes, ShardMessage(kind, self.term, self.shard_config, self.position, self.memory, flag, replid))
 
-    def send(self, nodes: Iterable[Node], note: Note) -> None:
+    def send(self, nodes: Iterable[Node], note: ShardMessage) -> None:
         """Send a note to those of ``nodes`` to which a connection exists. Notes are repeated, so none is queued."""
         self._send([node.link for node in nodes if node.link is not None and node.link.peer_ip], note)
 
-    def reply(self, link: Link, note: Note) -> None:
+    def reply(self, link: Link, note: ShardMessage) -> None:
         """Send a note over the connection that has brought another one. That reaches an unknown node too."""
         self._send([link], note)
 
-    def _send(self, links: list[Link], note: Note) -> None:
+    def _send(self, links: list[Link], note: ShardMessage) -> None:
         if links and not self.is_halted:
             header = outgoing.build_header(self.ctx, MessageType.MODULE)
-            outgoing.send(self.ctx, links, header, Module(MODULE_ID, 0, encode_note(note)))
+            outgoing.send(self.ctx, links, header, Module(MODULE_ID, 0, encode_shard_message(note)))
 
     def log(self, text: str) -> None:
         self.ctx.log(LogLevel.WARNING, f"Durable shard: {text}")

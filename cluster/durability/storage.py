@@ -9,17 +9,17 @@ Invariants  The promise falls with the settings at once, and nodes.conf has it b
 
 from __future__ import annotations
 
-from cluster.durability.records import Memory
+from cluster.durability.records import LogIntegrity
 from cluster.durability.shard import Shard
 from cluster.gossip.state import Todo
 from cluster.settings import Settings
 
 
-def _configured(settings: Settings) -> Memory:
+def _configured(settings: Settings) -> LogIntegrity:
     if not settings.appendonly:
-        return Memory.LOST
+        return LogIntegrity.LOST
     is_synced = settings.appendfsync == "always" and not settings.no_appendfsync_on_rewrite
-    return Memory.INTACT if is_synced else Memory.WRITTEN
+    return LogIntegrity.INTACT if is_synced else LogIntegrity.WRITTEN
 
 
 class Storage:
@@ -27,7 +27,7 @@ class Storage:
 
     def __init__(self, shard: Shard) -> None:
         self._shard = shard
-        self._proven = shard.storage if shard.is_active else Memory.INTACT
+        self._proven = shard.storage if shard.is_active else LogIntegrity.INTACT
         """The most that this member may promise, whatever its settings say."""
         self._folder: str | None = shard.ctx.settings.dir
         """The ``dir`` of the start. None after a change, because the file then leaves nodes.conf behind."""
@@ -38,19 +38,19 @@ class Storage:
         if self._folder not in (None, shard.ctx.settings.dir):
             self._folder = None
             shard.log("dir has changed. This node counts as one without an append-only file until its next start.")
-        self._proven = Memory.LOST if self._folder is None else min(self._proven, _configured(shard.ctx.settings))
+        self._proven = LogIntegrity.LOST if self._folder is None else min(self._proven, _configured(shard.ctx.settings))
         if self._proven is not shard.storage:
             shard.storage = self._proven
             shard.save()
 
     def file_switched(self) -> None:
         """Promise nothing, because an operator has changed ``appendonly``. The file on the disk is outdated."""
-        self._proven = Memory.LOST
+        self._proven = LogIntegrity.LOST
 
     def file_truncated(self) -> None:
         """Trust the loaded file like one that was not synced. Its lost end may have had acknowledged writes."""
-        if self._shard.is_active and self._proven is Memory.INTACT:
-            self._proven = self._shard.storage = Memory.WRITTEN
+        if self._shard.is_active and self._proven is LogIntegrity.INTACT:
+            self._proven = self._shard.storage = LogIntegrity.WRITTEN
             self._shard.save()
 
     def note_disk(self, failing_files: str) -> bool:
@@ -66,10 +66,10 @@ class Storage:
         shard.ctx.todo(Todo.ANNOUNCE)
         return True
 
-    def note_file(self, file: Memory) -> bool:
+    def note_file(self, file: LogIntegrity) -> bool:
         """Take the state of the file after the write of a pass. Return whether it allows an acknowledgement.
 
         ``file`` is LOST if the file is off, incomplete or behind, and INTACT if all of it is synced.
         """
         self._proven = max(self._proven, file)
-        return file is not Memory.LOST or self._shard.storage is Memory.LOST
+        return file is not LogIntegrity.LOST or self._shard.storage is LogIntegrity.LOST

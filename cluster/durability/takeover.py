@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from cluster.durability.later_owners import LaterOwners
-from cluster.durability.records import Kind, Memory, Note, Position
+from cluster.durability.records import Kind, LogIntegrity, Position, ShardMessage
 from cluster.durability.shard import Shard
 from cluster.durability.takeover_cases import Hearing, Verdict, verdict_of
 from cluster.durability.takeover_slots import TakerSlots
@@ -32,7 +32,7 @@ RECONNECT_MS: Final = 300
 
 class _Answer(NamedTuple):
     position: Position
-    memory: Memory
+    memory: LogIntegrity
     has_data: bool
     leads: bool
 
@@ -65,7 +65,7 @@ class Takeover:
             self._shard.log(f"no takeover: {reason}.")
             manual.reset(self._shard.ctx)
 
-    def on_note(self, sender: Node, note: Note) -> None:
+    def on_note(self, sender: Node, note: ShardMessage) -> None:
         """Note the state of a member. If the member sends no STATUS, its position stands for its data."""
         if note.kind in (Kind.LEFT, Kind.MEMBERS):
             return  # Their position is not that of the sender's data.
@@ -74,7 +74,7 @@ class Takeover:
         elif known := self._answers.get(sender.node_id):
             has_data = known.has_data
         else:
-            has_data = note.memory is not Memory.LOST
+            has_data = note.memory is not LogIntegrity.LOST
         leads = note.kind is Kind.LEAD and note.term >= self._shard.term
         self._answers[sender.node_id] = _Answer(note.position, note.memory, has_data, leads)
 

@@ -34,7 +34,7 @@ from cluster.replication.replica import Announcement, Replica, ReplicaState
 from cluster.replication.resume_points import WITHOUT_WRITES
 from cluster.replication.server_view import ServerFacts
 from cluster.replication.state import ReplicationState
-from cluster.replication.stream_metadata import StreamNotes
+from cluster.replication.stream_metadata import StreamMetadata
 from cluster.replication.unit_encoding import (
     LARGE_BYTES,
     NO_DATABASE,
@@ -84,7 +84,7 @@ class ReplicationFeed:
         self.good_replicas = 0
         self.no_replicas_since_ms = 0
         self.selected_database = NO_DATABASE
-        self.notes = StreamNotes(1)
+        self.notes = StreamMetadata(1)
         self._selects_after_multi = settings.dialect.selects_after_multi
         self.confirmed_offset = 0
         """The last offset of the stream that a replica surely has; 0: none has been a replica of this master."""
@@ -475,7 +475,7 @@ class ReplicationFeed:
         if active != self.active:
             self.active = active
             if active:
-                self.notes = StreamNotes(self.state.master_repl_offset + 1)
+                self.notes = StreamMetadata(self.state.master_repl_offset + 1)
                 self.selected_database = NO_DATABASE
             self._effects.append(CollectEffects(active))
 

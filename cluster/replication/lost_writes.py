@@ -17,7 +17,7 @@ from typing import Final
 import attrs
 
 from cluster.recovery.touched_keys import MESSAGES, Command, Key, ReplacedDatabases, touched_keys
-from cluster.replication.stream_metadata import StreamNotes
+from cluster.replication.stream_metadata import StreamMetadata
 from cluster.replication.unit_encoding import encode_command
 from cluster.resp.replies import INCOMPLETE, InvalidReply, ReplyReader
 
@@ -35,7 +35,7 @@ class OwnStream:
     """The offset of the first byte of ``data``."""
     confirmed_offset: int
     """The last offset that a replica has acknowledged; 0: none has."""
-    notes: StreamNotes = attrs.field(repr=False)
+    notes: StreamMetadata = attrs.field(repr=False)
     data: bytes = attrs.field(repr=False)
 
     @property

@@ -20,7 +20,7 @@ from cluster.replication.unit_encoding import NO_DATABASE, encode_command
 _FEW_NOTES: Final = 1024
 
 
-class StreamNotes:
+class StreamMetadata:
     """The notes about a stream from ``first_offset`` on."""
 
     def __init__(self, first_offset: int) -> None:

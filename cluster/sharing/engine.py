@@ -8,7 +8,7 @@ Away        A node was away if it has started, has stood still, or hears a peer 
             then catches up with the peers that it can reach, and its clients wait.
 Guests      A kind can begin without a directive. Its engine then also asks the peers that do not share it, which makes
             them begin. Nodes of Redis and of older releases never answer.
-Adapter     After its inputs, the adapter saves the records, sets ``stored_revision``, and sends ``take_notes``.
+Adapter     After its inputs, the adapter saves the records, sets ``stored_revision``, and sends ``take_messages``.
 Units       Monotonic ms.
 """
 
@@ -21,7 +21,7 @@ import attrs
 
 from cluster.gossip.nodes import ClusterHealth, Condition, Link, Node
 from cluster.gossip.state import ClusterState
-from cluster.sharing.messages import Note
+from cluster.sharing.messages import SharingMessage
 from cluster.sharing.records import PROPOSED, Changes, Record, Records
 
 RETRY_MS: Final = 500
@@ -72,9 +72,9 @@ class SharingEngine:
         self.has_caught_up = False
         """True after this process has caught up with at least one peer."""
         self.lines: Mapping[bytes, bool] | None = None
-        """The value of ``Note.lines`` for this node's notes."""
+        """The value of ``SharingMessage.lines`` for this node's notes."""
         self._invites = False
-        self._answers: list[tuple[Link, Note]] = []
+        self._answers: list[tuple[Link, SharingMessage]] = []
         self._offers: dict[str, tuple[Mapping[bytes, Record], tuple[bytes, ...]]] = {}
         """The records and the wanted names for the next question to a peer, which leaves at once."""
 
@@ -177,7 +177,7 @@ class SharingEngine:
         """Begin to compare the records with all peers, because this node may have missed a change."""
         self.away_ms = now_ms
 
-    def receive(self, node: Node, link: Link, note: Note) -> list[bytes]:
+    def receive(self, node: Node, link: Link, note: SharingMessage) -> list[bytes]:
         """Process a note. Return the names whose records have changed."""
         records, peer = self.records, self._peer(node)
         peer.is_shared, peer.key = bool(note.digest), note.key
@@ -190,7 +190,7 @@ class SharingEngine:
             self._take_answer(node, peer, note)
         return list(news)
 
-    def _take_answer(self, node: Node, peer: Peer, note: Note) -> None:
+    def _take_answer(self, node: Node, peer: Peer, note: SharingMessage) -> None:
         records = self.records
         lacking = {} if note.versions is None else records.newer_than(note.versions)
         wanted = tuple(name for name, version in (note.versions or {}).items() if records.lacks(name, version))
@@ -225,7 +225,7 @@ class SharingEngine:
             and (peer.heard_ms >= self.away_ms or (waited_ms < UNRESPONSIVE_PEER_MS and not _is_down(node)))
         ]
 
-    def take_notes(self, now_ms: int, *, is_tick: bool) -> list[tuple[Link, Note]]:
+    def take_messages(self, now_ms: int, *, is_tick: bool) -> list[tuple[Link, SharingMessage]]:
         """Return the notes to send. Records from a peer are passed on only at ticks, because their origin is faster."""
         if self.away_ms and not self.awaited(now_ms):
             self.away_ms = 0
@@ -249,18 +249,20 @@ class SharingEngine:
         is_open = peer.stored_revision < revision or peer.copied_ms < peer.asked_ms
         return is_tick and is_open and (peer.asked_revision < revision or now_ms - peer.asked_ms >= RETRY_MS)
 
-    def _question(self, node: Node, peer: Peer, now_ms: int) -> Note:
+    def _question(self, node: Node, peer: Peer, now_ms: int) -> SharingMessage:
         if peer.link is not node.link:  # The peer may have started with other files or directives.
             peer.link, peer.is_shared, peer.has_revision, peer.stored_revision = node.link, True, 0, 0
         peer.asked_ms, peer.asked_revision = now_ms, self.records.revision
         offered, wanted = self._offers.get(node.node_id, ({}, ()))
         records = {name: self.records.by_name[name] for name in offered}
         digest = self.records.digest
-        return Note(False, now_ms, self.records.revision, digest, self._key, False, records, wanted, None, self.lines)
+        return SharingMessage(
+            False, now_ms, self.records.revision, digest, self._key, False, records, wanted, None, self.lines
+        )
 
-    def _answer(self, question: Note) -> Note:
+    def _answer(self, question: SharingMessage) -> SharingMessage:
         records = self.records
-        return Note(
+        return SharingMessage(
             *(True, question.asked_ms, question.revision, records.digest, self._key),
             is_stored=self.stored_revision == records.revision,
             records={name: records.by_name[name] for name in question.wanted if name in records.by_name},

@@ -16,7 +16,7 @@ _T = TypeVar("_T")
 
 
 @attrs.frozen
-class Note:
+class SharingMessage:
     """A question that offers and requests records, or its answer."""
 
     is_answer: bool
@@ -38,7 +38,7 @@ class Note:
     """The names in the sender's configuration, each with whether its value is the record's. None: it does not tell."""
 
 
-def encode_note(note: Note) -> bytes:
+def encode_message(note: SharingMessage) -> bytes:
     """Return the payload of a note."""
     versions = None if note.versions is None else [[_text(name), *one] for name, one in note.versions.items()]
     head = [note.is_answer, note.asked_ms, note.revision, note.digest, note.key, note.is_stored]
@@ -46,13 +46,13 @@ def encode_note(note: Note) -> bytes:
     return json.dumps([head, _rows(note.records), list(map(_text, note.wanted)), versions, lines]).encode()
 
 
-def decode_note(payload: bytes) -> Note:
+def decode_message(payload: bytes) -> SharingMessage:
     """Parse a payload. Raises ValueError. Later releases may append fields."""
     try:
         fields: list[Any] = [*json.loads(payload), None]  # Release 0.2 sends no lines.
         head, rows, wanted, listed, lines, *_ = fields
         is_answer, asked_ms, revision, digest, key, is_stored, *_ = head
-        return Note(
+        return SharingMessage(
             *(_checked(is_answer, bool), _number(asked_ms), _number(revision)),
             *(_checked(digest, str), _checked(key, str), _checked(is_stored, bool)),
             records=_records(rows),

@@ -23,7 +23,7 @@ from unittest import mock
 import attrs
 
 from cluster.durability.identities import KEY_MESSAGE
-from cluster.durability.records import Kind, Note, decode_note, encode_note
+from cluster.durability.records import Kind, ShardMessage, decode_shard_message, encode_shard_message
 from cluster.durability.shard import MODULE_ID
 from cluster.gossip import outgoing
 from cluster.gossip.effects import Send
@@ -58,7 +58,7 @@ class _RecordedNode(Node):
 
     def __init__(self, world: World, index: int) -> None:
         super().__init__(world, index)
-        self.notes: list[Note] = []
+        self.notes: list[ShardMessage] = []
         self.acks: list[tuple[int, int]] = []
         self._bus: ClusterBus | None = None
 
@@ -76,7 +76,7 @@ class _RecordedNode(Node):
     def _keep(self, order: Send) -> None:
         body = order.message.body
         if self.is_running and isinstance(body, Module) and body.type != KEY_MESSAGE:
-            self.notes.append(decode_note(body.payload))
+            self.notes.append(decode_shard_message(body.payload))
             if (peer := order.links[0].node) is not None:
                 target = self.world.node_at(peer.ip)
                 self.scheduler.guarded(self.world.judge.durable.on_message, self, target, order.message)
@@ -239,14 +239,14 @@ class ShardHarness:
 
     # -- inputs that the test sends in the name of a peer, also through a cut ---------------------------
 
-    def hear(self, node: Node, sender: Node, kind: Kind, **changes: Any) -> list[Note]:
+    def hear(self, node: Node, sender: Node, kind: Kind, **changes: Any) -> list[ShardMessage]:
         """Give ``node`` a note with the sender's state, in which ``changes`` replace fields. Return its answers."""
         theirs = sender.shard
-        note = Note(kind, theirs.term, theirs.shard_config, theirs.position, theirs.memory)
+        note = ShardMessage(kind, theirs.term, theirs.shard_config, theirs.position, theirs.memory)
         note = note._replace(**{"replid": sender.replication.state.replid} | changes)
         header = outgoing.build_header(sender.engine.context, MessageType.MODULE)
         before = len(self.notes_of(node))
-        deliver(node, sender, Message(header, Module(MODULE_ID, 0, encode_note(note))))
+        deliver(node, sender, Message(header, Module(MODULE_ID, 0, encode_shard_message(note))))
         return self.notes_of(node)[before:]
 
     def votes(self, node: Node, candidate: Node, **changes: Any) -> bool:
@@ -276,7 +276,7 @@ class ShardHarness:
 
     # -- outputs --------------------------------------------------------------------------------------
 
-    def notes_of(self, node: Node) -> list[Note]:
+    def notes_of(self, node: Node) -> list[ShardMessage]:
         """Return all notes that a node has sent."""
         return list(cast(_RecordedNode, node).notes)
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from cluster.causes import NO_MOTIVE
 from cluster.durability.later_owners import LaterOwners
-from cluster.durability.records import Kind, Memory, Note, ShardConfig, Slots, decode_note
+from cluster.durability.records import Kind, LogIntegrity, ShardConfig, ShardMessage, Slots, decode_shard_message
 from cluster.durability.shard import Shard
 from cluster.durability.takeover import Takeover
 from cluster.failover import manual
@@ -58,15 +58,15 @@ class MemberBench(RuleBench):
         self.shard.replication.state.transfer = Transfer(self.now_ms, is_received=True)
 
 
-def note(kind: Kind, shard_config: ShardConfig = SHARD_CONFIG, **fields: Any) -> Note:
+def note(kind: Kind, shard_config: ShardConfig = SHARD_CONFIG, **fields: Any) -> ShardMessage:
     """Return the note of a node that is as far as the member of the bench."""
-    return Note(kind, TERM, shard_config, POSITION, Memory.INTACT)._replace(**fields)
+    return ShardMessage(kind, TERM, shard_config, POSITION, LogIntegrity.INTACT)._replace(**fields)
 
 
-def notes(effects: Iterable[Effect]) -> list[tuple[str, Note]]:
+def notes(effects: Iterable[Effect]) -> list[tuple[str, ShardMessage]]:
     """Return the sent notes, each with the letter of its receiver."""
     return [
-        (link.node.node_id[0], decode_note(send.message.body.payload))
+        (link.node.node_id[0], decode_shard_message(send.message.body.payload))
         for send in of_kind(effects, Send)
         for link in send.links
         if isinstance(send.message.body, Module) and link.node is not None

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from cluster.durability.lineage import AHEAD_MS, POLL_MS, REMEDIES, Lineage, found, is_unused, with_past
-from cluster.durability.records import NOWHERE, Exile, Kind, Note, Position, ShardConfig, Slots
+from cluster.durability.records import NOWHERE, Exile, Kind, Position, ShardConfig, ShardMessage, Slots
 from cluster.gossip.nodes import Node
 from cluster.gossip.wire.messages import MessageType
 from cluster.slots.ranges import SlotRange
@@ -69,7 +69,7 @@ class Bench(MemberBench):
         self.state.assign_slot(1, self.myself)
         self.shard.leads = True
 
-    def gets(self, message: Note, sender: Node | None = None, *, is_known: bool = True) -> bool:
+    def gets(self, message: ShardMessage, sender: Node | None = None, *, is_known: bool = True) -> bool:
         """Bring a note of a node that claims the shard's slot. Return whether the lineage is done with the note."""
         sender = sender or self.e
         header = self.message(sender, MessageType.PING, slots=[1]).header
@@ -161,7 +161,7 @@ def test_a_shard_that_begins_anew_with_the_same_slots_keeps_its_past(
     ],
 )
 def test_no_election_sees_a_note_of_an_unknown_node_or_a_related_shard_or_on_a_stopped_node(
-    facts: str, message: Note, is_known: bool, is_done: bool
+    facts: str, message: ShardMessage, is_known: bool, is_done: bool
 ) -> None:
     bench = Bench(SHARD_CONFIG, *facts.split())
 
@@ -174,7 +174,7 @@ def test_no_election_sees_a_note_of_an_unknown_node_or_a_related_shard_or_on_a_s
     [(note(Kind.LEFT), True), (note(Kind.LEAD, child(EARLIER)), True), (note(Kind.LEAD, UNRELATED), False)],
 )
 def test_a_taker_does_not_wait_for_a_member_that_has_left_or_leads_a_poorer_child(
-    message: Note, is_outsider: bool
+    message: ShardMessage, is_outsider: bool
 ) -> None:
     bench = Bench(SHARD_CONFIG._replace(members=(A, ME)))
     bench.state.remove_node(bench.b)
@@ -302,7 +302,7 @@ def test_only_a_pre_vote_gets_an_answer() -> None:
     ],
 )
 def test_a_node_of_the_parent_joins_a_child_only_without_a_master_and_without_more_data(
-    facts: str, message: Note, fate: str
+    facts: str, message: ShardMessage, fate: str
 ) -> None:
     bench = Bench(SHARD_CONFIG, *facts.split())
 
@@ -450,7 +450,7 @@ def test_a_node_stops_when_it_hears_of_its_removal(facts: str, shard_config: Sha
     ],
 )
 def test_a_stopped_node_goes_on_at_the_call_of_its_shard_and_a_removed_one_at_the_end_too(
-    exile: str, message: Note, goes_on: bool
+    exile: str, message: ShardMessage, goes_on: bool
 ) -> None:
     bench = Bench(SHARD_CONFIG, exile)
 

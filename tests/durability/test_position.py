@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from cluster.durability.records import Memory
+from cluster.durability.records import LogIntegrity
 from cluster.replication.resume_points import WITHOUT_WRITES, Place
 from cluster.simulation.machines.node import DIR, NODES_CONF, Node
 from tests.durability.harness import ShardHarness, edit_log, force_copies, set_mode
@@ -57,7 +57,7 @@ def test_a_replica_is_elected_with_a_snapshot_whose_master_has_failed_during_the
     shard.until(lambda: any(node.is_loading for node in replicas))
     master.cut_power()
     shard.until(lambda: not any(node.is_loading for node in replicas))
-    assert all(node.shard.has_data and node.shard.memory is Memory.INTACT for node in replicas)
+    assert all(node.shard.has_data and node.shard.memory is LogIntegrity.INTACT for node in replicas)
     for node in replicas:
         node.cut_power()
         node.start()
@@ -111,7 +111,7 @@ def test_a_member_keeps_its_old_file_until_its_new_data_has_a_position(
     replica.cut_power()
     replica.start()
     shard.until(lambda: replica.shard.has_data)
-    assert (replica.shard.position, replica.shard.memory) == (position, Memory.INTACT)
+    assert (replica.shard.position, replica.shard.memory) == (position, LogIntegrity.INTACT)
 
 
 def cut_power_of_all(shard: ShardHarness) -> None:
@@ -195,7 +195,7 @@ def test_a_restored_backup_is_not_intact(has_file: bool) -> None:
     shard.cut(replica)
     replica.start()
     shard.until(lambda: replica.shard.has_data)
-    assert replica.shard.memory is Memory.LOST
+    assert replica.shard.memory is LogIntegrity.LOST
 
 
 def test_a_member_that_was_reset_does_not_name_its_data_by_the_last_write_of_the_shard() -> None:

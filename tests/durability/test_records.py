@@ -10,12 +10,12 @@ from hypothesis import strategies as st
 
 from cluster.durability.records import (
     Kind,
-    Memory,
-    Note,
+    LogIntegrity,
     ShardConfig,
+    ShardMessage,
     Slots,
-    decode_note,
-    encode_note,
+    decode_shard_message,
+    encode_shard_message,
     format_shard_config,
 )
 from cluster.slots.ranges import SlotRange
@@ -23,12 +23,12 @@ from cluster.slots.ranges import SlotRange
 RANGES = (SlotRange(0, 0), SlotRange(7, 16383))
 SLOTS = Slots(RANGES, (("d" * 40, RANGES[:1]), ("e" * 40, RANGES[1:])))
 SHARD_CONFIG = ShardConfig("a" * 40, (3, 9), "yes", ("b" * 40, "c" * 40), SLOTS, (("f" * 40, (2, 7)),), ("1" * 40,))
-NOTE = Note(Kind.VOTE, 4, SHARD_CONFIG, (3, 11), Memory.INTACT, True)
-PAYLOAD = encode_note(NOTE)
+NOTE = ShardMessage(Kind.VOTE, 4, SHARD_CONFIG, (3, 11), LogIntegrity.INTACT, True)
+PAYLOAD = encode_shard_message(NOTE)
 
 
 def test_a_note_is_read_as_it_was_written() -> None:
-    assert decode_note(PAYLOAD) == NOTE
+    assert decode_shard_message(PAYLOAD) == NOTE
 
 
 def test_parents_and_removed_ids_look_like_moves_without_slots_to_a_node_of_0_1() -> None:
@@ -40,8 +40,8 @@ def test_parents_and_removed_ids_look_like_moves_without_slots_to_a_node_of_0_1(
 @given(st.integers(0, len(PAYLOAD)), st.integers(0, 50), st.text("0179 /,+=-;aä", max_size=4))
 def test_a_damaged_note_is_refused_or_valid(at: int, length: int, text: str) -> None:
     with suppress(ValueError):
-        note = decode_note(PAYLOAD[:at] + text.encode() + PAYLOAD[at + length :])
-        assert decode_note(encode_note(note)) == note
+        note = decode_shard_message(PAYLOAD[:at] + text.encode() + PAYLOAD[at + length :])
+        assert decode_shard_message(encode_shard_message(note)) == note
 
 
 def test_the_flag_of_a_note_has_one_meaning_for_each_of_four_kinds() -> None:
@@ -53,7 +53,7 @@ def test_the_flag_of_a_note_has_one_meaning_for_each_of_four_kinds() -> None:
     }
     for kind in Kind:
         for flag in (False, True):
-            payload = encode_note(NOTE._replace(kind=kind, flag=flag))
-            meanings = [name for name in names.values() if getattr(decode_note(payload), name)]
+            payload = encode_shard_message(NOTE._replace(kind=kind, flag=flag))
+            meanings = [name for name in names.values() if getattr(decode_shard_message(payload), name)]
             assert payload.split()[5] == b"%d" % flag
             assert meanings == ([names[kind]] if flag and kind in names else [])

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.durability.held import HeldMessages, Publication
-from cluster.durability.records import Kind, Memory, Slots, format_shard_config, parse_shard_config
+from cluster.durability.records import Kind, LogIntegrity, Slots, format_shard_config, parse_shard_config
 from cluster.durability.shard import LEASE_MS, PROMISE_MS
 from cluster.gossip.wire.messages import MessageType
 from cluster.simulation.machines.node import DIR, Node
@@ -144,7 +144,7 @@ def test_a_winner_needs_a_voter_with_intact_memory_from_each_majority() -> None:
     shard = without_promises()
     master, candidate, other = shard.nodes
     make_candidate(shard, candidate, [other])
-    shard.hear(candidate, other, Kind.VOTE, term=candidate.shard.term, memory=Memory.LOST)
+    shard.hear(candidate, other, Kind.VOTE, term=candidate.shard.term, memory=LogIntegrity.LOST)
     assert not candidate.shard.leads
     shard.hear(candidate, master, Kind.VOTE, term=candidate.shard.term)
     assert candidate.shard.leads

@@ -7,7 +7,7 @@ from unittest import mock
 
 import pytest
 
-from cluster.durability.records import Memory
+from cluster.durability.records import LogIntegrity
 from cluster.node.durable.adapter import DurableMode
 from cluster.simulation.machines.node import Node
 from cluster.simulation.system.network import Endpoint
@@ -42,8 +42,8 @@ def test_members_acknowledge_during_the_first_rewrite_and_promise_nothing_until_
         node.command("CONFIG", "SET", "appendonly", "yes")
     reply = shard.write(shard.nodes[0], 1)
     shard.until(lambda: reply.has_left, 100)
-    assert {node.shard.storage for node in shard.nodes} == {Memory.LOST}
-    shard.until(lambda: {node.shard.storage for node in shard.nodes} == {Memory.INTACT})
+    assert {node.shard.storage for node in shard.nodes} == {LogIntegrity.LOST}
+    shard.until(lambda: {node.shard.storage for node in shard.nodes} == {LogIntegrity.INTACT})
 
 
 def test_an_outdated_file_is_not_trusted_after_any_number_of_starts(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -61,7 +61,7 @@ def test_an_outdated_file_is_not_trusted_after_any_number_of_starts(monkeypatch:
     for _ in range(2):
         restart(shard, replica)
         shard.run(100)
-        assert replica.shard.has_data and replica.shard.memory is Memory.LOST
+        assert replica.shard.has_data and replica.shard.memory is LogIntegrity.LOST
 
 
 def test_a_member_promises_nothing_after_a_change_of_dir() -> None:
@@ -71,7 +71,7 @@ def test_a_member_promises_nothing_after_a_change_of_dir() -> None:
     for folder in ("/elsewhere", replica.settings.dir):
         replica.command("CONFIG", "SET", "dir", folder)
         shard.run(300)
-        assert replica.shard.storage is Memory.LOST
+        assert replica.shard.storage is LogIntegrity.LOST
 
 
 def test_a_replica_that_fails_a_command_acknowledges_nothing_until_a_full_synchronisation() -> None:
@@ -120,4 +120,4 @@ def test_a_truncated_file_counts_as_not_synced() -> None:
     for _ in range(2):
         restart(shard, replica)
         memories.append(replica.shard.memory)
-    assert memories == [Memory.INTACT, Memory.WRITTEN, Memory.WRITTEN]
+    assert memories == [LogIntegrity.INTACT, LogIntegrity.WRITTEN, LogIntegrity.WRITTEN]

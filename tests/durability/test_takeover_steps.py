@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from cluster.durability.records import Exile, Kind, Memory, Note, Position
+from cluster.durability.records import Exile, Kind, LogIntegrity, Position, ShardMessage
 from cluster.durability.takeover import ASK_MS, HEARING_MS, RECONNECT_MS, STALL_MS
 from cluster.gossip.effects import OpenLink
 from cluster.gossip.nodes import NodeFlags
@@ -25,7 +25,7 @@ class Taker(MemberBench):
         self.order_takeover()
         assert not self.takeover.decide()
 
-    def answers(self, letter: str, answer: Note) -> None:
+    def answers(self, letter: str, answer: ShardMessage) -> None:
         self.takeover.on_note(self.find(letter), answer)
 
     def outcome(self, duration_ms: int = 0) -> str:
@@ -40,7 +40,7 @@ class Taker(MemberBench):
         return "open"
 
 
-def status(position: Position = POSITION, *, has_data: bool = True) -> Note:
+def status(position: Position = POSITION, *, has_data: bool = True) -> ShardMessage:
     return note(Kind.STATUS, position=position, flag=has_data)
 
 
@@ -119,14 +119,18 @@ def test_a_refusal_leaves_an_ordinary_failover_alone() -> None:
         pytest.param([status(LATER)], True, id="later data"),
         pytest.param([status(POSITION)], False, id="the same data"),
         pytest.param([status(LATER, has_data=False)], False, id="dropped data"),
-        pytest.param([status(LATER), note(Kind.NEWS, position=LATER, memory=Memory.LOST)], True, id="data, then news"),
+        pytest.param(
+            [status(LATER), note(Kind.NEWS, position=LATER, memory=LogIntegrity.LOST)], True, id="data, then news"
+        ),
         pytest.param([status(LATER, has_data=False), note(Kind.NEWS, position=LATER)], False, id="none, then news"),
         pytest.param([note(Kind.NEWS, position=LATER)], True, id="an old build"),
-        pytest.param([note(Kind.NEWS, position=LATER, memory=Memory.LOST)], False, id="an old build without files"),
+        pytest.param(
+            [note(Kind.NEWS, position=LATER, memory=LogIntegrity.LOST)], False, id="an old build without files"
+        ),
         pytest.param([note(Kind.MEMBERS, position=LATER)], False, id="the position of a charter"),
     ],
 )
-def test_a_member_that_has_later_data_ends_the_order(answers: list[Note], is_richer: bool) -> None:
+def test_a_member_that_has_later_data_ends_the_order(answers: list[ShardMessage], is_richer: bool) -> None:
     bench = Taker()
     bench.takeover.on_outsider(bench.a)
     for answer in answers:
@@ -173,7 +177,7 @@ def test_a_node_that_a_majority_can_elect_does_not_take_over_alone(obstacle: str
     ],
 )
 def test_with_a_master_and_a_majority_the_order_becomes_an_ordinary_failover(
-    answer: Note, further_members: str, asks_master: bool
+    answer: ShardMessage, further_members: str, asks_master: bool
 ) -> None:
     bench = Taker(SHARD_CONFIG._replace(members=(*SHARD_CONFIG.members, *map(node_id, further_members))))
     bench.answers("a", answer)

@@ -16,7 +16,7 @@ from cluster.replication.lost_writes import (
 )
 from cluster.replication.replica import Replica
 from cluster.replication.requests import synchronise
-from cluster.replication.stream_metadata import StreamNotes
+from cluster.replication.stream_metadata import StreamMetadata
 from tests.replication.fakes import World, command
 
 SET = (b"SET", b"k", b"v")
@@ -158,7 +158,7 @@ def test_there_is_nothing_to_take_after_a_partial_synchronisation() -> None:
 
 
 def own_stream(data: bytes, first_offset: int = 101) -> OwnStream:
-    return OwnStream("a" * 40, first_offset, 0, StreamNotes(1), data)
+    return OwnStream("a" * 40, first_offset, 0, StreamMetadata(1), data)
 
 
 def test_the_new_master_knows_where_its_history_begins() -> None:

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.sharing.messages import Note, decode_file, decode_note, encode_file, encode_note
+from cluster.sharing.messages import SharingMessage, decode_file, decode_message, encode_file, encode_message
 from cluster.sharing.records import Record, Records
 
 
@@ -68,9 +68,9 @@ def test_concurrent_changes_end_the_same_in_any_order_even_with_one_origin(chang
 def test_notes_and_files_keep_all_bytes(changes: dict[bytes, bytes | None]) -> None:
     records: dict[bytes, Record] = Records().changed(changes, "a")
     versions = {name: record.version for name, record in records.items()}
-    note = Note(True, 1, 2, "digest", "key", True, records, tuple(changes), versions)
+    note = SharingMessage(True, 1, 2, "digest", "key", True, records, tuple(changes), versions)
 
-    assert decode_note(encode_note(note)) == note
+    assert decode_message(encode_message(note)) == note
     assert decode_file(encode_file(records)) == records
 
 
@@ -80,7 +80,7 @@ def test_notes_and_files_keep_all_bytes(changes: dict[bytes, bytes | None]) -> N
     ids=range(7),
 )
 def test_damaged_bytes_raise_one_kind_of_error(content: bytes) -> None:
-    for decode in (decode_file, decode_note):
+    for decode in (decode_file, decode_message):
         with contextlib.suppress(ValueError):
             decode(content)
             pytest.fail(f"{decode.__name__} accepts it")

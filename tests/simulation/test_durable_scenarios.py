@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.durability.election import REPEAT_MS
-from cluster.durability.records import Memory
+from cluster.durability.records import LogIntegrity
 from cluster.durability.shard import PROMISE_MS
 from cluster.gossip.wire.messages import MessageType
 from cluster.simulation.clients.connection import Reply
@@ -153,4 +153,4 @@ def test_a_member_that_is_stopped_during_its_start_ends_in_order_and_keeps_its_p
     perform(world, "terminate node1; expect node1 not-running 1000")
     assert member.process.exit_code == 0
     perform(world, "partition node1; start node1; until node1 ready 2000")
-    assert member.shard.has_data and member.shard.memory is Memory.INTACT
+    assert member.shard.has_data and member.shard.memory is LogIntegrity.INTACT

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, cast
 from cluster import clock
 from cluster.durability.engine import FOREIGN_NODE, OPEN_SLOT, Durability
 from cluster.durability.held import HeldMessages, Publication
-from cluster.durability.records import MODES, Memory, parse_number
+from cluster.durability.records import MODES, LogIntegrity, parse_number
 from cluster.errors import CommandError, ConfigError
 from cluster.failover import durable_slots
 from cluster.node.durable.disk_monitor import DiskWatch
@@ -324,11 +324,11 @@ class DurableMode(ShardHooks):
         server, aof = self._server, self._server.aof
         assert server.bus is not None
         is_stored = server.bus.has_synced_durable_record()
-        file = Memory.LOST
+        file = LogIntegrity.LOST
         if aof.wants_effects:
             self._write_file()
             if aof.state is AofState.ON and aof.last_write_ok:
-                file = Memory.INTACT if aof.has_synced(aof.position) else Memory.WRITTEN
+                file = LogIntegrity.INTACT if aof.has_synced(aof.position) else LogIntegrity.WRITTEN
         self.engine.after_saving(now_ms, is_stored=self.engine.storage.note_file(file) and is_stored)
 
     def _publish(self, messages: list[Publication], now_ms: int) -> None:

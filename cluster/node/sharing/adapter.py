@@ -23,7 +23,7 @@ from cluster.resp.encode import OK, error
 from cluster.sessions.blocking import may_block
 from cluster.sessions.session import BlockedState
 from cluster.sharing.engine import UNRESPONSIVE_PEER_MS
-from cluster.sharing.messages import Note, decode_note, encode_note
+from cluster.sharing.messages import SharingMessage, decode_message, encode_message
 
 if TYPE_CHECKING:
     from cluster.acl.users import User
@@ -63,7 +63,7 @@ class Sharing:
         self.kinds: dict[int, SharedKind] = {kind.number: kind for kind in (self.users, self.libraries) if kind}
         self.is_behind = False
         """True while this node catches up, and requests wait."""
-        self._inbox: list[tuple[Node, Link, int, Note]] = []
+        self._inbox: list[tuple[Node, Link, int, SharingMessage]] = []
         self._waiting: dict[Session, Callable[[int], bytes | None]] = {}
         """The blocked clients. Each function gets the time, and returns the reply when the wait is over."""
         self._leaving: set[Session] = set()
@@ -281,14 +281,14 @@ class Sharing:
         """Take the message of a peer."""
         if not self._ctx.state.is_in_command:
             try:
-                self._inbox.append((sender, link, body.type, decode_note(body.payload)))
+                self._inbox.append((sender, link, body.type, decode_message(body.payload)))
             except ValueError:
                 return
             self._step_soon()
 
-    def _send(self, link: Link, number: int, note: Note) -> None:
+    def _send(self, link: Link, number: int, note: SharingMessage) -> None:
         header = outgoing.build_header(self._ctx, MessageType.MODULE)
-        outgoing.send(self._ctx, [link], header, Module(SHARING_MODULE_ID, number, encode_note(note)))
+        outgoing.send(self._ctx, [link], header, Module(SHARING_MODULE_ID, number, encode_message(note)))
 
     # Time ---------------------------------------------------------------------------------------------------
 
@@ -346,11 +346,11 @@ class Sharing:
             if (kind := self.kinds.get(number)) is not None:
                 kind.receive(sender, link, note)
             elif not note.is_answer:
-                self._send(link, number, Note(True, note.asked_ms, note.revision))
+                self._send(link, number, SharingMessage(True, note.asked_ms, note.revision))
         for kind in self.kinds.values():
             if is_tick:
                 kind.engine.tick()
             kind.tend()
             kind.save(tries_again=is_tick)
-            for link, note in kind.engine.take_notes(now_ms, is_tick=is_tick):
+            for link, note in kind.engine.take_messages(now_ms, is_tick=is_tick):
                 self._send(link, kind.number, note)

@@ -11,7 +11,7 @@ from cluster.errors import CommandError, ConfigError, reason_of
 from cluster.files.atomic_files import Replacement
 from cluster.machine import MACHINE
 from cluster.sharing.engine import SharingEngine
-from cluster.sharing.messages import Note, decode_file, encode_file
+from cluster.sharing.messages import SharingMessage, decode_file, encode_file
 from cluster.sharing.records import Changes, LimitError, Record
 
 if TYPE_CHECKING:
@@ -57,7 +57,7 @@ class SharedKind(ABC):
     def tend(self) -> None:
         """Do the work that a change of the server's role or settings has caused. Called often."""
 
-    def receive(self, node: Node, link: Link, note: Note) -> list[bytes]:
+    def receive(self, node: Node, link: Link, note: SharingMessage) -> list[bytes]:
         """Process the note of a peer. Return the names whose records have changed."""
         names = self.engine.receive(node, link, note)
         self.apply(names)

@@ -28,7 +28,7 @@ from cluster.sharing.records import new_record
 if TYPE_CHECKING:
     from cluster.gossip.nodes import Link, Node
     from cluster.node.server import Server
-    from cluster.sharing.messages import Note
+    from cluster.sharing.messages import SharingMessage
 
 LOCAL_PREFIX: Final = b"local:"
 """Users whose names begin so are not shared. They let an operator in who has lost all other passwords."""
@@ -114,7 +114,7 @@ class SharedUsers(SharedKind):
                 "its line when all nodes have started with the new one, unless a command has changed that user."
             )
 
-    def receive(self, node: Node, link: Link, note: Note) -> list[bytes]:
+    def receive(self, node: Node, link: Link, note: SharingMessage) -> list[bytes]:
         """Also disconnect the clients that have logged in with an outdated password before the first comparison."""
         is_first = not self.engine.has_caught_up
         names = super().receive(node, link, note)

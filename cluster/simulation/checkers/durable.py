@@ -12,7 +12,7 @@ import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from cluster.durability.lineage import is_unused
-from cluster.durability.records import Kind, Memory, decode_note
+from cluster.durability.records import Kind, LogIntegrity, decode_shard_message
 from cluster.durability.shard import MODULE_ID
 from cluster.gossip.wire.codec import decode
 from cluster.gossip.wire.messages import Message, MessageType, Module
@@ -99,7 +99,7 @@ class DurableElections(Rule):
         body, voter = message.body, message.header.sender
         if not isinstance(body, Module) or (body.module_id, body.type) != (MODULE_ID, 0):
             return
-        note = decode_note(body.payload)
+        note = decode_shard_message(body.payload)
         if note.kind not in (Kind.VOTE, Kind.REQUEST):
             return
         chosen = _id_of(target, known_to=node) if note.kind is Kind.VOTE else voter
@@ -134,10 +134,10 @@ def _has_saved_vote(node: Node, term: int, chosen: str) -> bool:
     return saved is not None and (int(saved["term"]) > term or (int(saved["term"]), saved["chosen"]) == (term, chosen))
 
 
-def _safety_of_file(node: Node) -> Memory:
+def _safety_of_file(node: Node) -> LogIntegrity:
     aof = node.server.aof
     if aof.state is not AofState.ON or not aof.last_write_ok or aof.buffer_bytes:
-        return Memory.LOST
+        return LogIntegrity.LOST
     file = node.process.descriptors[aof.descriptor]
     assert isinstance(file, OpenFile)
-    return Memory.INTACT if len(file.inode.synced_data) == len(file.inode.data) else Memory.WRITTEN
+    return LogIntegrity.INTACT if len(file.inode.synced_data) == len(file.inode.data) else LogIntegrity.WRITTEN

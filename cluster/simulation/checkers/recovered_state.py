@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import attrs
 
-from cluster.durability.records import Memory
+from cluster.durability.records import LogIntegrity
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import Node
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 class Member:
     """The facts about one member, at the last look."""
 
-    memory: Memory = Memory.INTACT
+    memory: LogIntegrity = LogIntegrity.INTACT
     page: int = 0
     promised_until_ms: int = 0
     """Each acknowledgement extends the member's promise to vote for no other master."""
@@ -55,6 +55,6 @@ class Trust(Rule):
         member.promised_until_ms = node.shard.promised_until_ms
         if node.shard.has_data and node.shard.memory > member.memory:
             self.world.fail(f"{node} trusts its data more than before its restart")
-        if node.shard.has_data and node.shard.memory is Memory.INTACT:
+        if node.shard.has_data and node.shard.memory is LogIntegrity.INTACT:
             if diary.find_loaded(range(member.acknowledged_page, diary.last_page)) is None:
                 self.world.fail(f"{node} trusts a file that lacks writes which it has acknowledged")

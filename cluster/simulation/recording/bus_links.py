@@ -122,7 +122,7 @@ def _describe_module(body: Module) -> tuple[Kind, str, str]:
     if body.module_id != shard.MODULE_ID:
         return Kind.MESSAGE, f"MODULE: {_MODULES.get(body.module_id, 'unknown')}", ""
     try:
-        note = records.decode_note(body.payload)
+        note = records.decode_shard_message(body.payload)
     except ValueError:
         return Kind.MESSAGE, "MODULE: durable shard", ""
     position = f"{note.position[0]}:{note.position[1]}"

@@ -204,7 +204,7 @@ MUTATIONS = [
     Mutation(
         "durable-trusts-old-file",
         "cluster/durability/storage.py",
-        "Memory.LOST if self._folder is None else min(self._proven, _configured(shard.ctx.settings))\n"
+        "LogIntegrity.LOST if self._folder is None else min(self._proven, _configured(shard.ctx.settings))\n"
         "        if self._proven is not shard.storage:",
         "_configured(shard.ctx.settings)\n        if self._proven is not shard.storage:",
         "a member trusts its old file while the first rewrite runs",

@@ -130,7 +130,7 @@ MUTATIONS = [
     Mutation(
         "durable-trusts-truncated-file",
         "cluster/durability/storage.py",
-        "if self._shard.is_active and self._proven is Memory.INTACT:",
+        "if self._shard.is_active and self._proven is LogIntegrity.INTACT:",
         "if False:",
         "a member whose file has lost its end counts as a witness",
         "durable-files",
@@ -175,7 +175,7 @@ MUTATIONS = [
     Mutation(
         "durable-rewrite-stops-writes",
         "cluster/durability/storage.py",
-        " or self._shard.storage is Memory.LOST",
+        " or self._shard.storage is LogIntegrity.LOST",
         " or not self._shard.ctx.settings.appendonly",
         "a member acknowledges nothing during its first rewrite",
         "durable-returns",

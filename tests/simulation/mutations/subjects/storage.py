@@ -31,8 +31,8 @@ MUTATIONS = [
     Mutation(
         "unsynced-file-is-intact",
         _MEMBER,
-        "Memory.INTACT if aof.has_synced(aof.position) else Memory.WRITTEN",
-        "Memory.INTACT",
+        "LogIntegrity.INTACT if aof.has_synced(aof.position) else LogIntegrity.WRITTEN",
+        "LogIntegrity.INTACT",
         "nodes.conf promises a synced file before the file is synced",
         "storage-stories",
         9,
