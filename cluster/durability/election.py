@@ -109,7 +109,7 @@ class Election:
             self._take_over()
             return
         is_ordered = ctx.state.manual.can_start
-        if shard.leads or shard.exile or not (is_ordered or self.misses_master()):
+        if shard.leads or shard.fence_reason or not (is_ordered or self.misses_master()):
             self._asked, self._attempts, self._complain_ms, self._ballot_until_ms = None, 0, 0, 0
             self._content_ms = ctx.now_ms
         elif shard.shard_config.members == (shard.my_id,) and self._is_eligible():
@@ -260,7 +260,7 @@ class Election:
         shard.log(
             f"taking over without a majority (user request). I begin the new shard {shard_config.shard_id}. {loss}"
         )
-        shard.shard_config, shard.members_since, shard.exile, shard.is_new = (
+        shard.shard_config, shard.members_since, shard.fence_reason, shard.is_new = (
             shard_config,
             shard_config.position,
             None,

@@ -156,7 +156,7 @@ class Durability:
         stream = self._replication.state
         if shard.is_halted:
             return HALTED
-        if shard.exile:
+        if shard.fence_reason:
             return STOPPED
         if stream.master_host is not None:
             is_fed = stream.link_up and shard.position[0] == shard.term and now_ms - shard.heard_ms <= timeout_ms

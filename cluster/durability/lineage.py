@@ -17,7 +17,7 @@ from typing import Final
 
 from cluster.durability import slots
 from cluster.durability.commits import Commits
-from cluster.durability.records import NOWHERE, PAST_MAX, Exile, Kind, Position, ShardConfig, ShardMessage, Slots
+from cluster.durability.records import NOWHERE, PAST_MAX, FenceReason, Kind, Position, ShardConfig, ShardMessage, Slots
 from cluster.durability.shard import Shard
 from cluster.durability.takeover import Takeover
 from cluster.durability.takeover_cases import (
@@ -43,13 +43,13 @@ POLL_MS: Final = 500
 AHEAD_MS: Final = 2000
 """The time for which a node reports ``ahead`` after the last call of a child that has less data."""
 REMEDIES: Final = {
-    Exile.SUPERSEDED: (
+    FenceReason.SUPERSEDED: (
         "a takeover has split my shard, and I may have writes that the other part lacks. I keep them, and take no "
         "part. While my CLUSTER INFO shows durable_stopped and my master serves, you can give them up: copy my files, "
         "and send me CLUSTER REPLICATE with the id of the master. If you have removed me, send me CLUSTER RESET "
         "instead, and add me with redis-cluster-cli add-node."
     ),
-    Exile.REMOVED: (
+    FenceReason.REMOVED: (
         "I was removed from my shard, and take no part. While my CLUSTER INFO shows durable_stopped and the shard "
         "serves, stop me, or send me CLUSTER RESET and add me with redis-cluster-cli add-node."
     ),
@@ -133,24 +133,24 @@ class Lineage:
 
     def status(self, now_ms: int) -> str:
         """Return why this node waits for an operator, or nothing."""
-        if self._shard.exile:
-            return self._shard.exile.name.lower()
+        if self._shard.fence_reason:
+            return self._shard.fence_reason.name.lower()
         return "ahead" if self._ahead_ms and now_ms - self._ahead_ms < AHEAD_MS else ""
 
     def objection(self, is_takeover: bool) -> str:
         """Return the error for CLUSTER FAILOVER, or nothing. A superseded node may take over from a silent shard."""
-        exile, ctx = self._shard.exile, self._shard.ctx
-        if is_takeover and exile is Exile.SUPERSEDED:
+        fence_reason, ctx = self._shard.fence_reason, self._shard.ctx
+        if is_takeover and fence_reason is FenceReason.SUPERSEDED:
             master, is_recent = ctx.state.myself.master, ctx.age_ms(self._stopped_ms) <= 2 * POLL_MS
             if master is None or not (is_recent and is_answering(ctx, master)):
                 return ""
-            return f"ERR No takeover while node {master.node_id} answers: {REMEDIES[exile]}"
-        return f"ERR {REMEDIES[exile]}" if exile else ""
+            return f"ERR No takeover while node {master.node_id} answers: {REMEDIES[fence_reason]}"
+        return f"ERR {REMEDIES[fence_reason]}" if fence_reason else ""
 
     def tick(self) -> None:
         """Let a stopped node ask whether its shard wants it back."""
         shard = self._shard
-        if shard.exile and shard.ctx.age_ms(self._polled_ms) >= POLL_MS:
+        if shard.fence_reason and shard.ctx.age_ms(self._polled_ms) >= POLL_MS:
             self._polled_ms = shard.ctx.now_ms
             shard.tell(shard.peers(), Kind.PRE_VOTE)
 
@@ -171,15 +171,15 @@ class Lineage:
         # From here on, a note with a common id is of this node's own shard.
         if note.kind is Kind.REMOVED:
             if self._is_removed_by(theirs, common_id):
-                self._stop(Exile.REMOVED, sender, claimed)
+                self._stop(FenceReason.REMOVED, sender, claimed)
             return True
-        if shard.exile and common_id:
+        if shard.fence_reason and common_id:
             self._takeover.on_note(sender, note)
             if self._is_called_back(note):
                 shard.log("my shard has a master, and I take part again.")
-                shard.exile = None
+                shard.fence_reason = None
                 shard.save()
-        return shard.exile is not None
+        return shard.fence_reason is not None
 
     def _is_removed_by(self, theirs: ShardConfig, common_id: str) -> bool:
         """Return whether the shard configuration in a note REMOVED ends this node's membership."""
@@ -196,7 +196,11 @@ class Lineage:
         if note.kind is Kind.LEAD:
             return note.term >= self._shard.term
         # After the end of durable writes no master calls. A superseded node still has writes to keep, and stays.
-        return note.kind is Kind.NEWS and note.shard_config.mode == "no" and self._shard.exile is Exile.REMOVED
+        return (
+            note.kind is Kind.NEWS
+            and note.shard_config.mode == "no"
+            and self._shard.fence_reason is FenceReason.REMOVED
+        )
 
     def _answer(self, link: Link, sender: Node | None, header: Header, note: ShardMessage, common_id: str) -> None:
         """Answer a PreVote that no election of this node's shard will see."""
@@ -237,7 +241,7 @@ class Lineage:
         """Tell a node that wants to take over what this one has, if it has stopped, or that it is an outsider."""
         shard = self._shard
         is_my_shard = note.shard_config.shard_id == shard.shard_config.shard_id
-        if shard.exile and is_my_shard:
+        if shard.fence_reason and is_my_shard:
             shard.reply(
                 link, ShardMessage(Kind.STATUS, shard.term, shard.shard_config, shard.position, flag=shard.has_data)
             )
@@ -271,9 +275,9 @@ class Lineage:
                 self._ahead_ms = shard.ctx.now_ms
                 self._takeover.on_outsider(sender)
             case Fate.SUPERSEDED:
-                self._stop(Exile.SUPERSEDED, sender, claimed)
+                self._stop(FenceReason.SUPERSEDED, sender, claimed)
             case Fate.FORGOTTEN:
-                self._stop(Exile.REMOVED, sender, claimed)
+                self._stop(FenceReason.REMOVED, sender, claimed)
             case Fate.JOIN:
                 return not self._join(sender, note, claimed)
         return True
@@ -304,7 +308,7 @@ class Lineage:
         """Return to a parent that lives. Stop instead if this child may have acknowledged writes of its own."""
         shard = self._shard
         if _rank(shard.shard_config, note.shard_config.shard_id).has_served:
-            self._stop(Exile.SUPERSEDED, master, claimed)
+            self._stop(FenceReason.SUPERSEDED, master, claimed)
             return
         shard.log(f"the majority around node {master.node_id} lives, so I undo the takeover and return to it.")
         term = shard.term - 1  # The last term of the founder in the parent.
@@ -318,17 +322,17 @@ class Lineage:
     def _is_adrift(self) -> bool:
         """Return whether this node knows no master of its shard that has a majority."""
         shard = self._shard
-        return shard.has_resigned if shard.leads else shard.exile is not None or self._misses_master()
+        return shard.has_resigned if shard.leads else shard.fence_reason is not None or self._misses_master()
 
-    def _stop(self, exile: Exile, master: Node, claimed: int) -> None:
+    def _stop(self, fence_reason: FenceReason, master: Node, claimed: int) -> None:
         """Keep the data, and redirect clients to ``master``. A repeated note only renews the time."""
         shard = self._shard
         self._takeover.refuse(f"the shard goes on at node {master.node_id}")
         self._stopped_ms = shard.ctx.now_ms
-        if shard.exile is exile and shard.ctx.state.myself.master is master:
+        if shard.fence_reason is fence_reason and shard.ctx.state.myself.master is master:
             return
-        shard.log(REMEDIES[exile])
-        shard.exile, shard.leads, shard.is_welcome, shard.heard_ms = exile, False, False, 0
+        shard.log(REMEDIES[fence_reason])
+        shard.fence_reason, shard.leads, shard.is_welcome, shard.heard_ms = fence_reason, False, False, 0
         shard.replication.state.required_replid = ""
         self._follow(master, claimed)
 

@@ -122,7 +122,7 @@ class Members:
         """Return the error for an order that takes ``node`` out of the shard, or nothing if the order may run."""
         shard, shard_config, node_id = self._shard, self._shard.shard_config, node.node_id
         count, has_slots = len(shard_config.members), bool(shard_config.slots.owned or shard_config.slots.importing)
-        if shard.exile or not (shard.is_active and has_slots and node_id in shard_config.members and count > 1):
+        if shard.fence_reason or not (shard.is_active and has_slots and node_id in shard_config.members and count > 1):
             return ""
         answering = [other for other in shard_config.members if self.answers(other)]
         others = len(answering) - (node_id in answering)

@@ -95,7 +95,7 @@ class Kind(enum.IntEnum):
     """The sender is a master, and a majority has followed it since it heard of the receiver's takeover."""
 
 
-class Exile(enum.IntEnum):
+class FenceReason(enum.IntEnum):
     """The reasons for which a node has stopped in its shard (lineage.py). The numbers stand in nodes.conf."""
 
     SUPERSEDED = 3

@@ -14,7 +14,7 @@ from typing import Final
 
 from cluster.durability.records import (
     NOWHERE,
-    Exile,
+    FenceReason,
     Kind,
     LogIntegrity,
     Position,
@@ -55,7 +55,7 @@ class Shard:
         """The value that the node has yet to give to ``durable-writes``, or nothing."""
         self.is_active = False
         """True while this node is in the shard of ``shard_config``, and that shard is durable."""
-        self.exile: Exile | None = None
+        self.fence_reason: FenceReason | None = None
         """The reason for which this active node has stopped, if it has (lineage.py)."""
         self.term = 0
         self.is_new = False
@@ -208,7 +208,7 @@ class Shard:
     def _forget_data(self) -> None:
         self.position, self.memory, self.data_set = NOWHERE, LogIntegrity.LOST, _NO_DATA_SET
         self.leads = self.is_welcome = self.is_new = False
-        self.exile = None
+        self.fence_reason = None
 
     # -- nodes.conf -----------------------------------------------------------------------------------
 
@@ -216,9 +216,9 @@ class Shard:
         """Let the next ``before_sleep`` of the cluster engine save this state, before it sends any message."""
         state = self.ctx.state
         state.durable_members = self.shard_config.members if self.is_active else ()
-        if self.exile:
+        if self.fence_reason:
             state.durable_members = (self.my_id,)  # So CLUSTER REPLICATE with any master takes this node out.
-        numbers = f"{int(self.exile or self.is_active + self.is_new)};{self.term};{int(self.storage)}"
+        numbers = f"{int(self.fence_reason or self.is_active + self.is_new)};{self.term};{int(self.storage)}"
         state.durable_record = f"{numbers};{self.voted_for};{self.farewell};{format_shard_config(self.shard_config)}"
         # With an odd number of members, `is_enough` does not depend on this position.
         if len(self.shard_config.members) % 2 == 0 and self.members_since < self.shard_config.position:
@@ -229,7 +229,7 @@ class Shard:
         """Read what :meth:`save` has written. Raises ValueError."""
         is_active, term, storage, self.voted_for, self.farewell, shard_config, *since = record.split(";")
         self.is_active, self.is_new = parse_number(is_active) > 0, is_active == "2"
-        self.exile = Exile(int(is_active)) if int(is_active) > 2 else None
+        self.fence_reason = FenceReason(int(is_active)) if int(is_active) > 2 else None
         self.term, self.storage = parse_number(term), LogIntegrity(parse_number(storage))
         self.shard_config = parse_shard_config(shard_config)
         since_term, since_index = map(parse_number, since) if since else self.shard_config.position

@@ -99,7 +99,7 @@ class Takeover:
         hearing = Hearing(
             has_master=len(answers) >= shard.shard_config.quorum and any(answer.leads for answer in answers.values()),
             can_be_elected=mine.has_data and shard.is_enough(voters) and not self._later_owners.objection(),
-            is_stopped=shard.exile is not None,
+            is_stopped=shard.fence_reason is not None,
             is_loading=shard.is_loading,
             awaits_member=bool(unresponsive) and ctx.now_ms < self._until_ms,
             has_richer_member=bool(richer),

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from cluster.durability.lineage import AHEAD_MS, POLL_MS, REMEDIES, Lineage, found, is_unused, with_past
-from cluster.durability.records import NOWHERE, Exile, Kind, Position, ShardConfig, ShardMessage, Slots
+from cluster.durability.records import NOWHERE, FenceReason, Kind, Position, ShardConfig, ShardMessage, Slots
 from cluster.gossip.nodes import Node
 from cluster.gossip.wire.messages import MessageType
 from cluster.slots.ranges import SlotRange
@@ -94,8 +94,8 @@ _FACTS: dict[str, Any] = {
     "uncommitted": lambda bench: setattr(bench.commits, "committed", 0),
     "led": lambda bench: setattr(bench, "misses_master", False),
     "left": lambda bench: bench.shard.leave(),
-    "superseded": lambda bench: setattr(bench.shard, "exile", Exile.SUPERSEDED),
-    "removed": lambda bench: setattr(bench.shard, "exile", Exile.REMOVED),
+    "superseded": lambda bench: setattr(bench.shard, "fence_reason", FenceReason.SUPERSEDED),
+    "removed": lambda bench: setattr(bench.shard, "fence_reason", FenceReason.REMOVED),
     "dropped": lambda bench: bench.shard.distrust_data(),
     "nowhere": lambda bench: setattr(bench.shard, "position", NOWHERE),
     "empty": lambda bench: bench.data.slots_with_keys.clear(),
@@ -438,7 +438,7 @@ def test_a_node_stops_when_it_hears_of_its_removal(facts: str, shard_config: Sha
 
 
 @pytest.mark.parametrize(
-    ("exile", "message", "goes_on"),
+    ("fence_reason", "message", "goes_on"),
     [
         ("superseded", note(Kind.LEAD), True),
         ("superseded", note(Kind.LEAD, term=TERM - 1), False),
@@ -450,12 +450,12 @@ def test_a_node_stops_when_it_hears_of_its_removal(facts: str, shard_config: Sha
     ],
 )
 def test_a_stopped_node_goes_on_at_the_call_of_its_shard_and_a_removed_one_at_the_end_too(
-    exile: str, message: ShardMessage, goes_on: bool
+    fence_reason: str, message: ShardMessage, goes_on: bool
 ) -> None:
-    bench = Bench(SHARD_CONFIG, exile)
+    bench = Bench(SHARD_CONFIG, fence_reason)
 
     assert bench.gets(message) is not goes_on
-    assert bench.fate == ("stays" if goes_on else exile)
+    assert bench.fate == ("stays" if goes_on else fence_reason)
 
 
 def test_a_stopped_node_acts_again_only_for_another_reason_or_another_master() -> None:
@@ -483,8 +483,8 @@ def test_only_a_stopped_node_polls_its_members_at_intervals(facts: str, counts: 
     ("facts", "is_takeover", "error"),
     [
         ("", True, ""),
-        ("removed", True, f"ERR {REMEDIES[Exile.REMOVED]}"),
-        ("superseded", False, f"ERR {REMEDIES[Exile.SUPERSEDED]}"),
+        ("removed", True, f"ERR {REMEDIES[FenceReason.REMOVED]}"),
+        ("superseded", False, f"ERR {REMEDIES[FenceReason.SUPERSEDED]}"),
     ],
     ids=["a member", "removed", "superseded"],
 )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.durability.records import Exile, format_shard_config
+from cluster.durability.records import FenceReason, format_shard_config
 from cluster.errors import CommandError
 from cluster.simulation.machines.node import Node
 from tests.durability.harness import TIMEOUT_MS, ShardHarness, set_mode
@@ -148,7 +148,7 @@ def test_a_node_that_was_removed_before_no_and_yes_is_told_so() -> None:
         shard.forget(node, removed)
     assert [switch(master, mode) for mode in ("no", "yes")] == [b"OK", b"OK"]
     removed.start()
-    shard.until(lambda: removed.shard.exile is Exile.REMOVED)
+    shard.until(lambda: removed.shard.fence_reason is FenceReason.REMOVED)
 
 
 def test_a_member_acknowledges_no_markers_of_the_next_shard_before_it_has_joined() -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.durability.records import Exile
+from cluster.durability.records import FenceReason
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import Node
 from tests.durability.harness import TIMEOUT_MS, ShardHarness
@@ -20,7 +20,7 @@ def with_superseded_member() -> tuple[ShardHarness, Node, Node]:
     shard.until(taker.admits_clients)
     written(shard, taker, 2)
     fuller.start()
-    shard.until(lambda: not fuller.is_starting and fuller.shard.exile is Exile.SUPERSEDED)
+    shard.until(lambda: not fuller.is_starting and fuller.shard.fence_reason is FenceReason.SUPERSEDED)
     shard.run(TIMEOUT_MS)
     return shard, fuller, taker
 

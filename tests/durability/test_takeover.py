@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.durability.lineage import POLL_MS
-from cluster.durability.records import Exile
+from cluster.durability.records import FenceReason
 from cluster.durability.takeover import HEARING_MS
 from cluster.errors import CommandError
 from cluster.simulation.machines.node import Node
@@ -228,7 +228,7 @@ def test_a_member_with_more_data_keeps_it_until_the_operator_gives_it_a_master()
     written(shard, taker, 2)
     for _ in range(2):
         restart(former) if former.is_running else former.start()
-        shard.until(lambda: not former.is_starting and former.shard.exile is Exile.SUPERSEDED)
+        shard.until(lambda: not former.is_starting and former.shard.fence_reason is FenceReason.SUPERSEDED)
         shard.run(TIMEOUT_MS)
         assert shard.values(former) == [1] and not former.state.myself.slot_count
     assert b"durable_stopped:superseded" in former.command("CLUSTER", "INFO")
@@ -252,7 +252,7 @@ def test_the_refusals_of_an_ordinary_shard_name_its_stopped_node_and_the_remedy(
     for node in absent:
         shard.forget(taker, node)
     former.start()
-    shard.until(lambda: not former.is_starting and former.shard.exile is Exile.SUPERSEDED)
+    shard.until(lambda: not former.is_starting and former.shard.fence_reason is FenceReason.SUPERSEDED)
     shard.forget(taker, former)
     assert taker.command("CONFIG", "SET", "durable-writes", "no", wait_ms=2000) == b"OK"
     meet(taker, former)
@@ -327,7 +327,7 @@ def test_a_new_shard_that_has_served_stops_beside_a_living_majority_and_keeps_it
     written(shard, taker, 1)
     written(shard, master, 2)
     shard.mend()
-    shard.until(lambda: taker.shard.exile and helper.shard.exile and master.admits_clients())
+    shard.until(lambda: taker.shard.fence_reason and helper.shard.fence_reason and master.admits_clients())
     shard.run(TIMEOUT_MS)
     assert [shard.values(node) for node in shard.nodes] == [[2], [2], [2], [1], [1]]
     assert all(node.state.owners[SLOT].node_id == master.node_id for node in shard.nodes)
@@ -344,7 +344,7 @@ def test_a_member_that_loses_its_taker_before_it_has_synchronised_keeps_its_data
     laggard.start()
     shard.run(100)
     take_over_alone(shard, laggard)
-    shard.until(lambda: joiner.shard.exile is Exile.SUPERSEDED)
+    shard.until(lambda: joiner.shard.fence_reason is FenceReason.SUPERSEDED)
     assert shard.values(joiner) == [1]
 
 
@@ -372,7 +372,7 @@ def test_a_member_with_more_data_stops_also_after_the_taker_has_ended_and_begun_
         shard.run(TIMEOUT_MS)
         assert taker.shard.is_active is (mode == "yes")
         member.start()
-        shard.until(lambda node=member: not node.is_starting and node.shard.exile is Exile.SUPERSEDED)  # type: ignore[misc]
+        shard.until(lambda node=member: not node.is_starting and node.shard.fence_reason is FenceReason.SUPERSEDED)  # type: ignore[misc]
         assert shard.values(member) == [1]
 
 
@@ -389,7 +389,7 @@ def test_a_removed_master_redirects_takes_nothing_over_and_can_be_added_again() 
         shard.forget(node, former)
     written(shard, master, 1)
     former.start()
-    shard.until(lambda: not former.is_starting and former.shard.exile is Exile.REMOVED)
+    shard.until(lambda: not former.is_starting and former.shard.fence_reason is FenceReason.REMOVED)
     with pytest.raises(CommandError, match="MOVED"):
         former.command("GET", log_key(SLOT))
     with pytest.raises(CommandError, match="I was removed"):
@@ -411,7 +411,7 @@ def test_a_removal_is_remembered_through_an_end_and_a_new_beginning() -> None:
         master.request([["CONFIG", "SET", "durable-writes", mode]], lambda _replies: None)
     shard.run(TIMEOUT_MS)
     removed.start()
-    shard.until(lambda: not removed.is_starting and removed.shard.exile is Exile.REMOVED)
+    shard.until(lambda: not removed.is_starting and removed.shard.fence_reason is FenceReason.REMOVED)
     assert removed.shard.shard_config.shard_id != master.shard.shard_config.shard_id
 
 
@@ -431,7 +431,7 @@ def test_a_removal_is_remembered_after_the_end_until_the_node_is_met_again() -> 
     shard = removed_before_the_end()
     master, _, removed = shard.nodes
     removed.start()
-    shard.until(lambda: not removed.is_starting and removed.shard.exile is Exile.REMOVED)
+    shard.until(lambda: not removed.is_starting and removed.shard.fence_reason is FenceReason.REMOVED)
     meet(master, removed)
     shard.until(lambda: not removed.shard.is_active and removed.replication.state.link_up)
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from cluster.durability.records import Exile, Kind, LogIntegrity, Position, ShardMessage
+from cluster.durability.records import FenceReason, Kind, LogIntegrity, Position, ShardMessage
 from cluster.durability.takeover import ASK_MS, HEARING_MS, RECONNECT_MS, STALL_MS
 from cluster.gossip.effects import OpenLink
 from cluster.gossip.nodes import NodeFlags
@@ -158,7 +158,7 @@ def test_a_node_that_a_majority_can_elect_does_not_take_over_alone(obstacle: str
         case "no data":
             bench.shard.distrust_data()
         case "a stop":
-            bench.shard.exile = Exile.SUPERSEDED
+            bench.shard.fence_reason = FenceReason.SUPERSEDED
         case "a later owner":
             owner = bench.peer("e", epoch=1)
             bench.later_owners.note_start()

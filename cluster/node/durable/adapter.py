@@ -255,7 +255,7 @@ class DurableMode(ShardHooks):
         if self.is_outside_of_shards():
             return None
         shard = self.engine.shard
-        if shard.is_halted or shard.exile or not self._server.replication.state.is_replica:
+        if shard.is_halted or shard.fence_reason or not self._server.replication.state.is_replica:
             return self._refusal.decode().removeprefix("CLUSTERDOWN ") or None
         counts = shard.is_bound and self.engine.commits.has_acknowledged() and not shard.ctx.state.failing_files
         return None if counts else "this node does not count for the majority of its durable shard"
@@ -275,7 +275,7 @@ class DurableMode(ShardHooks):
             "committed": str(self.engine.commits.committed),
             "members": ",".join(shard.ctx.state.durable_members),
             "silent_members": ",".join(
-                self.engine.members.unresponsive() if shard.is_active and not shard.exile else ()
+                self.engine.members.unresponsive() if shard.is_active and not shard.fence_reason else ()
             ),
             "storage": ("memory", "written", "synced")[shard.storage],
         }

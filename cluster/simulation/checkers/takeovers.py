@@ -42,7 +42,9 @@ class Takeovers(Rule):
 
     def after_pass(self, node: Node) -> None:
         if node.is_durable:
-            self._members[node] = Member(node.shard.shard_config, node.shard.has_data, node.shard.exile is not None)
+            self._members[node] = Member(
+                node.shard.shard_config, node.shard.has_data, node.shard.fence_reason is not None
+            )
         if node.is_durable and node.state.manual.accepts_loss:
             self._reached[node] = self._still_reached(node)
         else:
