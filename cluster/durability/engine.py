@@ -361,12 +361,13 @@ class Durability:
             self.shard.tell([sender], Kind.PRE_VOTE)  # Its answer shows whether a takeover relates the two shards.
 
     def _must_yield(self, sender: Node, header: Header) -> bool:
-        """Return whether this node is a taker that has never served, and another shard has a later claim to its slots.
+        """Return whether this node is an initiator that has never served, and another shard has a later claim to its
+        slots.
 
-        The two epochs are often equal. A taker that resolved this collision would make the owner delete the keys.
+        The two epochs are often equal. An initiator that resolved this collision would make the owner delete the keys.
         """
-        is_new_taker = self.shard.leads and is_unused(self.shard.shard_config)
-        return is_new_taker and bool(self._election.takeover.slots.claimed_later(sender, header))
+        is_new_initiator = self.shard.leads and is_unused(self.shard.shard_config)
+        return is_new_initiator and bool(self._election.takeover.slots.claimed_later(sender, header))
 
     def _is_replaced_by(self, header: Header) -> bool:
         """Return whether this master's shard has promised nothing, and ``header`` outbids its slots."""

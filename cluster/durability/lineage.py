@@ -21,16 +21,16 @@ from cluster.durability.records import NOWHERE, PAST_MAX, FenceReason, Kind, Pos
 from cluster.durability.shard import Shard
 from cluster.durability.takeover import Takeover
 from cluster.durability.takeover_cases import (
-    Fate,
     Meaning,
     PreVote,
     Rank,
     Reply,
-    fate_in_parent,
-    fate_in_sibling,
-    fate_of_joiner,
+    Resolution,
     meaning_of,
     reply_to,
+    resolution_in_parent,
+    resolution_in_sibling,
+    resolution_of_joiner,
 )
 from cluster.gossip.failure_detection.failure_detector import is_answering
 from cluster.gossip.nodes import Link, Node, new_node_id
@@ -227,7 +227,7 @@ class Lineage:
                 assert sender is not None
                 self._prove_majority(sender, asking_id)
             case Reply.OWN_STATE:
-                self._answer_taker(link, note, common_id)
+                self._answer_initiator(link, note, common_id)
 
     def _prove_majority(self, sender: Node, child_id: str) -> None:
         """Tell a child that this master lives, after a majority has followed it since the child's first poll."""
@@ -237,7 +237,7 @@ class Lineage:
         if self._commits.has_majority_since(max(self._child[1], ctx.now_ms - ctx.node_timeout_ms)):
             shard.tell([sender], Kind.LIVES)
 
-    def _answer_taker(self, link: Link, note: ShardMessage, common_id: str) -> None:
+    def _answer_initiator(self, link: Link, note: ShardMessage, common_id: str) -> None:
         """Tell a node that wants to take over what this one has, if it has stopped, or that it is an outsider."""
         shard = self._shard
         is_my_shard = note.shard_config.shard_id == shard.shard_config.shard_id
@@ -263,34 +263,36 @@ class Lineage:
     def _on_call(self, sender: Node, note: ShardMessage, common_id: str, claimed: int) -> bool:
         """Act on the call of a child's or a sibling's master. Return False if this node has joined a durable shard."""
         shard = self._shard
-        fate = self._fate(sender, _rank(note.shard_config, common_id), common_id)
-        if fate is Fate.JOIN:
-            fate = fate_of_joiner(is_forgotten=note.kind is Kind.REMOVED, is_loading=shard.is_loading)
-        if fate not in (Fate.STAY, Fate.AHEAD):
+        resolution = self._resolution(sender, _rank(note.shard_config, common_id), common_id)
+        if resolution is Resolution.JOIN:
+            resolution = resolution_of_joiner(is_forgotten=note.kind is Kind.REMOVED, is_loading=shard.is_loading)
+        if resolution not in (Resolution.STAY, Resolution.AHEAD):
             self._takeover.refuse(f"node {sender.node_id} has taken over already")
-        match fate:
-            case Fate.AHEAD:
+        match resolution:
+            case Resolution.AHEAD:
                 if not self.status(shard.ctx.now_ms):
                     shard.log(AHEAD.format(sender.node_id))
                 self._ahead_ms = shard.ctx.now_ms
                 self._takeover.on_outsider(sender)
-            case Fate.SUPERSEDED:
+            case Resolution.SUPERSEDED:
                 self._stop(FenceReason.SUPERSEDED, sender, claimed)
-            case Fate.FORGOTTEN:
+            case Resolution.FORGOTTEN:
                 self._stop(FenceReason.REMOVED, sender, claimed)
-            case Fate.JOIN:
+            case Resolution.JOIN:
                 return not self._join(sender, note, claimed)
         return True
 
-    def _fate(self, sender: Node, theirs: Rank, common_id: str) -> Fate:
+    def _resolution(self, sender: Node, theirs: Rank, common_id: str) -> Resolution:
         """Return what the call of a child's or a sibling's master means for this node."""
         shard, mine, least = self._shard, self._shard.shard_config, _least_position(self._shard)
         if common_id == mine.shard_id:
             has_own_master = not self._is_adrift() and sender is not shard.ctx.state.myself.master
-            return fate_in_parent(max(shard.position, least), theirs, has_own_master=has_own_master)
+            return resolution_in_parent(max(shard.position, least), theirs, has_own_master=has_own_master)
         is_founder = shard.has_data and mine.members[0] == shard.my_id
         my_rank, has_keys = _rank(mine, common_id), least != NOWHERE
-        return fate_in_sibling(my_rank, theirs, is_founder=is_founder, has_keys=has_keys, is_adrift=self._is_adrift())
+        return resolution_in_sibling(
+            my_rank, theirs, is_founder=is_founder, has_keys=has_keys, is_adrift=self._is_adrift()
+        )
 
     def _join(self, master: Node, note: ShardMessage, claimed: int) -> bool:
         """Become a replica of a master that has all data of this node. Return whether its shard is durable."""

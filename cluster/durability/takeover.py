@@ -14,14 +14,14 @@ from typing import Final, NamedTuple
 from cluster.durability.later_owners import LaterOwners
 from cluster.durability.records import Kind, LogIntegrity, Position, ShardMessage
 from cluster.durability.shard import Shard
-from cluster.durability.takeover_cases import Hearing, Verdict, verdict_of
-from cluster.durability.takeover_slots import TakerSlots
+from cluster.durability.takeover_cases import Inquiry, Verdict, verdict_of
+from cluster.durability.takeover_slots import TakeoverSlots
 from cluster.failover import manual
 from cluster.gossip import links
 from cluster.gossip.nodes import Node
 from cluster.gossip.state import ManualFailoverState
 
-HEARING_MS: Final = 2000
+INQUIRY_MS: Final = 2000
 """The time for the members to answer, at most half of ``cluster-manual-failover-timeout``."""
 STALL_MS: Final = 1100
 """A longer time without a tick does not count for the hearing, because this node has neither asked nor listened."""
@@ -43,7 +43,7 @@ class Takeover:
     def __init__(self, shard: Shard, later_owners: LaterOwners) -> None:
         self._shard = shard
         self._later_owners = later_owners
-        self.slots = TakerSlots(shard)
+        self.slots = TakeoverSlots(shard)
         self._order: ManualFailoverState | None = None
         self._until_ms = 0
         self._decided_ms = 0
@@ -81,8 +81,8 @@ class Takeover:
     def decide(self) -> bool:
         """Return True if this node must take over alone now. End the order, or make it a manual failover, if not."""
         shard, ctx = self._shard, self._shard.ctx
-        hearing_ms = min(HEARING_MS, ctx.settings.cluster_manual_failover_timeout // 2)
-        self._ask(hearing_ms)
+        inquiry_ms = min(INQUIRY_MS, ctx.settings.cluster_manual_failover_timeout // 2)
+        self._ask(inquiry_ms)
         mine = _Answer(shard.position, shard.memory, shard.has_data, shard.leads)
         known = self._answers | {shard.my_id: mine}
         answers = {node_id: known[node_id] for node_id in shard.shard_config.members if node_id in known}
@@ -90,13 +90,13 @@ class Takeover:
             node_id for node_id in shard.shard_config.members if node_id not in (*answers, *self._outsiders)
         ]
         # A member has half of the hearing to answer. Only then does a new connection test its port.
-        is_second_half = self._until_ms - ctx.now_ms <= hearing_ms // 2
+        is_second_half = self._until_ms - ctx.now_ms <= inquiry_ms // 2
         busy = [node_id for node_id in unresponsive if is_second_half and self._accepts(node_id)]
         least = mine.position if mine.has_data else (-1, 0)  # Any data is more than none, whatever the positions.
         richer = [node_id for node_id, answer in answers.items() if answer.has_data and answer.position > least]
         # A member with a later position gives no vote, even if it has dropped its data.
         voters = [answer.memory for answer in answers.values() if answer.position <= mine.position]
-        hearing = Hearing(
+        inquiry = Inquiry(
             has_master=len(answers) >= shard.shard_config.quorum and any(answer.leads for answer in answers.values()),
             can_be_elected=mine.has_data and shard.is_enough(voters) and not self._later_owners.objection(),
             is_stopped=shard.fence_reason is not None,
@@ -105,7 +105,7 @@ class Takeover:
             has_richer_member=bool(richer),
             has_busy_member=bool(busy),
         )
-        match verdict_of(hearing):
+        match verdict_of(inquiry):
             case Verdict.ASK_MASTER:
                 self._ask_master()
             case Verdict.RICHER_MEMBER:
@@ -116,13 +116,13 @@ class Takeover:
                 return self._knows_slots()
         return False
 
-    def _ask(self, hearing_ms: int) -> None:
+    def _ask(self, inquiry_ms: int) -> None:
         """Begin the hearing for a new order, or go on with it."""
         shard, ctx = self._shard, self._shard.ctx
         if self._order is not ctx.state.manual:
             self._order, self._answers = ctx.state.manual, {}
             self._accepted_ms, self._outsiders = {}, set()
-            self._until_ms = ctx.now_ms + hearing_ms
+            self._until_ms = ctx.now_ms + inquiry_ms
             self.slots.begin()
         elif ctx.age_ms(self._decided_ms) > STALL_MS:
             self._until_ms += ctx.age_ms(self._decided_ms)
@@ -141,7 +141,7 @@ class Takeover:
 
     def _knows_slots(self) -> bool:
         """Return whether the cluster's answers settle the slots. End the order if they leave a doubt."""
-        if self.slots.needs_hearing and self._shard.ctx.now_ms < self._until_ms:
+        if self.slots.needs_inquiry and self._shard.ctx.now_ms < self._until_ms:
             return False
         if objection := self.slots.objection():
             self.refuse(objection)

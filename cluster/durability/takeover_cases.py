@@ -1,7 +1,7 @@
 """The cases of a takeover and of its aftermath, each with its reason.
 
 Role        Pure functions from facts to a named case. takeover.py and lineage.py collect the facts, and act.
-Words       A takeover founds a child of the taker's former shard, which is the parent. Two children are siblings.
+Words       A takeover founds a child of the initiator's former shard, which is the parent. Two children are siblings.
             A shard has served if it can have acknowledged a write.
 """
 
@@ -32,7 +32,7 @@ class Verdict(enum.Enum):
     """The shard cannot go on in any other way."""
 
 
-class Hearing(NamedTuple):
+class Inquiry(NamedTuple):
     """The facts that a node has collected since the order."""
 
     has_master: bool = False
@@ -46,14 +46,14 @@ class Hearing(NamedTuple):
     has_busy_member: bool = False
 
 
-def verdict_of(hearing: Hearing) -> Verdict:
+def verdict_of(inquiry: Inquiry) -> Verdict:
     """Return the first verdict that applies."""
     cases = (
-        (Verdict.ASK_MASTER, hearing.has_master and not hearing.is_stopped),
-        (Verdict.WAIT, hearing.is_loading or hearing.awaits_member),
-        (Verdict.RICHER_MEMBER, hearing.has_richer_member),
-        (Verdict.ELECTION, hearing.can_be_elected and not hearing.is_stopped),
-        (Verdict.BUSY_MEMBER, hearing.has_busy_member),
+        (Verdict.ASK_MASTER, inquiry.has_master and not inquiry.is_stopped),
+        (Verdict.WAIT, inquiry.is_loading or inquiry.awaits_member),
+        (Verdict.RICHER_MEMBER, inquiry.has_richer_member),
+        (Verdict.ELECTION, inquiry.can_be_elected and not inquiry.is_stopped),
+        (Verdict.BUSY_MEMBER, inquiry.has_busy_member),
     )
     return next((verdict for verdict, applies in cases if applies), Verdict.ALONE)
 
@@ -120,7 +120,10 @@ class Meaning(enum.Enum):
     PARENT_LIVES = enum.auto()
     """A majority of the parent has lived since the takeover. It can acknowledge writes, so the child gives way."""
     CALL = enum.auto()
-    """A child or a sibling goes on, with or without durable writes. Two shards claim the slots: see :class:`Fate`."""
+    """A child or a sibling goes on, with or without durable writes.
+
+    Two shards claim the slots: see :class:`Resolution`.
+    """
     NONE = enum.auto()
     """The note shows no master. A candidate or a replica of another shard has no say here."""
 
@@ -137,7 +140,7 @@ def meaning_of(kind: Kind, *, is_from_parent: bool, has_ended: bool) -> Meaning:
 # -- the node that the master of a child or a sibling calls ---------------------------------------------
 
 
-class Fate(enum.Enum):
+class Resolution(enum.Enum):
     """The results of a call from a related shard."""
 
     STAY = enum.auto()
@@ -163,27 +166,27 @@ class Rank(NamedTuple):
     shard_id: str
 
 
-def fate_in_parent(position: Position, child: Rank, *, has_own_master: bool) -> Fate:
+def resolution_in_parent(position: Position, child: Rank, *, has_own_master: bool) -> Resolution:
     """Return the fate of a node of the parent. ``has_own_master``: a master with a majority leads that node."""
     if has_own_master:
-        return Fate.STAY
+        return Resolution.STAY
     if position <= child.origin:
-        return Fate.JOIN
-    return Fate.SUPERSEDED if child.has_served else Fate.AHEAD
+        return Resolution.JOIN
+    return Resolution.SUPERSEDED if child.has_served else Resolution.AHEAD
 
 
-def fate_in_sibling(mine: Rank, theirs: Rank, *, is_founder: bool, has_keys: bool, is_adrift: bool) -> Fate:
+def resolution_in_sibling(mine: Rank, theirs: Rank, *, is_founder: bool, has_keys: bool, is_adrift: bool) -> Resolution:
     """Return the fate of a node of a sibling. ``is_adrift``: it knows no master with a majority."""
     # A node that has only joined an unused shard cannot lead it. Without its founder, it would wait for ever.
     if mine > theirs and (mine.has_served or is_founder or not is_adrift):
-        return Fate.STAY
+        return Resolution.STAY
     # A node that has joined has no position until it has synchronised, but may have all of its founder's data.
     has_later_origin = (is_founder or has_keys) and mine.origin > theirs.origin
-    return Fate.SUPERSEDED if mine.has_served or has_later_origin else Fate.JOIN
+    return Resolution.SUPERSEDED if mine.has_served or has_later_origin else Resolution.JOIN
 
 
-def fate_of_joiner(*, is_forgotten: bool, is_loading: bool) -> Fate:
+def resolution_of_joiner(*, is_forgotten: bool, is_loading: bool) -> Resolution:
     """Return the fate of a node whose data allows it to join the caller."""
     if is_forgotten:
-        return Fate.FORGOTTEN
-    return Fate.LOADING if is_loading else Fate.JOIN
+        return Resolution.FORGOTTEN
+    return Resolution.LOADING if is_loading else Resolution.JOIN

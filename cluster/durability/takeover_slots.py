@@ -46,7 +46,7 @@ DISPUTED: Final = "the cluster does not agree yet whether node {} has slot {}. R
 ALL_LEFT: Final = "all slots of this shard belong to other shards now. Stop this node, and keep its files"
 
 
-class TakerSlots:
+class TakeoverSlots:
     """The claims that a node hears between an operator's order and its takeover."""
 
     def __init__(self, shard: Shard) -> None:
@@ -67,14 +67,14 @@ class TakerSlots:
         self._claims, self._outsiders = {}, set()
 
     @property
-    def needs_hearing(self) -> bool:
+    def needs_inquiry(self) -> bool:
         """True if the cluster has a node that is no member, and so may know of a move."""
         return any(node_id not in self._shard.shard_config.members for node_id in self._state.nodes)
 
     def ask(self) -> None:
         """Ping all nodes. A node that sees outdated slots in the ping sends an UPDATE."""
         ctx = self._shard.ctx
-        if self.needs_hearing and ctx.age_ms(self._pinged_ms) >= PING_MS:
+        if self.needs_inquiry and ctx.age_ms(self._pinged_ms) >= PING_MS:
             self._pinged_ms = ctx.now_ms
             for node in self._state.nodes.values():
                 outgoing.ping_unless_pending(ctx, node)

@@ -82,7 +82,7 @@ class Bench(MemberBench):
         return [reply.kind for _, reply in notes(self.take())]
 
     @property
-    def fate(self) -> str:
+    def resolution(self) -> str:
         """The reason for which the node waits, or else whether it is in the shard of ``e``."""
         return self.lineage.status(self.now_ms) or ("joined" if self.myself.master is self.e else "stays")
 
@@ -173,7 +173,7 @@ def test_no_election_sees_a_note_of_an_unknown_node_or_a_related_shard_or_on_a_s
     ("message", "is_outsider"),
     [(note(Kind.LEFT), True), (note(Kind.LEAD, child(EARLIER)), True), (note(Kind.LEAD, UNRELATED), False)],
 )
-def test_a_taker_does_not_wait_for_a_member_that_has_left_or_leads_a_poorer_child(
+def test_an_initiator_does_not_wait_for_a_member_that_has_left_or_leads_a_poorer_child(
     message: ShardMessage, is_outsider: bool
 ) -> None:
     bench = Bench(SHARD_CONFIG._replace(members=(A, ME)))
@@ -265,7 +265,7 @@ def test_only_a_child_gets_the_proof_of_a_majority(shard_config: ShardConfig) ->
         pytest.param("superseded", child(), [], id="in a related shard, with data"),
     ],
 )
-def test_a_node_tells_a_taker_that_it_is_an_outsider_only_if_it_has_none_of_the_shards_data(
+def test_a_node_tells_an_initiator_that_it_is_an_outsider_only_if_it_has_none_of_the_shards_data(
     facts: str, asker: ShardConfig, replies: list[Kind]
 ) -> None:
     bench = Bench(SHARD_CONFIG, *facts.split())
@@ -286,7 +286,7 @@ def test_only_a_pre_vote_gets_an_answer() -> None:
 
 
 @pytest.mark.parametrize(
-    ("facts", "message", "fate"),
+    ("facts", "message", "resolution"),
     [
         ("", note(Kind.LEAD, child()), "joined"),
         ("", note(Kind.LEAD, child(EARLIER)), "ahead"),
@@ -302,15 +302,15 @@ def test_only_a_pre_vote_gets_an_answer() -> None:
     ],
 )
 def test_a_node_of_the_parent_joins_a_child_only_without_a_master_and_without_more_data(
-    facts: str, message: ShardMessage, fate: str
+    facts: str, message: ShardMessage, resolution: str
 ) -> None:
     bench = Bench(SHARD_CONFIG, *facts.split())
 
     is_done = bench.gets(message)
 
-    assert bench.fate == fate
-    assert (bench.shard.shard_config == message.shard_config) is (fate == "joined")
-    assert is_done is (fate != "joined"), "a node that has joined follows the call"
+    assert bench.resolution == resolution
+    assert (bench.shard.shard_config == message.shard_config) is (resolution == "joined")
+    assert is_done is (resolution != "joined"), "a node that has joined follows the call"
 
 
 def test_a_node_follows_its_own_master_into_a_child() -> None:
@@ -326,7 +326,7 @@ def test_a_grandchild_has_served_even_with_one_member() -> None:
 
     bench.gets(note(Kind.LEAD, child()._replace(parents=((node_id("4"), LATER), (PARENT_ID, EARLIER)))))
 
-    assert bench.fate == "superseded"
+    assert bench.resolution == "superseded"
 
 
 def test_a_node_that_joins_an_ended_child_ends_its_durable_writes() -> None:
@@ -334,7 +334,7 @@ def test_a_node_that_joins_an_ended_child_ends_its_durable_writes() -> None:
 
     assert bench.gets(note(Kind.NEWS, child()._replace(mode="no")))
 
-    assert (bench.fate, bench.shard.is_active, bench.shard.wanted_mode) == ("joined", False, "no")
+    assert (bench.resolution, bench.shard.is_active, bench.shard.wanted_mode) == ("joined", False, "no")
 
 
 @pytest.mark.parametrize(
@@ -365,7 +365,7 @@ def test_a_node_is_ahead_while_the_poorer_child_calls_and_logs_that_once() -> No
 
 
 @pytest.mark.parametrize(
-    ("founder", "facts", "fate"),
+    ("founder", "facts", "resolution"),
     [
         (ME, "empty", "stays"),
         (ME, "empty dropped", "joined"),
@@ -375,13 +375,13 @@ def test_a_node_is_ahead_while_the_poorer_child_calls_and_logs_that_once() -> No
     ],
 )
 def test_a_node_of_the_richer_sibling_stays_as_its_founder_or_with_a_master_and_keeps_its_keys_otherwise(
-    founder: str, facts: str, fate: str
+    founder: str, facts: str, resolution: str
 ) -> None:
     bench = Bench(my_child(LATER, (founder,)), *facts.split())
 
     bench.gets(note(Kind.LEAD, child()))
 
-    assert bench.fate == fate
+    assert bench.resolution == resolution
 
 
 # -- a parent that lives --------------------------------------------------------------------------
@@ -401,7 +401,7 @@ def test_a_child_that_has_served_stops_beside_a_parent_that_lives() -> None:
 
     bench.gets(note(Kind.LIVES))
 
-    assert (bench.fate, bench.shard.leads, bench.shard.has_data) == ("superseded", False, True)
+    assert (bench.resolution, bench.shard.leads, bench.shard.has_data) == ("superseded", False, True)
     assert bench.state.owners[1] is bench.e
 
 
@@ -413,7 +413,7 @@ def test_an_unused_child_returns_to_its_parent_and_gives_no_second_vote_in_its_l
 
     bench.gets(note(Kind.LIVES, parent, term=term))
 
-    assert (bench.fate, bench.shard.shard_config) == ("joined", parent)
+    assert (bench.resolution, bench.shard.shard_config) == ("joined", parent)
     assert (bench.shard.term, bench.shard.voted_for) == (term, voted_for)
 
 
@@ -421,7 +421,7 @@ def test_an_unused_child_returns_to_its_parent_and_gives_no_second_vote_in_its_l
 
 
 @pytest.mark.parametrize(
-    ("facts", "shard_config", "fate"),
+    ("facts", "shard_config", "resolution"),
     [
         pytest.param("led", SHARD_CONFIG._replace(removed=(ME,)), "removed", id="its own shard"),
         pytest.param("", SHARD_CONFIG._replace(removed=(B,)), "stays", id="another member"),
@@ -430,11 +430,11 @@ def test_an_unused_child_returns_to_its_parent_and_gives_no_second_vote_in_its_l
         pytest.param("led", UNRELATED._replace(removed=(ME,), position=LATER), "stays", id="beside a master"),
     ],
 )
-def test_a_node_stops_when_it_hears_of_its_removal(facts: str, shard_config: ShardConfig, fate: str) -> None:
+def test_a_node_stops_when_it_hears_of_its_removal(facts: str, shard_config: ShardConfig, resolution: str) -> None:
     bench = Bench(SHARD_CONFIG, *facts.split())
 
     assert bench.gets(note(Kind.REMOVED, shard_config))
-    assert bench.fate == fate
+    assert bench.resolution == resolution
 
 
 @pytest.mark.parametrize(
@@ -455,7 +455,7 @@ def test_a_stopped_node_goes_on_at_the_call_of_its_shard_and_a_removed_one_at_th
     bench = Bench(SHARD_CONFIG, fence_reason)
 
     assert bench.gets(message) is not goes_on
-    assert bench.fate == ("stays" if goes_on else fence_reason)
+    assert bench.resolution == ("stays" if goes_on else fence_reason)
 
 
 def test_a_stopped_node_acts_again_only_for_another_reason_or_another_master() -> None:
@@ -463,7 +463,7 @@ def test_a_stopped_node_acts_again_only_for_another_reason_or_another_master() -
     bench.gets(note(Kind.LEAD, child(EARLIER, (E, B))))
 
     bench.gets(removal)
-    assert bench.fate == "removed"
+    assert bench.resolution == "removed"
     bench.take()
     bench.gets(removal)
     assert bench.take() == []

@@ -48,19 +48,19 @@ def test_a_master_serves_soon_after_the_only_other_shard_has_a_master_again() ->
 
 
 @pytest.mark.slow
-def test_a_master_that_returns_with_its_majority_does_not_serve_while_others_name_a_taker() -> None:
+def test_a_master_that_returns_with_its_majority_does_not_serve_while_others_name_an_initiator() -> None:
     harness = ShardHarness(shards=3, cluster_node_timeout=2 * TIMEOUT_MS)
-    master, replica, taker = [
+    master, replica, initiator = [
         node for node in harness.nodes if node.shard.my_id in harness.nodes[0].shard.shard_config.members
     ]
     harness.cut(master, replica)
-    fail_over(taker, "TAKEOVER")
-    harness.until(lambda: taker.shard.leads and master.state.health is ClusterHealth.FAIL)
+    fail_over(initiator, "TAKEOVER")
+    harness.until(lambda: initiator.shard.leads and master.state.health is ClusterHealth.FAIL)
     harness.mend()
     for node in (master, replica):
-        harness.cut_between(node, taker)
+        harness.cut_between(node, initiator)
 
-    harness.until(lambda: master.state.nodes[taker.shard.my_id].is_master)
+    harness.until(lambda: master.state.nodes[initiator.shard.my_id].is_master)
     for _ in range(15):
         harness.run(100)
         assert master.state.health is ClusterHealth.FAIL

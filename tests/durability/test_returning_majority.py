@@ -16,15 +16,17 @@ LATER_KEY = log_key(SLOT) + b":later"
 
 
 def resharded_after_takeover() -> tuple[Story, Node]:
-    """Return a story in which the taker has got a replica, and has moved SLOT to the other shard; and that replica."""
+    """Return a story in which the initiator has got a replica, and has moved SLOT to the other shard; and that
+    replica.
+    """
     story = Story(is_other_durable=False)
     story.master.kill()
     story.successor.kill()
-    assert not story.take_over(story.taker)
-    spare, taker = story.world.add_node(), contact(story.taker)
+    assert not story.take_over(story.initiator)
+    spare, initiator = story.world.add_node(), contact(story.initiator)
     story.until(lambda: spare.has_started)
-    assert story.world.tool.call("add-node", contact(spare), taker, "--master-id", taker) == 0
-    story.move(SLOT, story.taker, story.other)
+    assert story.world.tool.call("add-node", contact(spare), initiator, "--master-id", initiator) == 0
+    story.move(SLOT, story.initiator, story.other)
     order(story.other, "SET", LATER_KEY, "only copy")
     return story, spare
 
@@ -34,10 +36,10 @@ def assert_other_serves_its_slot(story: Story) -> None:
     assert order(story.other, "EXISTS", LATER_KEY, log_key(SLOT)) == 2
 
 
-def test_the_old_members_leave_a_slot_that_the_taker_has_moved() -> None:
+def test_the_old_members_leave_a_slot_that_the_initiator_has_moved() -> None:
     story, _ = resharded_after_takeover()
     for node in (story.master, story.successor):
-        story.cut_between(node, story.taker)
+        story.cut_between(node, story.initiator)
 
     story.start(story.master, story.successor)
     story.run(5 * TIMEOUT_MS)
@@ -45,7 +47,7 @@ def test_the_old_members_leave_a_slot_that_the_taker_has_moved() -> None:
     story.run(5 * TIMEOUT_MS)
 
     assert_other_serves_its_slot(story)
-    assert story.taker.admits_clients()
+    assert story.initiator.admits_clients()
 
 
 def test_a_master_that_was_elected_before_it_heard_the_owner_does_not_outbid_it() -> None:
@@ -82,7 +84,7 @@ def test_a_master_that_has_restarted_still_defends_its_slots_against_a_new_claim
 
 def test_the_old_members_go_on_with_their_other_slots_by_the_advice_of_log_and_tool() -> None:
     story, spare = resharded_after_takeover()
-    story.taker.kill()
+    story.initiator.kill()
     spare.kill()
     story.start(story.master, story.successor)
     story.run(12 * TIMEOUT_MS)
@@ -115,19 +117,19 @@ def test_the_old_members_leave_the_slots_that_fix_has_given_away() -> None:
     assert [story.values(node) for node in story.members] == [[1], [1], [1]]
 
 
-def test_the_old_members_leave_the_slots_of_a_taker_that_has_ended_durable_writes() -> None:
+def test_the_old_members_leave_the_slots_of_an_initiator_that_has_ended_durable_writes() -> None:
     story = Story(1)
     story.master.kill()
     story.successor.kill()
-    assert not story.take_over(story.taker)
-    order(story.taker, "CONFIG", "SET", "durable-writes", "no")
-    story.until(lambda: accepts_queries(story.taker))
-    order(story.taker, "SET", LATER_KEY, "only copy")
-    story.cut(story.taker)
+    assert not story.take_over(story.initiator)
+    order(story.initiator, "CONFIG", "SET", "durable-writes", "no")
+    story.until(lambda: accepts_queries(story.initiator))
+    order(story.initiator, "SET", LATER_KEY, "only copy")
+    story.cut(story.initiator)
     story.start(story.master, story.successor)
     story.elected([story.master, story.successor])
 
     story.mend()
     story.run(5 * TIMEOUT_MS)
 
-    assert order(story.taker, "EXISTS", LATER_KEY) == 1
+    assert order(story.initiator, "EXISTS", LATER_KEY) == 1

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.durability.lineage import POLL_MS
 from cluster.durability.records import FenceReason
-from cluster.durability.takeover import HEARING_MS
+from cluster.durability.takeover import INQUIRY_MS
 from cluster.errors import CommandError
 from cluster.simulation.machines.node import Node
 from tests.durability.harness import SLOT, TIMEOUT_MS, ShardHarness, force_copies, set_mode
@@ -18,51 +18,51 @@ from tests.support.simulated import entry, fail_over, log_key, meet, numbers_on,
 
 def test_a_takeover_in_a_healthy_shard_is_an_ordinary_election() -> None:
     shard = ShardHarness()
-    master, taker, _ = shard.nodes
+    master, initiator, _ = shard.nodes
     reply = shard.write(master, 1)
-    fail_over(taker, "TAKEOVER")
-    shard.elected([taker])
+    fail_over(initiator, "TAKEOVER")
+    shard.elected([initiator])
     shard.settle()
-    assert reply.has_left and shard.values(taker) == [1]
-    assert (taker.shard.term, len(taker.shard.shard_config.members)) == (2, 3)
+    assert reply.has_left and shard.values(initiator) == [1]
+    assert (initiator.shard.term, len(initiator.shard.shard_config.members)) == (2, 3)
 
 
-def test_a_taker_that_stands_still_during_the_hearing_does_not_go_on_alone() -> None:
+def test_an_initiator_that_stands_still_during_the_inquiry_does_not_go_on_alone() -> None:
     shard = ShardHarness(cluster_node_timeout=15_000)
-    master, taker, other = shard.nodes
-    shard.cut(taker)
+    master, initiator, other = shard.nodes
+    shard.cut(initiator)
     shard.write(master, 1)
-    fail_over(taker, "TAKEOVER")
+    fail_over(initiator, "TAKEOVER")
     shard.run(100)
-    taker.stop()
-    shard.run(HEARING_MS)
-    taker.resume()
+    initiator.stop()
+    shard.run(INQUIRY_MS)
+    initiator.resume()
     shard.run(600)
     shard.mend()
-    shard.run(HEARING_MS)
-    assert not taker.has_logged("taking over") and shard.values(other) == [1]
+    shard.run(INQUIRY_MS)
+    assert not initiator.has_logged("taking over") and shard.values(other) == [1]
 
 
 def test_a_replica_that_lags_does_not_take_over_while_a_majority_answers() -> None:
     shard = ShardHarness()
-    master, taker, other = shard.nodes
-    shard.cut_between(master, taker)
+    master, initiator, other = shard.nodes
+    shard.cut_between(master, initiator)
     shard.write(master, 1)
     shard.run(10)
-    fail_over(taker, "TAKEOVER")
-    shard.run(HEARING_MS + 200)
+    fail_over(initiator, "TAKEOVER")
+    shard.run(INQUIRY_MS + 200)
     assert master.shard.leads and shard.values(other) == [1]
-    assert taker.has_logged("no takeover")
+    assert initiator.has_logged("no takeover")
 
 
 def take_over_alone(shard: ShardHarness, *takers: Node) -> None:
-    for taker in takers:
-        fail_over(taker, "TAKEOVER")
+    for initiator in takers:
+        fail_over(initiator, "TAKEOVER")
     shard.until(lambda: all(node.shard.leads and not node.state.manual.end_ms for node in takers))
 
 
 def test_takeovers_that_know_nothing_of_each_other_end_with_one_master() -> None:
-    """Each taker is the only member of its shard configuration, so only their claims to the slots bring them
+    """Each initiator is the only member of its shard configuration, so only their claims to the slots bring them
     together.
     """
     shard = ShardHarness()
@@ -77,88 +77,88 @@ def test_takeovers_that_know_nothing_of_each_other_end_with_one_master() -> None
 
 def test_an_empty_replica_does_not_take_over_from_the_only_node_with_data() -> None:
     shard = in_memory()
-    master, taker, other = shard.nodes
-    restart(taker, other)
-    assert not shard.values(taker)
-    fail_over(taker, "TAKEOVER")
-    shard.run(HEARING_MS + 200)
+    master, initiator, other = shard.nodes
+    restart(initiator, other)
+    assert not shard.values(initiator)
+    fail_over(initiator, "TAKEOVER")
+    shard.run(INQUIRY_MS + 200)
     shard.settle()
     assert [shard.values(node) for node in shard.nodes] == [[1]] * 3 and not master.shard.shard_config.parents
 
 
 def test_a_replica_that_lags_does_not_take_over_while_the_other_one_loads_the_last_writes() -> None:
     shard = ShardHarness()
-    master, taker, other = shard.nodes
-    shard.cut_between(master, taker)
+    master, initiator, other = shard.nodes
+    shard.cut_between(master, initiator)
     reply = shard.write(master, 1)
     shard.until(lambda: reply.has_left)
-    shard.slow_down_loads(2 * HEARING_MS)
+    shard.slow_down_loads(2 * INQUIRY_MS)
     force_copies(master)
     shard.until(lambda: other.shard.is_loading and not other.shard.has_data)
     master.cut_power()
-    fail_over(taker, "TAKEOVER")
-    assert shard.values(shard.elected([taker, other])) == [1]
+    fail_over(initiator, "TAKEOVER")
+    assert shard.values(shard.elected([initiator, other])) == [1]
 
 
 def test_a_new_replica_takes_over_before_it_is_in_the_shard_only_if_all_members_are_down() -> None:
     shard = ShardHarness(4)
-    master, *others, taker = shard.nodes
-    taker.command("CLUSTER", "RESET")
-    meet(taker, master)
-    shard.until(lambda: master.shard.my_id in taker.state.nodes)
+    master, *others, initiator = shard.nodes
+    initiator.command("CLUSTER", "RESET")
+    meet(initiator, master)
+    shard.until(lambda: master.shard.my_id in initiator.state.nodes)
     shard.run(TIMEOUT_MS)
-    replicate(taker, master)
+    replicate(initiator, master)
     with pytest.raises(CommandError, match="not joined"):
-        fail_over(taker, "TAKEOVER")
+        fail_over(initiator, "TAKEOVER")
     for node in (master, others[0]):
         node.cut_power()
     shard.run(3 * TIMEOUT_MS)
     with pytest.raises(CommandError, match=f"Node {others[1].shard.my_id} is up.*not joined"):
-        fail_over(taker, "TAKEOVER")
+        fail_over(initiator, "TAKEOVER")
     others[1].cut_power()
     shard.run(3 * TIMEOUT_MS)
-    fail_over(taker, "TAKEOVER")
-    assert taker.state.myself.is_master
+    fail_over(initiator, "TAKEOVER")
+    assert initiator.state.myself.is_master
 
 
 @pytest.mark.slow
 def test_a_node_that_takes_over_alone_deletes_the_keys_of_its_former_shard() -> None:
     shard = ShardHarness(shards=2)
-    taker = next(node for node in shard.nodes if node.state.myself.master is node.state.owners[0])
+    initiator = next(node for node in shard.nodes if node.state.myself.master is node.state.owners[0])
     for node in shard.nodes[::2]:
-        if node is not taker:
+        if node is not initiator:
             node.cut_power()
-    taker.inside(lambda: taker.server.keyspace.databases[0].set_string(log_key(16000), entry(1)))
-    assert numbers_on(taker, 16000)
-    taker.replication.state.has_synchronised, taker.state.has_foreign_data = False, True
-    fail_over(taker, "TAKEOVER")
-    shard.until(lambda: taker.shard.leads)
+    initiator.inside(lambda: initiator.server.keyspace.databases[0].set_string(log_key(16000), entry(1)))
+    assert numbers_on(initiator, 16000)
+    initiator.replication.state.has_synchronised, initiator.state.has_foreign_data = False, True
+    fail_over(initiator, "TAKEOVER")
+    shard.until(lambda: initiator.shard.leads)
     shard.run(TIMEOUT_MS)  # It first keeps the keys in a file.
-    assert not numbers_on(taker, 16000)
+    assert not numbers_on(initiator, 16000)
 
 
 def test_a_node_takes_over_alone_when_no_majority_answers() -> None:
     shard = ShardHarness()
-    taker = shard.nodes[1]
-    shard.cut(taker)
-    fail_over(taker, "TAKEOVER")
-    shard.run(HEARING_MS - 200)
-    assert not taker.shard.leads
-    shard.elected([taker])
-    assert taker.shard.shard_config.members == (taker.shard.my_id,)
+    initiator = shard.nodes[1]
+    shard.cut(initiator)
+    fail_over(initiator, "TAKEOVER")
+    shard.run(INQUIRY_MS - 200)
+    assert not initiator.shard.leads
+    shard.elected([initiator])
+    assert initiator.shard.shard_config.members == (initiator.shard.my_id,)
 
 
 def test_the_only_member_needs_an_operator_after_it_has_lost_its_data() -> None:
     shard = in_memory()
-    taker = shard.nodes[1]
-    shard.cut(taker)
-    fail_over(taker, "TAKEOVER")
-    shard.elected([taker])
-    restart(taker)
+    initiator = shard.nodes[1]
+    shard.cut(initiator)
+    fail_over(initiator, "TAKEOVER")
+    shard.elected([initiator])
+    restart(initiator)
     shard.run(2 * TIMEOUT_MS)
-    assert not taker.shard.leads
-    fail_over(taker, "TAKEOVER")
-    shard.elected([taker])
+    assert not initiator.shard.leads
+    fail_over(initiator, "TAKEOVER")
+    shard.elected([initiator])
 
 
 def written(shard: ShardHarness, master: Node, value: int) -> None:
@@ -178,31 +178,31 @@ def with_laggards(members: int, laggards: int) -> ShardHarness:
 
 def test_no_node_takes_over_while_the_port_of_a_member_accepts_connections() -> None:
     shard = with_laggards(3, 1)
-    master, busy, taker = shard.nodes
+    master, busy, initiator = shard.nodes
     master.kill()
     busy.stop()
-    taker.start()
+    initiator.start()
     shard.run(100)
-    fail_over(taker, "TAKEOVER")
-    shard.until(lambda: taker.has_logged(f"member {busy.node_id} accepts connections"))
-    assert not taker.shard.leads
+    fail_over(initiator, "TAKEOVER")
+    shard.until(lambda: initiator.has_logged(f"member {busy.node_id} accepts connections"))
+    assert not initiator.shard.leads
     busy.cut_power()
-    take_over_alone(shard, taker)
+    take_over_alone(shard, initiator)
 
 
 @pytest.mark.slow
 def test_no_node_takes_over_while_a_minority_with_more_data_answers() -> None:
     shard = with_laggards(5, 1)
-    *gone, survivor, taker = shard.nodes
+    *gone, survivor, initiator = shard.nodes
     for node in gone:
         node.kill()
-    taker.start()
+    initiator.start()
     shard.run(100)
-    fail_over(taker, "TAKEOVER")
-    shard.until(lambda: taker.has_logged(f"member {survivor.node_id} has more data"))
+    fail_over(initiator, "TAKEOVER")
+    shard.until(lambda: initiator.has_logged(f"member {survivor.node_id} has more data"))
     take_over_alone(shard, survivor)
     shard.until(survivor.admits_clients)
-    assert shard.values(taker) == [1]
+    assert shard.values(initiator) == [1]
 
 
 # -- after a takeover -------------------------------------------------------------------------------------
@@ -223,60 +223,60 @@ def taken_over_by_laggards(members: int, laggards: int) -> ShardHarness:
 @pytest.mark.slow
 def test_a_member_with_more_data_keeps_it_until_the_operator_gives_it_a_master() -> None:
     shard = taken_over_by_laggards(5, 2)
-    former, *_, taker = shard.nodes
-    shard.until(taker.admits_clients)
-    written(shard, taker, 2)
+    former, *_, initiator = shard.nodes
+    shard.until(initiator.admits_clients)
+    written(shard, initiator, 2)
     for _ in range(2):
         restart(former) if former.is_running else former.start()
         shard.until(lambda: not former.is_starting and former.shard.fence_reason is FenceReason.SUPERSEDED)
         shard.run(TIMEOUT_MS)
         assert shard.values(former) == [1] and not former.state.myself.slot_count
     assert b"durable_stopped:superseded" in former.command("CLUSTER", "INFO")
-    with pytest.raises(CommandError, match=f"No takeover while node {taker.node_id} answers.*CLUSTER REPLICATE"):
+    with pytest.raises(CommandError, match=f"No takeover while node {initiator.node_id} answers.*CLUSTER REPLICATE"):
         fail_over(former, "TAKEOVER")
     shard.cut(former)
     shard.run(3 * POLL_MS)
     fail_over(former, "TAKEOVER")
     shard.mend()
     shard.until(lambda: former.has_logged("no takeover"))
-    former.command("CLUSTER", "REPLICATE", taker.node_id)
-    shard.until(lambda: former.node_id in taker.shard.shard_config.members)
+    former.command("CLUSTER", "REPLICATE", initiator.node_id)
+    shard.until(lambda: former.node_id in initiator.shard.shard_config.members)
     assert shard.values(former) == [2]
 
 
 @pytest.mark.slow
 def test_the_refusals_of_an_ordinary_shard_name_its_stopped_node_and_the_remedy() -> None:
     shard = taken_over_by_laggards(5, 2)
-    former, *absent, helper, taker = shard.nodes
-    shard.until(lambda: taker.admits_clients() and helper.admits_clients())
+    former, *absent, helper, initiator = shard.nodes
+    shard.until(lambda: initiator.admits_clients() and helper.admits_clients())
     for node in absent:
-        shard.forget(taker, node)
+        shard.forget(initiator, node)
     former.start()
     shard.until(lambda: not former.is_starting and former.shard.fence_reason is FenceReason.SUPERSEDED)
-    shard.forget(taker, former)
-    assert taker.command("CONFIG", "SET", "durable-writes", "no", wait_ms=2000) == b"OK"
-    meet(taker, former)
-    shard.until(lambda: len(taker.state.myself.replicas) == 2)
+    shard.forget(initiator, former)
+    assert initiator.command("CONFIG", "SET", "durable-writes", "no", wait_ms=2000) == b"OK"
+    meet(initiator, former)
+    shard.until(lambda: len(initiator.state.myself.replicas) == 2)
     remedy = f"{former.node_id}.*durable_stopped.*CLUSTER REPLICATE"
     with pytest.raises(CommandError, match=remedy):
         fail_over(helper, "TAKEOVER")
     with pytest.raises(CommandError, match=remedy):
-        taker.command("CONFIG", "SET", "durable-writes", "yes", wait_ms=2000)
-    former.command("CLUSTER", "REPLICATE", taker.node_id)
+        initiator.command("CONFIG", "SET", "durable-writes", "yes", wait_ms=2000)
+    former.command("CLUSTER", "REPLICATE", initiator.node_id)
     shard.until(lambda: former.replication.state.link_up)
-    assert taker.command("CONFIG", "SET", "durable-writes", "yes", wait_ms=2000) == b"OK"
+    assert initiator.command("CONFIG", "SET", "durable-writes", "yes", wait_ms=2000) == b"OK"
 
 
 @pytest.mark.slow
-def test_a_member_with_more_data_replaces_a_taker_that_has_not_served() -> None:
+def test_a_member_with_more_data_replaces_an_initiator_that_has_not_served() -> None:
     shard = taken_over_by_laggards(3, 1)
-    former, _, taker = shard.nodes
+    former, _, initiator = shard.nodes
     former.start()
     shard.until(lambda: former.has_logged("with less data than I have"))
     assert b"durable_stopped:ahead" in former.command("CLUSTER", "INFO")
     take_over_alone(shard, former)
     shard.until(former.admits_clients)
-    assert shard.values(taker) == [1]
+    assert shard.values(initiator) == [1]
 
 
 @pytest.mark.slow
@@ -305,42 +305,42 @@ def test_a_majority_that_returns_undoes_a_takeover_that_has_not_served() -> None
 
 @pytest.mark.parametrize("values", [[], [1]])
 @pytest.mark.slow
-def test_a_majority_that_was_only_cut_off_goes_on_and_the_taker_returns(values: list[int]) -> None:
+def test_a_majority_that_was_only_cut_off_goes_on_and_the_initiator_returns(values: list[int]) -> None:
     shard = ShardHarness()
-    master, _, taker = shard.nodes
-    shard.cut(taker)
-    take_over_alone(shard, taker)
+    master, _, initiator = shard.nodes
+    shard.cut(initiator)
+    take_over_alone(shard, initiator)
     for value in values:
         written(shard, master, value)
     shard.mend()
     shard.settle()
-    assert master.shard.leads and master.shard.term == 1 and shard.values(taker) == values
+    assert master.shard.leads and master.shard.term == 1 and shard.values(initiator) == values
 
 
 @pytest.mark.slow
 def test_a_new_shard_that_has_served_stops_beside_a_living_majority_and_keeps_its_data() -> None:
     shard = ShardHarness(5)
-    master, _, _, helper, taker = shard.nodes
-    shard.cut(helper, taker)
-    take_over_alone(shard, taker)
-    shard.until(taker.admits_clients)
-    written(shard, taker, 1)
+    master, _, _, helper, initiator = shard.nodes
+    shard.cut(helper, initiator)
+    take_over_alone(shard, initiator)
+    shard.until(initiator.admits_clients)
+    written(shard, initiator, 1)
     written(shard, master, 2)
     shard.mend()
-    shard.until(lambda: taker.shard.fence_reason and helper.shard.fence_reason and master.admits_clients())
+    shard.until(lambda: initiator.shard.fence_reason and helper.shard.fence_reason and master.admits_clients())
     shard.run(TIMEOUT_MS)
     assert [shard.values(node) for node in shard.nodes] == [[2], [2], [2], [1], [1]]
     assert all(node.state.owners[SLOT].node_id == master.node_id for node in shard.nodes)
 
 
-def test_a_member_that_loses_its_taker_before_it_has_synchronised_keeps_its_data_from_a_poorer_taker() -> None:
+def test_a_member_that_loses_its_initiator_before_it_has_synchronised_keeps_its_data_from_a_poorer_initiator() -> None:
     shard = with_laggards(5, 1)
-    *gone, taker, joiner, laggard = shard.nodes
+    *gone, initiator, joiner, laggard = shard.nodes
     for node in gone:
         node.kill()
-    fail_over(taker, "TAKEOVER")
+    fail_over(initiator, "TAKEOVER")
     shard.until(lambda: joiner.has_logged("I join its shard"))
-    taker.cut_power()
+    initiator.cut_power()
     laggard.start()
     shard.run(100)
     take_over_alone(shard, laggard)
@@ -348,29 +348,29 @@ def test_a_member_that_loses_its_taker_before_it_has_synchronised_keeps_its_data
     assert shard.values(joiner) == [1]
 
 
-def test_a_former_master_with_a_greater_epoch_joins_the_taker() -> None:
+def test_a_former_master_with_a_greater_epoch_joins_the_initiator() -> None:
     shard = ShardHarness(2)
-    master, taker = shard.nodes
+    master, initiator = shard.nodes
     shard.cut(master)
-    take_over_alone(shard, taker)
+    take_over_alone(shard, initiator)
     take_epoch(master, 50)
     shard.mend()
     shard.settle()
-    assert taker.shard.leads
+    assert initiator.shard.leads
 
 
 @pytest.mark.slow
-def test_a_member_with_more_data_stops_also_after_the_taker_has_ended_and_begun_durable_writes() -> None:
+def test_a_member_with_more_data_stops_also_after_the_initiator_has_ended_and_begun_durable_writes() -> None:
     shard = taken_over_by_laggards(5, 2)
-    former, second, _, helper, taker = shard.nodes
-    shard.until(lambda: taker.admits_clients() and helper.admits_clients())
+    former, second, _, helper, initiator = shard.nodes
+    shard.until(lambda: initiator.admits_clients() and helper.admits_clients())
     for node in shard.nodes[:3]:
-        shard.forget(taker, node)
+        shard.forget(initiator, node)
         shard.forget(helper, node)
     for mode, member in (("no", former), ("yes", second)):
-        taker.request([["CONFIG", "SET", "durable-writes", mode]], lambda _replies: None)
+        initiator.request([["CONFIG", "SET", "durable-writes", mode]], lambda _replies: None)
         shard.run(TIMEOUT_MS)
-        assert taker.shard.is_active is (mode == "yes")
+        assert initiator.shard.is_active is (mode == "yes")
         member.start()
         shard.until(lambda node=member: not node.is_starting and node.shard.fence_reason is FenceReason.SUPERSEDED)  # type: ignore[misc]
         assert shard.values(member) == [1]

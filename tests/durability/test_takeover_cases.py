@@ -6,18 +6,18 @@ import pytest
 
 from cluster.durability.records import Kind, Position
 from cluster.durability.takeover_cases import (
-    Fate,
-    Hearing,
+    Inquiry,
     Meaning,
     PreVote,
     Rank,
     Reply,
+    Resolution,
     Verdict,
-    fate_in_parent,
-    fate_in_sibling,
-    fate_of_joiner,
     meaning_of,
     reply_to,
+    resolution_in_parent,
+    resolution_in_sibling,
+    resolution_of_joiner,
     verdict_of,
 )
 
@@ -36,8 +36,8 @@ from cluster.durability.takeover_cases import (
         ("has_busy_member", Verdict.BUSY_MEMBER),
     ],
 )
-def test_the_verdict_of_a_hearing(facts: str, verdict: Verdict) -> None:
-    assert verdict_of(Hearing(**dict.fromkeys(facts.split(), True))) is verdict
+def test_the_verdict_of_an_inquiry(facts: str, verdict: Verdict) -> None:
+    assert verdict_of(Inquiry(**dict.fromkeys(facts.split(), True))) is verdict
 
 
 @pytest.mark.parametrize(
@@ -70,50 +70,52 @@ SERVED = Rank(True, (1, 4), "a")
 
 
 @pytest.mark.parametrize(
-    ("position", "child", "has_own_master", "fate"),
+    ("position", "child", "has_own_master", "resolution"),
     [
-        ((1, 5), UNUSED, True, Fate.STAY),
-        ((1, 5), UNUSED, False, Fate.JOIN),
-        ((1, 4), SERVED, False, Fate.JOIN),
-        ((1, 6), UNUSED, False, Fate.AHEAD),
-        ((2, 0), SERVED, False, Fate.SUPERSEDED),
+        ((1, 5), UNUSED, True, Resolution.STAY),
+        ((1, 5), UNUSED, False, Resolution.JOIN),
+        ((1, 4), SERVED, False, Resolution.JOIN),
+        ((1, 6), UNUSED, False, Resolution.AHEAD),
+        ((2, 0), SERVED, False, Resolution.SUPERSEDED),
     ],
 )
-def test_the_fate_of_a_node_of_the_parent(position: Position, child: Rank, has_own_master: bool, fate: Fate) -> None:
-    assert fate_in_parent(position, child, has_own_master=has_own_master) is fate
+def test_the_resolution_of_a_node_of_the_parent(
+    position: Position, child: Rank, has_own_master: bool, resolution: Resolution
+) -> None:
+    assert resolution_in_parent(position, child, has_own_master=has_own_master) is resolution
 
 
 @pytest.mark.parametrize(
-    ("mine", "theirs", "facts", "fate"),
+    ("mine", "theirs", "facts", "resolution"),
     [
-        (SERVED, RICHER, "is_adrift", Fate.STAY),
-        (RICHER, UNUSED, "is_founder is_adrift", Fate.STAY),
-        (RICHER, UNUSED, "", Fate.STAY),
-        (RICHER, UNUSED, "is_adrift", Fate.JOIN),
-        (RICHER, UNUSED, "is_adrift has_keys", Fate.SUPERSEDED),
-        (RICHER, SERVED, "is_founder", Fate.SUPERSEDED),
-        (UNUSED, RICHER, "is_founder has_keys", Fate.JOIN),
-        (UNUSED, UNUSED._replace(shard_id="c"), "is_founder has_keys", Fate.JOIN),
-        (SERVED, SERVED._replace(shard_id="c"), "", Fate.SUPERSEDED),
+        (SERVED, RICHER, "is_adrift", Resolution.STAY),
+        (RICHER, UNUSED, "is_founder is_adrift", Resolution.STAY),
+        (RICHER, UNUSED, "", Resolution.STAY),
+        (RICHER, UNUSED, "is_adrift", Resolution.JOIN),
+        (RICHER, UNUSED, "is_adrift has_keys", Resolution.SUPERSEDED),
+        (RICHER, SERVED, "is_founder", Resolution.SUPERSEDED),
+        (UNUSED, RICHER, "is_founder has_keys", Resolution.JOIN),
+        (UNUSED, UNUSED._replace(shard_id="c"), "is_founder has_keys", Resolution.JOIN),
+        (SERVED, SERVED._replace(shard_id="c"), "", Resolution.SUPERSEDED),
     ],
 )
-def test_the_fate_of_a_node_of_a_sibling(mine: Rank, theirs: Rank, facts: str, fate: Fate) -> None:
+def test_the_resolution_of_a_node_of_a_sibling(mine: Rank, theirs: Rank, facts: str, resolution: Resolution) -> None:
     named = {name: name in facts.split() for name in ("is_founder", "has_keys", "is_adrift")}
 
-    assert fate_in_sibling(mine, theirs, **named) is fate
+    assert resolution_in_sibling(mine, theirs, **named) is resolution
 
 
 @pytest.mark.parametrize(
-    ("is_forgotten", "is_loading", "fate"),
+    ("is_forgotten", "is_loading", "resolution"),
     [
-        (False, False, Fate.JOIN),
-        (False, True, Fate.LOADING),
-        (True, False, Fate.FORGOTTEN),
-        (True, True, Fate.FORGOTTEN),
+        (False, False, Resolution.JOIN),
+        (False, True, Resolution.LOADING),
+        (True, False, Resolution.FORGOTTEN),
+        (True, True, Resolution.FORGOTTEN),
     ],
 )
-def test_the_fate_of_a_node_that_could_join(is_forgotten: bool, is_loading: bool, fate: Fate) -> None:
-    assert fate_of_joiner(is_forgotten=is_forgotten, is_loading=is_loading) is fate
+def test_the_resolution_of_a_node_that_could_join(is_forgotten: bool, is_loading: bool, resolution: Resolution) -> None:
+    assert resolution_of_joiner(is_forgotten=is_forgotten, is_loading=is_loading) is resolution
 
 
 @pytest.mark.parametrize(

@@ -38,7 +38,7 @@ class Story(ShardHarness):
     def __init__(self, shards: int = 2, *, is_other_durable: bool = True) -> None:
         super().__init__(shards=shards, appendfsync="always", cluster_allow_replica_migration=False)
         self.members, self.others = self.nodes[::shards], self.nodes[shards - 1 :: shards]
-        self.master, self.successor, self.taker = self.members
+        self.master, self.successor, self.initiator = self.members
         self.other = self.others[0]
         if not is_other_durable:
             order(self.other, "CONFIG", "SET", "durable-writes", "no")
@@ -83,10 +83,10 @@ class Story(ShardHarness):
     def owners(self, slot: int, nodes: Sequence[Node]) -> set[str]:
         return {getattr(node.state.owners[slot], "node_id", "") for node in nodes}
 
-    def assert_slot_has_left(self, taker: Node) -> None:
-        assert [self.values(node) for node in (*self.others, taker)] == [[1], [1], [1], []]
-        assert self.owners(SLOT, [*self.others, taker]) == {self.other.node_id}
-        assert self.owners(KEPT, [*self.others, taker]) == {taker.node_id} and taker.key_count == 1
+    def assert_slot_has_left(self, initiator: Node) -> None:
+        assert [self.values(node) for node in (*self.others, initiator)] == [[1], [1], [1], []]
+        assert self.owners(SLOT, [*self.others, initiator]) == {self.other.node_id}
+        assert self.owners(KEPT, [*self.others, initiator]) == {initiator.node_id} and initiator.key_count == 1
 
 
 def has_synced_file(node: Node) -> bool:
@@ -96,170 +96,170 @@ def has_synced_file(node: Node) -> bool:
 
 @pytest.mark.parametrize("is_other_durable", [False, True])
 @pytest.mark.parametrize("role", ["taker", "master"])
-def test_a_taker_leaves_a_slot_that_has_moved_and_deletes_its_keys(role: str, is_other_durable: bool) -> None:
+def test_an_initiator_leaves_a_slot_that_has_moved_and_deletes_its_keys(role: str, is_other_durable: bool) -> None:
     story = Story(is_other_durable=is_other_durable)
-    taker = getattr(story, role)
-    story.miss_loss(taker)
+    initiator = getattr(story, role)
+    story.miss_loss(initiator)
 
-    assert not story.take_over(taker)
+    assert not story.take_over(initiator)
 
-    story.assert_slot_has_left(taker)
-    restart(taker)
-    story.until(lambda: not taker.is_starting)
-    assert not story.take_over(taker)
-    story.assert_slot_has_left(taker)
+    story.assert_slot_has_left(initiator)
+    restart(initiator)
+    story.until(lambda: not initiator.is_starting)
+    assert not story.take_over(initiator)
+    story.assert_slot_has_left(initiator)
 
 
-def test_a_taker_gets_a_slot_that_has_come_and_add_node_brings_the_shard_back() -> None:
+def test_an_initiator_gets_a_slot_that_has_come_and_add_node_brings_the_shard_back() -> None:
     story = Story()
-    story.taker.kill()
+    story.initiator.kill()
     story.move(THEIRS, story.other, story.master)
-    story.lose_all_but(story.taker)
+    story.lose_all_but(story.initiator)
 
-    assert not story.take_over(story.taker)
+    assert not story.take_over(story.initiator)
 
-    assert story.owners(THEIRS, [story.taker, *story.others]) == {story.taker.node_id}
-    spare, taker = story.world.add_node(), contact(story.taker)
+    assert story.owners(THEIRS, [story.initiator, *story.others]) == {story.initiator.node_id}
+    spare, initiator = story.world.add_node(), contact(story.initiator)
     story.until(lambda: spare.has_started)
-    assert story.world.tool.call("add-node", contact(spare), taker, "--master-id", taker) == 0
-    story.until(story.taker.admits_clients)
+    assert story.world.tool.call("add-node", contact(spare), initiator, "--master-id", initiator) == 0
+    story.until(story.initiator.admits_clients)
 
 
-def test_add_node_and_fix_give_a_taker_the_slot_of_which_no_node_could_tell_it() -> None:
+def test_add_node_and_fix_give_an_initiator_the_slot_of_which_no_node_could_tell_it() -> None:
     story = Story(1)
     order(story.master, "CLUSTER", "DELSLOTS", THEIRS)
     story.run(200)
-    order(story.taker, "CLUSTER", "DELSLOTS", THEIRS)
-    story.taker.kill()
+    order(story.initiator, "CLUSTER", "DELSLOTS", THEIRS)
+    story.initiator.kill()
     order(story.master, "CLUSTER", "ADDSLOTS", THEIRS)
-    story.lose_all_but(story.taker)
-    assert not story.take_over(story.taker) and not story.taker.state.myself.owns(THEIRS)
+    story.lose_all_but(story.initiator)
+    assert not story.take_over(story.initiator) and not story.initiator.state.myself.owns(THEIRS)
 
-    tool, spare, taker = story.world.tool, story.world.add_node(), contact(story.taker)
-    fix = ("fix", taker, "--fix-with-unreachable-masters")
+    tool, spare, initiator = story.world.tool, story.world.add_node(), contact(story.initiator)
+    fix = ("fix", initiator, "--fix-with-unreachable-masters")
     assert tool.call(*fix) == 1 and "Add a replica first" in tool.lines[-1]
-    assert tool.call("add-node", contact(spare), taker, "--master-id", taker) == 0
-    story.until(story.taker.admits_clients)
+    assert tool.call("add-node", contact(spare), initiator, "--master-id", initiator) == 0
+    story.until(story.initiator.admits_clients)
     assert tool.call(*fix) == 0
 
-    assert story.taker.state.myself.owns(THEIRS)
+    assert story.initiator.state.myself.owns(THEIRS)
 
 
 @pytest.mark.parametrize("is_export", [True, False])
-def test_a_taker_that_has_missed_the_end_of_an_atomic_migration_follows_its_outcome(is_export: bool) -> None:
+def test_an_initiator_that_has_missed_the_end_of_an_atomic_migration_follows_its_outcome(is_export: bool) -> None:
     story = Story()
-    taker, slot = story.taker, SLOT if is_export else THEIRS
+    initiator, slot = story.initiator, SLOT if is_export else THEIRS
     source, target = (story.master, story.other) if is_export else (story.other, story.master)
     source.order("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.node_id)
-    story.until(lambda: taker.migrations.engine.ledger.open and has_synced_file(taker))
-    taker.kill()
+    story.until(lambda: initiator.migrations.engine.ledger.open and has_synced_file(initiator))
+    initiator.kill()
     story.until(lambda: target.state.myself.owns(slot) and not source.migrations.engine.ledger.open)
     story.run(200)
-    story.lose_all_but(taker)
-    assert taker.migrations.engine.ledger.open
+    story.lose_all_but(initiator)
+    assert initiator.migrations.engine.ledger.open
 
-    assert not story.take_over(taker)
+    assert not story.take_over(initiator)
 
-    spare, name = story.world.add_node(), contact(taker)
+    spare, name = story.world.add_node(), contact(initiator)
     story.until(lambda: spare.has_started)
     assert story.world.tool.call("add-node", contact(spare), name, "--master-id", name) == 0
-    story.until(lambda: taker.admits_clients() and not taker.migrations.engine.ledger.open)
+    story.until(lambda: initiator.admits_clients() and not initiator.migrations.engine.ledger.open)
     if is_export:
-        story.assert_slot_has_left(taker)
+        story.assert_slot_has_left(initiator)
     else:
-        assert story.owners(THEIRS, [taker, *story.others]) == {taker.node_id}
+        assert story.owners(THEIRS, [initiator, *story.others]) == {initiator.node_id}
 
 
-def test_a_taker_closes_the_slots_whose_moves_key_by_key_have_ended() -> None:
+def test_an_initiator_closes_the_slots_whose_moves_key_by_key_have_ended() -> None:
     story = Story()
-    taker = story.taker
-    taker.kill()
+    initiator = story.initiator
+    initiator.kill()
     story.move(THEIRS, story.other, story.master)
     story.move(SLOT, story.master, story.other)
-    story.lose_all_but(taker)
-    shard_config, peer_id = taker.shard.shard_config, story.other.node_id
+    story.lose_all_but(initiator)
+    shard_config, peer_id = initiator.shard.shard_config, story.other.node_id
     migrating, importing = ((peer_id, (SlotRange(SLOT, KEPT),)),), ((peer_id, (SlotRange(THEIRS, THEIRS + 1),)),)
-    taker.shard.shard_config = shard_config._replace(
+    initiator.shard.shard_config = shard_config._replace(
         slots=shard_config.slots._replace(migrating=migrating, importing=importing)
     )
 
-    assert not story.take_over(taker)
+    assert not story.take_over(initiator)
 
-    story.assert_slot_has_left(taker)
-    assert (list(taker.state.migrating), list(taker.state.importing)) == ([KEPT], [THEIRS + 1])
+    story.assert_slot_has_left(initiator)
+    assert (list(initiator.state.migrating), list(initiator.state.importing)) == ([KEPT], [THEIRS + 1])
 
 
-def test_a_taker_that_hears_no_other_shard_waits_for_one() -> None:
+def test_an_initiator_that_hears_no_other_shard_waits_for_one() -> None:
     story = Story(is_other_durable=False)
-    story.miss_loss(story.taker)
-    story.cut(story.taker)
+    story.miss_loss(story.initiator)
+    story.cut(story.initiator)
 
-    assert f"may have moved to master {story.other.node_id}" in story.take_over(story.taker)
+    assert f"may have moved to master {story.other.node_id}" in story.take_over(story.initiator)
 
-    assert story.values(story.taker) == [1]
+    assert story.values(story.initiator) == [1]
     story.mend()
     story.run(TIMEOUT_MS)
-    assert not story.take_over(story.taker)
-    story.assert_slot_has_left(story.taker)
+    assert not story.take_over(story.initiator)
+    story.assert_slot_has_left(story.initiator)
 
 
 @pytest.mark.parametrize("role", ["taker", "master"])
-def test_a_taker_claims_the_slot_of_an_unresponsive_shard_only_after_forget(role: str) -> None:
+def test_an_initiator_claims_the_slot_of_an_unresponsive_shard_only_after_forget(role: str) -> None:
     story = Story(3)
-    taker = getattr(story, role)
-    story.miss_loss(taker)
+    initiator = getattr(story, role)
+    story.miss_loss(initiator)
     for node in story.others:
         node.kill()
 
-    assert f"may have moved to master {story.other.node_id}" in story.take_over(taker)
+    assert f"may have moved to master {story.other.node_id}" in story.take_over(initiator)
 
-    story.forget(taker, story.other)
-    assert not story.take_over(taker)
-    assert taker.state.myself.owns(SLOT) and story.values(taker) == [1]
+    story.forget(initiator, story.other)
+    assert not story.take_over(initiator)
+    assert initiator.state.myself.owns(SLOT) and story.values(initiator) == [1]
 
 
-def test_an_unresponsive_shard_does_not_stop_a_taker_that_has_missed_no_move() -> None:
+def test_an_unresponsive_shard_does_not_stop_an_initiator_that_has_missed_no_move() -> None:
     story = Story(3)
     for node in (*story.others, story.master, story.successor):
         node.kill()
 
-    assert not story.take_over(story.taker)
+    assert not story.take_over(story.initiator)
 
 
-def test_a_taker_that_has_heard_only_an_outdated_node_yields_to_the_owner() -> None:
+def test_an_initiator_that_has_heard_only_an_outdated_node_yields_to_the_owner() -> None:
     story = Story(is_other_durable=False)
     witness = story.others[2]
-    story.miss_loss(story.taker, witness)
-    story.cut(story.taker, witness)
+    story.miss_loss(story.initiator, witness)
+    story.cut(story.initiator, witness)
     story.start(witness)
-    assert not story.take_over(story.taker) and story.taker.state.myself.owns(SLOT)
+    assert not story.take_over(story.initiator) and story.initiator.state.myself.owns(SLOT)
 
     story.mend()
 
-    story.until(lambda: story.taker.has_logged("I give them up") and witness.replication.state.link_up)
+    story.until(lambda: story.initiator.has_logged("I give them up") and witness.replication.state.link_up)
     story.run(TIMEOUT_MS)
-    story.assert_slot_has_left(story.taker)
+    story.assert_slot_has_left(story.initiator)
 
 
 @pytest.mark.parametrize(("slots", "bump"), [([SLOT], 0), ([], 1)], ids=["owner", "other master"])
-def test_a_taker_does_not_outbid_an_owner_with_the_same_epoch_before_its_first_answer(
+def test_an_initiator_does_not_outbid_an_owner_with_the_same_epoch_before_its_first_answer(
     slots: list[int], bump: int
 ) -> None:
     """Of two masters with one epoch, the one with the smaller id would take a greater epoch."""
     shard = ShardHarness(2)
-    master, taker = shard.nodes
+    master, initiator = shard.nodes
     master.kill()
-    take_over_alone(shard, taker)
-    context, epoch = taker.engine.context, taker.state.myself.config_epoch
+    take_over_alone(shard, initiator)
+    context, epoch = initiator.engine.context, initiator.state.myself.config_epoch
     peer = Peer("f" * 40, NodeFlags.MASTER, config_epoch=epoch)
     header = attrs.evolve(build_header(context, MessageType.PING), sender=peer.node_id, slots=slots_to_bitmap(slots))
 
-    taker.inside(lambda: resolve_collision(context, peer, header))
+    initiator.inside(lambda: resolve_collision(context, peer, header))
 
-    assert taker.state.myself.config_epoch == epoch + bump
+    assert initiator.state.myself.config_epoch == epoch + bump
 
 
-def test_the_outdated_claim_of_a_replica_costs_the_taker_no_slot() -> None:
+def test_the_outdated_claim_of_a_replica_costs_the_initiator_no_slot() -> None:
     story = Story(is_other_durable=False)
     outdated = story.others[2]
     outdated.kill()
@@ -270,29 +270,29 @@ def test_the_outdated_claim_of_a_replica_costs_the_taker_no_slot() -> None:
         node.kill()
     story.start(outdated)
 
-    assert not story.take_over(story.taker)
+    assert not story.take_over(story.initiator)
 
-    assert story.taker.state.myself.owns(THEIRS) and story.taker.key_count == 3
+    assert story.initiator.state.myself.owns(THEIRS) and story.initiator.key_count == 3
 
 
 def test_no_node_takes_over_against_a_master_that_it_does_not_know() -> None:
     story = Story(1)
-    story.taker.kill()
+    story.initiator.kill()
     story.world.settings["durable_writes"] = "no"
     story.other = newcomer = story.world.add_node()
     story.until(lambda: newcomer.has_started)
     meet(newcomer, story.master)
-    story.until(lambda: story.taker.node_id in newcomer.state.nodes and accepts_queries(newcomer))
+    story.until(lambda: story.initiator.node_id in newcomer.state.nodes and accepts_queries(newcomer))
     story.until(lambda: newcomer.node_id in story.master.state.nodes)
     story.move(SLOT, story.master, newcomer)
-    story.lose_all_but(story.taker)
+    story.lose_all_but(story.initiator)
 
-    assert f"master {newcomer.node_id} claims slots" in story.take_over(story.taker)
+    assert f"master {newcomer.node_id} claims slots" in story.take_over(story.initiator)
 
-    meet(story.taker, newcomer)
+    meet(story.initiator, newcomer)
     story.run(TIMEOUT_MS)
-    assert not story.take_over(story.taker)
-    assert (story.values(newcomer), story.values(story.taker)) == ([1], [])
+    assert not story.take_over(story.initiator)
+    assert (story.values(newcomer), story.values(story.initiator)) == ([1], [])
 
 
 def test_a_node_whose_slots_have_all_left_keeps_its_keys() -> None:
@@ -302,11 +302,11 @@ def test_a_node_whose_slots_have_all_left_keeps_its_keys() -> None:
     story.run(3 * TIMEOUT_MS)
     for words in (("DELSLOTSRANGE", 0, 8191), ("ADDSLOTSRANGE", 0, 8191), ("BUMPEPOCH",)):
         order(story.other, "CLUSTER", *words)
-    story.start(story.taker)
+    story.start(story.initiator)
 
-    assert "belong to other shards" in story.take_over(story.taker)
+    assert "belong to other shards" in story.take_over(story.initiator)
 
-    assert story.values(story.taker) == [1] and story.other.state.myself.owns(SLOT)
+    assert story.values(story.initiator) == [1] and story.other.state.myself.owns(SLOT)
 
 
 def gone_on_without_durable_writes() -> tuple[Story, Node]:
@@ -314,15 +314,15 @@ def gone_on_without_durable_writes() -> tuple[Story, Node]:
     story = Story(1)
     for node in (story.master, story.successor):
         node.kill()
-    story.take_over(story.taker)
-    order(story.taker, "CONFIG", "SET", "durable-writes", "no")
+    story.take_over(story.initiator)
+    order(story.initiator, "CONFIG", "SET", "durable-writes", "no")
     story.world.settings["durable_writes"] = "no"
     successor = story.world.add_node()
     story.until(lambda: successor.has_started)
-    tool, taker = story.world.tool, contact(story.taker)
-    assert tool.call("add-node", contact(successor), taker, "--master-id", taker) == 0
+    tool, initiator = story.world.tool, contact(story.initiator)
+    assert tool.call("add-node", contact(successor), initiator, "--master-id", initiator) == 0
     story.run(TIMEOUT_MS)
-    story.taker.kill()
+    story.initiator.kill()
     successor.command("CLUSTER", "FAILOVER", "TAKEOVER")
     story.until(lambda: accepts_queries(successor))
     return story, successor
@@ -344,8 +344,8 @@ def test_no_former_member_takes_over_from_a_later_master_that_is_not_durable(rol
 @pytest.mark.parametrize("has_begun_anew", [False, True], ids=["ordinary master is away", "durable anew"])
 def test_no_former_member_takes_over_while_a_replica_of_a_later_master_answers(has_begun_anew: bool) -> None:
     story, successor = gone_on_without_durable_writes()
-    story.start(story.taker)
-    story.until(lambda: story.taker.replication.state.link_up)
+    story.start(story.initiator)
+    story.until(lambda: story.initiator.replication.state.link_up)
     if has_begun_anew:
         story.run(TIMEOUT_MS)
         order(successor, "CONFIG", "SET", "durable-writes", "yes")
@@ -355,9 +355,9 @@ def test_no_former_member_takes_over_while_a_replica_of_a_later_master_answers(h
     if not has_begun_anew:
         successor.kill()
 
-    assert f"gone on without this node, and node {story.taker.node_id}" in story.take_over(story.successor)
+    assert f"gone on without this node, and node {story.initiator.node_id}" in story.take_over(story.successor)
 
-    assert story.values(story.taker) == [1]
+    assert story.values(story.initiator) == [1]
 
 
 def test_no_node_takes_over_while_another_master_claims_its_slot_under_a_smaller_epoch() -> None:
@@ -369,7 +369,7 @@ def test_no_node_takes_over_while_another_master_claims_its_slot_under_a_smaller
     order(story.other, "DEBUG", "DROP-CLUSTER-PACKET-FILTER", MessageType.UPDATE.value)
     story.other.inside(lambda: story.other.engine.context.assign_slot(SLOT, story.other.state.myself))
 
-    assert f"does not agree yet whether node {story.other.node_id} has slot {SLOT}" in story.take_over(story.taker)
+    assert f"does not agree yet whether node {story.other.node_id} has slot {SLOT}" in story.take_over(story.initiator)
 
 
 def test_the_tool_advises_against_the_return_of_a_majority_whose_slots_another_master_serves() -> None:

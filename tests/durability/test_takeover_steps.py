@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from cluster.durability.records import FenceReason, Kind, LogIntegrity, Position, ShardMessage
-from cluster.durability.takeover import ASK_MS, HEARING_MS, RECONNECT_MS, STALL_MS
+from cluster.durability.takeover import ASK_MS, INQUIRY_MS, RECONNECT_MS, STALL_MS
 from cluster.gossip.effects import OpenLink
 from cluster.gossip.nodes import NodeFlags
 from cluster.gossip.wire.messages import MessageType
@@ -17,7 +17,7 @@ from tests.support.engines import logged, node_id, of_kind, receivers
 TICK_MS = 100
 
 
-class Taker(MemberBench):
+class Initiator(MemberBench):
     """A member that has got the order, and has asked the others."""
 
     def __init__(self, *arguments: Any) -> None:
@@ -47,23 +47,23 @@ def status(position: Position = POSITION, *, has_data: bool = True) -> ShardMess
 # -- the hearing ----------------------------------------------------------------------------------
 
 
-def test_a_node_takes_over_alone_only_after_the_whole_hearing() -> None:
-    bench = Taker()
+def test_a_node_takes_over_alone_only_after_the_whole_inquiry() -> None:
+    bench = Initiator()
 
-    assert bench.outcome(HEARING_MS - TICK_MS) == "open"
+    assert bench.outcome(INQUIRY_MS - TICK_MS) == "open"
     assert bench.outcome(TICK_MS) == "alone"
 
 
 def test_the_time_in_which_the_node_stands_still_does_not_count() -> None:
-    bench = Taker()
+    bench = Initiator()
     bench.wait(STALL_MS + 1)
 
-    assert bench.outcome(HEARING_MS - TICK_MS) == "open"
+    assert bench.outcome(INQUIRY_MS - TICK_MS) == "open"
     assert bench.outcome(TICK_MS) == "alone"
 
 
 def test_members_that_have_left_the_shard_are_not_awaited() -> None:
-    bench = Taker()
+    bench = Initiator()
     bench.takeover.on_outsider(bench.a)
     bench.takeover.on_outsider(bench.b)
 
@@ -71,14 +71,14 @@ def test_members_that_have_left_the_shard_are_not_awaited() -> None:
 
 
 def test_a_node_does_not_take_over_during_its_load() -> None:
-    bench = Taker()
+    bench = Initiator()
     bench.begin_load()
 
-    assert bench.outcome(HEARING_MS) == "open"
+    assert bench.outcome(INQUIRY_MS) == "open"
 
 
 def test_the_pre_vote_goes_to_the_members_and_the_other_nodes_of_the_shard_and_is_repeated() -> None:
-    bench = Taker()
+    bench = Initiator()
     bench.peer("c", of=bench.a)
     bench.peer("e")
     bench.take()
@@ -92,16 +92,16 @@ def test_the_pre_vote_goes_to_the_members_and_the_other_nodes_of_the_shard_and_i
 
 
 def test_an_answer_to_an_earlier_order_does_not_count() -> None:
-    bench = Taker()
+    bench = Initiator()
     bench.answers("a", status(LATER))
 
     bench.order_takeover()
 
-    assert bench.outcome(HEARING_MS) == "alone"
+    assert bench.outcome(INQUIRY_MS) == "alone"
 
 
 def test_a_refusal_leaves_an_ordinary_failover_alone() -> None:
-    bench = Taker()
+    bench = Initiator()
     order = bench.state.manual
     order.accepts_loss = False
 
@@ -131,7 +131,7 @@ def test_a_refusal_leaves_an_ordinary_failover_alone() -> None:
     ],
 )
 def test_a_member_that_has_later_data_ends_the_order(answers: list[ShardMessage], is_richer: bool) -> None:
-    bench = Taker()
+    bench = Initiator()
     bench.takeover.on_outsider(bench.a)
     for answer in answers:
         bench.answers("b", answer)
@@ -140,11 +140,11 @@ def test_a_member_that_has_later_data_ends_the_order(answers: list[ShardMessage]
 
 
 def test_any_data_is_more_than_that_of_a_node_that_has_dropped_its_own() -> None:
-    bench = Taker()
+    bench = Initiator()
     bench.shard.distrust_data()
     bench.answers("b", status(EARLIER))
 
-    assert "has more data" in bench.outcome(HEARING_MS)
+    assert "has more data" in bench.outcome(INQUIRY_MS)
 
 
 # -- a shard that can go on -----------------------------------------------------------------------
@@ -152,7 +152,7 @@ def test_any_data_is_more_than_that_of_a_node_that_has_dropped_its_own() -> None
 
 @pytest.mark.parametrize("obstacle", ["none", "no data", "a later voter", "a stop", "a later owner"])
 def test_a_node_that_a_majority_can_elect_does_not_take_over_alone(obstacle: str) -> None:
-    bench = Taker()
+    bench = Initiator()
     bench.answers("b", status(LATER if obstacle == "a later voter" else POSITION, has_data=False))
     match obstacle:
         case "no data":
@@ -164,7 +164,7 @@ def test_a_node_that_a_majority_can_elect_does_not_take_over_alone(obstacle: str
             bench.later_owners.note_start()
             bench.later_owners.on_gossip(owner, bench.message(owner, MessageType.PING, slots=[1]).header)
 
-    assert bench.outcome(HEARING_MS) == ("open" if obstacle == "none" else "alone")
+    assert bench.outcome(INQUIRY_MS) == ("open" if obstacle == "none" else "alone")
 
 
 @pytest.mark.parametrize(
@@ -179,7 +179,7 @@ def test_a_node_that_a_majority_can_elect_does_not_take_over_alone(obstacle: str
 def test_with_a_master_and_a_majority_the_order_becomes_an_ordinary_failover(
     answer: ShardMessage, further_members: str, asks_master: bool
 ) -> None:
-    bench = Taker(SHARD_CONFIG._replace(members=(*SHARD_CONFIG.members, *map(node_id, further_members))))
+    bench = Initiator(SHARD_CONFIG._replace(members=(*SHARD_CONFIG.members, *map(node_id, further_members))))
     bench.answers("a", answer)
 
     assert not bench.takeover.decide()
@@ -190,7 +190,7 @@ def test_with_a_master_and_a_majority_the_order_becomes_an_ordinary_failover(
 
 
 def test_the_order_ends_on_a_node_that_has_become_the_master_of_a_majority() -> None:
-    bench = Taker()
+    bench = Initiator()
     bench.state.turn_into_master(bench.myself)
     bench.shard.leads = True
     bench.answers("b", status())
@@ -202,12 +202,12 @@ def test_the_order_ends_on_a_node_that_has_become_the_master_of_a_majority() -> 
 # -- silent members -------------------------------------------------------------------------------
 
 
-def test_an_unresponsive_member_gets_one_new_connection_after_half_of_the_hearing() -> None:
-    bench = Taker()
+def test_an_unresponsive_member_gets_one_new_connection_after_half_of_the_inquiry() -> None:
+    bench = Initiator()
 
-    bench.outcome(HEARING_MS // 2 - TICK_MS)
+    bench.outcome(INQUIRY_MS // 2 - TICK_MS)
     assert not of_kind(bench.take(), OpenLink)
-    bench.outcome(HEARING_MS // 2)
+    bench.outcome(INQUIRY_MS // 2)
     assert [effect.link.node for effect in of_kind(bench.take(), OpenLink)] == [bench.a, bench.b]
 
 
@@ -215,10 +215,10 @@ def test_an_unresponsive_member_gets_one_new_connection_after_half_of_the_hearin
 def test_an_unresponsive_member_whose_port_has_just_accepted_a_connection_ends_the_order(
     gone_ms: int, is_busy: bool
 ) -> None:
-    bench = Taker()
-    bench.outcome(HEARING_MS // 2)
+    bench = Initiator()
+    bench.outcome(INQUIRY_MS // 2)
     bench.b.link.is_accepted = True
-    outcome = bench.outcome(HEARING_MS // 2 - gone_ms)
+    outcome = bench.outcome(INQUIRY_MS // 2 - gone_ms)
     if gone_ms:
         bench.b.link = None
         outcome = bench.outcome(gone_ms)
@@ -227,10 +227,10 @@ def test_an_unresponsive_member_whose_port_has_just_accepted_a_connection_ends_t
 
 
 def test_a_member_that_is_forgotten_or_has_no_address_is_not_called() -> None:
-    bench = Taker(SHARD_CONFIG._replace(members=(*SHARD_CONFIG.members, node_id("c"))))
+    bench = Initiator(SHARD_CONFIG._replace(members=(*SHARD_CONFIG.members, node_id("c"))))
     bench.b.flags |= NodeFlags.NOADDR
 
-    assert bench.outcome(HEARING_MS) == "alone"
+    assert bench.outcome(INQUIRY_MS) == "alone"
     assert [effect.link.node for effect in of_kind(bench.take(), OpenLink)] == [bench.a]
 
 
@@ -238,13 +238,13 @@ def test_a_member_that_is_forgotten_or_has_no_address_is_not_called() -> None:
 
 
 @pytest.mark.parametrize(("slots", "outcome"), [([], "alone"), ([2], "slots may have moved")])
-def test_other_nodes_get_the_whole_hearing_and_a_doubt_about_slots_ends_the_order(
+def test_other_nodes_get_the_whole_inquiry_and_a_doubt_about_slots_ends_the_order(
     slots: list[int], outcome: str
 ) -> None:
-    bench = Taker()
+    bench = Initiator()
     bench.peer("e", slots=slots)
     bench.takeover.on_outsider(bench.a)
     bench.takeover.on_outsider(bench.b)
 
-    assert bench.outcome(HEARING_MS - TICK_MS) == "open"
+    assert bench.outcome(INQUIRY_MS - TICK_MS) == "open"
     assert outcome in bench.outcome(TICK_MS)

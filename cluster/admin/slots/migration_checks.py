@@ -35,27 +35,31 @@ _SCAN_COUNT = 500
 def require_readable(source: ClusterNode, target: ClusterNode, slots: Set[int], *, is_whole: bool) -> None:
     """Raise Refused if ``target`` cannot take the keys of these slots."""
     require_databases(source, target)
-    giver, taker = (read_info(node.link) for node in (source, target))
-    _require_added_types(source, giver, target, taker, slots)
-    if _product(giver) == _product(taker):
+    donor, recipient = (read_info(node.link) for node in (source, target))
+    _require_added_types(source, donor, target, recipient, slots)
+    if _product(donor) == _product(recipient):
         return
-    refusal = _refusal(source, giver, target, taker)
+    refusal = _refusal(source, donor, target, recipient)
     # An atomic slot migration sends commands, and MIGRATE sends payloads in the source's format.
-    if not is_whole and not _reads_format(source, giver, target, taker) and any(keys_by_slot(source, slots).values()):
+    if (
+        not is_whole
+        and not _reads_format(source, donor, target, recipient)
+        and any(keys_by_slot(source, slots).values())
+    ):
         raise Refused(
             f"{refusal}: their formats differ.",
             hint="Nothing was changed. Choose a target with the source's version. Between Redis 8.0 and Valkey, move "
             "the slots to a node of Hashslot first.",
         )
-    _require_types(source, giver, slots, taker, refusal)
+    _require_types(source, donor, slots, recipient, refusal)
 
 
 def require_known_types(master: ClusterNode, replica: ClusterNode, slots: Set[int]) -> None:
     """Raise Refused if these slots have a kind of data that ``replica`` cannot hold, or would not get."""
-    giver, taker = (read_info(node.link) for node in (master, replica))
-    _require_added_types(master, giver, replica, taker, slots)
-    if _product(giver) != _product(taker):
-        _require_types(master, giver, slots, taker, _refusal(master, giver, replica, taker))
+    donor, recipient = (read_info(node.link) for node in (master, replica))
+    _require_added_types(master, donor, replica, recipient, slots)
+    if _product(donor) != _product(recipient):
+        _require_types(master, donor, slots, recipient, _refusal(master, donor, replica, recipient))
 
 
 def _added_types() -> Sequence[AddedType]:
@@ -66,36 +70,38 @@ def _added_types() -> Sequence[AddedType]:
 
 
 def _require_added_types(
-    source: ClusterNode, giver: Mapping[str, str], target: ClusterNode, taker: Mapping[str, str], slots: Set[int]
+    source: ClusterNode, donor: Mapping[str, str], target: ClusterNode, recipient: Mapping[str, str], slots: Set[int]
 ) -> None:
-    if is_hashslot(giver) and is_hashslot(taker) and giver.get("module") == taker.get("module"):
+    if is_hashslot(donor) and is_hashslot(recipient) and donor.get("module") == recipient.get("module"):
         return
     for kind in _added_types():
-        is_readable = kind.is_portable or is_hashslot(taker) or not is_hashslot(giver)
-        if has_type(source.link, giver, kind) and not (is_readable and has_type(target.link, taker, kind)):
+        is_readable = kind.is_portable or is_hashslot(recipient) or not is_hashslot(donor)
+        if has_type(source.link, donor, kind) and not (is_readable and has_type(target.link, recipient, kind)):
             if (key := _find(source, slots, kind.name.decode(), lambda _node, keys: keys[0])) is not None:
                 raise Refused(
-                    f"{_refusal(source, giver, target, taker)}: {printable_name(key)} is {kind.noun}.",
+                    f"{_refusal(source, donor, target, recipient)}: {printable_name(key)} is {kind.noun}.",
                     hint="Nothing was changed. Delete such keys first.",
                 )
 
 
-def _refusal(source: ClusterNode, giver: Mapping[str, str], target: ClusterNode, taker: Mapping[str, str]) -> str:
-    return f"[ERR] {target.address} ({_product(taker)}) cannot read the data of {source.address} ({_product(giver)})"
+def _refusal(source: ClusterNode, donor: Mapping[str, str], target: ClusterNode, recipient: Mapping[str, str]) -> str:
+    return (
+        f"[ERR] {target.address} ({_product(recipient)}) cannot read the data of {source.address} ({_product(donor)})"
+    )
 
 
 def _require_types(
-    source: ClusterNode, giver: Mapping[str, str], slots: Set[int], taker: Mapping[str, str], refusal: str
+    source: ClusterNode, donor: Mapping[str, str], slots: Set[int], recipient: Mapping[str, str], refusal: str
 ) -> None:
-    if is_hashslot(taker):
-        if (key := _key_of_unknown_type(source, giver, slots)) is not None:
+    if is_hashslot(recipient):
+        if (key := _key_of_unknown_type(source, donor, slots)) is not None:
             raise Refused(
                 f"{refusal}: {printable_name(key)} is an array or the value of a module.",
                 hint="Nothing was changed. Delete such keys first.",
             )
         return
-    takes_expiring = is_redis_from(taker, (7, 4)) or (is_valkey(taker) and release(taker) >= (9, 0))
-    if not takes_expiring and _may_have_expiring_fields(giver):
+    takes_expiring = is_redis_from(recipient, (7, 4)) or (is_valkey(recipient) and release(recipient) >= (9, 0))
+    if not takes_expiring and _may_have_expiring_fields(donor):
         if (key := _find(source, slots, "hash", _with_expiring_field)) is not None:
             raise Refused(
                 f"{refusal}: the hash {printable_name(key)} has fields that expire.",
@@ -127,21 +133,23 @@ def _product(info: Mapping[str, str]) -> str:
     return version_text(info) if is_valkey(info) else f"Redis {version_text(info)}"
 
 
-def _reads_format(source: ClusterNode, giver: Mapping[str, str], target: ClusterNode, taker: Mapping[str, str]) -> bool:
-    written = _REDIS_7_FORMAT if is_hashslot(giver) else _format_of(source, giver)
-    if is_hashslot(taker):
+def _reads_format(
+    source: ClusterNode, donor: Mapping[str, str], target: ClusterNode, recipient: Mapping[str, str]
+) -> bool:
+    written = _REDIS_7_FORMAT if is_hashslot(donor) else _format_of(source, donor)
+    if is_hashslot(recipient):
         if _REDIS_8_FORMAT < written <= _REDIS_8_8_FORMAT:  # A node without this format refuses its version.
             target.link.send("FUNCTION", "RESTORE", _USELESS_PAYLOAD_OF_8_8)
             return "payload version" not in repr(target.link.receive())
         return written <= _REDIS_8_FORMAT or written == _VALKEY_9_FORMAT
-    own = _format_of(target, taker)
+    own = _format_of(target, recipient)
     if not own or written == own:
         return True
-    if is_valkey(taker):
+    if is_valkey(recipient):
         target.link.send("CONFIG", "GET", "rdb-version-check")
         if target.link.receive() == [b"rdb-version-check", b"relaxed"]:
             return True
-    return written < own and (is_valkey(giver) or not is_valkey(taker) or written <= _SHARED_FORMAT)
+    return written < own and (is_valkey(donor) or not is_valkey(recipient) or written <= _SHARED_FORMAT)
 
 
 def _format_of(node: ClusterNode, info: Mapping[str, str]) -> int:

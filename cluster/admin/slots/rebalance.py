@@ -72,29 +72,29 @@ def plan_rebalance(
     balance = {node_id: slot_counts[node_id] - expected[node_id] for node_id in slot_counts}
     # Because of rounding down some slots remain. Distribute them, so that every given slot has a receiver.
     surplus = sum(balance.values())
-    takers = [node_id for node_id, excess in balance.items() if excess <= 0]
-    for turn in range(surplus if takers else 0):
-        balance[takers[turn % len(takers)]] -= 1
+    recipients = [node_id for node_id, excess in balance.items() if excess <= 0]
+    for turn in range(surplus if recipients else 0):
+        balance[recipients[turn % len(recipients)]] -= 1
     ordered = sorted(balance, key=lambda node_id: balance[node_id])
     transfers: list[Transfer] = []
-    taker, giver = 0, len(ordered) - 1
-    while taker < giver:
-        target_id, source_id = ordered[taker], ordered[giver]
+    recipient, donor = 0, len(ordered) - 1
+    while recipient < donor:
+        target_id, source_id = ordered[recipient], ordered[donor]
         slot_count = min(abs(balance[target_id]), abs(balance[source_id]))
         if slot_count > 0:
             transfers.append(Transfer(source_id, target_id, slot_count))
         balance[target_id] += slot_count
         balance[source_id] -= slot_count
-        taker += balance[target_id] == 0
-        giver -= balance[source_id] == 0
+        recipient += balance[target_id] == 0
+        donor -= balance[source_id] == 0
     return transfers
 
 
-def share_out(givers: Mapping[str, int], takers: Mapping[str, int]) -> list[Transfer]:
+def share_out(donors: Mapping[str, int], recipients: Mapping[str, int]) -> list[Transfer]:
     """Plan transfers of all slots of the givers, each to the taker that has the fewest. The values count slots."""
-    sizes = dict(takers)
+    sizes = dict(recipients)
     counts: Counter[tuple[str, str]] = Counter()
-    for source_id, slot_count in givers.items():
+    for source_id, slot_count in donors.items():
         for _ in range(slot_count):
             target_id = min(sizes, key=sizes.__getitem__)
             sizes[target_id] += 1

@@ -32,7 +32,7 @@ class Member(NamedTuple):
 
 
 class Takeovers(Rule):
-    """The members that each taker reaches."""
+    """The members that each initiator reaches."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -50,39 +50,39 @@ class Takeovers(Rule):
         else:
             self._reached.pop(node, None)
 
-    def _still_reached(self, taker: Node) -> list[Node]:
-        return [other for other in self._reached.get(taker, self.world.nodes) if self._can_answer(other, taker)]
+    def _still_reached(self, initiator: Node) -> list[Node]:
+        return [other for other in self._reached.get(initiator, self.world.nodes) if self._can_answer(other, initiator)]
 
-    def _can_answer(self, member: Node, taker: Node) -> bool:
-        if member is taker or not (member.is_ready and member.is_awake and member.is_durable):
+    def _can_answer(self, member: Node, initiator: Node) -> bool:
+        if member is initiator or not (member.is_ready and member.is_awake and member.is_durable):
             return False
-        shard_config, network, bus = self._members[taker].shard_config, self.world.network, self.world.bus
+        shard_config, network, bus = self._members[initiator].shard_config, self.world.network, self.world.bus
         is_member = (
             member.node_id in shard_config.members and member.shard.shard_config.shard_id == shard_config.shard_id
         )
-        are_acquainted = member.node_id in taker.state.nodes and taker.node_id in member.state.nodes
+        are_acquainted = member.node_id in initiator.state.nodes and initiator.node_id in member.state.nodes
         delay_ms = max(network.delay_ms[1], bus.uneven_ms, member.disk.sync_ms, *bus.late_ms.values())
         is_quick = delay_ms < QUICK_MS and not network.lost_percent
-        return is_member and are_acquainted and is_quick and network.is_reachable(member, taker)
+        return is_member and are_acquainted and is_quick and network.is_reachable(member, initiator)
 
     def on_log(self, node: Node, text: str) -> None:
         if node not in self._members:
             return
         if text.startswith(TAKES_OVER_ALONE):
-            self._check_taker(node, self._still_reached(node))
+            self._check_initiator(node, self._still_reached(node))
         elif (found := _JOINS.search(text)) and self._members[node].has_data:
             for master in self.world.nodes:
                 if master.leads and master.node_id == found[1]:
                     self._check_loss(node, master, f"{node} joins {master} without an order")
 
-    def _check_taker(self, taker: Node, reached: list[Node]) -> None:
-        before = self._members[taker]
+    def _check_initiator(self, initiator: Node, reached: list[Node]) -> None:
+        before = self._members[initiator]
         has_majority = len(reached) + 1 >= before.shard_config.quorum
         if has_majority and any(member.leads for member in reached) and not before.is_stopped:
-            self.world.fail(f"{taker} takes over alone although it reaches a master and a majority")
+            self.world.fail(f"{initiator} takes over alone although it reaches a master and a majority")
         for member in reached:
             if member.shard.has_data:
-                self._check_loss(member, taker, f"{taker} takes over although it reaches {member}")
+                self._check_loss(member, initiator, f"{initiator} takes over although it reaches {member}")
 
     def _check_loss(self, holder: Node, successor: Node, event: str) -> None:
         """Fail if ``holder`` has a write that was committed before the takeover, and ``heir`` lacks it."""

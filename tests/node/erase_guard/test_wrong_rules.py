@@ -11,7 +11,7 @@ from collections.abc import Iterable
 import pytest
 
 from cluster.admin.membership import data_checks
-from cluster.durability.takeover_slots import TakerSlots
+from cluster.durability.takeover_slots import TakeoverSlots
 from cluster.gossip.effects import DeleteKeysInSlots
 from cluster.gossip.ownership import stale_keys
 from cluster.recovery.safety_snapshots import State
@@ -64,25 +64,25 @@ def follow_the_page(world: World, member: Node, *keepers: Node) -> None:
     world.run_until(lambda: not any(map(alarms, keepers)), LIMIT_MS)
 
 
-def test_a_taker_claims_slots_that_have_left_its_shard(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(TakerSlots, "settle", lambda self: self._shard.shard_config.slots)
+def test_an_initiator_claims_slots_that_have_left_its_shard(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(TakeoverSlots, "settle", lambda self: self._shard.shard_config.slots)
     story = test_takeover_slots.Story(is_other_durable=False)
     changed, created = ([f"{{06S}}{name}{number}" for number in range(10)] for name in ("changed", "created"))
     write(story.master, changed, "old")
     story.run(200)
-    story.miss_loss(story.taker)
+    story.miss_loss(story.initiator)
     expected = write(story.other, changed + created, "new")
-    assert not story.take_over(story.taker)
-    spare, taker = story.world.add_node(), contact(story.taker)
+    assert not story.take_over(story.initiator)
+    spare, initiator = story.world.add_node(), contact(story.initiator)
     story.until(lambda: spare.has_started)
-    assert story.world.tool.call("add-node", contact(spare), taker, "--master-id", taker) == 0
-    story.until(story.taker.admits_clients)
-    assert values(story.taker, expected) == dict.fromkeys(changed, b"old") | dict.fromkeys(created)
+    assert story.world.tool.call("add-node", contact(spare), initiator, "--master-id", initiator) == 0
+    story.until(story.initiator.admits_clients)
+    assert values(story.initiator, expected) == dict.fromkeys(changed, b"old") | dict.fromkeys(created)
     assert [node.command("CLUSTER", "COUNTKEYSINSLOT", 0) for node in story.others] == [0, 0, 0]
 
-    follow_the_page(story.world, story.taker, story.other)
+    follow_the_page(story.world, story.initiator, story.other)
 
-    assert values(story.taker, expected) == expected
+    assert values(story.initiator, expected) == expected
 
 
 def test_a_master_with_an_old_folder_wipes_its_shard(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -110,11 +110,11 @@ def test_a_master_with_an_old_folder_wipes_its_shard(monkeypatch: pytest.MonkeyP
 
 def test_del_node_erases_the_member_that_a_takeover_has_spared(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(data_checks, "sole_writes", lambda *_: "")
-    shard, fuller, taker = test_spared_members.with_superseded_member()
-    assert (shard.values(fuller), shard.values(taker)) == ([1], [2])
-    shard.world.tool.call("del-node", contact(taker), fuller.node_id)
+    shard, fuller, initiator = test_spared_members.with_superseded_member()
+    assert (shard.values(fuller), shard.values(initiator)) == ([1], [2])
+    shard.world.tool.call("del-node", contact(initiator), fuller.node_id)
     assert not fuller.key_count
 
-    follow_the_page(shard.world, taker, fuller)
+    follow_the_page(shard.world, initiator, fuller)
 
-    assert shard.values(taker) == [1]
+    assert shard.values(initiator) == [1]
