@@ -1,11 +1,12 @@
 """The position of a member in its files, and in the snapshots of full synchronisations.
 
-Bookmarks   A bookmark is one word: ``shard:term:index:memory``, and then the places of replication/resume_points.py.
-            The data before a bookmark has every write up to its position, and perhaps later ones. The places name that
-            data exactly. So they count only if no command follows the bookmark.
-Invariants  Only the bookmarks that a member appends to its own file can be intact. A snapshot may return as a backup.
-            With ``cluster-members``, files that reach the position of a regular shutdown are intact too. So the shard
-            needs no operator if another member has lost its disk meanwhile.
+Saved positions   A saved position is one word: ``shard:term:index:memory``, and then the places of
+                  replication/resume_points.py.
+            The data before a saved position has every write up to its position, and perhaps later ones. The places name
+            that data exactly. So they count only if no command follows the saved position.
+Invariants  Only the saved positions that a member appends to its own file can be intact. A snapshot may return as a
+            backup. With ``cluster-members``, files that reach the position of a regular shutdown are intact too. So the
+            shard needs no operator if another member has lost its disk meanwhile.
             A position never moves back. A member keeps its old append-only file until its new data has a position.
 """
 
@@ -21,27 +22,27 @@ from cluster.replication.resume_points import Place
 
 _NUMBER: Final = r"(\d{1,18})"
 _PLACE: Final = rf"([0-9a-f]{{40}}):{_NUMBER}"
-_BOOKMARK: Final = re.compile(rf"(\w+):{_NUMBER}:{_NUMBER}:([012])(?::{_PLACE}:{_PLACE}:{_NUMBER})?", re.ASCII)
+_SAVED_POSITION: Final = re.compile(rf"(\w+):{_NUMBER}:{_NUMBER}:([012])(?::{_PLACE}:{_PLACE}:{_NUMBER})?", re.ASCII)
 _WITH_CLUSTER: Final = "all:"
 """The beginning of a farewell, if the whole cluster has stopped."""
 
 
 class Files:
-    """The writer and the reader of one member's bookmarks."""
+    """The writer and the reader of one member's saved positions."""
 
     def __init__(self, shard: Shard, commits: Commits) -> None:
         self._shard = shard
         self._commits = commits
         self._replication = shard.replication
         self._stream = shard.replication.state
-        self._bookmark = ""
+        self._saved_position = ""
         self._bookmarked: tuple[object, ...] = ()
-        self.spare_bookmark = ""
+        self.spare_saved_position = ""
         """The position of a file whose load has failed a command. A start with other settings may load it whole."""
 
     # -- writing --------------------------------------------------------------------------------------
 
-    def bookmark(self) -> str:
+    def saved_position(self) -> str:
         """Return the word for the append-only file, or nothing without a position. Heartbeats do not change it."""
         shard, stream = self._shard, self._stream
         if not shard.has_data:
@@ -55,15 +56,15 @@ class Files:
             stream.last_write,
         )
         if facts != self._bookmarked:
-            self._bookmark, self._bookmarked = self._format(shard.storage), facts
-        return self._bookmark
+            self._saved_position, self._bookmarked = self._format(shard.storage), facts
+        return self._saved_position
 
-    def base_bookmark(self) -> str:
+    def base_saved_position(self) -> str:
         """Return the word for the base of an append-only file, or nothing."""
         return self._format(min(self._shard.storage, LogIntegrity.WRITTEN))
 
-    def snapshot_bookmark(self) -> str:
-        """Return the bookmark and the shard configuration for a snapshot, or nothing."""
+    def snapshot_saved_position(self) -> str:
+        """Return the saved position and the shard configuration for a snapshot, or nothing."""
         return (
             f"{self._format(LogIntegrity.LOST)} {format_shard_config(self._shard.shard_config)}"
             if self._shard.has_data
@@ -103,34 +104,34 @@ class Files:
     # -- reading --------------------------------------------------------------------------------------
 
     def data_loaded(
-        self, bookmark: str, snapshot_name: str, now_ms: int, *, is_exact: bool, has_gap: bool = False
+        self, saved_position: str, snapshot_name: str, now_ms: int, *, is_exact: bool, has_gap: bool = False
     ) -> None:
-        """Take position and history from the last bookmark of the files that this process has loaded.
+        """Take position and history from the last saved position of the files that this process has loaded.
 
-        ``is_exact``: no command has followed the bookmark. ``has_gap``: a command has failed, so the data set gets no
-        position. The effects wait in the replication engine.
+        ``is_exact``: no command has followed the saved position. ``has_gap``: a command has failed, so the data set
+        gets no position. The effects wait in the replication engine.
         """
         shard, storage = self._shard, self._shard.storage
         if not shard.is_active:
             return
-        name, _, last_bookmark = shard.farewell.removeprefix(_WITH_CLUSTER).partition("=")
+        name, _, last_saved_position = shard.farewell.removeprefix(_WITH_CLUSTER).partition("=")
         if snapshot_name and name == snapshot_name:
-            bookmark, storage = last_bookmark, LogIntegrity.WRITTEN
+            saved_position, storage = last_saved_position, LogIntegrity.WRITTEN
         elif snapshot_name:
             storage = LogIntegrity.LOST
         shard.returned_ms = now_ms if shard.farewell.startswith(_WITH_CLUSTER) else 0
         shard.farewell = ""  # The snapshot is outdated with the next acknowledgement.
         shard.save()
-        if (found := self._parse(bookmark.partition(" ")[0])) is None:
+        if (found := self._parse(saved_position.partition(" ")[0])) is None:
             return
         position, memory, places = found
-        if (last := self._parse(last_bookmark)) is not None and position < last[0]:
+        if (last := self._parse(last_saved_position)) is not None and position < last[0]:
             shard.log("my files are older than my last shutdown, so I may lack writes that I have acknowledged.")
             storage = LogIntegrity.LOST
         elif last is not None and last[1] is LogIntegrity.INTACT:
             memory = storage = LogIntegrity.INTACT
         if has_gap:
-            self.spare_bookmark = (
+            self.spare_saved_position = (
                 f"{shard.shard_config.shard_id}:{position[0]}:{position[1]}:{int(min(memory, storage))}"
             )
             return
@@ -140,14 +141,16 @@ class Files:
             self._replication.role.resume(*places, now_ms, as_replica=shard.ctx.state.myself.is_replica)
 
     def snapshot_received(self, text: str, now_ms: int) -> None:
-        """Take the position from the master's snapshot, directly after its load. ``text`` is its bookmark, if any.
+        """Take the position from the master's snapshot, directly after its load.
+
+        ``text`` is its saved position, if any.
 
         A snapshot can be older than a log marker that this member has acknowledged. The member then waits for the
         answer to its greeting. Its memory stays as it is, because a previous process may have acknowledged more.
         """
         shard, stream = self._shard, self._stream
-        bookmark, _, shard_config_text = text.partition(" ")
-        if not shard.is_active or (found := self._parse(bookmark)) is None:
+        saved_position, _, shard_config_text = text.partition(" ")
+        if not shard.is_active or (found := self._parse(saved_position)) is None:
             return
         try:
             shard_config = parse_shard_config(shard_config_text)
@@ -169,9 +172,9 @@ class Files:
         shard.position, shard.data_set = position, self._stream.data_set_number
         shard.enter_term(position[0])
 
-    def _parse(self, bookmark: str) -> tuple[Position, LogIntegrity, tuple[Place, Place] | None] | None:
-        """Return the parts of a bookmark of this shard, or None."""
-        match = _BOOKMARK.fullmatch(bookmark)
+    def _parse(self, saved_position: str) -> tuple[Position, LogIntegrity, tuple[Place, Place] | None] | None:
+        """Return the parts of a saved position of this shard, or None."""
+        match = _SAVED_POSITION.fullmatch(saved_position)
         if match is None or match[1] != self._shard.shard_config.shard_id:
             return None
         places = None

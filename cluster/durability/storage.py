@@ -1,7 +1,7 @@
 """The promise of a member's append-only file: the memory that the member has after a restart.
 
 Invariants  The promise falls with the settings at once, and nodes.conf has it before the next acknowledgement.
-            The promise rises only after a complete file has a bookmark of this process. So an outdated file never
+            The promise rises only after a complete file has a saved position of this process. So an outdated file never
             stands beside a nodes.conf that trusts it.
             A member acknowledges only what its file has, unless it promises nothing. A full synchronisation leaves the
             promise as it is, so the member waits for its new file.

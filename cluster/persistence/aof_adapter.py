@@ -42,7 +42,7 @@ class AofAdapter(Protocol):
     def watch_child(self) -> None:
         """Watch the child process that was just forked for a rewrite."""
 
-    def base_bookmark(self) -> str:
+    def base_saved_position(self) -> str:
         """Return the position of the data set in a durable shard, for a new base; or nothing."""
 
     def file_completed(self) -> None:

@@ -157,8 +157,8 @@ def write_commands(
     count = 0
     for database in keyspace.databases:
         count = _write_database(database, write, options, progress, count)
-    if options.bookmark:
-        write(_encode((b"REPLCONF", b"GETACK", options.bookmark.encode())))
+    if options.saved_position:
+        write(_encode((b"REPLCONF", b"GETACK", options.saved_position.encode())))
 
 
 def _write_database(

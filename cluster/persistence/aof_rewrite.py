@@ -90,7 +90,7 @@ class AofRewriting:
             is_aof_base=True,
             origin="",
             incremental_fsync=settings.aof_rewrite_incremental_fsync,
-            bookmark=self._host.base_bookmark(),
+            saved_position=self._host.base_saved_position(),
         )
         return rewrite_file(
             self._keyspace,

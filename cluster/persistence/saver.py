@@ -51,7 +51,7 @@ class SnapshotScheduler:
     """Returns the current position in the replication stream, or None if no reader could use it."""
     functions: Callable[[], Sequence[bytes]] = tuple
     """Returns the sources of the function libraries, which are part of every snapshot."""
-    bookmark: Callable[[], str] = str
+    saved_position: Callable[[], str] = str
     """Returns the position of the data set in a durable shard, or nothing."""
     origin: Callable[[], str] = str
     """Returns the replication histories from which the data comes, or nothing."""
@@ -128,7 +128,7 @@ class SnapshotScheduler:
                 key_save_delay_us=settings.rdb_key_save_delay,
                 used_memory_bytes=self.memory_bytes(),
                 place=place,
-                bookmark=self.bookmark(),
+                saved_position=self.saved_position(),
                 origin=self.origin(),
                 ledger=self.ledger(),
                 indexes=self.indexes(),
@@ -148,7 +148,7 @@ class SnapshotScheduler:
 
         Without ``has_place``, the snapshot names no position in the replication stream or in a durable shard.
         """
-        options = self.options(self.place()) if has_place else self.options(None, bookmark="", origin="")
+        options = self.options(self.place()) if has_place else self.options(None, saved_position="", origin="")
         options = attrs.evolve(options, aof_stamp=self.aof_stamp())
         unix_s = clock.system_unix_ms() // 1000
         self.files_begun += 1

@@ -54,7 +54,7 @@ end."""
 PROGRESS_KEYS: Final = 1024
 """Progress is reported each time this number of keys was written."""
 LOAD_SLICE_KEYS: Final = 1000
-BOOKMARK_FIELD: Final = b"durable-bookmark"
+SAVED_POSITION_FIELD: Final = b"durable-bookmark"
 ORIGIN_FIELD: Final = b"hashslot-origin"
 LEDGER_FIELD: Final = b"hashslot-moves"
 AOF_FIELD: Final = b"hashslot-aof"
@@ -77,7 +77,7 @@ class SnapshotOptions:
     used_memory_bytes: int = 0
     place: SaveInfo | None = None
     """The position in the replication stream. None: the snapshot contains no such position."""
-    bookmark: str = ""
+    saved_position: str = ""
     """The position in a durable shard."""
     origin: str = ""
     """The replication histories from which the data comes (replication/history.py)."""
@@ -143,8 +143,8 @@ def _aux_fields(options: SnapshotOptions, unix_s: int) -> Iterator[tuple[bytes, 
         yield b"repl-offset", b"%d" % place.offset
         if place.open_slots:
             yield place.open_slots_field, place.open_slots.encode()
-    if options.bookmark:
-        yield BOOKMARK_FIELD, options.bookmark.encode()
+    if options.saved_position:
+        yield SAVED_POSITION_FIELD, options.saved_position.encode()
     if options.origin and options.include_keys:
         yield ORIGIN_FIELD, options.origin.encode()
     if options.ledger and options.include_keys:

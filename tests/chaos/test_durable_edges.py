@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.persistence.snapshot import BOOKMARK_FIELD
+from cluster.persistence.snapshot import SAVED_POSITION_FIELD
 from tests.chaos.test_durable_shards import assert_held, assert_silent, stopped
 from tests.support.clusters import ClusterFixture
 from tests.support.durable import DurableCluster
@@ -94,12 +94,12 @@ def test_a_snapshot_from_inside_a_transaction_names_no_position(cluster: Durable
     master = cluster.nodes[0]
     snapshot = Path(master.call("CONFIG", "GET", "dir")[1].decode()) / "dump.rdb"
     master.call("DEBUG", "RELOAD")
-    assert b"repl-offset" in snapshot.read_bytes() and BOOKMARK_FIELD in snapshot.read_bytes()
+    assert b"repl-offset" in snapshot.read_bytes() and SAVED_POSITION_FIELD in snapshot.read_bytes()
     with master.raw() as client:
         for request in (("MULTI",), ("INCR", "reloaded"), ("DEBUG", "RELOAD")):
             client.call(*request)
         assert client.call("EXEC") == [1, b"OK"]
-    assert b"repl-offset" not in snapshot.read_bytes() and BOOKMARK_FIELD not in snapshot.read_bytes()
+    assert b"repl-offset" not in snapshot.read_bytes() and SAVED_POSITION_FIELD not in snapshot.read_bytes()
 
 
 def test_a_link_that_is_no_member_acknowledges_nothing(cluster: DurableCluster) -> None:

@@ -24,13 +24,13 @@ def copies(shard: ShardHarness) -> int:
     return sum("Full resync from master" in line for line in shard.logs())
 
 
-def with_last_bookmark(change: Callable[[bytes], bytes | None]) -> Callable[[bytes], bytes]:
-    """Return a change for ``edit_log`` that replaces the bookmark at the end of the file. None removes it."""
+def with_last_saved_position(change: Callable[[bytes], bytes | None]) -> Callable[[bytes], bytes]:
+    """Return a change for ``edit_log`` that replaces the saved position at the end of the file. None removes it."""
 
     def edit(log: bytes) -> bytes:
-        start, bookmark = log.rindex(b"*3\r\n$8\r\nREPLCONF"), log.split(b"\r\n")[-2]
-        assert log[start:] == encode("REPLCONF", "GETACK", bookmark)
-        changed = change(bookmark)
+        start, saved_position = log.rindex(b"*3\r\n$8\r\nREPLCONF"), log.split(b"\r\n")[-2]
+        assert log[start:] == encode("REPLCONF", "GETACK", saved_position)
+        changed = change(saved_position)
         return log[:start] + (b"" if changed is None else encode("REPLCONF", "GETACK", changed))
 
     return edit
@@ -88,18 +88,22 @@ def test_replicas_that_have_loaded_a_snapshot_need_no_second_one() -> None:
     assert copies(shard) == before
 
 
-@pytest.mark.parametrize("bookmark", ["", "stale", "none {shard_config}", "{id}:9:9:0 damaged"])
+@pytest.mark.parametrize("saved_position", ["", "stale", "none {shard_config}", "{id}:9:9:0 damaged"])
 @pytest.mark.slow
 def test_a_member_keeps_its_old_file_until_its_new_data_has_a_position(
-    bookmark: str, monkeypatch: pytest.MonkeyPatch
+    saved_position: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shard = written_shard()
     master, *replicas = shard.nodes
-    stale = master.durability.files.snapshot_bookmark()
+    stale = master.durability.files.snapshot_saved_position()
     shard.write(master, 2)
     shard.settle()
-    text = stale if bookmark == "stale" else bookmark.format(id=stale.split(":")[0], shard_config=stale.split()[1])
-    monkeypatch.setattr(master.durability.files, "snapshot_bookmark", lambda: text)
+    text = (
+        stale
+        if saved_position == "stale"
+        else saved_position.format(id=stale.split(":")[0], shard_config=stale.split()[1])
+    )
+    monkeypatch.setattr(master.durability.files, "snapshot_saved_position", lambda: text)
     shard.slow_down_loads(300)
     force_copies(master)
     shard.until(lambda: any(node.is_loading for node in replicas))
@@ -165,7 +169,7 @@ def test_a_former_master_with_an_uncommitted_write_gets_a_copy(is_torn: bool) ->
     shard.write(master, 2)
     master.cut_power()
     if is_torn:
-        edit_log(master, with_last_bookmark(lambda _bookmark: None))
+        edit_log(master, with_last_saved_position(lambda _saved_position: None))
     shard.elected(replicas)
     shard.mend()
     restart(shard)
@@ -218,12 +222,12 @@ def test_a_node_that_joins_names_its_data_by_no_earlier_place() -> None:
     assert state.last_write == Place(state.replid, state.master_repl_offset)
 
 
-def test_the_bookmark_of_an_earlier_release_gives_a_position_but_no_history() -> None:
+def test_the_saved_position_of_an_earlier_release_gives_a_position_but_no_history() -> None:
     shard = written_shard()
     before = copies(shard)
     cut_power_of_all(shard)
     for node in shard.nodes:
-        edit_log(node, with_last_bookmark(lambda bookmark: b":".join(bookmark.split(b":")[:4])))
+        edit_log(node, with_last_saved_position(lambda saved_position: b":".join(saved_position.split(b":")[:4])))
     restart(shard)
     assert copies(shard) == before + 2
     assert [shard.values(node) for node in shard.nodes] == [[1]] * 3
@@ -231,12 +235,12 @@ def test_the_bookmark_of_an_earlier_release_gives_a_position_but_no_history() ->
 
 @pytest.mark.parametrize("mode", ["yes", "no"])
 @pytest.mark.slow
-def test_a_replica_continues_in_the_database_that_its_bookmark_names(mode: str) -> None:
+def test_a_replica_continues_in_the_database_that_its_saved_position_names(mode: str) -> None:
     shard = written_shard()
     replica = shard.nodes[1]
     replica.cut_power()
-    head = replica.durability.files.bookmark().encode().rpartition(b":")[0]
-    edit_log(replica, with_last_bookmark(lambda _bookmark: head + b":3"))
+    head = replica.durability.files.saved_position().encode().rpartition(b":")[0]
+    edit_log(replica, with_last_saved_position(lambda _saved_position: head + b":3"))
     set_mode(shard.nodes[0], mode)
     shard.run(500)
     replica.start()

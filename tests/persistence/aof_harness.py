@@ -55,7 +55,7 @@ class Host:
     def writes_refused_changed(self) -> None:
         self.refusals_changed += 1
 
-    def base_bookmark(self) -> str:
+    def base_saved_position(self) -> str:
         return ""
 
     def file_completed(self) -> None:

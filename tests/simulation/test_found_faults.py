@@ -183,7 +183,7 @@ def test_flushed_keys_stay_deleted_if_a_power_cut_follows_the_rewrite(preamble: 
     tell(Story(1, steps_in(steps)))
 
 
-def test_a_durable_master_syncs_the_bookmark_of_the_pass_in_which_it_shuts_down() -> None:
+def test_a_durable_master_syncs_the_saved_position_of_the_pass_in_which_it_shuts_down() -> None:
     """The write gets its mark at the end of the pass, which follows the sync of the shutdown."""
     world = given_cluster(1, 2, durable_writes="yes", appendonly=True, appendfsync="everysec")
     world.calm_down()
@@ -198,11 +198,11 @@ def test_a_durable_master_syncs_the_bookmark_of_the_pass_in_which_it_shuts_down(
 
 
 def test_the_passes_that_send_the_last_replies_append_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    """These passes follow the last sync, and the digest for nodes.conf. Here each pass has another bookmark."""
+    """These passes follow the last sync, and the digest for nodes.conf. Here each pass has another saved position."""
     world = given_cluster(1, 2, durable_writes="yes", appendonly=True, appendfsync="everysec")
     world.calm_down()
     master, numbers = world.nodes[0], itertools.count()
-    monkeypatch.setattr(master.server.durable.engine.files, "bookmark", lambda: f"changing{next(numbers)}")
+    monkeypatch.setattr(master.server.durable.engine.files, "saved_position", lambda: f"changing{next(numbers)}")
 
     master.request([["SHUTDOWN", "NOW"]], lambda _replies: None)
     world.run_while(lambda: master.is_running)

@@ -54,14 +54,14 @@ class DurableMode(ShardHooks):
         self._refusal = b""
         self._has_postponed = False
         self._has_unconfirmed_order = False
-        self._bookmark = ""
-        """The last bookmark in the append-only file."""
+        self._saved_position = ""
+        """The last saved position in the append-only file."""
         self._bookmarked_file = -1
         self._unchanged_file = (-1, -1)
         """The number and the position of the append-only file, while it has only the commands of the start."""
         self._snapshot_name = ""
         self._is_exact = True
-        """False if commands follow the last bookmark of the files that this process has loaded."""
+        """False if commands follow the last saved position of the files that this process has loaded."""
         self._set_mode()
         if not server.settings.strict_compatibility or server.settings.durable_writes != "no":
             server.commands.offer(b"client|durable")
@@ -212,7 +212,7 @@ class DurableMode(ShardHooks):
 
     def takes_marker(self, text: bytes) -> bool:
         if not self._is_loaded:
-            self._bookmark = text.decode("latin-1")
+            self._saved_position = text.decode("latin-1")
         elif not self._server.loader.is_loading and not self.drops_data_with_gap():
             try:
                 self.engine.commits.on_marker(text, clock.monotonic_ms())
@@ -337,15 +337,15 @@ class DurableMode(ShardHooks):
             self._server.engine.publish(channel, payload, is_sharded, now_ms)
 
     def _write_file(self) -> None:
-        """Write the append-only file. Each new position, and each new file, gets a bookmark."""
+        """Write the append-only file. Each new position, and each new file, gets a saved position."""
         aof, files = self._server.aof, self.engine.files
-        if files.spare_bookmark and self._unchanged_file != (aof.file_number, aof.position):
-            files.spare_bookmark = ""
-        bookmark = files.bookmark() or files.spare_bookmark or "none"
-        if bookmark != self._bookmark or aof.file_number != self._bookmarked_file:
-            self._bookmark, self._bookmarked_file = bookmark, aof.file_number
-            aof.feed([(0, [b"REPLCONF", b"GETACK", bookmark.encode()])])
-            if bookmark == files.spare_bookmark:
+        if files.spare_saved_position and self._unchanged_file != (aof.file_number, aof.position):
+            files.spare_saved_position = ""
+        saved_position = files.saved_position() or files.spare_saved_position or "none"
+        if saved_position != self._saved_position or aof.file_number != self._bookmarked_file:
+            self._saved_position, self._bookmarked_file = saved_position, aof.file_number
+            aof.feed([(0, [b"REPLCONF", b"GETACK", saved_position.encode()])])
+            if saved_position == files.spare_saved_position:
                 self._unchanged_file = aof.file_number, aof.position
         aof.flush(force=True)
 
@@ -399,24 +399,24 @@ class DurableMode(ShardHooks):
         if self.engine.shard.has_data and self._server.aof.wants_effects:
             self._write_file()
 
-    def base_bookmark(self) -> str:
-        return self.engine.files.base_bookmark()
+    def base_saved_position(self) -> str:
+        return self.engine.files.base_saved_position()
 
-    def snapshot_bookmark(self) -> str:
-        return self.engine.files.snapshot_bookmark()
+    def snapshot_saved_position(self) -> str:
+        return self.engine.files.snapshot_saved_position()
 
-    def snapshot_received(self, bookmark: str) -> None:
-        self.engine.files.snapshot_received(bookmark, clock.monotonic_ms())
+    def snapshot_received(self, saved_position: str) -> None:
+        self.engine.files.snapshot_received(saved_position, clock.monotonic_ms())
         self._set_mode()
 
     # Start and end ------------------------------------------------------------------------------------------
 
-    def snapshot_loaded(self, replid: str, offset: int, bookmark: bytes) -> None:
-        self._bookmark = bookmark.decode("latin-1")
+    def snapshot_loaded(self, replid: str, offset: int, saved_position: bytes) -> None:
+        self._saved_position = saved_position.decode("latin-1")
         self._snapshot_name = f"{replid}@{offset}"
 
-    def file_loaded(self, *, ends_with_bookmark: bool) -> None:
-        self._is_exact = ends_with_bookmark
+    def file_loaded(self, *, ends_with_saved_position: bool) -> None:
+        self._is_exact = ends_with_saved_position
 
     def data_loaded(self) -> None:
         aof, shard = self._server.aof, self.engine.shard
@@ -427,11 +427,11 @@ class DurableMode(ShardHooks):
             self.engine.failed_commands.in_file(aof.failed_command)
         files, replication = self.engine.files, self._server.replication
         now_ms, has_gap = clock.monotonic_ms(), bool(aof.failed_command)
-        files.data_loaded(self._bookmark, self._snapshot_name, now_ms, is_exact=self._is_exact, has_gap=has_gap)
+        files.data_loaded(self._saved_position, self._snapshot_name, now_ms, is_exact=self._is_exact, has_gap=has_gap)
         replication.perform(replication.engine.take())
         if shard.is_active and aof.wants_effects:
             self._write_file()
-            aof.make_durable()  # No power failure may bring back a bookmark that promises more.
+            aof.make_durable()  # No power failure may bring back a saved position that promises more.
         self._refresh(clock.monotonic_ms())
         self.wake()
 

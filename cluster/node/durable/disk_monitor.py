@@ -1,8 +1,8 @@
 """The observer of a member's disk. It tells the engine which file fails, and repairs the files when that is possible.
 
 Invariants  An error of the append-only file lasts until a complete file takes writes again.
-            No write follows a failed sync in the same set of files. A power failure could keep a later bookmark, and
-            lose the writes before it.
+            No write follows a failed sync in the same set of files. A power failure could keep a later saved position,
+            and lose the writes before it.
 """
 
 from __future__ import annotations

@@ -60,7 +60,7 @@ class ShardHooks:
         return 0
 
     def takes_marker(self, text: bytes) -> bool:
-        """Take a log marker of the master's stream, or a bookmark of the append-only file at the start, or return
+        """Take a log marker of the master's stream, or a saved position of the append-only file at the start, or return
         False.
         """
         return False
@@ -85,11 +85,11 @@ class ShardHooks:
         """Return whether a master loads its expired keys, because it is no master before it is elected."""
         return False
 
-    def base_bookmark(self) -> str:
+    def base_saved_position(self) -> str:
         """Return the position for the base of an append-only file, or nothing."""
         return ""
 
-    def snapshot_bookmark(self) -> str:
+    def snapshot_saved_position(self) -> str:
         """Return the position and the shard configuration for a snapshot, or nothing."""
         return ""
 
@@ -99,14 +99,14 @@ class ShardHooks:
     def file_begun(self) -> None:
         """Write the position into a new append-only file."""
 
-    def file_loaded(self, *, ends_with_bookmark: bool) -> None:
+    def file_loaded(self, *, ends_with_saved_position: bool) -> None:
         """Note the end of the append-only file that this process has loaded."""
 
-    def snapshot_received(self, bookmark: str) -> None:
+    def snapshot_received(self, saved_position: str) -> None:
         """Take the position from the master's snapshot, directly after its load."""
 
-    def snapshot_loaded(self, replid: str, offset: int, bookmark: bytes) -> None:
-        """Note the history and the bookmark of the snapshot with which this process starts."""
+    def snapshot_loaded(self, replid: str, offset: int, saved_position: bytes) -> None:
+        """Note the history and the saved position of the snapshot with which this process starts."""
 
     def data_loaded(self) -> None:
         """Take the position of the loaded data. Call this before the bus starts."""

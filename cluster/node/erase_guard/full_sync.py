@@ -15,7 +15,7 @@ import trio
 from cluster.node.erase_guard.evidence import Evidence
 from cluster.node.erase_guard.history_tracker import origin_of_snapshot
 from cluster.node.replication.peer_commands import PeerConnection
-from cluster.persistence.snapshot import BOOKMARK_FIELD, ORIGIN_FIELD
+from cluster.persistence.snapshot import ORIGIN_FIELD, SAVED_POSITION_FIELD
 from cluster.persistence.snapshot_head import parse_head
 from cluster.recovery.safety_snapshots import Reason
 from cluster.replication.history import Origin, Relation, Span, parse_origin, relate, with_ancestor
@@ -121,8 +121,8 @@ class OldData:
 
     def _is_of_same_durable_shard(self, aux: Mapping[bytes, bytes]) -> bool:
         """Return whether both data sets have a position in one durable shard. A takeover begins another shard."""
-        own = self._server.shard.snapshot_bookmark().partition(":")[0]
-        return bool(own) and own.encode() == aux.get(BOOKMARK_FIELD, b"").partition(b":")[0]
+        own = self._server.shard.snapshot_saved_position().partition(":")[0]
+        return bool(own) and own.encode() == aux.get(SAVED_POSITION_FIELD, b"").partition(b":")[0]
 
     def _evidence_without_history(self) -> Evidence:
         door = self._server.kept

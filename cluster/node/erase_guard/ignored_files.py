@@ -30,7 +30,7 @@ from cluster.node.persistence.file_digests import SAVE_BYTES_PER_S, SAVE_S, cont
 from cluster.persistence.aof_adapter import AofState
 from cluster.persistence.aof_manifest import manifest_name
 from cluster.persistence.rdb_reader import LoadPolicy, RdbParser, RdbSink, load_slices
-from cluster.persistence.snapshot import AOF_FIELD, BOOKMARK_FIELD, LEDGER_FIELD
+from cluster.persistence.snapshot import AOF_FIELD, LEDGER_FIELD, SAVED_POSITION_FIELD
 from cluster.persistence.snapshot_head import SnapshotHead, read_head
 from cluster.persistence.write_marker import WRITTEN_FIELD
 
@@ -303,7 +303,7 @@ class IgnoredFiles:
 
     def _is_aof_untouched(self) -> bool:
         """Return whether the AOF has no key, function or command, and no sign of earlier ones. Raises OSError."""
-        signs = (BOOKMARK_FIELD, LEDGER_FIELD, WRITTEN_FIELD)
+        signs = (SAVED_POSITION_FIELD, LEDGER_FIELD, WRITTEN_FIELD)
         return all(head.is_empty and head.aux.keys().isdisjoint(signs) for head in map(read_head, self._aof_paths()))
 
     def _folder(self) -> Folder:

@@ -105,8 +105,8 @@ class ServerAofAdapter:
     def watch_child(self) -> None:
         self._server.saving.watch_child()
 
-    def base_bookmark(self) -> str:
-        return self._server.shard.base_bookmark()
+    def base_saved_position(self) -> str:
+        return self._server.shard.base_saved_position()
 
     def file_completed(self) -> None:
         self._server.ignored_files.aof_begun()

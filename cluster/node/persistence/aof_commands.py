@@ -58,8 +58,8 @@ class LoggedCommands:
         """The commands since MULTI; None outside a transaction."""
         self.valid_up_to = 0
         """The offset at which the last executed command or transaction ends."""
-        self.ends_with_bookmark = False
-        """True if no command has followed the last bookmark of a durable shard."""
+        self.ends_with_saved_position = False
+        """True if no command has followed the last saved position of a durable shard."""
 
     def begin_file(self, name: str) -> None:
         """Start with a file. Each begins in database 0 and outside a transaction."""
@@ -113,7 +113,7 @@ class LoggedCommands:
 
     def _run(self, row: Command, argv: list[bytes]) -> None:
         session = self._session
-        self.ends_with_bookmark = row.name == b"replconf"
+        self.ends_with_saved_position = row.name == b"replconf"
         reply = self._server.handlers.call(session, row, argv, is_counted=False)
         if reply is INTERNAL_ERROR:
             raise Refused(f"Internal error while running '{_shown(row.name)}' of the append only file")

@@ -25,7 +25,7 @@ from cluster.persistence.aof_manifest import AofFile, FileKind
 from cluster.persistence.aof_reader import AofReader, BadFormat, EndOfFile
 from cluster.persistence.rdb_format import MAGIC, VALKEY_MAGIC
 from cluster.persistence.rdb_reader import RdbParser
-from cluster.persistence.snapshot import BOOKMARK_FIELD
+from cluster.persistence.snapshot import SAVED_POSITION_FIELD
 
 if TYPE_CHECKING:
     from cluster.node.persistence.snapshot_loader import Loading
@@ -106,7 +106,7 @@ class AofLoader:
                 return
             loaded_before += self._size(file.name)
             self._progress.loaded_bytes = loaded_before
-        server.shard.file_loaded(ends_with_bookmark=self._logged.ends_with_bookmark)
+        server.shard.file_loaded(ends_with_saved_position=self._logged.ends_with_saved_position)
         elapsed = max(clock.monotonic_s() - began, 1e-6)
         megabytes = loaded_before / (1024 * 1024)
         server.log.notice(
@@ -176,9 +176,9 @@ class AofLoader:
             self._server.ledger_records.snapshot_loaded(parser)
             self._server.loader.take_indexes(parser)
             self._server.saving.saver.write_marker.note_snapshot(parser.counts, parser.aux)
-            self._logged.ends_with_bookmark = BOOKMARK_FIELD in parser.aux
-            if self._logged.ends_with_bookmark:
-                self._server.shard.takes_marker(parser.aux[BOOKMARK_FIELD])
+            self._logged.ends_with_saved_position = SAVED_POSITION_FIELD in parser.aux
+            if self._logged.ends_with_saved_position:
+                self._server.shard.takes_marker(parser.aux[SAVED_POSITION_FIELD])
             offset = parser.offset
             head = parser.leftover()
             self._logged.valid_up_to = offset

@@ -14,7 +14,7 @@ from cluster.errors import RdbError, UnknownRdbFormat
 from cluster.keyspace.effects import Housekeeping
 from cluster.machine import MACHINE
 from cluster.persistence.rdb_reader import LoadCounts, LoadPolicy, RdbParser
-from cluster.persistence.snapshot import BOOKMARK_FIELD, LOAD_SLICE_KEYS, KeyspaceSink, index_commands, load_file
+from cluster.persistence.snapshot import LOAD_SLICE_KEYS, SAVED_POSITION_FIELD, KeyspaceSink, index_commands, load_file
 from cluster.scripting.functions import Collection, LibraryError
 
 if TYPE_CHECKING:
@@ -296,7 +296,7 @@ class SnapshotLoader:
         except ValueError:
             return
         if len(replid) == 40 and offset >= 0:
-            self._server.shard.snapshot_loaded(replid, offset, aux.get(BOOKMARK_FIELD, b""))
+            self._server.shard.snapshot_loaded(replid, offset, aux.get(SAVED_POSITION_FIELD, b""))
             effects = self._server.replication.engine.restore_history(
                 replid, offset, database, clock.monotonic_ms(), as_replica=self.is_replica()
             )

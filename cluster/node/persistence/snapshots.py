@@ -33,7 +33,7 @@ class Snapshots:
             memory_bytes=server.memory.used_bytes,
             place=server.replication.engine.full_sync.save_info,
             functions=server.scripting.functions.sources,
-            bookmark=lambda: server.shard.snapshot_bookmark(),  # noqa: PLW0108 - ``server.shard`` can be replaced.
+            saved_position=lambda: server.shard.snapshot_saved_position(),  # noqa: PLW0108 - ``server.shard`` can be replaced.
             origin=lambda: str(server.kept.origins.present()),
             ledger=server.ledger_records.to_save,
             indexes=lambda: () if server.search is None else server.search.commands(),

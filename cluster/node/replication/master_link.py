@@ -388,7 +388,7 @@ class ReplicaLink:
     def _snapshot_loaded(self, loaded: Loaded, streamed: bool) -> None:
         self._receiver = None
         self._perform_effects(self._connection.snapshot_loaded(loaded.database, clock.monotonic_ms()))
-        self._server.shard.snapshot_received(loaded.bookmark)
+        self._server.shard.snapshot_received(loaded.saved_position)
         if not self._closed:  # Closed if the master was changed during the load.
             self._begin_stream()
             if streamed:

@@ -30,7 +30,7 @@ from cluster.machine import MACHINE
 from cluster.node.execution.threads import in_thread
 from cluster.node.time_share import TimeShare
 from cluster.persistence.rdb_reader import SHORT_READ, Progress, RdbParser
-from cluster.persistence.snapshot import BOOKMARK_FIELD, load_file
+from cluster.persistence.snapshot import SAVED_POSITION_FIELD, load_file
 from cluster.replication.server_view import NOTED_SLOTS_FIELD, OPEN_SLOTS_FIELD
 from cluster.scripting.functions import Collection
 
@@ -50,7 +50,7 @@ class Loaded(NamedTuple):
 
     database: int
     """The database in which the stream begins."""
-    bookmark: str
+    saved_position: str
     """The position in a durable shard, or nothing."""
 
 
@@ -337,7 +337,7 @@ def _take_aux_fields(server: Server, parser: RdbParser) -> Loaded:
     if engine is not None and not engine.state.rules.commits_slots:
         text = (aux.get(OPEN_SLOTS_FIELD) or aux.get(NOTED_SLOTS_FIELD, b"")).decode("latin-1")
         engine.operations.follow_snapshot(text, clock.monotonic_ms())
-    return Loaded(_stream_database(server, parser), aux.get(BOOKMARK_FIELD, b"").decode("latin-1"))
+    return Loaded(_stream_database(server, parser), aux.get(SAVED_POSITION_FIELD, b"").decode("latin-1"))
 
 
 def _stream_database(server: Server, parser: RdbParser) -> int:

@@ -19,7 +19,7 @@ HEARTBEAT_MS: Final = 700
 """A working master gets acknowledgements within this time."""
 FORGE_MS: Final = 20
 REPEAT_MS: Final = 300
-_BOOKMARK: Final = re.compile(rb"\*3\r\n\$8\r\nREPLCONF\r\n\$6\r\nGETACK\r\n\$\d+\r\n\w+:(\d+):(\d+):[\w:-]+\r\n")
+_SAVED_POSITION: Final = re.compile(rb"\*3\r\n\$8\r\nREPLCONF\r\n\$6\r\nGETACK\r\n\$\d+\r\n\w+:(\d+):(\d+):[\w:-]+\r\n")
 _OTHER_DIR: Final = "/elsewhere"
 
 
@@ -91,12 +91,12 @@ def look(world: World, nodes: list[Node]) -> None:
 # Faults --------------------------------------------------------------------------------------------------------------
 
 
-def cut_at_bookmark(_world: World, nodes: list[Node], kept_bytes: int = 0) -> None:
-    """Cut the file of the first node, which is down, at its first bookmark that the second node lacks."""
+def cut_at_saved_position(_world: World, nodes: list[Node], kept_bytes: int = 0) -> None:
+    """Cut the file of the first node, which is down, at its first saved position that the second node lacks."""
     node, other = nodes
     files = {path: content for path, content in node.disk.files(DIR).items() if path.endswith(".incr.aof")}
     path = max(files, key=lambda path: (len(path), path))
-    for found in _BOOKMARK.finditer(files[path]):
+    for found in _SAVED_POSITION.finditer(files[path]):
         if (int(found[1]), int(found[2])) > other.shard.position:
             node.disk.write(path, files[path][: found.start() + kept_bytes])
             return
@@ -156,7 +156,7 @@ STEPS: Final[Steps] = {
     "rejoin": rejoin,
     "change-dir": for_each(change_dir),
     "look": look,
-    "cut-at-bookmark": cut_at_bookmark,
+    "cut-at-bookmark": cut_at_saved_position,
     "misspell": for_each(misspell),
     "forge-acks": forge_acks,
     # Refuse new connections of other machines to the client port, until `mend`.

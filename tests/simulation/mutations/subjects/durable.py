@@ -184,10 +184,12 @@ MUTATIONS = [
     Mutation(
         "durable-master-resumes",
         "cluster/durability/files.py",
-        "        name, _, last_bookmark =",
-        "        if shard.ctx.state.myself.is_master:\n            shard.leads = True\n"
-        "            shard.confirm_data()\n            self._commits.begin_term()\n"
-        "        name, _, last_bookmark =",
+        "        name, _, last_saved_position =",
+        "        if shard.ctx.state.myself.is_master:\n"
+        "            shard.leads = True\n"
+        "            shard.confirm_data()\n"
+        "            self._commits.begin_term()\n"
+        "        name, _, last_saved_position =",
         "a master serves after a restart without an election",
         "durable-witness",
         1,

@@ -49,8 +49,8 @@ MUTATIONS = [
     Mutation(
         "wrong-setting-erases-position",
         _MEMBER,
-        "files.bookmark() or files.spare_bookmark or",
-        "files.bookmark() or",
+        "files.saved_position() or files.spare_saved_position or",
+        "files.saved_position() or",
         "one start with a wrong setting erases the position in each member's file",
         "storage-stories",
         6,
