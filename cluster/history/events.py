@@ -79,7 +79,7 @@ class Event:
     """The number that the former master has found after its return."""
     has_more_lost: bool = False
     file: str = ""
-    """The name of a kept file that has keys which the cluster lacks."""
+    """The name of a safety snapshot that has keys which the cluster lacks."""
     missing_keys: int = 0
     """Their number; 0 if the node cannot count them."""
 

@@ -94,8 +94,8 @@ class Observer:
             self._journal.put(attrs.evolve(self._replacement, lost_writes=count, has_more_lost=has_more))
             self._replacement = None
 
-    def note_kept_file(self, name: str, missing_keys: int, now_ms: int) -> None:
-        """Note that a kept file of this node has keys which the cluster lacks."""
+    def note_safety_snapshot(self, name: str, missing_keys: int, now_ms: int) -> None:
+        """Note that a safety snapshot of this node has keys which the cluster lacks."""
         at_ms, myself = self._state.to_unix_ms(now_ms), party_of(self._state.myself)
         self._journal.put(Event(Kind.KEPT, at_ms, myself, file=name, missing_keys=missing_keys))
 

@@ -1,12 +1,12 @@
-"""Kept files as the node and ``redis-cluster-cli`` know them: their names, and their lines in INFO persistence.
+"""Safety snapshots as the node and ``redis-cluster-cli`` know them: their names, and their lines in INFO persistence.
 
 A node keeps keys in such a file before it erases them, unless another node is known to have them
 (cluster/node/erase_guard/).
 
 Names       ``lost-writes-<time>-<port>.rdb`` is an ordinary snapshot. ``lost-writes-<time>-<port>.aof`` is a folder
             with an append-only file and its manifest. Servers can share a folder, so the names have the port.
-INFO        ``kept_file<number>:name=…,reason=…,state=…,keys=…,missing=…,bytes=…``, oldest first. A node without kept
-            files has no such line.
+INFO        ``kept_file<number>:name=…,reason=…,state=…,keys=…,missing=…,bytes=…``, oldest first. A node without safety
+            snapshots has no such line.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ _REASONS: Final = {
 
 
 class State(enum.Enum):
-    """The node's verdict on a kept file."""
+    """The node's verdict on a safety snapshot."""
 
     UNCHECKED = "unchecked"
     """The node has not compared the file with the cluster yet."""
@@ -62,8 +62,8 @@ class State(enum.Enum):
 
 
 @attrs.frozen
-class KeptFile:
-    """A kept file in the folder of a node."""
+class SafetySnapshot:
+    """A safety snapshot in the folder of a node."""
 
     name: str
     reason: Reason = Reason.UNKNOWN
@@ -82,19 +82,19 @@ class KeptFile:
         )
 
 
-def from_description(text: str) -> KeptFile | None:
-    """Return the file of a line in INFO, or None if the text names no kept file. Unknown fields are ignored."""
+def from_description(text: str) -> SafetySnapshot | None:
+    """Return the file of a line in INFO, or None if the text names no safety snapshot. Unknown fields are ignored."""
     fields = {name: value for name, _, value in (part.partition("=") for part in text.strip().split(","))}
     if not NAME.fullmatch(fields.get("name", "")):
         return None
     reason = next((each for each in Reason if each.value == fields.get("reason")), Reason.UNKNOWN)
     state = next((each for each in State if each.value == fields.get("state")), State.UNCHECKED)
     keys, missing, size_bytes = (_number(fields.get(name, "")) for name in ("keys", "missing", "bytes"))
-    return KeptFile(fields["name"], reason, state, keys, missing, size_bytes)
+    return SafetySnapshot(fields["name"], reason, state, keys, missing, size_bytes)
 
 
-def listed_in(info: str) -> list[KeptFile]:
-    """Return the kept files that a reply to INFO names."""
+def listed_in(info: str) -> list[SafetySnapshot]:
+    """Return the safety snapshots that a reply to INFO names."""
     return [file for text in _INFO_LINE.findall(info) if (file := from_description(text)) is not None]
 
 

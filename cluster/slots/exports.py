@@ -5,7 +5,8 @@ Steps       The source sends a snapshot of the slots and their later writes, and
             the target's shard has answered DONE.
 Invariants  After the grant, the source serves the slots again only if the target's shard has answered UNKNOWN, or has
             left the cluster. Each attempt has a name of its own, so a late message belongs to no later attempt.
-Last copy   A release with a message is a failure: the new owner may lack the keys. So they go into a kept file first.
+Last copy   A release with a message is a failure: the new owner may lack the keys. So they go into a safety snapshot
+            first.
 Waits       Before the grant, a slow replica ends the attempt. After it, requests for the slots wait too, so the source
             goes on without that replica after a node timeout. Only the wait for the target's answer has no limit.
 Valkey      Valkey answers neither. Its claim on the bus counts as DONE, and GRANT_MS without one as UNKNOWN.

@@ -322,7 +322,7 @@ def _resources(facts: Sequence[Facts]) -> Iterator[Finding]:
 
 
 def _erased_keys(facts: Sequence[Facts]) -> Iterator[Finding]:
-    """Find kept files with keys that the cluster lacks."""
+    """Find safety snapshots with keys that the cluster lacks."""
     for fact in facts:
         for file in listed_in(fact.info):
             if file.state is State.MISSING:

@@ -1,4 +1,4 @@
-"""The files that ``restore`` reads: a backup, a folder of bare RDB files, single files, or a node's kept files.
+"""The files that ``restore`` reads: a backup, a folder of bare RDB files, single files, or a node's safety snapshots.
 
 Invariants  :meth:`Files.entries` yields each key once. If several files have a key, the copy with the highest rank
             counts, and among equal ranks that of the last file. The names of such keys are kept on disk.
@@ -91,7 +91,7 @@ class Files:
     """The unreadable files that are left out, with the reasons."""
     skipped_slots: set[int] = attrs.field(factory=set)
     skips_bare_file: bool = False  # Nothing tells the slots of such a file.
-    takes_hidden_keys: bool = False  # The copies that an atomic slot migration has left in a kept file count too.
+    takes_hidden_keys: bool = False  # The copies that an atomic slot migration has left in a safety snapshot count too.
     held: HeldFiles = attrs.field(factory=HeldFiles)
     _verified: set[str] = attrs.field(factory=set)
     _shared_slots: set[int] = attrs.field(factory=set)

@@ -27,8 +27,8 @@ from cluster.admin.nodes.node_config import read_setting
 from cluster.admin.nodes.view import load_view, report_absent
 from cluster.admin.printable import printable_name
 from cluster.admin.recovery.lost_write_groups import CHANGED, Group, doubt_about_file, group_writes
-from cluster.admin.recovery.safety_snapshot_review import KeptReview
-from cluster.admin.recovery.safety_snapshot_search import has_keys, list_kept_files
+from cluster.admin.recovery.safety_snapshot_review import SafetySnapshotReview
+from cluster.admin.recovery.safety_snapshot_search import has_keys, list_safety_snapshots
 from cluster.admin.recovery.successor import Successor, Unproven, digests_of, names_of_keys, replica_fields
 from cluster.clock import unix_ms
 from cluster.machine import MACHINE
@@ -76,7 +76,7 @@ def list_lost_writes(context: Context, contact: Address, paths: Sequence[str], *
     are_named = bool(paths)
     servers = _find_servers(context, contact, needs_all=not are_named)
     snapshots = [path for path in paths if has_keys(path)]
-    listings = list_kept_files(servers.links) if snapshots or not are_named else []
+    listings = list_safety_snapshots(servers.links) if snapshots or not are_named else []
     paths = [path for path in paths if path not in snapshots] if are_named else _find_files(context, servers)
     if not (paths or snapshots or listings or console.has_left_out):
         console.ok("No file with lost writes was found on this machine.")
@@ -84,7 +84,7 @@ def list_lost_writes(context: Context, contact: Address, paths: Sequence[str], *
             console.complain("*** Only the master and its connected replicas were asked. Name the files of others.")
     # The text files come first, because the proof for their writes lasts only minutes.
     is_complete = _list_text_files(context, servers, paths, are_named=are_named, write_back=write_back)
-    kept = KeptReview(context, contact if servers.master is None else servers.master.address, listings)
+    kept = SafetySnapshotReview(context, contact if servers.master is None else servers.master.address, listings)
     if write_back:
         kept.refuse_write_back(snapshots if are_named else None)
     elif are_named:

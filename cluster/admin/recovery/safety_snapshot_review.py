@@ -1,4 +1,5 @@
-"""lost-writes for kept files: compare their keys with the present masters, and print the commands that restore them.
+"""lost-writes for safety snapshots: compare their keys with the present masters, and print the commands that restore
+them.
 
 Invariants  Nothing is written, because a client may have deleted or changed a key on purpose.
             Memory is needed for one batch of keys. A file that its node calls quiet never makes a search fail.
@@ -66,8 +67,8 @@ class Comparison:
         )
 
 
-class KeptReview:
-    """The report on kept files. ``target`` is a node of the cluster, or the master without cluster mode."""
+class SafetySnapshotReview:
+    """The report on safety snapshots. ``target`` is a node of the cluster, or the master without cluster mode."""
 
     def __init__(self, context: Context, target: Address, listings: Sequence[Listing]) -> None:
         self._context = context
@@ -99,7 +100,7 @@ class KeptReview:
             self._pass_over(listing, f"{place}. Run the command on the node's machine, or copy the file and name it.")
 
     def refuse_write_back(self, named: Sequence[str] | None) -> None:
-        """Name the kept files, which ``--write-back`` never writes. ``named`` is None after a search."""
+        """Name the safety snapshots, which ``--write-back`` never writes. ``named`` is None after a search."""
         if named is None:
             files = [(listing.path, [listing]) for listing in self._listings]
         else:

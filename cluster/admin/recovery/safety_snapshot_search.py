@@ -1,4 +1,6 @@
-"""The kept files (cluster/recovery/safety_snapshots.py) that the nodes list, and which of them are on this machine."""
+"""The safety snapshots (cluster/recovery/safety_snapshots.py) that the nodes list, and which of them are on this
+machine.
+"""
 
 from __future__ import annotations
 
@@ -12,17 +14,17 @@ from cluster.admin.address import Address
 from cluster.admin.connection import Link, call_text
 from cluster.admin.nodes.node_config import read_setting
 from cluster.machine import MACHINE
-from cluster.recovery.safety_snapshots import AOF_SUFFIX, NAME, KeptFile, State, listed_in
+from cluster.recovery.safety_snapshots import AOF_SUFFIX, NAME, SafetySnapshot, State, listed_in
 
 
 @attrs.frozen
 class Listing:
-    """A kept file, as its node lists it."""
+    """A safety snapshot, as its node lists it."""
 
     node: Address
     path: str
     """The path on the node's machine."""
-    file: KeptFile
+    file: SafetySnapshot
 
     @property
     def is_alarm(self) -> bool:
@@ -42,8 +44,8 @@ class Listing:
         return has_size and os.path.basename(os.path.normpath(path)) == self.file.name
 
 
-def list_kept_files(links: Sequence[Link]) -> list[Listing]:
-    """Ask the nodes for their kept files. The oldest is first."""
+def list_safety_snapshots(links: Sequence[Link]) -> list[Listing]:
+    """Ask the nodes for their safety snapshots. The oldest is first."""
     listings = []
     for link in links:
         if files := listed_in(call_text(link, "INFO", "persistence")):

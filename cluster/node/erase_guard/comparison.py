@@ -1,4 +1,4 @@
-"""The comparison of a kept snapshot with the cluster: which of its keys exist nowhere.
+"""The comparison of a safety snapshot with the cluster: which of its keys exist nowhere.
 
 A node looks up the keys of its own shard in its memory, and sends EXISTS to the masters of other shards. It compares no
 values; ``redis-cluster-cli lost-writes`` does. Expired keys do not count.

@@ -1,4 +1,4 @@
-"""The kept files in a node's ``dir``: their names, their notes, and their limits.
+"""The safety snapshots in a node's ``dir``: their names, their notes, and their limits.
 
 Notes       ``<name>.note`` has the file's line of INFO, so that a restart changes no verdict. A file without a note is
             unchecked. A snapshot is ``<name>.part`` until it is complete.
@@ -20,7 +20,7 @@ import attrs
 from cluster.files.atomic_files import remove_quietly
 from cluster.machine import MACHINE
 from cluster.recovery.lost_writes_file import PREFIX
-from cluster.recovery.safety_snapshots import NAME, KeptFile, State, from_description
+from cluster.recovery.safety_snapshots import NAME, SafetySnapshot, State, from_description
 
 FILES_MAX: Final = 10
 QUIET_FILES_MAX: Final = 2
@@ -41,7 +41,7 @@ def new_name(unix_ms: int, port: int, suffix: str) -> str:
     return f"{PREFIX}{time.strftime(_TIME, time.gmtime(seconds))}.{milliseconds:03}-{port}{suffix}"
 
 
-def _age_s(file: KeptFile, unix_s: int) -> int:
+def _age_s(file: SafetySnapshot, unix_s: int) -> int:
     match = NAME.fullmatch(file.name)
     assert match is not None
     digits = match["time"].replace("-", "")
@@ -51,7 +51,7 @@ def _age_s(file: KeptFile, unix_s: int) -> int:
         return 0  # The name has no date.
 
 
-def by_worth(files: Iterable[KeptFile]) -> list[KeptFile]:
+def by_worth(files: Iterable[SafetySnapshot]) -> list[SafetySnapshot]:
     """Return the files in the order in which they go: quiet ones by age, then the others by size.
 
     So the small files of a master that restarts empty again and again never displace the first, full one.
@@ -59,11 +59,13 @@ def by_worth(files: Iterable[KeptFile]) -> list[KeptFile]:
     return sorted(files, key=lambda file: (0, 0, file.name) if _is_quiet(file) else (1, file.size_bytes, file.name))
 
 
-def _is_quiet(file: KeptFile) -> bool:
+def _is_quiet(file: SafetySnapshot) -> bool:
     return file.state is State.QUIET
 
 
-def surplus(files: Iterable[KeptFile], unix_s: int, free_bytes: int, next_bytes: int) -> tuple[KeptFile, str] | None:
+def surplus(
+    files: Iterable[SafetySnapshot], unix_s: int, free_bytes: int, next_bytes: int
+) -> tuple[SafetySnapshot, str] | None:
     """Return the file that must go next, with the cause; None within all limits.
 
     ``next_bytes``: see disk_reserve.py.
@@ -83,8 +85,11 @@ def surplus(files: Iterable[KeptFile], unix_s: int, free_bytes: int, next_bytes:
     return None
 
 
-def find_files(folder: str, port: int) -> list[KeptFile]:
-    """Return the kept files of the node with this port, and remove notes and parts without a file. Raises OSError."""
+def find_files(folder: str, port: int) -> list[SafetySnapshot]:
+    """Return the safety snapshots of the node with this port, and remove notes and parts without a file.
+
+    Raises OSError.
+    """
     names = MACHINE.files.listdir(folder)
     own = [name for name in names if (match := NAME.match(name)) and match["port"] == str(port)]
     plain = [name for name in sorted(own) if _kind_of(os.path.join(folder, name)) in (stat.S_IFREG, stat.S_IFDIR)]
@@ -105,15 +110,15 @@ def _kind_of(path: str) -> int:
         return 0
 
 
-def _read(folder: str, name: str) -> KeptFile:
+def _read(folder: str, name: str) -> SafetySnapshot:
     path, noted = os.path.join(folder, name), None
     with contextlib.suppress(OSError), MACHINE.files.open_file(path + NOTE, "rb") as note:
         noted = from_description(note.read(_NOTE_BYTES_MAX).decode("latin-1"))
-    return attrs.evolve(noted or KeptFile(name), name=name, size_bytes=size_of(path))
+    return attrs.evolve(noted or SafetySnapshot(name), name=name, size_bytes=size_of(path))
 
 
 def size_of(path: str) -> int:
-    """Return the size of a kept snapshot or folder; 0 if it cannot be read."""
+    """Return the size of a safety snapshot or folder; 0 if it cannot be read."""
     try:
         return sum(MACHINE.files.stat(each).st_size for each in _paths_in(path))
     except OSError:
@@ -125,14 +130,14 @@ def _paths_in(path: str) -> list[str]:
     return [os.path.join(path, name) for name in MACHINE.files.listdir(path)] if is_folder else [path]
 
 
-def write_note(path: str, file: KeptFile) -> None:
+def write_note(path: str, file: SafetySnapshot) -> None:
     """Write the note of a file. Without it, the next start compares the file again."""
     with contextlib.suppress(OSError), MACHINE.files.open_file(path + NOTE, "wb") as note:
         note.write(file.describe().encode() + b"\n")
 
 
 def remove(path: str) -> None:
-    """Remove a kept snapshot or folder with its note, as far as the disk allows."""
+    """Remove a safety snapshot or folder with its note, as far as the disk allows."""
     with contextlib.suppress(OSError):
         for each in _paths_in(path):
             remove_quietly(each)

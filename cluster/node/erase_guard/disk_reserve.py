@@ -1,4 +1,4 @@
-"""The room that a node's next snapshot or rewrite needs on the disk. Kept files leave that much free.
+"""The room that a node's next snapshot or rewrite needs on the disk. Safety snapshots leave that much free.
 
 The data in memory is an upper bound, but can be ten times too large. So the estimate begins with the last file.
 """

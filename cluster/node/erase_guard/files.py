@@ -1,4 +1,4 @@
-"""The kept files of a running node: it compares each with the cluster, reports the outcome, and obeys the limits.
+"""The safety snapshots of a running node: it compares each with the cluster, reports the outcome, and obeys the limits.
 
 States      A file begins as unchecked or as quiet (evidence.py). The comparison makes an unchecked file quiet, or an
             alarm. An alarm ends when the file is deleted, or when the cluster has its keys again. A quiet file stays
@@ -19,7 +19,7 @@ from cluster.errors import RdbError, reason_of
 from cluster.machine import MACHINE
 from cluster.node.erase_guard import directory
 from cluster.node.erase_guard.comparison import Comparison, Finding, Key, NotNow, has_present_data
-from cluster.recovery.safety_snapshots import INFO_FIELD, SNAPSHOT_SUFFIX, KeptFile, State
+from cluster.recovery.safety_snapshots import INFO_FIELD, SNAPSHOT_SUFFIX, SafetySnapshot, State
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -34,9 +34,9 @@ PATIENCE_MS: Final = 10_000
 
 @attrs.define
 class _Watch:
-    """A kept file, and the task that compares it."""
+    """A safety snapshot, and the task that compares it."""
 
-    file: KeptFile
+    file: SafetySnapshot
     path: str
     scope: trio.CancelScope = attrs.field(factory=trio.CancelScope)
     reader: BinaryIO | None = None
@@ -48,8 +48,8 @@ class _Watch:
             self.reader.close()
 
 
-class KeptFiles:
-    """The complete kept files of one server."""
+class SafetySnapshots:
+    """The complete safety snapshots of one server."""
 
     def __init__(self, server: Server) -> None:
         self._server = server
@@ -58,7 +58,7 @@ class KeptFiles:
     def __len__(self) -> int:
         return len(self._watches)
 
-    def all(self) -> list[KeptFile]:
+    def all(self) -> list[SafetySnapshot]:
         """Return the files, oldest first."""
         return [self._watches[name].file for name in sorted(self._watches)]
 
@@ -70,7 +70,7 @@ class KeptFiles:
         """Return the lines for INFO persistence."""
         return "".join(f"{INFO_FIELD}{number}:{file.describe()}\r\n" for number, file in enumerate(self.all()))
 
-    def add(self, path: str, file: KeptFile) -> None:
+    def add(self, path: str, file: SafetySnapshot) -> None:
         """Take a complete file, or another state for one, and compare it unless it is quiet."""
         if file.name in self._watches:
             self._watches[file.name].stop()
@@ -110,7 +110,7 @@ class KeptFiles:
         self._give_up(directory.by_worth(self.all())[0], "the disk is full")
         return True
 
-    def _give_up(self, file: KeptFile, cause: str) -> None:
+    def _give_up(self, file: SafetySnapshot, cause: str) -> None:
         self._remove(self._watches[file.name])
         if file.state is State.QUIET:
             self._server.log.notice(f"Removed the kept file {file.name}, because {cause}.")
@@ -180,8 +180,8 @@ class KeptFiles:
             text = f"may have keys that the cluster lacks, and cannot be compared with it: {reason}"
             self.raise_alarm(watch.path, watch.file, text)
 
-    def raise_alarm(self, path: str, file: KeptFile, text: str) -> None:
+    def raise_alarm(self, path: str, file: SafetySnapshot, text: str) -> None:
         """Report a file in the log and among the events. ``text`` continues a sentence about the file."""
         self._server.log.warning(f"The kept file {path} {text}. redis-cluster-cli lost-writes shows the next steps.")
         if self._server.events is not None:
-            self._server.events.note_kept_file(os.path.basename(path), file.missing)
+            self._server.events.note_safety_snapshot(os.path.basename(path), file.missing)

@@ -26,11 +26,11 @@ from cluster.machine import MACHINE
 from cluster.node.erase_guard import directory
 from cluster.node.erase_guard.disk_reserve import Room
 from cluster.node.erase_guard.evidence import Evidence, Weight
-from cluster.node.erase_guard.files import KeptFiles
+from cluster.node.erase_guard.files import SafetySnapshots
 from cluster.node.erase_guard.former_master import FormerMaster
 from cluster.node.erase_guard.history_tracker import Origins
 from cluster.node.erase_guard.writing import Writing
-from cluster.recovery.safety_snapshots import AOF_SUFFIX, SNAPSHOT_SUFFIX, KeptFile, Reason, State
+from cluster.recovery.safety_snapshots import AOF_SUFFIX, SNAPSHOT_SUFFIX, Reason, SafetySnapshot, State
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -47,11 +47,11 @@ class Door:
 
     def __init__(self, server: Server) -> None:
         self._server = server
-        self.files = KeptFiles(server)
+        self.files = SafetySnapshots(server)
         self.origins = Origins(server)
         self.former_master = FormerMaster(server)
         self.room = Room(server)
-        self._writings: dict[Writing, KeptFile] = {}
+        self._writings: dict[Writing, SafetySnapshot] = {}
         self._last: tuple[object, str] = (None, "")
         """The version of the last whole data set that was kept, and the path of its file."""
         self._saved: tuple[object, str] = (None, "")
@@ -90,7 +90,7 @@ class Door:
         if evidence.weight is Weight.PROOF or not self.is_on or not (keys := self._count(slots)):
             return None
         state = State.QUIET if evidence.weight is Weight.LIKELY else State.UNCHECKED
-        file = KeptFile("", reason, state, keys)
+        file = SafetySnapshot("", reason, state, keys)
         if slots:
             return self._fork(file, evidence, slots)
         version = self.origins.version
@@ -112,7 +112,7 @@ class Door:
         tables = [database.table for database in self._server.keyspace.databases if len(database.table)]
         return sum(sum(map(table.slot_size, slots)) if slots else len(table) for table in tables)
 
-    def _fork(self, file: KeptFile, evidence: Evidence, slots: tuple[int, ...]) -> Writing | None:
+    def _fork(self, file: SafetySnapshot, evidence: Evidence, slots: tuple[int, ...]) -> Writing | None:
         server = self._server
         if len(self._writings) >= CHILDREN_MAX:
             oldest = next(iter(self._writings))
@@ -156,7 +156,7 @@ class Door:
 
     def keep_snapshot_file(self, path: str) -> bool:
         """Give a snapshot a second name, and compare it with the cluster. Return whether it is kept."""
-        file = KeptFile("", Reason.IGNORED_FILE)
+        file = SafetySnapshot("", Reason.IGNORED_FILE)
         return self._server.settings.save_lost_writes and bool(self._link_snapshot(path, file))
 
     def keep_aof_folder(self, paths: Sequence[str]) -> bool:
@@ -170,16 +170,16 @@ class Door:
                 _link(path, os.path.join(kept, os.path.basename(path)))
             sync_folder(kept)
 
-        file = KeptFile("", Reason.IGNORED_FILE, State.MISSING)
+        file = SafetySnapshot("", Reason.IGNORED_FILE, State.MISSING)
         if kept := self._keep_as(AOF_SUFFIX, file, "the append-only file", link_all):
             self.files.raise_alarm(kept, file, "was not loaded, and may have keys that the cluster lacks")
         return bool(kept)
 
-    def _link_snapshot(self, path: str, file: KeptFile) -> str:
+    def _link_snapshot(self, path: str, file: SafetySnapshot) -> str:
         return self._keep_as(SNAPSHOT_SUFFIX, file, path, lambda kept: _link(path, kept))
 
-    def _keep_as(self, suffix: str, file: KeptFile, what: str, create: Callable[[str], None]) -> str:
-        """Let ``create`` make a kept file at a new path. Return the path, or nothing after a failure."""
+    def _keep_as(self, suffix: str, file: SafetySnapshot, what: str, create: Callable[[str], None]) -> str:
+        """Let ``create`` make a safety snapshot at a new path. Return the path, or nothing after a failure."""
         path = self._new_path(suffix)
         try:
             create(path)
@@ -213,7 +213,7 @@ class Door:
             return True
 
     def make_room(self, error_number: int | None) -> bool:
-        """Give up a kept file if another write has failed on a full disk. Return whether to repeat that write."""
+        """Give up a safety snapshot if another write has failed on a full disk. Return whether to repeat that write."""
         if error_number not in _FULL:
             return False
         if self.files.give_way():

@@ -1,4 +1,4 @@
-"""The child that writes a kept snapshot."""
+"""The child that writes a safety snapshot."""
 
 from __future__ import annotations
 

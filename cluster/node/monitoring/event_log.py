@@ -108,9 +108,9 @@ class EventLog:
         self._observer.note_lost_writes(count, has_more=has_more)
         self._must_write.set()
 
-    def note_kept_file(self, name: str, missing_keys: int) -> None:
-        """Note that a kept file has keys which the cluster lacks."""
-        self._observer.note_kept_file(name, missing_keys, clock.monotonic_ms())
+    def note_safety_snapshot(self, name: str, missing_keys: int) -> None:
+        """Note that a safety snapshot has keys which the cluster lacks."""
+        self._observer.note_safety_snapshot(name, missing_keys, clock.monotonic_ms())
         self._must_write.set()
 
     def clear(self) -> None:

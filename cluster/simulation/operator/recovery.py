@@ -24,7 +24,7 @@ from cluster.simulation.world import World
 
 _NOTICE_MS: Final = 1500
 """The time in which an operator notices that machines are gone."""
-_KEPT_FILE: Final = re.compile(rf"{DIR}/lost-writes-[^/]*\.rdb")
+_SAFETY_SNAPSHOT: Final = re.compile(rf"{DIR}/lost-writes-[^/]*\.rdb")
 
 
 # Recover without a majority ------------------------------------------------------------------------------------------
@@ -160,10 +160,12 @@ def write_back(world: World, nodes: list[Node], pause_ms: int) -> None:
 
 
 def bring_back(world: World, _nodes: list[Node], rule: str) -> None:
-    """Compare each kept file with the cluster, restore it with ``--missing`` or ``--overwrite``, and delete it."""
+    """Compare each safety snapshot with the cluster, restore it with ``--missing`` or ``--overwrite``, and delete
+    it.
+    """
     world.heal()
     for node in world.present:
-        for path in filter(_KEPT_FILE.fullmatch, node.disk.files(DIR)):
+        for path in filter(_SAFETY_SNAPSHOT.fullmatch, node.disk.files(DIR)):
             _bring_back(world, node, path, rule)
 
 

@@ -14,7 +14,7 @@ from cluster.admin.inspection.doctor import examine, examine_installation, run_d
 from cluster.admin.inspection.doctor_diagnostics import Facts, Finding, Severity, gather
 from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.view import load_view
-from cluster.recovery.safety_snapshots import KeptFile, Reason, State
+from cluster.recovery.safety_snapshots import Reason, SafetySnapshot, State
 from tests.admin.cluster_model import ModelCluster, ModelNode
 from tests.admin.fake_user import person_at
 
@@ -51,12 +51,12 @@ def test_nothing_is_found_in_a_healthy_cluster() -> None:
 
 
 @pytest.mark.parametrize("is_master", [True, False])
-def test_each_kept_file_with_missing_keys_is_an_error(is_master: bool) -> None:
+def test_each_safety_snapshot_with_missing_keys_is_an_error(is_master: bool) -> None:
     facts = facts_of(healthy())
     keeper = next(fact for fact in facts if fact.node.is_master is is_master)
     states = (State.QUIET, State.MISSING, State.UNCHECKED, State.MISSING)
     names = [f"lost-writes-20270131-030000.00{number}-7000.rdb" for number in range(4)]
-    files = [KeptFile(name, Reason.RESET, state, 9, 7) for name, state in zip(names, states, strict=True)]
+    files = [SafetySnapshot(name, Reason.RESET, state, 9, 7) for name, state in zip(names, states, strict=True)]
     changed = with_info(keeper, *(f"kept_file{number}:{file.describe()}" for number, file in enumerate(files)))
     facts[facts.index(keeper)] = attrs.evolve(changed, settings={**keeper.settings, "dir": "/my data"})
 

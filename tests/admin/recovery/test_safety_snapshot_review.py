@@ -1,4 +1,4 @@
-"""``lost-writes`` and ``restore`` with kept files and running nodes. The tests write the files, and list them."""
+"""``lost-writes`` and ``restore`` with safety snapshots and running nodes. The tests write the files, and list them."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from cluster.admin.recovery import lost_writes
 from cluster.admin.recovery.safety_snapshot_search import Listing, find_here
 from cluster.native.rdb_strings import encode_string
 from cluster.persistence.snapshot import LEDGER_FIELD
-from cluster.recovery.safety_snapshots import KeptFile, Reason, State
+from cluster.recovery.safety_snapshots import Reason, SafetySnapshot, State
 from cluster.slots.ledger import Entry, Peer, Phase, format_entry
 from tests.support.clusters import ClusterFixture, key_slot
 from tests.support.every_type import FAR_MS, LIBRARIES, run
@@ -62,7 +62,7 @@ def follow(output: str) -> None:
 
 
 def listing(path: Path, state: State, host: str = "10.0.0.1", size: int = 0) -> Listing:
-    return Listing(Address(host, 7000), str(path), KeptFile(path.name, Reason.FULL_SYNC, state, 1, 1, size))
+    return Listing(Address(host, 7000), str(path), SafetySnapshot(path.name, Reason.FULL_SYNC, state, 1, 1, size))
 
 
 def test_the_printed_commands_bring_back_what_is_missing_or_differs(
@@ -127,7 +127,7 @@ def test_hidden_keys_count_unless_another_shard_has_them(
     assert single.call("GET", "moved") == b"1"
 
 
-def test_replace_spares_the_slots_that_a_kept_file_lacks(source: Server, single: Server, tmp_path: Path) -> None:
+def test_replace_spares_the_slots_that_a_safety_snapshot_lacks(source: Server, single: Server, tmp_path: Path) -> None:
     source.call("SET", "a", 1), single.call("SET", "b", 2)
     with pytest.raises(Refused, match="would lose 1 keys"):
         tool("restore", single.address, saved(source, tmp_path / NAME), "--replace")
@@ -143,7 +143,7 @@ def test_overwrite_takes_all_values_of_the_file_and_deletes_no_key(
     assert single.call("MGET", "both", "only-file", "only-own") == [b"file", b"file", b"own"]
 
 
-def test_the_folder_of_a_node_is_restored_without_its_kept_files(
+def test_the_folder_of_a_node_is_restored_without_its_safety_snapshots(
     source: Server, single: Server, tmp_path: Path
 ) -> None:
     source.call("SET", "a", "old"), saved(source, tmp_path / NAME)
@@ -185,7 +185,7 @@ def test_a_search_fails_only_for_a_file_that_may_matter_and_was_not_compared(
         path.unlink()
     elif place == "folder":
         (path := path.with_suffix(".aof")).mkdir()
-    monkeypatch.setattr(lost_writes, "list_kept_files", lambda _links: [listing(path, state)])
+    monkeypatch.setattr(lost_writes, "list_safety_snapshots", lambda _links: [listing(path, state)])
 
     status, output = cli("lost-writes", single.address)
     assert status == (place != "here" and state is not State.QUIET)

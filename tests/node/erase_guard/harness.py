@@ -1,4 +1,4 @@
-"""Simulated servers for the tests of kept files, and a client that keeps deleting keys."""
+"""Simulated servers for the tests of safety snapshots, and a client that keeps deleting keys."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import io
 from collections.abc import Callable
 
 from cluster.persistence.rdb_entries import EntryParser
-from cluster.recovery.safety_snapshots import KeptFile, State, listed_in
+from cluster.recovery.safety_snapshots import SafetySnapshot, State, listed_in
 from cluster.simulation.machines.node import DIR, Configuration, Node
 from cluster.simulation.world import World
 
@@ -76,24 +76,24 @@ class Scene:
         return len(running) - len(replicas) == 1 and all(each.replication.state.link_up for each in replicas)
 
     def settle(self) -> None:
-        """Wait until the shard is in sync, and each of its kept files has a verdict."""
+        """Wait until the shard is in sync, and each of its safety snapshots has a verdict."""
         self.world.run(300)
         self.until(self.is_in_sync)
         self.world.run(1200)
         self.until(lambda: all(file.state is not State.UNCHECKED for file in self.kept()))
 
-    def kept(self) -> list[KeptFile]:
+    def kept(self) -> list[SafetySnapshot]:
         return [file for server in self.world.nodes if server.is_running for file in kept_by(server)]
 
     def states(self) -> list[State]:
         return [file.state for file in self.kept()]
 
 
-def kept_by(server: Node) -> list[KeptFile]:
+def kept_by(server: Node) -> list[SafetySnapshot]:
     return listed_in(server.command("INFO", "persistence", wait_ms=1000).decode())
 
 
-def keys_in(server: Node, file: KeptFile) -> set[str]:
+def keys_in(server: Node, file: SafetySnapshot) -> set[str]:
     content = server.disk.read(f"{DIR}/{file.name}", is_synced=True)
     assert content is not None
     portions = EntryParser(len(content)).portions(io.BytesIO(content))

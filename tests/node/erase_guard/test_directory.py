@@ -1,4 +1,4 @@
-"""The limits of kept files, and what a start finds in the folder."""
+"""The limits of safety snapshots, and what a start finds in the folder."""
 
 from __future__ import annotations
 
@@ -19,17 +19,17 @@ from cluster.node.erase_guard.directory import (
     surplus,
 )
 from cluster.node.erase_guard.disk_reserve import next_file_bytes
-from cluster.recovery.safety_snapshots import KeptFile, Reason, State
+from cluster.recovery.safety_snapshots import Reason, SafetySnapshot, State
 
 NOW_S = 1_800_000_000
 PLENTY = 1 << 40
 
 
-def file(age_s: int, state: State = State.MISSING, size_bytes: int = 1000) -> KeptFile:
-    return KeptFile(new_name((NOW_S - age_s) * 1000, 7000, ".rdb"), state=state, size_bytes=size_bytes)
+def file(age_s: int, state: State = State.MISSING, size_bytes: int = 1000) -> SafetySnapshot:
+    return SafetySnapshot(new_name((NOW_S - age_s) * 1000, 7000, ".rdb"), state=state, size_bytes=size_bytes)
 
 
-def next_to_go(files: list[KeptFile], free_bytes: int = PLENTY, next_bytes: int = 0) -> KeptFile | None:
+def next_to_go(files: list[SafetySnapshot], free_bytes: int = PLENTY, next_bytes: int = 0) -> SafetySnapshot | None:
     found = surplus(files, NOW_S, free_bytes, next_bytes)
     return found and found[0]
 
@@ -74,7 +74,7 @@ def test_only_the_most_valuable_file_may_be_larger_than_the_free_room() -> None:
 
 
 def test_a_name_without_a_date_has_no_age() -> None:
-    assert next_to_go([KeptFile("lost-writes-00009999-999999.000-7000.rdb")]) is None
+    assert next_to_go([SafetySnapshot("lost-writes-00009999-999999.000-7000.rdb")]) is None
 
 
 def test_a_start_finds_its_own_files_with_their_notes_and_removes_their_remains(tmp_path: Path) -> None:
@@ -82,11 +82,11 @@ def test_a_start_finds_its_own_files_with_their_notes_and_removes_their_remains(
     foreign = [new_name(0, 70000, ".rdb"), new_name(0, 7001, ".rdb.part"), new_name(0, 7000, ".txt"), f"{bare}.copy"]
     for name in (noted, bare, f"{unfinished}.part", f"{unfinished}.note", *foreign):
         (tmp_path / name).write_bytes(b"12345")
-    (tmp_path / f"{noted}.note").write_text(KeptFile(noted, Reason.RESET, State.QUIET, 7).describe())
+    (tmp_path / f"{noted}.note").write_text(SafetySnapshot(noted, Reason.RESET, State.QUIET, 7).describe())
 
     found = find_files(str(tmp_path), 7000)
 
-    assert found == [KeptFile(noted, Reason.RESET, State.QUIET, 7, 0, 5), KeptFile(bare, size_bytes=5)]
+    assert found == [SafetySnapshot(noted, Reason.RESET, State.QUIET, 7, 0, 5), SafetySnapshot(bare, size_bytes=5)]
     assert {path.name for path in tmp_path.iterdir()} == {noted, f"{noted}.note", bare, *foreign}
 
 

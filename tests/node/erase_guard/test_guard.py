@@ -6,7 +6,7 @@ import pytest
 
 from cluster.node.erase_guard import directory
 from cluster.node.erase_guard.directory import MARGIN_BYTES, remove
-from cluster.recovery.safety_snapshots import KeptFile, Reason, State
+from cluster.recovery.safety_snapshots import Reason, SafetySnapshot, State
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import DIR, PORT, Node
 from tests.node.erase_guard.harness import FILES, FULL_SYNC, SLOT, Scene, kept_by, keys_in, logged, names
@@ -26,7 +26,7 @@ def return_from_older_volume(scene: Scene) -> Node:
     return replica
 
 
-def only_file(scene: Scene, server: Node) -> KeptFile:
+def only_file(scene: Scene, server: Node) -> SafetySnapshot:
     scene.until(lambda: [file for file in kept_by(server) if file.state is not State.UNCHECKED])
     (file,) = kept_by(server)
     return file
@@ -195,7 +195,7 @@ def test_a_node_that_cannot_write_the_file_says_so_and_goes_on() -> None:
     assert not [path for path in replica.disk.files(DIR) if "lost-writes" in path]
 
 
-def test_a_kept_file_gives_way_when_the_disk_is_short() -> None:
+def test_a_safety_snapshot_gives_way_when_the_disk_is_short() -> None:
     scene = Scene.of_replication()
     replica = return_from_older_volume(scene)
     file = only_file(scene, replica)
@@ -221,7 +221,7 @@ def test_a_child_gives_way_when_the_disk_is_short() -> None:
 
 
 @both_files
-def test_a_kept_file_stays_on_a_disk_with_less_room_than_the_data_takes_in_memory(files: str) -> None:
+def test_a_safety_snapshot_stays_on_a_disk_with_less_room_than_the_data_takes_in_memory(files: str) -> None:
     scene = Scene.of_replication(files)
     scene.master.command("SET", "{b}compressible", "x" * 200_000, wait_ms=1000)
     scene.world.run(300)
@@ -233,7 +233,7 @@ def test_a_kept_file_stays_on_a_disk_with_less_room_than_the_data_takes_in_memor
     assert only_file(scene, replica).missing == 5
 
 
-def test_a_write_to_the_append_only_file_takes_the_room_of_a_kept_file(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_write_to_the_append_only_file_takes_the_room_of_a_safety_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
     """With ``appendfsync always``, a failed write would end the process."""
     scene = Scene.of_replication(appendfsync="always")
     replica = return_from_older_volume(scene)

@@ -68,7 +68,7 @@ class Story:
         return sorted(self.node.command("KEYS", "*"))
 
     def kept(self, word: bytes = b"") -> list[str]:
-        """Return the suffixes of the kept files that contain a word."""
+        """Return the suffixes of the safety snapshots that contain a word."""
         files = self.node.disk.files(DIR)
         names = {path.removeprefix(DIR).split("/")[1] for path, content in files.items() if word in content}
         return [name[-3:] for name in sorted(names) if safety_snapshots.NAME.fullmatch(name)]

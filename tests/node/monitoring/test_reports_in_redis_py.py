@@ -141,7 +141,7 @@ def test_the_reports_of_a_cluster_and_of_its_plain_ports(dialect: str) -> None:
         assert unreadable(plain_port, OF_A_NODE | OF_SENTINELS) == []
 
 
-def test_the_reports_during_a_move_and_with_a_kept_file() -> None:
+def test_the_reports_during_a_move_and_with_a_safety_snapshot() -> None:
     reports = OF_EVERY_PROCESS | {name: read for name, read in OF_A_CLUSTER.items() if name != "CLUSTER SLOTS"}
     with ClusterFixture(masters=2, save="3600 1") as cluster:
         source, target = cluster.calm().nodes
