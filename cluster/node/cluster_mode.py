@@ -174,7 +174,7 @@ class ClusterAdapter(ReplicationFacts):
     def _delete_keys_in_slots(self, slots: tuple[int, ...]) -> None:
         """Delete the keys of slots that another master now owns. Replicas get a DEL for each key (delKeysInSlot)."""
         server = self._server
-        server.kept.before_erasing(Reason.LOST_SLOTS, Evidence.NONE, slots)
+        server.erase_guard.before_erasing(Reason.LOST_SLOTS, Evidence.NONE, slots)
         if server.migrations is not None:
             server.migrations.engine.slots_lost(sum(1 << slot for slot in set(slots)))
             server.migrations.wake()
@@ -188,8 +188,8 @@ class ClusterAdapter(ReplicationFacts):
 
     def _empty_database(self, evidence: Evidence) -> None:
         """Delete all keys, also from the append-only file. With old keys, the next start would claim their slots."""
-        self._server.kept.before_erasing(Reason.RESET, evidence)
-        self._server.kept.origins.forget()
+        self._server.erase_guard.before_erasing(Reason.RESET, evidence)
+        self._server.erase_guard.origins.forget()
         self._server.tracking.all_keys_gone()
         self._server.keyspace.flush_all()
         self._server.loader.drop_indexes()

@@ -68,7 +68,7 @@ class Cron:
             (1000, self._drop_idle_clients),
             (100, server.saving.check_save_points),
             (100, server.shutdown_snapshot.check),
-            (100, server.kept.tick),
+            (100, server.erase_guard.tick),
             (1000, server.aof.retry_write),
             (100, FailingDisk(server).tick),
             (1000, lambda: server.replication.perform(server.replication.engine.cron(clock.monotonic_ms()))),

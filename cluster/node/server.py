@@ -25,7 +25,7 @@ from cluster.node.clients.timers import Timers
 from cluster.node.clients.user_changes import UserChanges
 from cluster.node.conditions import Conditions
 from cluster.node.durable.hooks import ShardHooks
-from cluster.node.erase_guard.guard import Door
+from cluster.node.erase_guard.guard import EraseGuard
 from cluster.node.erase_guard.ignored_files import IgnoredFiles
 from cluster.node.event_loop import Passes
 from cluster.node.execution.dispatch import Dispatcher
@@ -217,7 +217,7 @@ class Server:
         self.aof_adapter = ServerAofAdapter(self)
         self.aof: AppendOnlyFile = AppendOnlyFile(self.keyspace, self.settings, self.saving.saver, self.aof_adapter)
         self.aof_waits: AofWaits = AofWaits(self)
-        self.kept: Door = Door(self)
+        self.erase_guard: EraseGuard = EraseGuard(self)
         """The door through which this node erases keys on its own, and the files in which it has kept some."""
 
         # It counts the buffers of all parts above.

@@ -19,7 +19,7 @@ def next_file_bytes(memory_bytes: int, last_file_bytes: int, last_memory_bytes: 
     return min(memory_bytes, last_file_bytes * 5 // 4 + max(memory_bytes - last_memory_bytes, 0))
 
 
-class Room:
+class DiskReserve:
     """The size of the last file that had one server's whole data set, and the size of that data in memory."""
 
     def __init__(self, server: Server) -> None:

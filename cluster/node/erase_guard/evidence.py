@@ -1,4 +1,4 @@
-"""The evidence that a caller states at the door: why the keys that it erases are not the only copy."""
+"""The evidence that a caller states at the erase guard: why the keys that it erases are not the only copy."""
 
 from __future__ import annotations
 

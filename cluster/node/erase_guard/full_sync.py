@@ -67,18 +67,18 @@ class OldData:
 
     async def _decide(self, head: bytes) -> None:
         self._head = None
-        door, aux = self._server.kept, parse_head(head).aux
+        guard, aux = self._server.erase_guard, parse_head(head).aux
         ancestors = origin_of_snapshot(aux).ancestors
         # A master that knows only SYNC names no history.
         self.master_origin = Origin(None, with_ancestor(self._place, ancestors) if self._place.offset >= 0 else ())
-        if not door.is_on or not self._server.replication.has_keys():
+        if not guard.is_on or not self._server.replication.has_keys():
             return
         if ORIGIN_FIELD not in aux and self._relation() is Relation.UNRELATED:
             await self._ask_for_former_history()
-        self._writing = door.begin_keeping(Reason.FULL_SYNC, self._evidence(aux))
+        self._writing = guard.begin_keeping(Reason.FULL_SYNC, self._evidence(aux))
 
     def _relation(self) -> Relation:
-        return relate(self._server.kept.origins.present(), self.master_origin, self._place.replid)
+        return relate(self._server.erase_guard.origins.present(), self.master_origin, self._place.replid)
 
     async def _ask_for_former_history(self) -> None:
         """Add the one former history that a master of Redis, Valkey or an earlier release names in INFO."""
@@ -107,7 +107,9 @@ class OldData:
             return Evidence.CRASH
         if self._is_of_same_durable_shard(aux):
             return Evidence.ELECTION
-        return Evidence.NONE if self._server.kept.former_master.evidence() is Evidence.NONE else Evidence.FAILOVER
+        return (
+            Evidence.NONE if self._server.erase_guard.former_master.evidence() is Evidence.NONE else Evidence.FAILOVER
+        )
 
     def _is_ahead_without_writes(self) -> bool:
         """Return whether the master lacks only pings and messages, as after the failover of an idle shard."""
@@ -125,5 +127,5 @@ class OldData:
         return bool(own) and own.encode() == aux.get(SAVED_POSITION_FIELD, b"").partition(b":")[0]
 
     def _evidence_without_history(self) -> Evidence:
-        door = self._server.kept
-        return Evidence.NO_RECORD if door.origins.is_replica_without_record else door.former_master.evidence()
+        guard = self._server.erase_guard
+        return Evidence.NO_RECORD if guard.origins.is_replica_without_record else guard.former_master.evidence()

@@ -1,4 +1,4 @@
-"""``server.kept``: the door through which a node erases keys on its own.
+"""``server.erase_guard``: the erase guard through which a node erases keys on its own.
 
 Rule        A node that saves its data erases keys on its own only if another node is known to have them or their
             successors. Otherwise it first keeps them in a file. So an operator can undo a wrong decision.
@@ -24,7 +24,7 @@ from cluster.errors import reason_of
 from cluster.files.atomic_files import Replacement, sync_folder
 from cluster.machine import MACHINE
 from cluster.node.erase_guard import directory
-from cluster.node.erase_guard.disk_reserve import Room
+from cluster.node.erase_guard.disk_reserve import DiskReserve
 from cluster.node.erase_guard.evidence import Evidence, Weight
 from cluster.node.erase_guard.files import SafetySnapshots
 from cluster.node.erase_guard.former_master import FormerMaster
@@ -42,15 +42,15 @@ CHILDREN_MAX: Final = 2
 _FULL: Final = (errno.ENOSPC, errno.EDQUOT)
 
 
-class Door:
-    """The door of one server."""
+class EraseGuard:
+    """The erase guard of one server."""
 
     def __init__(self, server: Server) -> None:
         self._server = server
         self.files = SafetySnapshots(server)
         self.origins = Origins(server)
         self.former_master = FormerMaster(server)
-        self.room = Room(server)
+        self.disk_reserve = DiskReserve(server)
         self._writings: dict[Writing, SafetySnapshot] = {}
         self._last: tuple[object, str] = (None, "")
         """The version of the last whole data set that was kept, and the path of its file."""
@@ -200,9 +200,9 @@ class Door:
             self.origins.record()
         for writing in [writing for writing in self._writings if writing.has_ended()]:
             self._finish(writing)
-        self.room.look()
+        self.disk_reserve.look()
         if self.files:
-            self.files.tend(self.room.needed_bytes())
+            self.files.tend(self.disk_reserve.needed_bytes())
         if self._writings and not self._has_margin():
             self.make_room(errno.ENOSPC)
 

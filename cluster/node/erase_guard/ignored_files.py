@@ -227,7 +227,7 @@ class IgnoredFiles:
         is_settled = server.aof_adapter.has_loaded_snapshot or evidence_for_snapshot(folder, self._compare) is not None
         if not is_settled:
             server.log.warning(f"This start ignores {path}, which may have keys that the append-only file lacks.")
-            is_settled = server.kept.keep_snapshot_file(path)
+            is_settled = server.erase_guard.keep_snapshot_file(path)
         self._write_note(snapshot_digest=folder.snapshot.digest if is_settled else _NONE)
 
     def _review_aof(self, folder: Folder) -> None:
@@ -238,7 +238,7 @@ class IgnoredFiles:
                 "That file may have writes which the loaded data lacks."
             )
             manifest = server.aof.folder.path(manifest_name(server.settings.appendfilename))
-            if not server.kept.keep_aof_folder([manifest, *self._aof_paths()]):
+            if not server.erase_guard.keep_aof_folder([manifest, *self._aof_paths()]):
                 self._note = None  # No later snapshot may claim to have the data of this AOF.
                 return
         self._write_note(aof_digest=folder.aof.digest)

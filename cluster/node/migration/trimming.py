@@ -52,7 +52,7 @@ class Trimming:
             self._timer.cancel()
         for evidence, some in ((Evidence.NONE, new & unconfirmed), (Evidence.FINISHED_MOVE, new & ~unconfirmed)):
             if some:
-                self._server.kept.before_erasing(Reason.LOST_SLOTS, evidence, tuple(bits_to_slots(some)))
+                self._server.erase_guard.before_erasing(Reason.LOST_SLOTS, evidence, tuple(bits_to_slots(some)))
         if slots:
             self._continue_in(1)
 

@@ -118,7 +118,7 @@ class ServerAofAdapter:
         return self._server.shard.outlives_disk_errors()
 
     def make_room(self, error_number: int) -> bool:
-        return self._server.kept.make_room(error_number)
+        return self._server.erase_guard.make_room(error_number)
 
     def die(self) -> NoReturn:
         MACHINE.process.exit(1)
@@ -208,7 +208,7 @@ async def load_at_start(server: Server) -> bool:
         if result is not LoadResult.NOT_EXIST:
             elapsed = clock.monotonic_s() - began
             server.log.notice(f"DB loaded from append only file: {elapsed:.3f} seconds")
-            server.kept.origins.aof_loaded()
+            server.erase_guard.origins.aof_loaded()
         server.aof.open_at_start()
     except ConfigError as refusal:
         server.log.warning(str(refusal))

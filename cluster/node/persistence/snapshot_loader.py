@@ -84,7 +84,7 @@ class SnapshotLoader:
     def end_loading(self) -> None:
         """End a load that is complete or was given up."""
         if self.progress is not None:
-            self._server.kept.room.note_file(max(self.progress.total_bytes, self.progress.loaded_bytes))
+            self._server.erase_guard.disk_reserve.note_file(max(self.progress.total_bytes, self.progress.loaded_bytes))
         self.progress = None
         self.is_loading = False
         self._server.conditions.refresh()
@@ -243,7 +243,7 @@ class SnapshotLoader:
             self.take_indexes(parser)
             server.saving.saver.write_marker.note_snapshot(parser.counts, parser.aux)
             self._restore_history(parser)
-            server.kept.origins.snapshot_loaded(parser.aux)
+            server.erase_guard.origins.snapshot_loaded(parser.aux)
             # Replicas that continue from this offset still have these keys, and need the deletions.
             for database, key in expired:
                 server.replication.feed.feed([(database, Housekeeping((server.keyspace.deletion_word, key)))])

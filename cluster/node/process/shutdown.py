@@ -354,7 +354,7 @@ class Stopping:
                 server.log.warning("Error trying to save the DB. Exit anyway.")
         if self.has_saved and self._options.with_cluster:
             server.shutdown_snapshot.write_note()
-        server.kept.process_ends()
+        server.erase_guard.process_ends()
         server.shard.process_ends(has_saved=self.has_saved, with_cluster=self._options.with_cluster)
         self.remove_pid_file()
         return True

@@ -169,7 +169,7 @@ async def _serve(server: Server, in_background: bool) -> int:
             nursery.cancel_scope.cancel()  # Otherwise the bus would wait for the data forever.
             return 1
         if not server.exit_requested.is_set():
-            server.kept.start()
+            server.erase_guard.start()
             server.ignored_files.review()
             join_cluster(server)
             serve()

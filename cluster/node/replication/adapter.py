@@ -218,7 +218,7 @@ class ReplicationAdapter:
 
     def follow(self, host: str, port: int) -> None:
         """Become a replica of the master at this address, or change the master."""
-        self._server.kept.former_master.note_leaving()
+        self._server.erase_guard.former_master.note_leaving()
         self.perform(self.engine.set_master(host, port, clock.monotonic_ms()))
         self._note_master()  # RoleChanged waits for a snapshot that is being loaded.
 

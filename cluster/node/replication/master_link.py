@@ -492,7 +492,7 @@ class ReplicaLink:
         assert self._socket is not None
         master = self._replication.state.master
         assert master is not None
-        server.kept.former_master.note_arrival()
+        server.erase_guard.former_master.note_arrival()
         session = server.sessions.add(self._socket)
         session.is_master_link = True
         session.user = server.acl.superuser

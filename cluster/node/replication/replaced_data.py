@@ -32,7 +32,7 @@ def save_replaced_data(server: Server) -> bool:
             return False
     if save_file(server.keyspace, saver.folder, name, saver.options(None), unix_s, saver.log):
         log.warning(f"A copy of the replaced data is saved in {name}.")
-        server.kept.note_saved(os.path.join(saver.folder, name))
+        server.erase_guard.note_saved(os.path.join(saver.folder, name))
         return True
     log.warning("No copy of the replaced data could be saved.")
     return False

@@ -98,7 +98,7 @@ class FileReceiver:
     def __init__(self, server: Server, keep_alive: Callable[[], None]) -> None:
         self._server = server
         self._keep_alive = keep_alive
-        self._file: _TemporaryFile | None = _TemporaryFile(server.settings.dir, server.kept.make_room)
+        self._file: _TemporaryFile | None = _TemporaryFile(server.settings.dir, server.erase_guard.make_room)
         self._loading = False
 
     async def begin(self, size_bytes: int | None) -> None:

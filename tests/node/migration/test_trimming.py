@@ -31,7 +31,7 @@ class Master:
         migrations = SimpleNamespace(engine=engine, wake=lambda: self.reports.append("wake"))
         self.units: list[list[tuple[int, list[bytes]]]] = []
         dispatcher = SimpleNamespace(end_unit=lambda is_atomic: self._end_unit())
-        parts = ("keyspace", "timers", "replication", "loader", "pauses", "scripting", "reactor", "kept")
+        parts = ("keyspace", "timers", "replication", "loader", "pauses", "scripting", "reactor", "erase_guard")
         view: Any = SimpleNamespace(**{name: getattr(self.server, name) for name in parts})
         view.migrations, view.dispatcher = migrations, dispatcher
         self.trimming = Trimming(view)
