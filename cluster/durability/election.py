@@ -374,7 +374,7 @@ class Election:
         stream.required_replid = note.replid
         if stream.master is not None and stream.master.replid == note.replid:
             stream.replid = note.replid  # DEBUG CHANGE-REPL-ID on this replica has only renamed the master's history.
-        stream.places.master_is_restarted = note.is_restarted
+        stream.resume_points.master_is_restarted = note.is_restarted
         if myself.master is not master:
             ctx.state.turn_into_master(master)
             slots.assign(shard, master, claimed)

@@ -18,7 +18,7 @@ from typing import Final
 from cluster.durability.commits import Commits
 from cluster.durability.records import NOWHERE, LogIntegrity, Position, format_shard_config, parse_shard_config
 from cluster.durability.shard import Shard
-from cluster.replication.resume_points import Place
+from cluster.replication.resume_points import ResumePoint
 
 _NUMBER: Final = r"(\d{1,18})"
 _PLACE: Final = rf"([0-9a-f]{{40}}):{_NUMBER}"
@@ -81,8 +81,8 @@ class Files:
         if info is None:
             return head
         first = stream.last_write
-        present = Place(info.replid, info.offset, info.stream_database)
-        replid, offset, database = stream.places.later(info.offset) or present
+        present = ResumePoint(info.replid, info.offset, info.stream_database)
+        replid, offset, database = stream.resume_points.later(info.offset) or present
         return f"{head}:{first.replid}:{first.offset}:{replid}:{offset}:{database}"
 
     def process_ends(self, name: str, *, with_cluster: bool = False) -> None:
@@ -124,7 +124,7 @@ class Files:
         shard.save()
         if (found := self._parse(saved_position.partition(" ")[0])) is None:
             return
-        position, memory, places = found
+        position, memory, resume_points = found
         if (last := self._parse(last_saved_position)) is not None and position < last[0]:
             shard.log("my files are older than my last shutdown, so I may lack writes that I have acknowledged.")
             storage = LogIntegrity.LOST
@@ -137,8 +137,8 @@ class Files:
             return
         shard.memory = min(memory, storage)
         self._take_position(position)
-        if places is not None and is_exact:
-            self._replication.role.resume(*places, now_ms, as_replica=shard.ctx.state.myself.is_replica)
+        if resume_points is not None and is_exact:
+            self._replication.role.resume(*resume_points, now_ms, as_replica=shard.ctx.state.myself.is_replica)
 
     def snapshot_received(self, text: str, now_ms: int) -> None:
         """Take the position from the master's snapshot, directly after its load.
@@ -156,9 +156,9 @@ class Files:
             shard_config = parse_shard_config(shard_config_text)
         except ValueError:
             return
-        position, _memory, places = found
-        if places is not None and places[1][:2] == (stream.replid, stream.master_repl_offset):
-            stream.places.restore(places[0], stream.master_repl_offset, None)
+        position, _memory, resume_points = found
+        if resume_points is not None and resume_points[1][:2] == (stream.replid, stream.master_repl_offset):
+            stream.resume_points.restore(resume_points[0], stream.master_repl_offset, None)
         if position < shard.position or shard_config.shard_id != shard.shard_config.shard_id:
             return
         shard.ctx.now_ms = now_ms
@@ -172,12 +172,14 @@ class Files:
         shard.position, shard.data_set = position, self._stream.data_set_number
         shard.enter_term(position[0])
 
-    def _parse(self, saved_position: str) -> tuple[Position, LogIntegrity, tuple[Place, Place] | None] | None:
+    def _parse(
+        self, saved_position: str
+    ) -> tuple[Position, LogIntegrity, tuple[ResumePoint, ResumePoint] | None] | None:
         """Return the parts of a saved position of this shard, or None."""
         match = _SAVED_POSITION.fullmatch(saved_position)
         if match is None or match[1] != self._shard.shard_config.shard_id:
             return None
-        places = None
+        resume_points = None
         if match[5] and int(match[9]) < self._replication.settings.databases:
-            places = Place(match[5], int(match[6])), Place(match[7], int(match[8]), int(match[9]))
-        return (int(match[2]), int(match[3])), LogIntegrity(int(match[4])), places
+            resume_points = ResumePoint(match[5], int(match[6])), ResumePoint(match[7], int(match[8]), int(match[9]))
+        return (int(match[2]), int(match[3])), LogIntegrity(int(match[4])), resume_points

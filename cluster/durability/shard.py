@@ -183,7 +183,8 @@ class Shard:
         A node that returns to its shard keeps term and vote.
         """
         self._forget_data()
-        self.replication.state.places.forget()  # Outside the shard, the data set may have changed without a write.
+        # Outside the shard, the data set may have changed without a write.
+        self.replication.state.resume_points.forget()
         if shard_config.shard_id != self.shard_config.shard_id:
             self.shard_config, self.term, self.voted_for = ShardConfig(), 0, ""
         self.is_active = True

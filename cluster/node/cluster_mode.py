@@ -189,7 +189,7 @@ class ClusterAdapter(ReplicationFacts):
     def _empty_database(self, evidence: Evidence) -> None:
         """Delete all keys, also from the append-only file. With old keys, the next start would claim their slots."""
         self._server.erase_guard.before_erasing(Reason.RESET, evidence)
-        self._server.erase_guard.origins.forget()
+        self._server.erase_guard.history_tracker.forget()
         self._server.tracking.all_keys_gone()
         self._server.keyspace.flush_all()
         self._server.loader.drop_indexes()

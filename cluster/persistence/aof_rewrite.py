@@ -88,7 +88,7 @@ class AofRewriting:
         options = self._saver.options(
             None,
             is_aof_base=True,
-            origin="",
+            repl_history="",
             incremental_fsync=settings.aof_rewrite_incremental_fsync,
             saved_position=self._host.base_saved_position(),
         )

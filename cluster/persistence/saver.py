@@ -53,7 +53,7 @@ class SnapshotScheduler:
     """Returns the sources of the function libraries, which are part of every snapshot."""
     saved_position: Callable[[], str] = str
     """Returns the position of the data set in a durable shard, or nothing."""
-    origin: Callable[[], str] = str
+    repl_history: Callable[[], str] = str
     """Returns the replication histories from which the data comes, or nothing."""
     ledger: Callable[[], Sequence[Entry]] = tuple
     """Returns the entries about atomic slot migrations, which are part of every snapshot."""
@@ -129,7 +129,7 @@ class SnapshotScheduler:
                 used_memory_bytes=self.memory_bytes(),
                 place=place,
                 saved_position=self.saved_position(),
-                origin=self.origin(),
+                repl_history=self.repl_history(),
                 ledger=self.ledger(),
                 indexes=self.indexes(),
                 written_offset=self.write_marker.for_snapshot(
@@ -148,7 +148,7 @@ class SnapshotScheduler:
 
         Without ``has_place``, the snapshot names no position in the replication stream or in a durable shard.
         """
-        options = self.options(self.place()) if has_place else self.options(None, saved_position="", origin="")
+        options = self.options(self.place()) if has_place else self.options(None, saved_position="", repl_history="")
         options = attrs.evolve(options, aof_stamp=self.aof_stamp())
         unix_s = clock.system_unix_ms() // 1000
         self.files_begun += 1

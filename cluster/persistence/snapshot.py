@@ -55,7 +55,7 @@ PROGRESS_KEYS: Final = 1024
 """Progress is reported each time this number of keys was written."""
 LOAD_SLICE_KEYS: Final = 1000
 SAVED_POSITION_FIELD: Final = b"durable-bookmark"
-ORIGIN_FIELD: Final = b"hashslot-origin"
+HISTORY_FIELD: Final = b"hashslot-origin"
 LEDGER_FIELD: Final = b"hashslot-moves"
 AOF_FIELD: Final = b"hashslot-aof"
 INDEXES_FIELD: Final = b"hashslot-indexes"
@@ -79,7 +79,7 @@ class SnapshotOptions:
     """The position in the replication stream. None: the snapshot contains no such position."""
     saved_position: str = ""
     """The position in a durable shard."""
-    origin: str = ""
+    repl_history: str = ""
     """The replication histories from which the data comes (replication/history.py)."""
     ledger: Sequence[Entry] = ()
     """The atomic slot migrations that the shard knows."""
@@ -145,8 +145,8 @@ def _aux_fields(options: SnapshotOptions, unix_s: int) -> Iterator[tuple[bytes, 
             yield place.open_slots_field, place.open_slots.encode()
     if options.saved_position:
         yield SAVED_POSITION_FIELD, options.saved_position.encode()
-    if options.origin and options.include_keys:
-        yield ORIGIN_FIELD, options.origin.encode()
+    if options.repl_history and options.include_keys:
+        yield HISTORY_FIELD, options.repl_history.encode()
     if options.ledger and options.include_keys:
         yield LEDGER_FIELD, "\n".join(map(format_entry, options.ledger)).encode()
     if options.indexes and options.include_keys:

@@ -151,7 +151,7 @@ class ReplicationFeed:
     def feed_without_database(self, data: bytes) -> None:
         """Replicate an encoded command that uses no key (PING, REPLCONF GETACK)."""
         if self.active:
-            self.state.places.note_idle(self.state.replid, self.state.master_repl_offset, len(data))
+            self.state.resume_points.note_idle(self.state.replid, self.state.master_repl_offset, len(data))
             self._unsettled.append(data)
             self.state.master_repl_offset += len(data)
 
@@ -159,7 +159,7 @@ class ReplicationFeed:
         """Pass on the bytes from the master that were executed here, unchanged. Does nothing without a backlog."""
         if self.backlog is not None and data:
             if is_whole and self.state.rules.is_durable and WITHOUT_WRITES.fullmatch(data):
-                self.state.places.note_idle(self.state.replid, self.state.master_repl_offset, len(data))
+                self.state.resume_points.note_idle(self.state.replid, self.state.master_repl_offset, len(data))
             self._unsettled.append(data)
             self.state.master_repl_offset += len(data)
 

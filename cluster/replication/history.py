@@ -1,10 +1,11 @@
-"""The origin of a data set: the replication histories from which it comes, and how far it has each of them.
+"""The replication history of a data set: the replication histories from which it comes, and how far it has each of
+them.
 
-Role        Before a full synchronisation, a replica compares its origin with that of the master's snapshot. If its own
-            history is a prefix of the master's, the master has all its keys or their successors
+Role        Before a full synchronisation, a replica compares its replication history with that of the master's
+            snapshot. If its own history is a prefix of the master's, the master has all its keys or their successors
             (cluster/node/erase_guard/). Redis remembers one former replication id, and none across a restart from an
             append-only file.
-Invariants  An origin is evidence about keys only. No partial synchronisation rests on it.
+Invariants  A replication history is evidence about keys only. No partial synchronisation rests on it.
 Format      Words with blanks between them: the place, or ``-``, and then the ancestors, the latest first. Each is
             ``<replication id>:<offset>:<reach>``.
 """
@@ -56,8 +57,8 @@ class Relation(enum.Enum):
 
 
 @attrs.frozen
-class Origin:
-    """The origin of one data set."""
+class ReplicationHistory:
+    """The replication history of one data set."""
 
     place: Span | None = None
     """The span that has all writes of the data set. None if no stream has counted its last writes."""
@@ -72,13 +73,16 @@ class Origin:
         return " ".join((str(self.place or _NO_PLACE), *map(str, self.ancestors))) if self.ancestors else ""
 
 
-def parse_origin(text: str) -> Origin:
-    """Return the origin in a text. A text that is none gives the empty origin, which proves nothing."""
+def parse_history(text: str) -> ReplicationHistory:
+    """Return the replication history in a text.
+
+    A text that is none gives the empty replication history, which proves nothing.
+    """
     first, *others = text.split(" ", ANCESTORS_MAX + 1)[: ANCESTORS_MAX + 1]
     place, ancestors = _parse_span(first), [span for word in others if (span := _parse_span(word)) is not None]
     if len(ancestors) != len(others) or (place is None and first != _NO_PLACE):
-        return Origin()
-    return Origin(place, tuple(ancestors))
+        return ReplicationHistory()
+    return ReplicationHistory(place, tuple(ancestors))
 
 
 def _parse_span(word: str) -> Span | None:
@@ -93,7 +97,7 @@ def with_ancestor(latest: Span, earlier: Iterable[Span]) -> tuple[Span, ...]:
     return (longest, *(span for span in spans if span.replid != latest.replid))[:ANCESTORS_MAX]
 
 
-def relate(own: Origin, master: Origin, master_replid: str) -> Relation:
+def relate(own: ReplicationHistory, master: ReplicationHistory, master_replid: str) -> Relation:
     """Return the relation of a replica's data set to a snapshot of the history ``master_replid``."""
     place = own.place
     shared = None if place is None else master.span_of(place.replid)

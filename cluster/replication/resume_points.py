@@ -16,7 +16,7 @@ WITHOUT_WRITES: Final = re.compile(
 """The pattern of a part of the stream that has only pings, marks and requests for acknowledgements."""
 
 
-class Place(NamedTuple):
+class ResumePoint(NamedTuple):
     """A history, the offset of a byte in it, and the database that is selected behind that byte."""
 
     replid: str
@@ -24,21 +24,21 @@ class Place(NamedTuple):
     database: int = 0
 
 
-class Places:
+class ResumePoints:
     """The places that one server knows beside its present offset."""
 
     def __init__(self) -> None:
-        self._last_write = Place("", 0)
+        self._last_write = ResumePoint("", 0)
         self._idle_until = -1
         """The offset up to which no write has followed ``_last_write``."""
-        self._later: Place | None = None
+        self._later: ResumePoint | None = None
         self.master_is_restarted = False
         """True if the elected master's stream begins behind its last write, as after a restart."""
 
     def note_idle(self, replid: str, offset: int, size_bytes: int) -> None:
         """Note that bytes without a write follow ``offset``."""
         if offset != self._idle_until:
-            self._last_write = Place(replid, offset)
+            self._last_write = ResumePoint(replid, offset)
         self._idle_until = offset + size_bytes
         self._later = None
 
@@ -46,14 +46,14 @@ class Places:
         """Forget all places, because the data set or its history is replaced."""
         self._idle_until, self._later = -1, None
 
-    def restore(self, last_write: Place, offset: int, later: Place | None) -> None:
+    def restore(self, last_write: ResumePoint, offset: int, later: ResumePoint | None) -> None:
         """Note that the data set at the present ``offset`` is that of the two places."""
         self._last_write, self._idle_until, self._later = last_write, offset, later
 
-    def last_write(self, replid: str, offset: int) -> Place:
+    def last_write(self, replid: str, offset: int) -> ResumePoint:
         """Return the earliest known place with the data set of the present one."""
-        return self._last_write if offset == self._idle_until else Place(replid, offset)
+        return self._last_write if offset == self._idle_until else ResumePoint(replid, offset)
 
-    def later(self, offset: int) -> Place | None:
+    def later(self, offset: int) -> ResumePoint | None:
         """Return the place from which this server has gone back, unless the stream has grown since."""
         return self._later if offset == self._idle_until else None

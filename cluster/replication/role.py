@@ -21,7 +21,7 @@ from cluster.replication.effects import (
     UnblockClients,
 )
 from cluster.replication.feed import SUCCESSION_MS, ReplicationFeed
-from cluster.replication.resume_points import Place
+from cluster.replication.resume_points import ResumePoint
 from cluster.replication.server_view import ServerFacts
 from cluster.replication.state import LinkState, ReplicationState, Transfer
 from cluster.replication.unit_encoding import NO_DATABASE, encode_command
@@ -104,7 +104,7 @@ class Role:
         if state.rules.is_durable and self.feed.backlog is not None and not self.feed.backlog.histlen:
             # The other members of the durable shard expect a stream without a past to begin behind the last write.
             self._move_to(state.last_write, state.last_write, None, now_ms)
-        state.places.restore(state.last_write, state.master_repl_offset, None)
+        state.resume_points.restore(state.last_write, state.master_repl_offset, None)
         self._discard_cached_master()
         self._log("warning", state.shift_replication_id())
         # The replicas can continue at once, but must get the new id.
@@ -136,7 +136,7 @@ class Role:
         )
         self.state.cache_master_using_myself(now_ms, database)
 
-    def resume(self, last_write: Place, latest: Place, now_ms: int, *, as_replica: bool) -> None:
+    def resume(self, last_write: ResumePoint, latest: ResumePoint, now_ms: int, *, as_replica: bool) -> None:
         """Restore the history of a member of a durable shard at its start. Both places have the loaded data.
 
         The member goes back to its last write, where all members with the same data can join it if it is elected.
@@ -151,18 +151,18 @@ class Role:
 
     def _choose_place(self, now_ms: int) -> None:
         """Go to the place from which the master can probably continue. Only a durable shard leaves a choice."""
-        state, places = self.state, self.state.places
+        state, resume_points = self.state, self.state.resume_points
         cached = state.cached_master
         if cached is None or state.has_own_writes:
             return
-        present = Place(cached.replid, cached.applied_offset, cached.database)
-        latest = places.later(state.master_repl_offset) or present
-        goes_back = places.master_is_restarted and state.required_replid not in (None, latest.replid)
+        present = ResumePoint(cached.replid, cached.applied_offset, cached.database)
+        latest = resume_points.later(state.master_repl_offset) or present
+        goes_back = resume_points.master_is_restarted and state.required_replid not in (None, latest.replid)
         place = state.last_write if goes_back else latest
         if place != present:
             self._move_to(place, state.last_write, latest, now_ms)
 
-    def _move_to(self, place: Place, last_write: Place, latest: Place | None, now_ms: int) -> None:
+    def _move_to(self, place: ResumePoint, last_write: ResumePoint, latest: ResumePoint | None, now_ms: int) -> None:
         """Name the present data set by another of its places. The stored stream does not lead there."""
         state, feed = self.state, self.feed
         feed.disconnect_replicas()
@@ -170,7 +170,7 @@ class Role:
         state.clear_replication_id2()
         state.replid = place.replid
         state.master_repl_offset = feed.confirmed_offset = place.offset
-        state.places.restore(last_write, place.offset, latest)
+        state.resume_points.restore(last_write, place.offset, latest)
         state.cache_master_using_myself(now_ms, place.database)
         feed.create_backlog()
 

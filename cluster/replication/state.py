@@ -16,7 +16,7 @@ from random import Random
 import attrs
 
 from cluster.replication.history import Span, with_ancestor
-from cluster.replication.resume_points import Place, Places
+from cluster.replication.resume_points import ResumePoint, ResumePoints
 from cluster.shard_rules import DURABLE, ORDINARY, ShardRules
 
 REPLICATION_ID_LENGTH = 40
@@ -150,7 +150,7 @@ class ReplicationState:
     """The id of this node in its cluster, which it names to its master. Empty without cluster mode."""
     required_replid: str | None = None
     """In a durable shard: the history of the elected master, the only one to accept. Empty while none is known."""
-    places: Places = attrs.field(factory=Places, eq=False, repr=False)
+    resume_points: ResumePoints = attrs.field(factory=ResumePoints, eq=False, repr=False)
     replicas_needed: int = 0
     """In a durable shard: the number of online replicas below which a full synchronisation begins without a delay."""
     is_bootstrapping: bool = False
@@ -215,9 +215,9 @@ class ReplicationState:
         return max(client.applied_offset, 0) if client is not None else 0
 
     @property
-    def last_write(self) -> Place:
+    def last_write(self) -> ResumePoint:
         """The earliest known place in a stream that has the present data set."""
-        return self.places.last_write(self.replid, self.master_repl_offset)
+        return self.resume_points.last_write(self.replid, self.master_repl_offset)
 
     @property
     def rules(self) -> ShardRules:
@@ -236,7 +236,7 @@ class ReplicationState:
 
     def clear_replication_id2(self) -> None:
         """Forget all earlier histories, because the present one does not continue them."""
-        self.places.forget()
+        self.resume_points.forget()
         self.replid2 = NO_REPLICATION_ID
         self.second_repl_offset = NO_OFFSET
 

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from cluster.durability.records import LogIntegrity
-from cluster.replication.resume_points import WITHOUT_WRITES, Place
+from cluster.replication.resume_points import WITHOUT_WRITES, ResumePoint
 from cluster.simulation.machines.node import DIR, NODES_CONF, Node
 from tests.durability.harness import ShardHarness, edit_log, force_copies, set_mode
 from tests.support.wire import encode
@@ -219,7 +219,7 @@ def test_a_node_that_joins_names_its_data_by_no_earlier_place() -> None:
     assert state.last_write.offset < state.master_repl_offset
     replica.shard.leave()
     replica.shard.join(master.shard.shard_config)
-    assert state.last_write == Place(state.replid, state.master_repl_offset)
+    assert state.last_write == ResumePoint(state.replid, state.master_repl_offset)
 
 
 def test_the_saved_position_of_an_earlier_release_gives_a_position_but_no_history() -> None:
@@ -249,7 +249,7 @@ def test_a_replica_continues_in_the_database_that_its_saved_position_names(mode:
     assert state.cached_master is not None
     replid, offset = head.decode().split(":")[-2:]
     cached = state.cached_master
-    assert Place(cached.replid, cached.applied_offset, cached.database) == (replid, int(offset), 3)
+    assert ResumePoint(cached.replid, cached.applied_offset, cached.database) == (replid, int(offset), 3)
 
 
 def test_only_pings_and_markers_count_as_no_write() -> None:

@@ -155,14 +155,14 @@ def test_scores_that_only_c_understands_are_written_as_numbers() -> None:
             assert contents(loaded(file)) == expected
 
 
-@pytest.mark.parametrize("origin", ["commands", "an uncompressed file", "a compressed file"])
+@pytest.mark.parametrize("repl_history", ["commands", "an uncompressed file", "a compressed file"])
 @pytest.mark.slow
-def test_it_writes_the_same_commands(keyspace: Keyspace, origin: str) -> None:
+def test_it_writes_the_same_commands(keyspace: Keyspace, repl_history: str) -> None:
     """After a load, small collections are packed values."""
-    if origin != "commands":
-        file = snapshot(keyspace, SnapshotOptions(compress=origin == "a compressed file"))
+    if repl_history != "commands":
+        file = snapshot(keyspace, SnapshotOptions(compress=repl_history == "a compressed file"))
         keyspace = loaded(file)
     expected = contents(keyspace)
     with with_kernel():
         assert snapshots.command_runs is not snapshots.one_by_one
-        assert contents(keyspace if origin == "commands" else loaded(file)) == expected
+        assert contents(keyspace if repl_history == "commands" else loaded(file)) == expected

@@ -6,11 +6,19 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.replication.history import ANCESTORS_MAX, Origin, Relation, Span, parse_origin, relate, with_ancestor
+from cluster.replication.history import (
+    ANCESTORS_MAX,
+    Relation,
+    ReplicationHistory,
+    Span,
+    parse_history,
+    relate,
+    with_ancestor,
+)
 
 OLD, NEW, OTHER = "a" * 40, "b" * 40, "c" * 40
-MASTER = Origin(None, (Span.exactly(NEW, 500), Span.exactly(OLD, 100)))
-CRASHED_MASTER = Origin(None, (Span.exactly(NEW, 500), Span(OLD, 100, 150)))
+MASTER = ReplicationHistory(None, (Span.exactly(NEW, 500), Span.exactly(OLD, 100)))
+CRASHED_MASTER = ReplicationHistory(None, (Span.exactly(NEW, 500), Span(OLD, 100, 150)))
 
 
 @pytest.mark.parametrize(
@@ -30,8 +38,8 @@ CRASHED_MASTER = Origin(None, (Span.exactly(NEW, 500), Span(OLD, 100, 150)))
         (None, MASTER, Relation.UNRELATED),
     ],
 )
-def test_the_relation_to_a_master(place: Span | None, master: Origin, relation: Relation) -> None:
-    assert relate(Origin(place, MASTER.ancestors), master, NEW) is relation
+def test_the_relation_to_a_master(place: Span | None, master: ReplicationHistory, relation: Relation) -> None:
+    assert relate(ReplicationHistory(place, MASTER.ancestors), master, NEW) is relation
 
 
 def test_a_data_set_remembers_the_longer_span_of_each_of_its_latest_histories() -> None:
@@ -41,11 +49,13 @@ def test_a_data_set_remembers_the_longer_span_of_each_of_its_latest_histories() 
     assert with_ancestor(Span.exactly(NEW, 1), many) == (Span.exactly(NEW, 1), *many[:-1])
 
 
-@pytest.mark.parametrize("origin", [Origin(), MASTER, Origin(Span(OLD, 1, 2), CRASHED_MASTER.ancestors)])
-def test_an_origin_survives_its_text(origin: Origin) -> None:
-    assert parse_origin(str(origin)) == origin
+@pytest.mark.parametrize(
+    "repl_history", [ReplicationHistory(), MASTER, ReplicationHistory(Span(OLD, 1, 2), CRASHED_MASTER.ancestors)]
+)
+def test_a_repl_history_survives_its_text(repl_history: ReplicationHistory) -> None:
+    assert parse_history(str(repl_history)) == repl_history
 
 
 @given(st.text(st.sampled_from(" :-1x²\n"), min_size=1).filter(lambda text: not text.isdecimal()))
 def test_a_damaged_text_proves_nothing(damage: str) -> None:
-    assert parse_origin(f"{MASTER}{damage}") == Origin()
+    assert parse_history(f"{MASTER}{damage}") == ReplicationHistory()

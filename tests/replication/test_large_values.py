@@ -47,7 +47,7 @@ def test_a_part_of_a_value_is_no_ping() -> None:
     replication.feed.create_backlog()
     replication.feed.proxy(command(b"PING"), is_whole=False)
     state = replication.state
-    assert state.places.last_write(state.replid, state.master_repl_offset).offset == state.master_repl_offset
+    assert state.resume_points.last_write(state.replid, state.master_repl_offset).offset == state.master_repl_offset
 
 
 def test_only_small_pieces_are_joined() -> None:

@@ -17,7 +17,7 @@ from cluster.replication.effects import (
     UnblockClients,
 )
 from cluster.replication.psync import PartialResync, decide_psync
-from cluster.replication.resume_points import Place
+from cluster.replication.resume_points import ResumePoint
 from cluster.replication.state import NO_OFFSET, NO_REPLICATION_ID, FailoverState, LinkState, ReplicationState
 from tests.replication.fakes import World, command, sent, session_of
 
@@ -39,7 +39,7 @@ def given_connected_replica(offset: int = 900) -> World:
 def test_a_member_that_is_elected_before_it_has_followed_any_master_begins_a_new_history() -> None:
     """It has gone back to its last write, so other members have further bytes under the old id."""
     world = World()
-    last_write, latest = Place(MASTER_ID, 900), Place(MASTER_ID, 1000)
+    last_write, latest = ResumePoint(MASTER_ID, 900), ResumePoint(MASTER_ID, 1000)
     world.replication.role.resume(last_write, latest, world.now_ms, as_replica=True)
 
     world.input(world.replication.unset_master)

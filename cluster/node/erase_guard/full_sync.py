@@ -1,7 +1,7 @@
 """The old data set of a replica during a full synchronisation: the evidence about it, and the wait for its file.
 
-The first bytes of the master's snapshot name its origin. If they give no proof, a child writes the old data set while
-the rest arrives. The replica replaces its data only when that child has ended.
+The first bytes of the master's snapshot name its replication history. If they give no proof, a child writes the old
+data set while the rest arrives. The replica replaces its data only when that child has ended.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from cluster.node.erase_guard.evidence import Evidence
-from cluster.node.erase_guard.history_tracker import origin_of_snapshot
+from cluster.node.erase_guard.history_tracker import history_of_snapshot
 from cluster.node.replication.peer_commands import PeerConnection
-from cluster.persistence.snapshot import ORIGIN_FIELD, SAVED_POSITION_FIELD
+from cluster.persistence.snapshot import HISTORY_FIELD, SAVED_POSITION_FIELD
 from cluster.persistence.snapshot_head import parse_head
 from cluster.recovery.safety_snapshots import Reason
-from cluster.replication.history import Origin, Relation, Span, parse_origin, relate, with_ancestor
+from cluster.replication.history import Relation, ReplicationHistory, Span, parse_history, relate, with_ancestor
 from cluster.replication.lost_writes import has_writes
 
 if TYPE_CHECKING:
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 HEAD_BYTES: Final = 64 << 10
 """The beginning of a snapshot in which its auxiliary fields are sought."""
 ENQUIRY_S: Final = 0.9
-"""The longest wait for the INFO of a master whose snapshots have no origin."""
+"""The longest wait for the INFO of a master whose snapshots have no replication history."""
 IDLE_BYTES_MAX: Final = 1 << 20
 """The longest end of a stream that is searched for writes."""
 
@@ -46,7 +46,7 @@ class OldData:
         self._head: bytes | None = b""
         """The first bytes of the snapshot; None after the decision."""
         self._writing: Writing | None = None
-        self.master_origin = Origin()
+        self.master_history = ReplicationHistory()
 
     async def note_data(self, data: bytes) -> None:
         """Note the next bytes of the snapshot, and decide when its head is complete."""
@@ -68,17 +68,19 @@ class OldData:
     async def _decide(self, head: bytes) -> None:
         self._head = None
         guard, aux = self._server.erase_guard, parse_head(head).aux
-        ancestors = origin_of_snapshot(aux).ancestors
+        ancestors = history_of_snapshot(aux).ancestors
         # A master that knows only SYNC names no history.
-        self.master_origin = Origin(None, with_ancestor(self._place, ancestors) if self._place.offset >= 0 else ())
+        self.master_history = ReplicationHistory(
+            None, with_ancestor(self._place, ancestors) if self._place.offset >= 0 else ()
+        )
         if not guard.is_on or not self._server.replication.has_keys():
             return
-        if ORIGIN_FIELD not in aux and self._relation() is Relation.UNRELATED:
+        if HISTORY_FIELD not in aux and self._relation() is Relation.UNRELATED:
             await self._ask_for_former_history()
         self._writing = guard.begin_keeping(Reason.FULL_SYNC, self._evidence(aux))
 
     def _relation(self) -> Relation:
-        return relate(self._server.erase_guard.origins.present(), self.master_origin, self._place.replid)
+        return relate(self._server.erase_guard.history_tracker.present(), self.master_history, self._place.replid)
 
     async def _ask_for_former_history(self) -> None:
         """Add the one former history that a master of Redis, Valkey or an earlier release names in INFO."""
@@ -90,8 +92,8 @@ class OldData:
         await trio.lowlevel.checkpoint_if_cancelled()
         first_foreign = info.get("second_repl_offset", "")
         if info.get("master_replid") == self._place.replid and first_foreign.isdecimal() and len(first_foreign) < 20:
-            former = parse_origin(f"- {Span.exactly(info.get('master_replid2', ''), int(first_foreign) - 1)}")
-            self.master_origin = Origin(None, with_ancestor(self._place, former.ancestors))
+            former = parse_history(f"- {Span.exactly(info.get('master_replid2', ''), int(first_foreign) - 1)}")
+            self.master_history = ReplicationHistory(None, with_ancestor(self._place, former.ancestors))
 
     # The evidence, the strongest first ----------------------------------------------------------------------
 
@@ -114,7 +116,7 @@ class OldData:
     def _is_ahead_without_writes(self) -> bool:
         """Return whether the master lacks only pings and messages, as after the failover of an idle shard."""
         stream, feed = self._server.replication.state, self._server.replication.feed
-        shared = self.master_origin.span_of(stream.replid)
+        shared = self.master_history.span_of(stream.replid)
         feed.settle()
         if shared is None or feed.backlog is None or shared.offset + 1 < feed.backlog.first_byte_offset:
             return False
@@ -128,4 +130,4 @@ class OldData:
 
     def _evidence_without_history(self) -> Evidence:
         guard = self._server.erase_guard
-        return Evidence.NO_RECORD if guard.origins.is_replica_without_record else guard.former_master.evidence()
+        return Evidence.NO_RECORD if guard.history_tracker.is_replica_without_record else guard.former_master.evidence()

@@ -28,7 +28,7 @@ from cluster.node.erase_guard.disk_reserve import DiskReserve
 from cluster.node.erase_guard.evidence import Evidence, Weight
 from cluster.node.erase_guard.files import SafetySnapshots
 from cluster.node.erase_guard.former_master import FormerMaster
-from cluster.node.erase_guard.history_tracker import Origins
+from cluster.node.erase_guard.history_tracker import HistoryTracker
 from cluster.node.erase_guard.writing import Writing
 from cluster.recovery.safety_snapshots import AOF_SUFFIX, SNAPSHOT_SUFFIX, Reason, SafetySnapshot, State
 
@@ -48,7 +48,7 @@ class EraseGuard:
     def __init__(self, server: Server) -> None:
         self._server = server
         self.files = SafetySnapshots(server)
-        self.origins = Origins(server)
+        self.history_tracker = HistoryTracker(server)
         self.former_master = FormerMaster(server)
         self.disk_reserve = DiskReserve(server)
         self._writings: dict[Writing, SafetySnapshot] = {}
@@ -93,7 +93,7 @@ class EraseGuard:
         file = SafetySnapshot("", reason, state, keys)
         if slots:
             return self._fork(file, evidence, slots)
-        version = self.origins.version
+        version = self.history_tracker.version
         if self._last[0] == version:  # An earlier attempt to replace this data set has failed.
             path = self._last[1]
             file = attrs.evolve(file, name=os.path.basename(path))
@@ -128,7 +128,7 @@ class EraseGuard:
         directory.write_note(path, file)
         self._writings[writing] = file
         if not slots:
-            self._last = self.origins.version, path
+            self._last = self.history_tracker.version, path
         server.log.notice(f"Keeping {file.keys} keys in {path}: {evidence.words}.")
         return writing
 
@@ -144,13 +144,13 @@ class EraseGuard:
 
     def note_saved(self, path: str) -> None:
         """Note a snapshot of the present data set. If these keys must be kept, a link to it suffices."""
-        self._saved = self.origins.version, path
+        self._saved = self.history_tracker.version, path
 
     def process_ends(self) -> None:
-        """Wait for all children, and record the origin of the complete append-only file."""
+        """Wait for all children, and record the replication history of the complete append-only file."""
         for writing in self._writings:
             writing.block()
-        self.origins.record()
+        self.history_tracker.record()
 
     # Files that the start has ignored -----------------------------------------------------------------------
 
@@ -197,7 +197,7 @@ class EraseGuard:
     def tick(self) -> None:
         """Do the periodic work, ten times a second."""
         if not self._server.aof.sync_in_progress:  # During a sync, the kernel may block a write.
-            self.origins.record()
+            self.history_tracker.record()
         for writing in [writing for writing in self._writings if writing.has_ended()]:
             self._finish(writing)
         self.disk_reserve.look()

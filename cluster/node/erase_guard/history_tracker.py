@@ -1,10 +1,10 @@
-"""The origin of this node's data set (replication/history.py), and its way across restarts.
+"""The replication history of this node's data set (replication/history.py), and its way across restarts.
 
-Snapshots   A snapshot has its origin in an auxiliary field. Those of other servers name only their place.
+Snapshots   A snapshot has its replication history in an auxiliary field. Those of other servers name only their place.
 AOF         The append-only file stays as Redis writes it. The record ``<appendfilename>.origin`` beside it names the
-            origin of the file at some size. The cron renews the record, and a shutdown leaves an exact one.
-            After a crash, the file's further bytes tell about how much further the stream has gone.
-Invariants  The record is never synced. If it is missing, damaged or of other files, the origin is empty.
+            replication history of the file at some size. The cron renews the record, and a shutdown leaves an exact
+            one. After a crash, the file's further bytes tell about how much further the stream has gone.
+Invariants  The record is never synced. If it is missing, damaged or of other files, the replication history is empty.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.machine import MACHINE
 from cluster.persistence.aof_adapter import AofState
-from cluster.persistence.snapshot import ORIGIN_FIELD
-from cluster.replication.history import Origin, Span, parse_origin, with_ancestor
+from cluster.persistence.snapshot import HISTORY_FIELD
+from cluster.replication.history import ReplicationHistory, Span, parse_history, with_ancestor
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -30,21 +30,21 @@ _RECORD_BYTES_MAX: Final = 8192
 _CHECKSUM_BYTES: Final = 8
 
 
-def origin_of_snapshot(aux: Mapping[bytes, bytes]) -> Origin:
-    """Return the origin that the auxiliary fields of a snapshot name."""
-    if ORIGIN_FIELD in aux:
-        return parse_origin(aux[ORIGIN_FIELD].decode("latin-1"))
+def history_of_snapshot(aux: Mapping[bytes, bytes]) -> ReplicationHistory:
+    """Return the replication history that the auxiliary fields of a snapshot name."""
+    if HISTORY_FIELD in aux:
+        return parse_history(aux[HISTORY_FIELD].decode("latin-1"))
     replid, offset = (aux.get(name, b"").decode("latin-1") for name in (b"repl-id", b"repl-offset"))
-    return parse_origin(f"{replid}:{offset}:{offset} {replid}:{offset}:{offset}")
+    return parse_history(f"{replid}:{offset}:{offset} {replid}:{offset}:{offset}")
 
 
-class Origins:
-    """The origin of one server's data set."""
+class HistoryTracker:
+    """The replication history of one server's data set."""
 
     def __init__(self, server: Server) -> None:
         self._server = server
         self._stream = server.replication.state
-        self._loaded = Origin()
+        self._loaded = ReplicationHistory()
         self._loaded_version: tuple[int, int] | None = None
         self._lacks_record = False
         self._recorded: tuple[object, ...] = ()
@@ -61,17 +61,20 @@ class Origins:
         """True while the data set is the one that the start has loaded."""
         return self.version == self._loaded_version
 
-    def present(self) -> Origin:
-        """Return the origin of the data set. Its place is the earliest known one, because most nodes have that."""
+    def present(self) -> ReplicationHistory:
+        """Return the replication history of the data set.
+
+        Its place is the earliest known one, because most nodes have that.
+        """
         stream = self._stream
         place, ancestors = self._loaded.place if self.is_as_loaded else None, stream.ancestors
         if self._server.replication.feed.backlog is None:  # No stream counts the writes.
-            return Origin(place, ancestors)
+            return ReplicationHistory(place, ancestors)
         replid, offset, _database = stream.last_write
         if replid == stream.replid and offset < stream.second_repl_offset:
             replid = stream.replid2
         latest = Span.exactly(stream.replid, stream.master_repl_offset)
-        return Origin(place or Span.exactly(replid, offset), with_ancestor(latest, ancestors))
+        return ReplicationHistory(place or Span.exactly(replid, offset), with_ancestor(latest, ancestors))
 
     @property
     def is_replica_without_record(self) -> bool:
@@ -79,21 +82,21 @@ class Origins:
         return self._lacks_record and self.is_as_loaded
 
     def snapshot_loaded(self, aux: Mapping[bytes, bytes]) -> None:
-        """Take the origin of the snapshot that the start has loaded."""
-        self._start_from(origin_of_snapshot(aux))
+        """Take the replication history of the snapshot that the start has loaded."""
+        self._start_from(history_of_snapshot(aux))
 
     def aof_loaded(self) -> None:
-        """Take the origin of the append-only file that the start has loaded."""
-        origin = self._read_record()
-        self._lacks_record = not origin.ancestors and self._server.loader.is_replica()
-        self._start_from(origin)
+        """Take the replication history of the append-only file that the start has loaded."""
+        repl_history = self._read_record()
+        self._lacks_record = not repl_history.ancestors and self._server.loader.is_replica()
+        self._start_from(repl_history)
 
-    def _start_from(self, origin: Origin) -> None:
-        self._loaded, self._loaded_version = origin, self.version
-        self._stream.ancestors = origin.ancestors
+    def _start_from(self, repl_history: ReplicationHistory) -> None:
+        self._loaded, self._loaded_version = repl_history, self.version
+        self._stream.ancestors = repl_history.ancestors
 
     def forget(self) -> None:
-        """Forget the origin, because the node erases the data set and takes no other in its place."""
+        """Forget the replication history, because the node erases the data set and takes no other in its place."""
         self._loaded_version, self._stream.ancestors = None, ()
 
     # The record beside the append-only file -----------------------------------------------------------------
@@ -106,10 +109,10 @@ class Origins:
         # The heartbeats of a durable shard move the offset all the time, but its members all know the last write.
         offset = stream.last_write.offset if stream.rules.is_durable else stream.master_repl_offset
         facts = (aof.folder.manifest.base, aof.current_size, stream.replid, offset)
-        if facts == self._recorded or not (origin := str(self.present())):
+        if facts == self._recorded or not (repl_history := str(self.present())):
             return
         with contextlib.suppress(OSError):
-            text = f"{self._base_mark()} {self._aof_bytes()} {origin}".encode()
+            text = f"{self._base_mark()} {self._aof_bytes()} {repl_history}".encode()
             descriptor = MACHINE.files.open(self._record_path(), os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o644)
             try:
                 MACHINE.files.pwrite(descriptor, b"%08x %b\n" % (zlib.crc32(text), text), 0)
@@ -120,16 +123,16 @@ class Origins:
     def _is_in_a_command(self) -> bool:
         return self._server.loader.is_loading or self._server.scripting.is_busy
 
-    def _read_record(self) -> Origin:
+    def _read_record(self) -> ReplicationHistory:
         try:
             with MACHINE.files.open_file(self._record_path(), "rb") as file:
                 checksum, _, text = file.read(_RECORD_BYTES_MAX).partition(b"\n")[0].partition(b" ")
             mark, size, words = text.decode("latin-1").split(" ", 2)
             if checksum != b"%08x" % zlib.crc32(text) or mark != self._base_mark():
-                return Origin()
-            return after_growth(parse_origin(words), self._aof_bytes() - int(size))
+                return ReplicationHistory()
+            return after_growth(parse_history(words), self._aof_bytes() - int(size))
         except (OSError, ValueError):
-            return Origin()
+            return ReplicationHistory()
 
     def _aof_bytes(self) -> int:
         folder = self._server.aof.folder
@@ -152,12 +155,14 @@ class Origins:
         return self._base[1]
 
 
-def after_growth(recorded: Origin, grown_bytes: int) -> Origin:
-    """Return the origin of an append-only file that has grown by some bytes since its record, or has shrunk."""
+def after_growth(recorded: ReplicationHistory, grown_bytes: int) -> ReplicationHistory:
+    """Return the replication history of an append-only file that has grown by some bytes since its record, or has
+    shrunk.
+    """
     if not grown_bytes or not recorded.ancestors:
         return recorded
     latest, *earlier = recorded.ancestors
     span = Span(latest.replid, latest.offset, max(latest.reach + grown_bytes + SLACK_BYTES, 0))
     if grown_bytes < 0:  # After a power cut or a truncation, the file may end in any of its histories.
         span, earlier = span._replace(offset=0), []
-    return Origin(None if recorded.place is None else span, (span, *earlier))
+    return ReplicationHistory(None if recorded.place is None else span, (span, *earlier))

@@ -29,7 +29,9 @@ class Writing:
         self._server = server
         self.path = path
         # The file names no place in a stream or a durable shard: a node that loads it has a backup.
-        options = server.saving.saver.options(None, saved_position="", origin="", key_save_delay_us=0, slots=slots)
+        options = server.saving.saver.options(
+            None, saved_position="", repl_history="", key_save_delay_us=0, slots=slots
+        )
         if slots:
             options = attrs.evolve(options, ledger=(), indexes=(), functions=())
         keyspace, unix_s = server.keyspace, clock.system_unix_ms() // 1000

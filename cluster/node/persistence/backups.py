@@ -159,7 +159,7 @@ class _Backup:
     def _start_child(self) -> ChildProcess:
         keyspace, unix_s = self._server.keyspace, clock.system_unix_ms() // 1000
         # The file names no position in a stream or a durable shard, because it may be loaded anywhere.
-        options = self._server.saving.saver.options(None, saved_position="", origin="")
+        options = self._server.saving.saver.options(None, saved_position="", repl_history="")
         self._socket, other_end = MACHINE.network.socketpair()
 
         def work(reporter: ChildReporter) -> bool:

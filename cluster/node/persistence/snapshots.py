@@ -34,7 +34,7 @@ class Snapshots:
             place=server.replication.engine.full_sync.save_info,
             functions=server.scripting.functions.sources,
             saved_position=lambda: server.shard.snapshot_saved_position(),  # noqa: PLW0108 - ``server.shard`` can be replaced.
-            origin=lambda: str(server.erase_guard.origins.present()),
+            repl_history=lambda: str(server.erase_guard.history_tracker.present()),
             ledger=server.ledger_records.to_save,
             indexes=lambda: () if server.search is None else server.search.commands(),
             offset=lambda: server.replication.state.master_repl_offset,

@@ -38,7 +38,7 @@ class Aliases:
         self._replacements[_key(real)], self._reals[_key(replacement)] = replacement, real
         self._kinds.add(type(replacement))
 
-    def forget_places(self) -> None:
+    def forget_resume_points(self) -> None:
         """Search all modules again at the next exchange."""
         self._modules.clear()
 

@@ -61,7 +61,7 @@ def test_the_snapshot_of_a_running_volume_is_older_too() -> None:
     assert only_file(scene, replica).missing == 10
 
 
-def test_a_replaced_base_makes_the_record_of_the_origin_void() -> None:
+def test_a_replaced_base_makes_the_record_of_the_repl_history_void() -> None:
     scene = Scene.of_replication()
     master, replica = scene.shard
     master.command("SAVE")

@@ -232,8 +232,8 @@ MUTATIONS = [
     Mutation(
         "durable-continues-after-torn-write",
         "cluster/durability/files.py",
-        "places is not None and is_exact",
-        "places is not None",
+        "resume_points is not None and is_exact",
+        "resume_points is not None",
         "a member continues the stream with a write behind its last bookmark",
         "durable-copies",
         1,

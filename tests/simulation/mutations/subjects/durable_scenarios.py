@@ -158,7 +158,7 @@ MUTATIONS = [
     Mutation(
         "durable-restart-needs-copy",
         "cluster/durability/files.py",
-        "places is not None and is_exact",
+        "resume_points is not None and is_exact",
         "False",
         "each restart of a member costs a full copy",
         "durable-returns",
@@ -202,7 +202,7 @@ MUTATIONS = [
     Mutation(
         "durable-reset-keeps-place",
         "cluster/durability/shard.py",
-        "self.replication.state.places.forget()",
+        "self.replication.state.resume_points.forget()",
         "pass",
         "a member that returns names its data set by the last write before it left",
         test="tests/durability/test_position.py::test_a_node_that_joins_names_its_data_by_no_earlier_place",
