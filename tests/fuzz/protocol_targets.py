@@ -217,11 +217,11 @@ def handshake_target() -> Target:
     proofs = caller.feed(to_caller)
     answer = listener.feed(proofs)
     caller.feed(answer)
-    assert caller.seal is not None
-    assert listener.seal is not None
+    assert caller.authenticator is not None
+    assert listener.authenticator is not None
     samples = (
-        caller.greeting + proofs + b"".join(map(caller.seal.wrap, contents)),
-        to_caller + answer + b"".join(map(listener.seal.wrap, contents)),
+        caller.greeting + proofs + b"".join(map(caller.authenticator.wrap, contents)),
+        to_caller + answer + b"".join(map(listener.authenticator.wrap, contents)),
         DEMAND,
     )
 
@@ -232,8 +232,8 @@ def handshake_target() -> Target:
             if handshake.outcome is Outcome.OPEN:
                 handshake.feed(chunk)
                 records = handshake.rest
-            if handshake.seal is not None:
-                received += handshake.seal.unwrap(records)
+            if handshake.authenticator is not None:
+                received += handshake.authenticator.unwrap(records)
         return handshake.outcome, received
 
     def parse(data: bytes) -> object:

@@ -15,7 +15,7 @@ import pytest
 from cluster.errors import BusError, CommandError, ConfigError
 from cluster.gossip.effects import CloseLink
 from cluster.gossip.transport.listener import Entrance
-from cluster.gossip.transport.message_auth import Seal
+from cluster.gossip.transport.message_auth import MessageAuthenticator
 from cluster.gossip.wire.codec import MAX_PACKET_BYTES, MAX_SHORT_PACKET_BYTES, Discarded, FrameDecoder, encode
 from cluster.gossip.wire.messages import EMPTY, Message, MessageFlags, MessageType
 from cluster.history import events, journal
@@ -73,7 +73,7 @@ def _unproven_connections() -> None:
 
 @raises("record on a link with a [token](cluster-token.md)", BusError)
 def _record() -> None:
-    Seal(b"a", b"b").unwrap(struct.pack(">I", 64 * 1024 + 1))
+    MessageAuthenticator(b"a", b"b").unwrap(struct.pack(">I", 64 * 1024 + 1))
 
 
 @raises("`cluster-members`", ConfigError)

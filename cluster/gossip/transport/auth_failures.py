@@ -18,7 +18,7 @@ LINES_MAX: Final = 10
 RECENT_MS: Final = 2000
 
 
-class Refusals:
+class AuthFailures:
     """The record of one node."""
 
     def __init__(self) -> None:

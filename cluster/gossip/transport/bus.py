@@ -421,11 +421,11 @@ class ClusterBus:
 
     def _receive(self, connection: Connection, chunk: bytes) -> bool:
         """Pass the messages of one read to the engine. Return False if the link must be closed."""
-        link, decoder, seal = connection.link, connection.decoder, connection.seal
+        link, decoder, authenticator = connection.link, connection.decoder, connection.authenticator
         now_ms = clock.monotonic_ms()
         self.keep_alive(now_ms)
         try:
-            decoder.add(chunk if seal is None else seal.unwrap(chunk))
+            decoder.add(chunk if authenticator is None else authenticator.unwrap(chunk))
             # If the engine closes the link because of a message, the rest is ignored.
             while link.is_open and (item := decoder.take()) is not None:
                 if isinstance(item, Discarded):

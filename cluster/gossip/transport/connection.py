@@ -8,7 +8,7 @@ from typing import Final
 import trio
 
 from cluster.gossip.nodes import Link
-from cluster.gossip.transport.message_auth import RECORD_BYTES_MAX, Seal
+from cluster.gossip.transport.message_auth import RECORD_BYTES_MAX, MessageAuthenticator
 from cluster.gossip.transport.token_handshake import Handshake
 from cluster.gossip.wire.codec import FrameDecoder
 from cluster.settings import NO_TOKEN
@@ -23,6 +23,7 @@ class Connection:
     """The socket of one link, with the bytes that are still to be sent."""
 
     __slots__ = (
+        "authenticator",
         "chunks",
         "chunks_bytes",
         "decoder",
@@ -31,7 +32,6 @@ class Connection:
         "link",
         "proving",
         "scope",
-        "seal",
         "shared",
         "sock",
         "taken_bytes",
@@ -48,7 +48,7 @@ class Connection:
         """The descriptor in the bus's poller; -1 while the socket is not read."""
         self.proving: socket.socket | None = None
         """The socket of an outbound link during the handshake of the token."""
-        self.seal: Seal | None = None
+        self.authenticator: MessageAuthenticator | None = None
         self.shared = [NO_TOKEN]
         """The tokens that both ends are known to admit."""
         self.scope = trio.CancelScope()
@@ -85,8 +85,8 @@ class Connection:
         """Take over the result of a handshake. Return the bytes that have arrived after it."""
         if handshake is None:
             return b""
-        if handshake.seal is not None:
-            self.seal, self.shared = handshake.seal, handshake.shared
+        if handshake.authenticator is not None:
+            self.authenticator, self.shared = handshake.authenticator, handshake.shared
         return handshake.rest
 
     def refill(self) -> bool:
@@ -98,10 +98,10 @@ class Connection:
             data = memoryview(b"".join(self.chunks))
             self.chunks.clear()
             self.chunks_bytes = 0
-        if self.seal is None:
+        if self.authenticator is None:
             self.unsent = data
         else:  # One record at a time, so that a large message does not hold up the node.
-            self.unsent = memoryview(self.seal.wrap(data[:RECORD_BYTES_MAX]))
+            self.unsent = memoryview(self.authenticator.wrap(data[:RECORD_BYTES_MAX]))
             self.unsealed = data[RECORD_BYTES_MAX:] or _NOTHING
         return True
 

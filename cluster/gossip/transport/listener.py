@@ -100,7 +100,7 @@ class Entrance:
         self._nursery: trio.Nursery | None = None
         self._waiting: dict[str, list[Arrival]] = {}
         """The arrivals by the peer's address, the oldest first."""
-        self.refusals = auth_failures.Refusals()
+        self.refusals = auth_failures.AuthFailures()
 
     def open(self, nursery: trio.Nursery) -> None:
         self._nursery = nursery

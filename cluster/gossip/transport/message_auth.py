@@ -38,7 +38,7 @@ class _Direction:
         return mac.digest()
 
 
-class Seal:
+class MessageAuthenticator:
     """One end of a link: it signs what it sends, and checks what it receives."""
 
     __slots__ = ("_incoming", "_outgoing", "_unfinished")

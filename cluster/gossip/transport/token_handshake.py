@@ -20,7 +20,7 @@ import hmac
 from collections.abc import Sequence
 from typing import Final
 
-from cluster.gossip.transport.message_auth import MAC_BYTES, Seal
+from cluster.gossip.transport.message_auth import MAC_BYTES, MessageAuthenticator
 from cluster.settings import NO_TOKEN, TOKENS_MAX
 
 MAGIC: Final = b"HStok1"
@@ -59,7 +59,7 @@ class Handshake:
         self.outcome = Outcome.OPEN
         self.shared: list[bytes] = []
         """The tokens that both ends have, and NO_TOKEN if both admit links without a token."""
-        self.seal: Seal | None = None
+        self.authenticator: MessageAuthenticator | None = None
         """The seal for all further bytes, after the proof."""
         self.rest = b""
         """The received bytes that are no part of the handshake."""
@@ -99,7 +99,7 @@ class Handshake:
         self.outcome = Outcome.PROVEN if proven else Outcome.OTHER_TOKEN
         if proven:
             keys = [self._derive(proven[0], b"key of " + end) for end in (b"caller", b"listener")]
-            self.seal = Seal(*(keys if self._is_caller else reversed(keys)))
+            self.authenticator = MessageAuthenticator(*(keys if self._is_caller else reversed(keys)))
         if self._is_caller:
             return b""
         return b"".join(self._derive(token, b"proof of listener") if token else _NO_PROOF for token in fitting)

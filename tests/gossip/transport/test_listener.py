@@ -53,14 +53,14 @@ async def test_a_member_proves_its_token_while_a_script_runs(tmp_path: Path) -> 
         handshake = Handshake([TOKEN], bytes(NONCE_BYTES), is_caller=True)
         with bench.peer() as peer:
             peer.send(handshake.greeting)
-            while handshake.seal is None:  # No task runs, because nothing is awaited.
+            while handshake.authenticator is None:  # No task runs, because nothing is awaited.
                 bench.bus.pump()
                 if not is_quiet(peer):
                     peer.send(handshake.feed(peer.recv(1000)))
-            peer.send(handshake.seal.wrap(HELLO_BYTES))
+            peer.send(handshake.authenticator.wrap(HELLO_BYTES))
             while not bench.engine.of("message"):
                 bench.bus.pump()
-            peer.send(handshake.seal.wrap(HELLO_BYTES))
+            peer.send(handshake.authenticator.wrap(HELLO_BYTES))
             await until(lambda: len(bench.engine.of("message")) == 2)
 
 

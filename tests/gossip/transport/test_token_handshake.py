@@ -7,8 +7,8 @@ import os
 import pytest
 
 from cluster.errors import BusError
-from cluster.gossip.transport.auth_failures import LINES_MAX, LOG_PERIOD_MS, OTHER_TOKEN, RECENT_MS, Refusals
-from cluster.gossip.transport.message_auth import Seal
+from cluster.gossip.transport.auth_failures import LINES_MAX, LOG_PERIOD_MS, OTHER_TOKEN, RECENT_MS, AuthFailures
+from cluster.gossip.transport.message_auth import MessageAuthenticator
 from cluster.gossip.transport.token_handshake import NONCE_BYTES, Handshake, Outcome
 from cluster.settings import NO_TOKEN
 
@@ -27,12 +27,12 @@ def shake(caller: Handshake, listener: Handshake) -> list[bytes]:
     return steps[:4]
 
 
-def seals() -> tuple[Seal, Seal]:
+def authenticators() -> tuple[MessageAuthenticator, MessageAuthenticator]:
     caller, listener = end(A, is_caller=True), end(A, is_caller=False)
     shake(caller, listener)
-    assert caller.seal is not None
-    assert listener.seal is not None
-    return caller.seal, listener.seal
+    assert caller.authenticator is not None
+    assert listener.authenticator is not None
+    return caller.authenticator, listener.authenticator
 
 
 @pytest.mark.parametrize(
@@ -48,9 +48,9 @@ def test_both_ends_find_the_tokens_that_they_share(mine: list[bytes], theirs: li
     assert set(caller.shared) == set(listener.shared) == shared
     assert caller.outcome is listener.outcome is (Outcome.PROVEN if shared - {NO_TOKEN} else Outcome.OTHER_TOKEN)
     assert not any(token in sent for token in (A, B, C))
-    if caller.seal and listener.seal:
-        assert listener.seal.unwrap(caller.seal.wrap(b"ping")) == b"ping"
-        assert caller.seal.unwrap(listener.seal.wrap(b"pong")) == b"pong"
+    if caller.authenticator and listener.authenticator:
+        assert listener.authenticator.unwrap(caller.authenticator.wrap(b"ping")) == b"ping"
+        assert caller.authenticator.unwrap(listener.authenticator.wrap(b"pong")) == b"pong"
 
 
 def test_a_caller_without_the_token_gets_nothing_that_depends_on_it() -> None:
@@ -73,19 +73,19 @@ def test_a_caller_does_not_take_its_own_proof() -> None:
     caller = end(A, is_caller=True)
     caller.feed(caller.feed(caller.greeting))
 
-    assert (caller.outcome, caller.seal) == (Outcome.OTHER_TOKEN, None)
+    assert (caller.outcome, caller.authenticator) == (Outcome.OTHER_TOKEN, None)
 
 
 @pytest.mark.parametrize("fault", ["repeated", "reordered", "reflected", "changed", "of another link"])
 def test_a_record_counts_only_in_its_place(fault: str) -> None:
-    mine, theirs = seals()
+    mine, theirs = authenticators()
     first, second = mine.wrap(b"one"), mine.wrap(b"two")
     stream = {
         "repeated": first + first,
         "reordered": second + first,
         "reflected": theirs.wrap(b"one"),
         "changed": first.replace(b"one", b"won"),
-        "of another link": seals()[0].wrap(b"one"),
+        "of another link": authenticators()[0].wrap(b"one"),
     }[fault]
 
     with pytest.raises(BusError):
@@ -93,14 +93,14 @@ def test_a_record_counts_only_in_its_place(fault: str) -> None:
 
 
 def test_no_byte_of_a_record_is_returned_before_its_end() -> None:
-    mine, theirs = seals()
+    mine, theirs = authenticators()
     record = mine.wrap(b"one")
 
     assert [theirs.unwrap(record[:-1]), theirs.unwrap(record[-1:] + mine.wrap(b"two"))] == [b"", b"onetwo"]
 
 
 def test_refusals_are_all_counted_and_seldom_logged() -> None:
-    refusals = Refusals()
+    refusals = AuthFailures()
     assert list(refusals.info_lines([NO_TOKEN], 1)) == []
     assert [len(refusals.note("10.0.0.1", 17000, OTHER_TOKEN, 1)) for _ in range(3)] == [1, 0, 0]
     assert sum(len(refusals.note(f"10.0.1.{host}", None, OTHER_TOKEN, 1)) for host in range(50)) == LINES_MAX - 1
