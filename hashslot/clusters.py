@@ -114,7 +114,7 @@ class Cluster(ServerSet):
     @property
     def url(self) -> str:
         """The URL of one node. Cluster clients ask this node for the others."""
-        return self._entrance().server.url
+        return self._endpoint().server.url
 
     def slot_of(self, key: str | bytes) -> int:
         """Return the hash slot of a key."""

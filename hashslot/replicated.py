@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, Unpack
 from hashslot.access import Access, Login
 from hashslot.directives import quoted, values_of, word_of
 from hashslot.errors import ReplyError
-from hashslot.libraries import Entrance, sentinel_client, sentinel_url
+from hashslot.libraries import Endpoint, sentinel_client, sentinel_url
 from hashslot.lifecycle import Options
 from hashslot.server import Server, ask_all, fields, successors_among
 from hashslot.server_set import AnyServer, ServerSet
@@ -81,10 +81,10 @@ class Replication(ServerSet):
         """Choose among several servers that call themselves master."""
         return masters[0]
 
-    def _entrance(self) -> Entrance:
+    def _endpoint(self) -> Endpoint:
         with contextlib.suppress(LookupError):
-            return Entrance(self.master)
-        return Entrance(self.nodes[0])
+            return Endpoint(self.master)
+        return Endpoint(self.nodes[0])
 
     def master_of(self, key: str | bytes | int) -> Server:
         """Return the master. The key does not matter, but a test can use this method with all kinds of sets."""
@@ -334,10 +334,10 @@ class Sentinel(Replication):
     @property
     def url(self) -> str:
         """The URL of the Sentinels for Celery and Kombu: ``sentinel://host:port;sentinel://host:port``."""
-        return sentinel_url(Entrance(self.nodes[0], self.sentinels))
+        return sentinel_url(Endpoint(self.nodes[0], self.sentinels))
 
-    def _entrance(self) -> Entrance:
-        return Entrance(super()._entrance().server, self.sentinels, self.service_name)
+    def _endpoint(self) -> Endpoint:
+        return Endpoint(super()._endpoint().server, self.sentinels, self.service_name)
 
     @property
     def environment(self) -> dict[str, str]:
@@ -352,4 +352,4 @@ class Sentinel(Replication):
 
     def sentinel_client(self, **options: Any) -> redis.sentinel.Sentinel:
         """Return a ``redis.sentinel.Sentinel``; ``options`` are its arguments for connections to the master."""
-        return sentinel_client(Entrance(self.nodes[0], self.sentinels), options)
+        return sentinel_client(Endpoint(self.nodes[0], self.sentinels), options)

@@ -99,8 +99,8 @@ class ServerSet(Resettable):
     @property
     def environment(self) -> dict[str, str]:
         """Environment variables for an application under test."""
-        entrance = self._entrance()
-        server = entrance.server
+        endpoint = self._endpoint()
+        server = endpoint.server
         variables = {
             "REDIS_URL": self.url,
             "REDIS_PLAIN_URL": server.plain_url,
@@ -109,7 +109,7 @@ class ServerSet(Resettable):
             "REDIS_NODES": ",".join(self.addresses),
             "REDIS_USERNAME": server.access.application.username,
             "REDIS_PASSWORD": server.password,
-            "IOREDIS_OPTIONS": json.dumps(libraries.SETTINGS["ioredis"](entrance)),
+            "IOREDIS_OPTIONS": json.dumps(libraries.SETTINGS["ioredis"](endpoint)),
         }
         if self._uses_unix_socket or "unixsocket" in self.directives:
             variables["REDIS_SOCKET"] = str(server.unix_socket)
@@ -119,14 +119,14 @@ class ServerSet(Resettable):
 
     def url_for(self, library: str) -> str:
         """Return the URL for "redis-py", "django", "ioredis" or "celery". Only Celery has URLs for Sentinels."""
-        return libraries.URLS[_known(library)](self._entrance())
+        return libraries.URLS[_known(library)](self._endpoint())
 
     def settings_for(self, library: str) -> dict[str, Any]:
         """Return the settings for "redis-py", "django" (an entry of CACHES), "ioredis" or "celery"."""
-        return libraries.SETTINGS[_known(library)](self._entrance())
+        return libraries.SETTINGS[_known(library)](self._endpoint())
 
-    def _entrance(self) -> libraries.Entrance:
-        return libraries.Entrance(next((node for node in self.nodes if node.pid), self.nodes[0]))
+    def _endpoint(self) -> libraries.Endpoint:
+        return libraries.Endpoint(next((node for node in self.nodes if node.pid), self.nodes[0]))
 
     @property
     def masters(self) -> Servers:

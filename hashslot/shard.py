@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Unpack
 from hashslot.clusters import Cluster
 from hashslot.directives import quoted, word_of
 from hashslot.errors import StartError
-from hashslot.libraries import Entrance, sentinel_client, sentinel_url
+from hashslot.libraries import Endpoint, sentinel_client, sentinel_url
 from hashslot.lifecycle import Options
 from hashslot.server import Server
 from hashslot.server_set import AnyServer
@@ -99,10 +99,10 @@ class Shard(Cluster):
         view.port = self._plain_ports[self.nodes.index(server)]
         return view
 
-    def _entrance(self) -> Entrance:
+    def _endpoint(self) -> Endpoint:
         """Prefer the last node. It begins as a replica, so its address outlasts the loss of the first master."""
         views = [self.plain(node) for node in reversed(self.nodes)]
-        return Entrance(next((view for view in views if view.pid), views[0]), views, self.service_name)
+        return Endpoint(next((view for view in views if view.pid), views[0]), views, self.service_name)
 
     @property
     def addresses(self) -> list[str]:
@@ -117,7 +117,7 @@ class Shard(Cluster):
     @property
     def sentinel_url(self) -> str:
         """The URL of the plain ports as Sentinels, for Celery and Kombu."""
-        return sentinel_url(self._entrance())
+        return sentinel_url(self._endpoint())
 
     @property
     def environment(self) -> dict[str, str]:
@@ -138,4 +138,4 @@ class Shard(Cluster):
 
     def sentinel_client(self, **options: Any) -> redis.sentinel.Sentinel:
         """Return a ``redis.sentinel.Sentinel``; ``options`` are its arguments for connections to the master."""
-        return sentinel_client(self._entrance(), options)
+        return sentinel_client(self._endpoint(), options)

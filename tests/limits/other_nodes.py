@@ -14,7 +14,7 @@ import pytest
 
 from cluster.errors import BusError, CommandError, ConfigError
 from cluster.gossip.effects import CloseLink
-from cluster.gossip.transport.listener import Entrance
+from cluster.gossip.transport.listener import BusListener
 from cluster.gossip.transport.message_auth import MessageAuthenticator
 from cluster.gossip.wire.codec import MAX_PACKET_BYTES, MAX_SHORT_PACKET_BYTES, Discarded, FrameDecoder, encode
 from cluster.gossip.wire.messages import EMPTY, Message, MessageFlags, MessageType
@@ -65,9 +65,11 @@ def _unproven_connections() -> None:
     for sock in (member, *strangers):
         sock.recv.side_effect = BlockingIOError
     listener = Mock(**{"accept.side_effect": arrivals})
-    entrance = Entrance(Mock(nodes=["myself"]), Settings(cluster_token=(b"a" * 16,)), Mock(), [listener], None, Mock())
-    entrance.open(Mock())
-    entrance.pump()
+    bus_listener = BusListener(
+        Mock(nodes=["myself"]), Settings(cluster_token=(b"a" * 16,)), Mock(), [listener], None, Mock()
+    )
+    bus_listener.open(Mock())
+    bus_listener.pump()
     assert [sock for sock in (member, *strangers) if sock.close.called] == strangers[:1]
 
 

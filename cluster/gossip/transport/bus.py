@@ -46,7 +46,7 @@ from cluster.gossip.transport.actions import NodeActions
 from cluster.gossip.transport.auth_failures import PEER_DEMANDS
 from cluster.gossip.transport.connection import READ_BYTES, Connection
 from cluster.gossip.transport.dialer import Dialer
-from cluster.gossip.transport.listener import Arrival, Encryption, Entrance
+from cluster.gossip.transport.listener import BusListener, Encryption, PendingConnection
 from cluster.gossip.transport.probes import BUS_HEAD, READ_PAUSE_SECONDS, Probes
 from cluster.gossip.transport.token_handshake import DEMANDING, MAGIC
 from cluster.gossip.wire.codec import MAX_SHORT_PACKET_BYTES, Discarded, encode
@@ -108,8 +108,8 @@ class ClusterBus:
         self._settings = settings
         self.saver: Final = StateSaver(engine.state, settings, nodes_conf, actions)
         self._actions = actions
-        self._entrance = Entrance(engine.state, settings, actions, listeners, encrypt, self._admit)
-        self._dialer = Dialer(settings, encrypt, self._entrance.refuse)
+        self._bus_listener = BusListener(engine.state, settings, actions, listeners, encrypt, self._admit)
+        self._dialer = Dialer(settings, encrypt, self._bus_listener.refuse)
         self._tokens = bus_tokens(settings)
         """The tokens with which the present links were opened."""
         self._probes = Probes(settings)
@@ -142,7 +142,7 @@ class ClusterBus:
             # UPDATE messages can delete keys, so accept no peer before the data is loaded.
             try:
                 await self._loaded.wait()
-                self._entrance.open(nursery)
+                self._bus_listener.open(nursery)
                 nursery.start_soon(self._read_forever)
                 await self._tick_forever()
             finally:
@@ -243,13 +243,15 @@ class ClusterBus:
                     'cluster-token "NEW OLD", where none stands for no token. Then give them NEW alone'
                 )
         self._tokens = tokens
-        self._entrance.drop_arrivals()
+        self._bus_listener.drop_arrivals()
         for connection in list(self._connections.values()):
             self._end(connection.link)
 
     def token_info(self) -> str:
         """Return the lines of CLUSTER INFO about the token."""
-        return "".join(f"{line}\r\n" for line in self._entrance.refusals.info_lines(self._tokens, clock.monotonic_ms()))
+        return "".join(
+            f"{line}\r\n" for line in self._bus_listener.refusals.info_lines(self._tokens, clock.monotonic_ms())
+        )
 
     def connection_count(self) -> int:
         """Return the number of descriptors that maxclients counts for the bus: two links for each other node."""
@@ -257,7 +259,7 @@ class ClusterBus:
 
     def close(self) -> None:
         """Close every socket and unlock nodes.conf. ``run`` must have been cancelled."""
-        self._entrance.close()
+        self._bus_listener.close()
         for connection in list(self._connections.values()):
             self._close(connection.link)
         self._poller.close()
@@ -448,7 +450,7 @@ class ClusterBus:
         except BusError as error:
             if decoder.begins_with(DEMANDING):
                 port = None if link.inbound or link.node is None else link.node.bus_port
-                self._entrance.refuse(link.peer_ip, port, PEER_DEMANDS)
+                self._bus_listener.refuse(link.peer_ip, port, PEER_DEMANDS)
             elif not decoder.begins_with(MAGIC):  # The peer of another greeting connects again, without a token.
                 self._actions.log(LogLevel.WARNING, str(error))
             return False
@@ -468,7 +470,7 @@ class ClusterBus:
             self._engine.state.is_in_command = False
 
     def _read_all_links(self) -> None:
-        self._entrance.pump()
+        self._bus_listener.pump()
         ready = self._poller.poll(0, LINKS_PER_BATCH)
         for fd, _events in ready:
             connection = self._polled.get(fd)
@@ -493,7 +495,7 @@ class ClusterBus:
 
     # -- links come up --------------------------------------------------------------------------------------------
 
-    def _admit(self, arrival: Arrival) -> None:
+    def _admit(self, arrival: PendingConnection) -> None:
         if self._nursery is None:  # The node is shutting down.
             arrival.sock.close()
             return

@@ -1,4 +1,4 @@
-"""The entrance of the cluster bus: it accepts connections, and keeps them from the engine until they are proven.
+"""The listener of the cluster bus: it accepts connections, and keeps them from the engine until they are proven.
 
 Role        Without TLS and token, a connection is admitted at once. Otherwise it waits here as an Arrival, until the
             handshakes of TLS and of the token (token_handshake.py) have ended.
@@ -70,7 +70,7 @@ def advance(sock: socket.socket, handshake: Handshake) -> None:
     send_whole(sock, handshake.feed(chunk))
 
 
-class Arrival:
+class PendingConnection:
     """An accepted connection that is no link yet."""
 
     def __init__(self, sock: socket.socket, peer_ip: str, local_ip: str, handshake: Handshake | None) -> None:
@@ -80,7 +80,7 @@ class Arrival:
         """False during the handshake of TLS, and for a probe, whose bytes only the kernel has to confirm."""
 
 
-class Entrance:
+class BusListener:
     """The listeners of the bus, and the connections that wait for their proof."""
 
     def __init__(
@@ -90,7 +90,7 @@ class Entrance:
         actions: NodeActions,
         listeners: Sequence[socket.socket],
         encrypt: Encryption | None,
-        admit: Callable[[Arrival], None],
+        admit: Callable[[PendingConnection], None],
     ) -> None:
         """``admit`` takes over the socket of a connection that may become a link."""
         self._state, self._settings, self._actions = state, settings, actions
@@ -98,7 +98,7 @@ class Entrance:
         self._encrypt = encrypt
         self._admit = admit
         self._nursery: trio.Nursery | None = None
-        self._waiting: dict[str, list[Arrival]] = {}
+        self._waiting: dict[str, list[PendingConnection]] = {}
         """The arrivals by the peer's address, the oldest first."""
         self.refusals = auth_failures.AuthFailures()
 
@@ -158,7 +158,7 @@ class Entrance:
         except OSError:  # The peer has closed the connection already.
             sock.close()
             return
-        arrival = Arrival(sock, peer_ip, local_ip, new_handshake(self._settings, is_caller=False))
+        arrival = PendingConnection(sock, peer_ip, local_ip, new_handshake(self._settings, is_caller=False))
         if arrival.handshake is None and not self._settings.tls_cluster:
             self._admit(arrival)
             return
@@ -171,7 +171,7 @@ class Entrance:
 
     # -- proving --------------------------------------------------------------------------------------------------
 
-    async def _await_proof(self, arrival: Arrival, uses_tls: bool) -> None:
+    async def _await_proof(self, arrival: PendingConnection, uses_tls: bool) -> None:
         with trio.move_on_after(HANDSHAKE_SECONDS), arrival.scope:
             if uses_tls and self._is_waiting(arrival):
                 await self._await_tls(arrival)
@@ -182,7 +182,7 @@ class Entrance:
         if self._is_waiting(arrival):
             self._fail(arrival, os.strerror(errno.ETIMEDOUT))
 
-    async def _await_tls(self, arrival: Arrival) -> None:
+    async def _await_tls(self, arrival: PendingConnection) -> None:
         assert self._encrypt is not None
         try:
             arrival.sock = await self._encrypt(arrival.sock, is_server=True)
@@ -197,7 +197,7 @@ class Entrance:
         else:
             arrival.is_read = True
 
-    def _read(self, arrival: Arrival) -> None:
+    def _read(self, arrival: PendingConnection) -> None:
         handshake = arrival.handshake
         assert handshake is not None
         try:
@@ -222,17 +222,17 @@ class Entrance:
                 arrival.sock.send(DEMAND)
             self._drop(arrival)
 
-    def _fail(self, arrival: Arrival, reason: str) -> None:
+    def _fail(self, arrival: PendingConnection, reason: str) -> None:
         self._actions.log(LogLevel.VERBOSE, f"Error accepting cluster node connection: {reason}")
         self._drop(arrival)
 
-    def _arrivals(self) -> list[Arrival]:
+    def _arrivals(self) -> list[PendingConnection]:
         return [arrival for arrivals in self._waiting.values() for arrival in arrivals]
 
-    def _is_waiting(self, arrival: Arrival) -> bool:
+    def _is_waiting(self, arrival: PendingConnection) -> bool:
         return arrival in self._waiting.get(arrival.peer_ip, ())
 
-    def _leave(self, arrival: Arrival) -> None:
+    def _leave(self, arrival: PendingConnection) -> None:
         """End the wait of an arrival. Its task does not touch the socket again."""
         arrival.is_read = False
         arrival.scope.cancel()
@@ -241,6 +241,6 @@ class Entrance:
             if not self._waiting[arrival.peer_ip]:
                 del self._waiting[arrival.peer_ip]
 
-    def _drop(self, arrival: Arrival) -> None:
+    def _drop(self, arrival: PendingConnection) -> None:
         self._leave(arrival)
         arrival.sock.close()

@@ -123,7 +123,7 @@ class Servers(World):
         port = {"sentinel": SENTINEL_PORT, "shard": PLAIN_PORT}.get(self.setup.kind, PORT)
         return [f"{machine.ip}:{port}" for machine in self.sentinels or self.nodes]
 
-    def entrance(self) -> tuple[str, int]:
+    def endpoint(self) -> tuple[str, int]:
         """Return the present target of localhost:6379: the master, or in a cluster a node that runs."""
         if self.setup.kind == "shard":
             return _first_awake(self.nodes[::-1]).ip, PLAIN_PORT
@@ -132,9 +132,9 @@ class Servers(World):
             return max(informed, key=lambda sentinel: sentinel.watched.config_epoch).master.ip, PORT
         return (_first_awake(self.nodes) if self.provider is None else self.provider.master).ip, PORT
 
-    def sentinel_entrance(self) -> tuple[str, int]:
+    def sentinel_endpoint(self) -> tuple[str, int]:
         """Return the present target of localhost:26379."""
-        return (_first_awake(list(self.sentinels)).ip, SENTINEL_PORT) if self.sentinels else self.entrance()
+        return (_first_awake(list(self.sentinels)).ip, SENTINEL_PORT) if self.sentinels else self.endpoint()
 
     # -- the trace --------------------------------------------------------------------------------------
 

@@ -86,13 +86,13 @@ class Stage:
     def _local_ports(self) -> dict[int, Callable[[], tuple[str, int]]]:
         """Return the usual ports, and those of the real variables, which an import may have read."""
         world = self.world
-        ports = {PORT: world.entrance}
+        ports = {PORT: world.endpoint}
         for name in ("REDIS_NODES", "REDIS_URL", "REDIS_PLAIN_URL"):
             text = os.environ.get(name, "")
             is_sentinel = name == "REDIS_NODES" or text.startswith("sentinel:")
-            target = world.sentinel_entrance if is_sentinel else world.entrance
+            target = world.sentinel_endpoint if is_sentinel else world.endpoint
             ports |= dict.fromkeys(map(int, _LOCAL_PORT.findall(text)), target)
-        return ports | ({SENTINEL_PORT: world.sentinel_entrance} if world.setup.kind in ("sentinel", "shard") else {})
+        return ports | ({SENTINEL_PORT: world.sentinel_endpoint} if world.setup.kind in ("sentinel", "shard") else {})
 
     # -- copies -----------------------------------------------------------------------------------------
 
