@@ -32,7 +32,7 @@ HEARING_MS: Final = 200
 TURN_MS: Final = 1000
 """The time that each of them has for its election, before the next one tries."""
 SEEKING_MS: Final = 5000
-"""The time between two trials for a node that answers at a loopback address."""
+"""The time between two address verifications for a node that answers at a loopback address."""
 FORGOTTEN: Final = "the other members have removed this node. Empty its directory to let it join again"
 
 

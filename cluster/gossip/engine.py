@@ -237,7 +237,7 @@ class GossipEngine:
         """
         ctx, peer = self.ctx, link.node
         if peer is None:
-            membership.end_trial(ctx, sender, link, header)
+            membership.end_verification(ctx, sender, link, header)
             return None
         if peer is sender:
             return peer

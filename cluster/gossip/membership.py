@@ -258,13 +258,15 @@ def _is_on_my_machine(ctx: Context, node: Node) -> bool:
     return bool(node.ip) and not is_loopback(node.ip) and not node.is_suspected and node.ip in used
 
 
-def end_trial(ctx: Context, sender: Node | None, link: Link, header: Header) -> None:
-    """Take the answer to a trial. The node moves if it has answered there itself, and not at its known address.
+def end_verification(ctx: Context, sender: Node | None, link: Link, header: Header) -> None:
+    """Take the answer to an address verification.
+
+    The node moves if it has answered there itself, and not at its known address.
 
     A loopback address gives way to any other one, because only this machine can use it.
     """
     close_link(ctx, link)
-    if sender is None or sender.trial is not link:
+    if sender is None or sender.verification is not link:
         return
     is_better = is_loopback(sender.ip) and not is_loopback(link.peer_ip)
     has_answered = sender.link is not None and sender.answered_ms >= link.created_ms
@@ -317,7 +319,7 @@ def delete_node(ctx: Context, node: Node) -> None:
         ctx.unassign_slot(slot)
     close_link(ctx, node.link)
     close_link(ctx, node.inbound_link)
-    close_link(ctx, node.trial)
+    close_link(ctx, node.verification)
     if not node.in_handshake:
         invitations.remove_for(ctx, node)
     ctx.state.remove_node(node)

@@ -87,7 +87,7 @@ class Link:
     """One TCP connection of the bus. The engine creates it; the adapter opens its socket and updates the fields below.
 
     An outbound link (``inbound`` false) carries this node's PINGs and the peer's PONGs. It has a node, except in a call
-    or a trial. An inbound link gets its node with the first message of a known sender.
+    or an address verification. An inbound link gets its node with the first message of a known sender.
     """
 
     link_id: int
@@ -215,10 +215,10 @@ class Node:
     """The connection from this node to it. Set as soon as connecting starts."""
     inbound_link: Link | None = field(default=None, repr=False)
     """The connection from it to this node."""
-    trial: Link | None = field(default=None, repr=False)
-    """The link of the last trial of another address for it (address_verification.py)."""
+    verification: Link | None = field(default=None, repr=False)
+    """The link of the last address verification of another address for it (address_verification.py)."""
     tried_address: tuple[str, int] = ("", 0)
-    """The host and the bus port of that trial."""
+    """The host and the bus port of that address verification."""
     caller_id: str = ""
     """The only node that may complete this handshake. Set if it is resumed, and with ``cluster-members``."""
     unconfirmed_meet: UnconfirmedMeet | None = field(default=None, repr=False)

@@ -195,7 +195,7 @@ def test_a_node_tries_the_address_on_the_node_info_of_a_newcomer_that_its_list_l
     show(node, node.reconciler(), member("c", knows=ME, stage=Stage.JOINING, entry=claimed, ip=ip))
 
     newcomer = node.state.nodes[C]
-    assert (newcomer.trial is not None and newcomer.tried_address[0] == ip) == is_tried
+    assert (newcomer.verification is not None and newcomer.tried_address[0] == ip) == is_tried
 
 
 def test_a_node_that_was_forgotten_or_replaced_does_not_add_itself(node: NodeHarness) -> None:
@@ -548,7 +548,7 @@ def test_a_node_prefers_its_outer_address_and_seeks_its_neighbours_there(
 
     assert node.myself.ip == learnt
     assert [effect.host for effect in of_kind(node.ctx.take_bus(), OpenLink)] == [used] * (used != "127.0.0.1")
-    assert [peer for peer in node.state.nodes.values() if peer.trial] == [neighbour] * (used != "127.0.0.1")
+    assert [peer for peer in node.state.nodes.values() if peer.verification] == [neighbour] * (used != "127.0.0.1")
 
 
 def test_a_node_without_an_address_seeks_no_neighbour(node: NodeHarness) -> None:

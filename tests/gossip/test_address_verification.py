@@ -40,30 +40,30 @@ def test_a_node_moves_only_if_it_answers_at_its_source_alone(
 ) -> None:
     node, other = bench.peer("a"), bench.peer("b")
     effects = call(bench, node, OTHER)
-    (trial,) = of_kind(effects, OpenLink)
-    assert (trial.host, node.ip) == (OTHER, stranger("a").ip)
-    assert [one.message.header.sender for one in of_kind(effects, Send) if trial.link in one.links] == [""]
+    (verification,) = of_kind(effects, OpenLink)
+    assert (verification.host, node.ip) == (OTHER, stranger("a").ip)
+    assert [one.message.header.sender for one in of_kind(effects, Send) if verification.link in one.links] == [""]
 
     if answers_at_home:
         bench.answer(node)
-    answer_at(bench, trial.link, OTHER, bench.find(answerer))
+    answer_at(bench, verification.link, OTHER, bench.find(answerer))
 
     assert (node.ip, other.ip) == (OTHER if migrations else stranger("a").ip, stranger("b").ip)
-    assert not trial.link.is_open
+    assert not verification.link.is_open
 
 
-def test_a_link_causes_one_trial_while_its_node_answers(bench: EngineHarness) -> None:
+def test_a_link_causes_one_verification_while_its_node_answers(bench: EngineHarness) -> None:
     node = bench.peer("a")
-    (trial,) = of_kind(call(bench, node, OTHER), OpenLink)
+    (verification,) = of_kind(call(bench, node, OTHER), OpenLink)
     bench.answer(node)
-    answer_at(bench, trial.link, OTHER, stranger("z"))
+    answer_at(bench, verification.link, OTHER, stranger("z"))
     bench.now_ms += PAUSE_MS
 
     assert not of_kind(bench.hear(node, MessageType.PING), OpenLink)
     assert of_kind(call(bench, node, OTHER), OpenLink)
 
 
-def test_the_address_of_a_sidecar_gets_no_trial_but_new_ports_count(bench: EngineHarness) -> None:
+def test_the_address_of_a_sidecar_gets_no_verification_but_new_ports_count(bench: EngineHarness) -> None:
     node = bench.peer("a")
 
     assert not of_kind(call(bench, node, "127.0.0.6"), OpenLink)
@@ -72,7 +72,7 @@ def test_the_address_of_a_sidecar_gets_no_trial_but_new_ports_count(bench: Engin
     assert (node.ip, node.port) == (stranger("a").ip, 7000)
 
 
-def test_an_announced_address_needs_no_trial(bench: EngineHarness) -> None:
+def test_an_announced_address_needs_no_verification(bench: EngineHarness) -> None:
     node = bench.peer("a")
 
     bench.hear(node, MessageType.PING, my_ip=OTHER)
