@@ -132,7 +132,9 @@ class EvenZones:
         ctx, myself, master = self._ctx, self._ctx.state.myself, self._ctx.state.myself.master
         if not ctx.settings.cluster_even_zones or master is None or not master.slot_count or myself.is_nofailover:
             return False
-        if ctx.state.rules.can_lose_data and not persistence_levels.keeps_as_well(myself.risk, master.risk):
+        if ctx.state.rules.can_lose_data and not persistence_levels.persists_as_well(
+            myself.persistence_level, master.persistence_level
+        ):
             return False
         masters = self._voters()
         counts, mine = Counter(map(_zone, masters)), _zone(myself)

@@ -377,7 +377,8 @@ def _may_overlap(ctx: Context) -> bool:
     A voter that reads the two requests in the wrong order refuses the first, and a repeated request costs seconds. So
     the elections must be slow, and the cluster must have many more voters than a majority needs.
     Masters of Redis do not count, because they give no second vote if the request must be repeated. Neither do the
-    successors of failed masters, so that a cluster with a narrow majority takes no such risk until it is whole.
+    successors of failed masters, so that a cluster with a narrow majority takes no such persistence level until it is
+    whole.
     """
     state = ctx.state
     if ctx.age_ms(state.election.scheduled_ms) < OVERLAP_AFTER_MS:

@@ -1,4 +1,5 @@
-"""A replica whose master names no risk, as Redis, and has restarted without its data: the replica takes over.
+"""A replica whose master names no persistence level, as Redis, and has restarted without its data: the replica takes
+over.
 
 Role        Such a master does not follow lost_data_wait.py. After a start it reports the cluster as down for a moment,
             and an offset that is not greater than this replica's. The replica then refuses snapshots, and asks it for
@@ -52,7 +53,11 @@ class EmptyForeignMaster:
 
     def _restarted_master(self) -> Node | None:
         ctx, master = self._ctx, self._ctx.state.myself.master
-        if master is None or master.risk != persistence_levels.UNKNOWN or master.health == ClusterHealth.OK:
+        if (
+            master is None
+            or master.persistence_level != persistence_levels.UNKNOWN
+            or master.health == ClusterHealth.OK
+        ):
             return None
         is_heard = master.repl_offset_ms and master.link is not None and not master.has_hung_up
         if not (is_heard and master.slot_count and ctx.state.rules.can_lose_data and ctx.state.backup is Backup.NONE):

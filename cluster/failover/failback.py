@@ -112,7 +112,7 @@ class Failback:
         if is_replaced or loaded.content in digests:
             return []
         is_unwanted = loaded.is_leftover and (
-            myself.risk == persistence_levels.SAVES_NOTHING or loaded.lacks_later_writes
+            myself.persistence_level == persistence_levels.SAVES_NOTHING or loaded.lacks_later_writes
         )
         return [node for node in myself.replicas if is_unwanted or node.node_id == state.failback_master_id]
 
@@ -174,7 +174,7 @@ class Failback:
             self._take_role_back(master)
 
     def _was_handed_over_to(self, master: Node) -> bool:
-        if master.risk == persistence_levels.UNKNOWN:
+        if master.persistence_level == persistence_levels.UNKNOWN:
             return self._was_down_briefly
         return master.failback_master == short_id(self._ctx.state.myself.node_id)
 

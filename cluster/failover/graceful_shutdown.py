@@ -41,15 +41,18 @@ class GracefulShutdown:
         ctx = self._ctx
         ctx.now_ms = now_ms
         ctx.state.myself.is_stopping = is_stopping
-        ctx.state.myself.risk = min(
-            persistence_levels.my_risk(ctx.settings),
+        ctx.state.myself.persistence_level = min(
+            persistence_levels.my_persistence_level(ctx.settings),
             persistence_levels.SAVES_AT_STOP if saves else persistence_levels.SAVES_NOTHING,
         )
         self.was_master = is_stopping and ctx.state.myself.is_master
         outgoing.broadcast_pong(ctx, with_gossip=False)
 
     def successors(self) -> list[Node]:
-        """Return the replicas of this master that could be elected now. The caller must check an unknown risk."""
+        """Return the replicas of this master that could be elected now.
+
+        The caller must check an unknown persistence level.
+        """
         state = self._ctx.state
         myself = state.myself
         if not myself.is_master or not state.needs_master:
@@ -63,7 +66,11 @@ class GracefulShutdown:
             return []
         safe = myself.replicas
         if state.rules.can_lose_data:
-            safe = [node for node in safe if persistence_levels.keeps_as_well(node.risk, myself.risk)]
+            safe = [
+                node
+                for node in safe
+                if persistence_levels.persists_as_well(node.persistence_level, myself.persistence_level)
+            ]
         if is_disk_failover:
             safe = [node for node in safe if Condition.HAS_BAD_DISK not in node.condition]
         return [node for node in safe if _is_reachable(node) and not node.is_nofailover and not node.is_stopping]
@@ -92,8 +99,8 @@ class GracefulShutdown:
 def on_order(ctx: Context, master: Node) -> None:
     """Take over from the master, which stops, lacks data or has a failing disk. The order may be outdated."""
     lacks_data = Condition.LACKS_DATA in master.condition
-    is_safe = not ctx.state.rules.can_lose_data or persistence_levels.keeps_as_well(
-        persistence_levels.my_risk(ctx.settings), master.risk
+    is_safe = not ctx.state.rules.can_lose_data or persistence_levels.persists_as_well(
+        persistence_levels.my_persistence_level(ctx.settings), master.persistence_level
     )
     if ctx.state.myself.is_stopping or not (lacks_data or (is_safe and not ctx.state.myself.is_nofailover)):
         return

@@ -130,7 +130,7 @@ class LostDataWait:
         is_comparable = bool(replica.repl_offset or self._has_log or (self._rivals and not self._lacks_later_writes))
         if is_comparable and replica.repl_offset <= self._loaded_offset:
             return False
-        if replica.risk == persistence_levels.UNKNOWN:
+        if replica.persistence_level == persistence_levels.UNKNOWN:
             return replica not in self._keyless and not replica.has_no_data
         return Condition.HAS_KEYS in replica.condition
 
@@ -173,7 +173,7 @@ class LostDataWait:
                 ctx.log(LogLevel.WARNING, text)
             self._tried.append(chosen)
             self._next_order_ms = ctx.now_ms + RETRY_MS + ctx.rng.randrange(RETRY_MS)
-            if chosen.risk == persistence_levels.UNKNOWN:
+            if chosen.persistence_level == persistence_levels.UNKNOWN:
                 ctx.emit(OrderByCommand(chosen.node_id))
             else:
                 outgoing.send(ctx, (chosen.link,), outgoing.build_header(ctx, MessageType.MFSTART), EMPTY)

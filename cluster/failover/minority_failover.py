@@ -69,7 +69,9 @@ class MinorityFailover:
             return False
         if Condition.LACKS_DATA in master.condition or not ctx.facts.is_in_sync() or ctx.facts.has_missed_command():
             return False
-        if state.rules.can_lose_data and not persistence_levels.keeps_as_well(state.myself.risk, master.risk):
+        if state.rules.can_lose_data and not persistence_levels.persists_as_well(
+            state.myself.persistence_level, master.persistence_level
+        ):
             return False
         if ctx.age_ms(master.data_received_ms) > ctx.node_timeout_ms:
             return False

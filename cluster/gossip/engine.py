@@ -137,7 +137,11 @@ class GossipEngine:
         sender.claims_role = has_flag(header.mflags, MessageFlags.CLAIMS_ROLE) != 0
         if sender.is_stopping:
             crashes.withdraw_report(ctx, sender)  # A refusal can arrive before the news of a stop.
-        sender.risk, sender.condition, sender.failback_master = header.risk, header.condition, header.failback_master
+        sender.persistence_level, sender.condition, sender.failback_master = (
+            header.persistence_level,
+            header.condition,
+            header.failback_master,
+        )
         if sender is state.myself.master:
             crashes.note_offset(ctx, sender, header.repl_offset)
         sender.repl_offset = header.repl_offset
@@ -393,7 +397,7 @@ class GossipEngine:
             or state.manual.end_ms
             or state.rules.is_durable
             or state.probed
-            or any(node.risk == persistence_levels.UNKNOWN for node in state.myself.replicas)
+            or any(node.persistence_level == persistence_levels.UNKNOWN for node in state.myself.replicas)
             or ctx.settings.cluster_link_sendbuf_limit
             or (state.myself.is_replica and not ctx.facts.is_replicating())
         ):
@@ -458,11 +462,11 @@ class GossipEngine:
         if myself.is_nofailover != settings.cluster_replica_no_failover:
             myself.set_flag(NodeFlags.NOFAILOVER, settings.cluster_replica_no_failover)
             ctx.todo(SAVE_UPDATE | Todo.ANNOUNCE)  # A master chooses its successor by this flag.
-        risk = persistence_levels.my_risk(settings)
-        if myself.risk != risk and not myself.is_stopping:
-            if myself.risk:
+        persistence_level = persistence_levels.my_persistence_level(settings)
+        if myself.persistence_level != persistence_level and not myself.is_stopping:
+            if myself.persistence_level:
                 ctx.todo(Todo.ANNOUNCE)
-            myself.risk = risk
+            myself.persistence_level = persistence_level
         myself.profile = extensions.my_profile(settings)
         ports = outgoing.announced_ports(settings)
         ip = myself.ip

@@ -39,7 +39,10 @@ class Extensions(enum.Enum):
 
 
 class Condition(enum.IntFlag):
-    """The facts about its data that a node names in every message. Redis and other nodes without a risk name none."""
+    """The facts about its data that a node names in every message.
+
+    Redis and other nodes without a persistence level name none.
+    """
 
     HAS_KEYS = 1  # A replica that has keys of its shard.
     # A replica that may replace its crashed master before the node timeout (failure_detection/crashes.py).
@@ -193,7 +196,7 @@ class Node:
     """True while it serves on after SIGTERM, or stops with all others (failover/shutdown_delay.py)."""
     claims_role: bool = False
     """True while this replica takes its master's role to even the zones, or is about to (bootstrap/zones.py)."""
-    risk: int = 0
+    persistence_level: int = 0
     """The number for what its persistence can lose (persistence_levels.py); 0 if it names none, as Redis."""
     condition: Condition = NO_CONDITION
     failback_master: int = 0

@@ -152,7 +152,7 @@ def build_header(
         my_ip=ctx.settings.cluster_announce_ip,
         mflags=mflags,
         members=state.pongs.members.digest,
-        risk=myself.risk,
+        persistence_level=myself.persistence_level,
         condition=_my_condition(ctx),
         failback_master=short_id(state.failback_master_id),
     )
@@ -309,16 +309,16 @@ def report_suspicions(ctx: Context, group: int) -> bool:
 def broadcast_fail(ctx: Context, failing: Node) -> None:
     """Tell all reachable nodes to mark ``failing`` as FAIL.
 
-    Before the node timeout, nodes that name no risk, such as Redis, are not told. They would elect a replica that was
-    not in sync, and would stay down for two node timeouts if the master returns. The exception is replicas that their
-    master has reported as in sync.
+    Before the node timeout, nodes that name no persistence level, such as Redis, are not told. They would elect a
+    replica that was not in sync, and would stay down for two node timeouts if the master returns. The exception is
+    replicas that their master has reported as in sync.
     """
     is_early = ctx.has_just_crashed(failing)
     in_sync = failing.replicas if Condition.FEEDS_ALL in failing.condition else []
     told = [
         node
         for node in ctx.state.nodes.values()
-        if not is_early or node.risk != persistence_levels.UNKNOWN or node in in_sync
+        if not is_early or node.persistence_level != persistence_levels.UNKNOWN or node in in_sync
     ]
     told.sort(key=lambda node: not node.slot_count)  # A request for votes leaves with it, first to the voters.
     links = [node.link for node in told if not _is_left_out(node)]
@@ -333,7 +333,7 @@ def send_update(ctx: Context, target: Node, owner: Node) -> None:
 
 
 def announce_successor(ctx: Context, successor: Node) -> None:
-    """Tell the nodes that name no risk, such as Redis, which master has replaced this one.
+    """Tell the nodes that name no persistence level, such as Redis, which master has replaced this one.
 
     If Redis 7.0 hears first that a master has become a replica, it leaves the slots without an owner, and answers
     CLUSTERDOWN until it hears the successor. So this UPDATE precedes the news of the role on each outbound link.
@@ -343,7 +343,7 @@ def announce_successor(ctx: Context, successor: Node) -> None:
     """
     for node in ctx.state.nodes.values():
         if (
-            node.risk == persistence_levels.UNKNOWN
+            node.persistence_level == persistence_levels.UNKNOWN
             and node.link is not None
             and node is not successor
             and not _is_left_out(node)

@@ -104,7 +104,7 @@ def test_a_replica_acts_only_if_the_zones_gain(zones: str, onward: str, acts: bo
         ("settings.cluster_even_zones", False, True),
         ("myself.profile", Profile(), True),
         ("myself.flags", NodeFlags.MYSELF | NodeFlags.SLAVE | NodeFlags.NOFAILOVER, True),
-        ("a.risk", 1, True),
+        ("a.persistence_level", 1, True),
         ("a.slot_count", 0, True),
         ("data.is_link_up", False, True),
         ("data.missed_command", True, False),
@@ -132,7 +132,7 @@ def test_obstacles_withdraw_the_claim(path: str, value: Any, is_ready: bool) -> 
 
 def test_neither_persistence_in_a_durable_shard_nor_a_replica_that_has_left_is_an_obstacle() -> None:
     bench = Bench()
-    bench.state.durable_members, bench.find("a").risk = (bench.myself.node_id,), 1
+    bench.state.durable_members, bench.find("a").persistence_level = (bench.myself.node_id,), 1
     bench.find("d").is_stopping, bench.find("d").claims_role, bench.find("d").link = True, True, None
 
     assert bench.acts()

@@ -37,7 +37,7 @@ def takes_role_back(bench: EngineHarness, loaded: Files, **of_successor: int) ->
     bench.engine.loaded_files = loaded
     bench.do(bench.engine.verify_config_with_data(bench.now_ms))
     bench.link_to(bench.find("r"))
-    fields = {"failback_master": short_id(MY_ID), "risk": bench.myself.risk} | of_successor
+    fields = {"failback_master": short_id(MY_ID), "persistence_level": bench.myself.persistence_level} | of_successor
     bench.answer(bench.find("r"), master_id=None, config_epoch=2, current_epoch=2, **fields)
     assert not bench.state.election.is_requested, "a vote would be lost, and Redis gives no second one"
     bench.hear(bench.find("r"), MessageType.PING)
@@ -122,7 +122,9 @@ def test_with_a_successor_of_redis_the_time_decides(down_ms: int) -> None:
     bench = stopped()
     bench.now_ms += down_ms
 
-    assert takes_role_back(bench, BACKUP, failback_master=0, risk=persistence_levels.UNKNOWN) is (down_ms == TIMEOUT_MS)
+    assert takes_role_back(bench, BACKUP, failback_master=0, persistence_level=persistence_levels.UNKNOWN) is (
+        down_ms == TIMEOUT_MS
+    )
 
 
 @pytest.mark.parametrize("end", ["fails", "returns"])

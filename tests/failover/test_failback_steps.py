@@ -166,7 +166,7 @@ def test_the_failback_master_may_have_newer_data_than_a_successor_with_an_outdat
 
 
 @pytest.mark.parametrize(
-    ("loaded", "risk", "rivals"),
+    ("loaded", "persistence_level", "rivals"),
     [
         (Files(is_leftover=True), persistence_levels.SAVES_NOTHING, "ab"),
         (Files(is_leftover=True, lacks_later_writes=True), 1, "ab"),
@@ -175,10 +175,10 @@ def test_the_failback_master_may_have_newer_data_than_a_successor_with_an_outdat
     ],
 )
 def test_each_replica_may_have_newer_data_than_a_leftover_that_the_master_does_not_keep_up(
-    loaded: Files, risk: int, rivals: str
+    loaded: Files, persistence_level: int, rivals: str
 ) -> None:
     bench = Bench(is_master=True)
-    bench.myself.risk = risk
+    bench.myself.persistence_level = persistence_level
 
     assert bench.role.note_start(loaded) == list(map(bench.find, rivals))
 

@@ -59,32 +59,32 @@ def test_every_node_hears_that_a_node_stops_and_that_it_does_not() -> None:
 
 
 @pytest.mark.parametrize(
-    ("appendonly", "saves", "replica_risk", "is_successor"),
+    ("appendonly", "saves", "replica_level", "is_successor"),
     [
         (False, False, persistence_levels.SAVES_NOTHING, True),
         (False, True, persistence_levels.SAVES_NOTHING, False),
-        (False, True, persistence_levels.risk_of(False, "", [900]), True),
-        (True, False, persistence_levels.risk_of(False, "", [1]), False),
-        (True, False, persistence_levels.risk_of(True, "no", []), False),
-        (True, False, persistence_levels.risk_of(True, "everysec", []), True),
+        (False, True, persistence_levels.persistence_level_of(False, "", [900]), True),
+        (True, False, persistence_levels.persistence_level_of(False, "", [1]), False),
+        (True, False, persistence_levels.persistence_level_of(True, "no", []), False),
+        (True, False, persistence_levels.persistence_level_of(True, "everysec", []), True),
     ],
 )
-def test_a_successor_keeps_data_as_well(appendonly: bool, saves: bool, replica_risk: int, is_successor: bool) -> None:
+def test_a_successor_keeps_data_as_well(appendonly: bool, saves: bool, replica_level: int, is_successor: bool) -> None:
     bench, replica = given_master()
     bench.settings.appendonly, bench.settings.save = appendonly, []
-    bench.hear(replica, MessageType.PING, risk=replica_risk)
+    bench.hear(replica, MessageType.PING, persistence_level=replica_level)
 
     bench.engine.graceful_shutdown.announce(bench.now_ms, is_stopping=True, saves=saves)
 
     assert bool(bench.engine.graceful_shutdown.successors()) is is_successor
 
 
-def test_a_replica_whose_persistence_was_just_turned_off_ignores_the_order_and_reports_its_risk() -> None:
+def test_a_replica_whose_persistence_was_just_turned_off_ignores_the_order_and_reports_its_persistence_level() -> None:
     bench = given_replica()
     bench.settings.save = []
 
     assert not sent(bench.hear(bench.find("a"), MessageType.MFSTART), MessageType.MFSTART)
-    assert {message.header.risk for message in sent(bench.tick(), MessageType.PONG)} == {
+    assert {message.header.persistence_level for message in sent(bench.tick(), MessageType.PONG)} == {
         persistence_levels.SAVES_NOTHING
     }
 

@@ -145,7 +145,7 @@ def test_a_failback_master_with_a_newer_snapshot_takes_over(offset: int, takes_o
 @pytest.mark.parametrize(("is_leftover", "saves"), [(True, False), (False, False), (True, True)])
 def test_a_master_without_persistence_does_not_trust_a_leftover_snapshot(is_leftover: bool, saves: bool) -> None:
     bench = Master()
-    bench.myself.risk = bench.myself.risk if saves else persistence_levels.SAVES_NOTHING
+    bench.myself.persistence_level = bench.myself.persistence_level if saves else persistence_levels.SAVES_NOTHING
     bench.data.slots_with_keys, bench.data.offset, bench.engine.loaded_files = {1}, 40, Files(is_leftover=is_leftover)
     bench.start()
 
@@ -159,7 +159,7 @@ def test_a_replica_of_redis_is_asked_by_command(has_keys: bool | None) -> None:
     bench = Master()
     bench.start()
     bench.hear(bench.s, MessageType.PING)
-    effects = bench.hear(bench.r, MessageType.PING, risk=persistence_levels.UNKNOWN, repl_offset=50)
+    effects = bench.hear(bench.r, MessageType.PING, persistence_level=persistence_levels.UNKNOWN, repl_offset=50)
     assert of_kind(effects, OrderByCommand) == [OrderByCommand(bench.r.node_id)]
 
     effects = bench.do(bench.engine.peer_answered(bench.r, has_keys, bench.now_ms))
@@ -173,7 +173,7 @@ def test_a_replica_of_redis_is_asked_by_command(has_keys: bool | None) -> None:
 def test_a_replica_keeps_its_data_and_takes_over_if_a_master_of_redis_restarts_empty(has_keys: bool | None) -> None:
     bench = EngineHarness()
     master = bench.peer("a", slots=range(SLOT_COUNT), epoch=1)
-    master.risk = persistence_levels.UNKNOWN
+    master.persistence_level = persistence_levels.UNKNOWN
     bench.replicate(master)
     bench.data.is_link_up, bench.data.offset, bench.data.slots_with_keys = False, 50, {1}
     assert not of_kind(bench.answer(master, state=ClusterHealth.FAIL, repl_offset=60), OrderByCommand)
@@ -192,7 +192,7 @@ def test_a_replica_keeps_its_data_and_takes_over_if_a_master_of_redis_restarts_e
 def test_a_replica_with_only_the_keys_of_an_import_does_not_doubt_its_master_of_valkey() -> None:
     bench = EngineHarness()
     master = bench.peer("a", slots=range(SLOT_COUNT - 1), epoch=1)
-    master.risk = persistence_levels.UNKNOWN
+    master.persistence_level = persistence_levels.UNKNOWN
     bench.replicate(master)
     bench.data.is_link_up, bench.data.offset = False, 50
     bench.data.slots_with_keys, bench.data.hides_all_keys = {SLOT_COUNT - 1}, True

@@ -149,7 +149,7 @@ def test_a_replica_of_an_old_build_that_says_that_it_has_no_data_is_not_awaited(
     bench = Bench()
     bench.start()
     replica = bench.reports("r")
-    replica.risk, replica.has_no_data = persistence_levels.UNKNOWN, True
+    replica.persistence_level, replica.has_no_data = persistence_levels.UNKNOWN, True
 
     assert not bench.waits()
 
@@ -161,7 +161,7 @@ def test_a_replica_that_refuses_the_commands_counts_as_empty_only_without_an_off
     bench = Bench()
     bench.start()
     replica = bench.reports("r", offset)
-    replica.risk = persistence_levels.UNKNOWN
+    replica.persistence_level = persistence_levels.UNKNOWN
 
     bench.rule.note_answer(replica, has_keys=has_keys)
 

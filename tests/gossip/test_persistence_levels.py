@@ -6,7 +6,7 @@ from cluster.gossip import persistence_levels
 from cluster.settings import SavePoint, Settings
 
 
-def test_better_persistence_has_a_smaller_risk() -> None:
+def test_better_persistence_has_a_smaller_persistence_level() -> None:
     best_first = [
         Settings(appendonly=True, appendfsync="always"),
         Settings(appendonly=True, shutdown_on_sigterm=("nosave",)),
@@ -17,11 +17,13 @@ def test_better_persistence_has_a_smaller_risk() -> None:
         Settings(save=[], shutdown_on_sigterm=("save",)),
         Settings(save=[]),
     ]
-    found = [persistence_levels.my_risk(settings) for settings in best_first]
+    found = [persistence_levels.my_persistence_level(settings) for settings in best_first]
 
     assert found == sorted(set(found))
     assert found[0] > persistence_levels.UNKNOWN
-    assert persistence_levels.my_risk(Settings(save=[SavePoint(10**9, 1)])) < persistence_levels.SAVES_NOTHING
-    assert persistence_levels.my_risk(Settings(shutdown_on_sigterm=("nosave",))) > persistence_levels.my_risk(
-        Settings()
+    assert (
+        persistence_levels.my_persistence_level(Settings(save=[SavePoint(10**9, 1)])) < persistence_levels.SAVES_NOTHING
     )
+    assert persistence_levels.my_persistence_level(
+        Settings(shutdown_on_sigterm=("nosave",))
+    ) > persistence_levels.my_persistence_level(Settings())

@@ -80,8 +80,8 @@ def test_a_replica_hears_of_a_new_persistence_of_its_master_at_once(has_log: boo
     world = World(1, cluster_node_timeout=15_000, appendonly=has_log)
     perform(world, "cluster 2; wait 1000")
     master, replica = world.nodes
-    before = master.state.myself.risk
+    before = master.state.myself.persistence_level
 
     perform(world, f"send node0 CONFIG SET {change}; wait 10")
 
-    assert replica.state.nodes[master.node_id].risk == master.state.myself.risk != before
+    assert replica.state.nodes[master.node_id].persistence_level == master.state.myself.persistence_level != before

@@ -145,7 +145,7 @@ class EngineHarness:
         node = Node(node_id(letter), NodeFlags.MASTER if of is None else NodeFlags.SLAVE, created_ms=self.now_ms)
         node.ip, node.port, node.bus_port = f"10.0.0.{ord(letter)}", 6379, 16379
         node.config_epoch = epoch
-        node.risk = self.myself.risk
+        node.persistence_level = self.myself.persistence_level
         node.pong_received_ms = node.answered_ms = node.data_received_ms = self.now_ms
         self.state.add_node(node)
         if of is not None:
@@ -230,7 +230,7 @@ class EngineHarness:
             "state": 0,
             "port": sender.port,
             "bus_port": sender.bus_port,
-            "risk": sender.risk,
+            "persistence_level": sender.persistence_level,
             "condition": sender.condition,
             "failback_master": sender.failback_master,
         }

@@ -14,9 +14,10 @@ Successor   A master that restarts within the node timeout loses nothing in Redi
             replica reports that it was in sync until the crash, and only such a replica is elected early. Its link
             must have ended with the crash, it must have what the master had reported, and it must keep data as well as
             the master (persistence_levels.py). A master that has announced its stop has not crashed.
-            Some replicas, such as Redis, name no risk and report nothing. Their master reports for them while it runs.
-            Their persistence is unknown. A master with an append-only file, which loses nothing, therefore does not.
-Limits      Other nodes that name no risk get no early FAIL message (outgoing.broadcast_fail).
+            Some replicas, such as Redis, name no persistence level and report nothing. Their master reports for them
+            while it runs. Their persistence is unknown. A master with an append-only file, which loses nothing,
+            therefore does not.
+Limits      Other nodes that name no persistence level get no early FAIL message (outgoing.broadcast_fail).
             If a master has received data that it has not read, its kernel resets the connection. Its crash then shows
             after the node timeout. On connections from the master, that needs a crash between a PING and its PONG.
             On an overloaded machine, the links of a dying process can end more than IN_SYNC_MS apart, with the same
@@ -107,7 +108,7 @@ def report_for_replicas(ctx: Context) -> None:
     """Tell all nodes when replicas that cannot report it are in sync, and when that ends. Called by each tick."""
     state, replicas = ctx.state, ctx.state.myself.replicas
     feeds_all = (
-        any(node.risk == persistence_levels.UNKNOWN for node in replicas)
+        any(node.persistence_level == persistence_levels.UNKNOWN for node in replicas)
         and not ctx.settings.appendonly
         and ctx.facts.replicas_heard_since(ctx.now_ms - ACKNOWLEDGED_MS) >= len(replicas)
     )
@@ -123,7 +124,7 @@ def can_be_replaced(master: Node) -> bool:
     """Return whether ``master`` has slots, and a working replica that may be elected early."""
     in_sync = [replica for replica in master.replicas if Condition.WAS_IN_SYNC in replica.condition]
     if Condition.FEEDS_ALL in master.condition:
-        in_sync += [replica for replica in master.replicas if replica.risk == persistence_levels.UNKNOWN]
+        in_sync += [replica for replica in master.replicas if replica.persistence_level == persistence_levels.UNKNOWN]
     return master.slot_count > 0 and any(
         not replica.is_suspected and not replica.is_absent and not replica.is_nofailover for replica in in_sync
     )
@@ -134,7 +135,10 @@ def _was_in_sync(ctx: Context, master: Node) -> bool:
     facts = ctx.facts
     if master.is_stopping:
         return False
-    if not persistence_levels.keeps_as_well(ctx.state.myself.risk, master.risk) and ctx.state.rules.can_lose_data:
+    if (
+        not persistence_levels.persists_as_well(ctx.state.myself.persistence_level, master.persistence_level)
+        and ctx.state.rules.can_lose_data
+    ):
         return False
     is_link_open = master.is_unreachable and facts.is_in_sync()  # An unresponsive host closes no connection.
     is_old = master.crashed_ms - master.repl_offset_ms >= IN_SYNC_MS

@@ -185,7 +185,7 @@ def note_promotion(ctx: Context) -> None:
 
 def _on_config(ctx: Context, sender: Node, header: Header) -> None:
     if sender is ctx.state.myself.master and header.master_id is None:
-        _note_kind_of_master(ctx, is_foreign=header.risk == persistence_levels.UNKNOWN)
+        _note_kind_of_master(ctx, is_foreign=header.persistence_level == persistence_levels.UNKNOWN)
         _note_report(ctx, header)
     _delete_due_keys(ctx)
 

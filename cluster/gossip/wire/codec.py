@@ -52,7 +52,8 @@ from cluster.slots.ranges import NODE_ID_LENGTH
 SIGNATURE: Final = b"RCmb"
 
 # An address has 46 bytes (NET_IP_STR_LEN). The last one is always zero, because receivers read a C string.
-# Redis reserves the 30 bytes before the plain port. They begin with Header.members, risk, condition and former master.
+# Redis reserves the 30 bytes before the plain port. They begin with Header.members, persistence level, condition and
+# former master.
 HEADER: Final = Struct(">4sIHHHHQQq40s2048s40s45sxHQHHI14xHHHBB2x")
 GOSSIP_ENTRY: Final = Struct(">40sII45sxHHHH2x")
 EXTENSION_HEADER: Final = Struct(">IH2x")
@@ -161,7 +162,7 @@ def encode(message: Message) -> bytes:
         _text(header.my_ip),
         extensions,
         header.members,
-        header.risk,
+        header.persistence_level,
         header.condition,
         header.failback_master,
         header.plain_port,
@@ -263,7 +264,7 @@ def _decode_header(packet: bytes) -> tuple[Header, tuple[int, int]] | Discarded:
         my_ip,
         extensions,
         members,
-        risk,
+        persistence_level,
         condition,
         failback_master,
         plain_port,
@@ -296,7 +297,7 @@ def _decode_header(packet: bytes) -> tuple[Header, tuple[int, int]] | Discarded:
         my_ip=_c_string(my_ip),
         mflags=_message_flags(mflags),
         members=members,
-        risk=risk,
+        persistence_level=persistence_level,
         condition=_CONDITIONS[condition % len(_CONDITIONS)],
         failback_master=failback_master,
     )

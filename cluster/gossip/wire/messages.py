@@ -107,7 +107,7 @@ class Header:
     version: int = PROTOCOL_VERSION
     members: int = 0
     """The digest of the ids of all nodes that the sender knows (see pong_table.py). Redis leaves these bytes 0."""
-    risk: int = 0
+    persistence_level: int = 0
     """The number for what the sender's persistence can lose (persistence_levels.py).
 
     Redis leaves this and the next two fields 0.

@@ -56,7 +56,7 @@ _CLUSTER_DIRECTIVES = (
     "availability-zone",
     "cluster-preferred-endpoint-type",
 )
-_RISK_DIRECTIVES = ("appendonly", "appendfsync", "save", "shutdown-on-sigterm")
+_PERSISTENCE_LEVEL_DIRECTIVES = ("appendonly", "appendfsync", "save", "shutdown-on-sigterm")
 """The persistence of a node. Its replicas must know it, because only one that saves as well may replace it early."""
 _EVICTION_DIRECTIVES = ("maxmemory-policy", "lfu-log-factor", "lfu-decay-time")
 _TITLE_DIRECTIVES = ("proc-title-template", "port", "tls-port", "bind")
@@ -131,7 +131,7 @@ class SettingsListeners:
             on_change(name, self._client_limit)
         for name in _EVICTION_DIRECTIVES:
             on_change(name, server.memory_limit.settings_changed)
-        for name in (*_CLUSTER_DIRECTIVES, *_RISK_DIRECTIVES):
+        for name in (*_CLUSTER_DIRECTIVES, *_PERSISTENCE_LEVEL_DIRECTIVES):
             on_change(name, self._cluster)
         for name in _TITLE_DIRECTIVES:
             on_change(name, self.show_title)

@@ -74,8 +74,8 @@ class FailingDisk:
         server.log.warning(f"Writes are refused because the disk fails. Asking replica {replica.node_id} to take over.")
         if not isinstance(server.shard, FormerMaster):
             server.shard = FormerMaster(server)
-        if replica.risk == persistence_levels.UNKNOWN:  # Redis and Valkey take no such request on the bus.
-            server.nursery.start_soon(order_at_stop, server, replica, server.engine.state.myself.risk)
+        if replica.persistence_level == persistence_levels.UNKNOWN:  # Redis and Valkey take no such request on the bus.
+            server.nursery.start_soon(order_at_stop, server, replica, server.engine.state.myself.persistence_level)
         else:
             server.engine.graceful_shutdown.order(replica, clock.monotonic_ms())
             server.bus.before_sleep()

@@ -53,7 +53,7 @@ class Handover:
         if chosen is None:
             return self._search.has_candidate
         server.log.notice(f"Perform auto failover to replica {chosen.node_id} on shutdown.")
-        if chosen.risk != persistence_levels.UNKNOWN or server.cluster.rules.is_durable:
+        if chosen.persistence_level != persistence_levels.UNKNOWN or server.cluster.rules.is_durable:
             assert server.bus is not None
             server.engine.graceful_shutdown.order(chosen, now_ms)
             server.bus.before_sleep()
@@ -97,5 +97,5 @@ class Handover:
 
     async def _order_by_command(self, replica: Node) -> None:
         assert self._server.cluster is not None
-        if not await order_at_stop(self._server, replica, self._server.cluster.myself.risk):
+        if not await order_at_stop(self._server, replica, self._server.cluster.myself.persistence_level):
             self._search.rule_out(replica)

@@ -19,11 +19,11 @@ ANSWER_S: Final = 2.0
 _DIRECTIVES: Final = (b"appendonly", b"appendfsync", b"save")
 
 
-async def order_at_stop(server: Server, replica: Node, my_risk: int) -> bool:
+async def order_at_stop(server: Server, replica: Node, my_persistence_level: int) -> bool:
     """Send CLUSTER FAILOVER. Return False without doing so if the replica may keep data less well than this master."""
-    if my_risk != persistence_levels.SAVES_NOTHING:
+    if my_persistence_level != persistence_levels.SAVES_NOTHING:
         replies = [await _ask(server, replica, b"CONFIG", b"GET", name) for name in _DIRECTIVES]
-        if not persistence_levels.keeps_as_well(_risk_in(replies), my_risk):
+        if not persistence_levels.persists_as_well(_persistence_level_in(replies), my_persistence_level):
             server.log.notice(f"Replica {replica.node_id} may keep the data less well than this master.")
             return False
     await _ask(server, replica, b"CLUSTER", b"FAILOVER")
@@ -43,12 +43,12 @@ async def order_if_it_has_keys(server: Server, replica: Node) -> None:
         server.bus.before_sleep()
 
 
-def _risk_in(replies: list[Reply]) -> int:
+def _persistence_level_in(replies: list[Reply]) -> int:
     """Return the risk that the replies to CONFIG GET show; the greatest one if a reply is not as expected."""
     match replies:
         case [[_, bytes(appendonly)], [_, bytes(appendfsync)], [_, bytes(save)]]:
             seconds = [int(word) for word in save.split()[::2] if word.isdigit() and len(word) < 20]
-            return persistence_levels.risk_of(appendonly == b"yes", appendfsync.decode("latin-1"), seconds)
+            return persistence_levels.persistence_level_of(appendonly == b"yes", appendfsync.decode("latin-1"), seconds)
     return persistence_levels.SAVES_NOTHING
 
 

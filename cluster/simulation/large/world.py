@@ -12,7 +12,7 @@ from typing import Final
 
 from cluster.gossip.links import adopt_inbound
 from cluster.gossip.nodes import ClusterHealth, Link, Node, NodeFlags, new_node_id
-from cluster.gossip.persistence_levels import my_risk
+from cluster.gossip.persistence_levels import my_persistence_level
 from cluster.gossip.state import ClusterState
 from cluster.gossip.wire.messages import Message
 from cluster.gossip.wire.pong_table import PongTable, PongTimes, members_of
@@ -45,12 +45,12 @@ class LargeWorld:
         ids = [new_node_id(self.rng) for _ in range(2 * masters)]
         self.nodes = [ThinNode(self, self._state_of(index, ids)) for index in range(len(ids))]
         self.by_ip = {node.ip: node for node in self.nodes}
-        pongs, risk = self._recent_pongs(ids), my_risk(self.settings)
+        pongs, persistence_level = self._recent_pongs(ids), my_persistence_level(self.settings)
         for node in self.nodes:
             node.state.pongs.merge(pongs, self.now_ms + UNIX_OFFSET_MS)
             for peer in node.state.nodes.values():
                 if not peer.is_myself:
-                    peer.members, peer.risk = node.state.pongs.members.digest, risk
+                    peer.members, peer.persistence_level = node.state.pongs.members.digest, persistence_level
                     peer.link = Link(FIRST_LINK_ID, inbound=False, node=peer, created_ms=self.now_ms)
                     other = self.by_ip[peer.ip]
                     caller = other.state.nodes[node.state.myself.node_id]

@@ -47,7 +47,9 @@ def expect_even_zones(world: World, _nodes: list[Node]) -> None:
         counts = Counter(node.settings.availability_zone for node in world.present if node.state.myself.slot_count)
         for node in world.present:
             gap = counts[node.master.settings.availability_zone] - counts[node.settings.availability_zone]
-            if gap > 1 and persistence_levels.keeps_as_well(node.state.myself.risk, node.master.state.myself.risk):
+            if gap > 1 and persistence_levels.persists_as_well(
+                node.state.myself.persistence_level, node.master.state.myself.persistence_level
+            ):
                 return f"{node} stays a replica, although the masters are in {dict(counts)}"
         return ""
 

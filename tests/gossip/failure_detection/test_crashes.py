@@ -125,7 +125,7 @@ def test_without_a_replica_that_was_in_sync_the_node_timeout_holds() -> None:
 def test_an_early_fail_reaches_redis_only_as_a_replica_that_its_master_has_reported_as_in_sync(feeds_all: bool) -> None:
     cluster = Cluster()
     of_redis = cluster.replicas[1]
-    cluster.b.risk = of_redis.risk = persistence_levels.UNKNOWN
+    cluster.b.persistence_level = of_redis.persistence_level = persistence_levels.UNKNOWN
     if feeds_all:
         cluster.bench.hear(cluster.a, MessageType.PONG, condition=Condition.FEEDS_ALL)
     cluster.crash(cluster.a, is_in_sync=not feeds_all)
@@ -140,7 +140,7 @@ def test_an_early_fail_reaches_redis_only_as_a_replica_that_its_master_has_repor
 def test_a_master_reports_for_a_replica_of_redis(end: str) -> None:
     cluster = Cluster()
     bench = cluster.bench
-    cluster.replicas[0].risk, bench.data.acknowledgements_ms = persistence_levels.UNKNOWN, (bench.now_ms,)
+    cluster.replicas[0].persistence_level, bench.data.acknowledgements_ms = persistence_levels.UNKNOWN, (bench.now_ms,)
     assert Condition.FEEDS_ALL in sent(cluster.run(100), MessageType.PONG)[0].header.condition
 
     bench.settings.appendonly = end == "appendonly"
@@ -153,7 +153,7 @@ def test_a_master_reports_for_a_replica_of_redis(end: str) -> None:
 def test_a_replaced_master_does_not_announce_the_end_of_its_reports() -> None:
     cluster = Cluster()
     bench, successor = cluster.bench, cluster.replicas[0]
-    successor.risk, bench.data.acknowledgements_ms = persistence_levels.UNKNOWN, (bench.now_ms,)
+    successor.persistence_level, bench.data.acknowledgements_ms = persistence_levels.UNKNOWN, (bench.now_ms,)
     cluster.run(100)
     bench.hear(successor, MessageType.PONG, master_id=None, flags=NodeFlags.MASTER, slots=third(0), config_epoch=9)
 
@@ -167,7 +167,12 @@ def test_only_a_replica_that_was_in_sync_reports_it_and_requests_votes_before_th
     bench, master = cluster.bench, cluster.a
     bench.state.hand_over_slots(bench.myself, cluster.replicas[0])
     bench.replicate(master)  # Its sibling has not reported that it was in sync, so it delays nothing.
-    bench.hear(master, MessageType.PING, repl_offset=100, risk=1 if flaw == "saves less" else master.risk)
+    bench.hear(
+        master,
+        MessageType.PING,
+        repl_offset=100,
+        persistence_level=1 if flaw == "saves less" else master.persistence_level,
+    )
     cluster.run(300)
     mflags = MessageFlags.STOPPING if flaw == "stop" else MessageFlags(0)
     bench.hear(master, MessageType.PING, repl_offset=200, mflags=mflags)  # The stream can arrive after this message.

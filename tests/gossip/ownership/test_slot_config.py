@@ -220,7 +220,7 @@ def test_a_replaced_master_names_its_successor_to_redis_before_its_new_role(is_s
     winner = bench.peer("a", of=bench.myself if is_successor else None)
     redis = bench.peer("b", slots=third(1), epoch=2)
     bench.peer("c", slots=third(2), epoch=3)
-    winner.risk = redis.risk = persistence_levels.UNKNOWN
+    winner.persistence_level = redis.persistence_level = persistence_levels.UNKNOWN
     claim = {"master_id": None, "flags": NodeFlags.MASTER, "slots": third(0), "config_epoch": 5, "current_epoch": 5}
 
     effects = bench.hear(winner, MessageType.PONG, **claim)

@@ -153,7 +153,12 @@ def test_a_replica_of_redis_keeps_foreign_keys_because_they_can_be_of_an_import(
     master, _ = bench.peer("a", slots=[0, KEPT], epoch=1), bench.peer("b", slots=[MOVED, *OTHERS], epoch=2)
     bench.replicate(master)
     bench.data.slots_with_keys = {KEPT, MOVED}
-    bench.hear(master, MessageType.PING, repl_offset=100, risk=persistence_levels.UNKNOWN if is_redis else master.risk)
+    bench.hear(
+        master,
+        MessageType.PING,
+        repl_offset=100,
+        persistence_level=persistence_levels.UNKNOWN if is_redis else master.persistence_level,
+    )
     if has_restarted:
         bench.restart()
     bench.hear(bench.find("b"), MessageType.PING)

@@ -24,15 +24,18 @@ MUTATIONS = [
     Mutation(
         "crash-successor-saves-less",
         "cluster/gossip/failure_detection/crashes.py",
-        "    if not persistence_levels.keeps_as_well(",
-        "    if False and not persistence_levels.keeps_as_well(",
+        "        not persistence_levels.persists_as_well(ctx.state.myself.persistence_level, "
+        "master.persistence_level)\n",
+        "        False\n"
+        "        and not persistence_levels.persists_as_well(ctx.state.myself.persistence_level, "
+        "master.persistence_level)\n",
         "a replica without persistence replaces a master that restarts",
         "restart-killed-pair",
     ),
     Mutation(
         "new-persistence-is-not-announced",
         "cluster/node/config/apply_changes.py",
-        "(*_CLUSTER_DIRECTIVES, *_RISK_DIRECTIVES)",
+        "(*_CLUSTER_DIRECTIVES, *_PERSISTENCE_LEVEL_DIRECTIVES)",
         "_CLUSTER_DIRECTIVES",
         "a replica that saves less replaces a master whose append-only file has just been switched on",
         "restart-killed-pair",
@@ -40,7 +43,7 @@ MUTATIONS = [
     Mutation(
         "successor-saves-less",
         "cluster/gossip/persistence_levels.py",
-        "    return master_risk == UNKNOWN or replica_risk <= master_risk",
+        "    return master_level == UNKNOWN or replica_level <= master_level",
         "    return True",
         "the role passes at a stop to a replica that saves less",
         "restart-stopped-pair",
