@@ -99,7 +99,7 @@ def test_effects_that_cannot_be_replicated_do_not_stop_the_others(bench: ServerH
             raise ZeroDivisionError
         told.extend(effects)
 
-    bench.server.passes.replicate = replicate  # type: ignore[method-assign]
+    bench.server.event_loop.replicate = replicate  # type: ignore[method-assign]
     bench.server.keyspace.collects_effects = True
     database = bench.server.keyspace.databases[0]
     for number in range(4):

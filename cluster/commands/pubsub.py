@@ -122,8 +122,8 @@ def _pass_on(client: Session, argv: list[bytes], *, is_sharded: bool) -> None:
         client, argv[1], argv[2], is_sharded=is_sharded
     ):
         if len(engine.state.nodes) > 1:
-            engine.publish(argv[1], argv[2], is_sharded, client.server.passes.now_ms)
-            client.server.passes.has_changes = True
+            engine.publish(argv[1], argv[2], is_sharded, client.server.event_loop.now_ms)
+            client.server.event_loop.has_changes = True
 
 
 # Reports on subscriptions ---------------------------------------------------------------------------------------

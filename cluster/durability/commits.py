@@ -104,7 +104,9 @@ class Commits:
         return DROP if is_partitioned or now_ms - issued_ms > shard.ctx.node_timeout_ms else WAIT
 
     def hurry(self, now_ms: int) -> None:
-        """Ask for what the replies of this pass will need: a log marker, a longer lease, or news of the master."""
+        """Ask for what the replies of this event-loop iteration will need: a log marker, a longer lease, or news of the
+        master.
+        """
         if self._shard.leads:
             if self.needed_index() > self._shard.position[1] or now_ms - self.marked_ms > LEASE_MS // 2:
                 self.is_marker_due = True

@@ -2,8 +2,9 @@
 
 It adds its rules to the cluster engine, and its log markers to the replication stream.
 
-Usage       While ``is_wanted``, each pass ends with these steps:
-            1. ``commits.hurry`` if the pass has replies that need a ticket, then :meth:`Durability.before_saving`.
+Usage       While ``is_wanted``, each event-loop iteration ends with these steps:
+            1. ``commits.hurry`` if the event-loop iteration has replies that need a ticket, then
+               :meth:`Durability.before_saving`.
             2. ``before_sleep`` of the cluster engine, which saves nodes.conf and returns this engine's effects too.
             3. Append :meth:`Durability.bookmark` to the append-only file if it has changed, and write the file.
             4. :meth:`Durability.after_saving`, then ``before_sleep`` of the replication engine.
@@ -34,7 +35,7 @@ from cluster.durability.shard_configs import ShardConfigs
 from cluster.durability.storage import Storage
 from cluster.durability.stream_watchdog import StreamWatch
 from cluster.errors import ConfigError
-from cluster.gossip.effects import FinishPass
+from cluster.gossip.effects import FinishIteration
 from cluster.gossip.engine_context import Context
 from cluster.gossip.failure_detection import health
 from cluster.gossip.nodes import ClusterHealth, Condition, Link, Node, new_node_id
@@ -100,7 +101,9 @@ class Durability:
         self._has_warned = False
         self._ignored_since_ms = 0
         self.is_gathering = False
-        """True if the writes of this pass wait for the next log marker, and with them all replies that show data."""
+        """True if the writes of this event-loop iteration wait for the next log marker, and with them all replies that
+        show data.
+        """
         if ctx.state.durable_record:
             try:
                 self.shard.load(ctx.state.durable_record)
@@ -187,7 +190,7 @@ class Durability:
                 return node.node_id
         return ""
 
-    # -- the end of a pass ----------------------------------------------------------------------------
+    # -- the end of an event-loop iteration ----------------------------------------------------------------------------
 
     def before_saving(self, now_ms: int) -> None:
         """Count acknowledgements, and append a shard configuration or a log marker to the stream if one is due."""
@@ -282,7 +285,7 @@ class Durability:
             self.lineage.tick()
         if self.shard.leads and self.shard.position[1]:
             self._tend_term()
-        self._ctx.emit(FinishPass())
+        self._ctx.emit(FinishIteration())
 
     def _warn_of_ignored_mode(self) -> None:
         is_ignored = self._replication.state.link_up and self.ignored_mode
@@ -392,7 +395,7 @@ class Durability:
             return
         if body.type == KEY_MESSAGE and sender is not None:
             self.identities.on_key(sender, body.payload)
-            self._ctx.emit(FinishPass())
+            self._ctx.emit(FinishIteration())
             return
         try:
             note = decode_shard_message(body.payload)
@@ -405,7 +408,7 @@ class Durability:
             if note.kind is Kind.LEAD and sender is self._ctx.state.myself.master:
                 self.identities.answer_master(link)
         self._invariants.check()
-        self._ctx.emit(FinishPass())
+        self._ctx.emit(FinishIteration())
 
     def _is_for_my_shard(self, sender: Node, note: ShardMessage) -> bool:
         """Return whether this node is in the sender's shard, or joins it now. Otherwise tell the sender."""

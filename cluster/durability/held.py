@@ -76,7 +76,10 @@ class HeldMessages:
     def __init__(self, commits: Commits) -> None:
         self._queue: HeldQueue[Publication] = HeldQueue(commits)
         self.new: list[tuple[Publication, bool]] = []
-        """The messages of this pass, and whether each needs a majority. The others wait only for their turn."""
+        """The messages of this event-loop iteration, and whether each needs a majority.
+
+        The others wait only for their turn.
+        """
 
     def is_empty(self) -> bool:
         return not self.new and self._queue.is_empty()

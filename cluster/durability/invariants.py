@@ -29,7 +29,10 @@ class Invariants:
         """The committed index of this node as the master of ``_term``."""
 
     def check(self) -> None:
-        """Check the state. Call this after each note, and in each pass before a log marker or a reply leaves."""
+        """Check the state.
+
+        Call this after each note, and in each event-loop iteration before a log marker or a reply leaves.
+        """
         shard = self._shard
         if (
             shard.term != self._term

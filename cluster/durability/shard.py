@@ -26,7 +26,7 @@ from cluster.durability.records import (
     parse_shard_config,
 )
 from cluster.gossip import outgoing
-from cluster.gossip.effects import FinishPass, LogLevel
+from cluster.gossip.effects import FinishIteration, LogLevel
 from cluster.gossip.engine_context import SAVE_FSYNC, Context
 from cluster.gossip.nodes import Link, Node
 from cluster.gossip.state import Todo
@@ -102,7 +102,7 @@ class Shard:
         """Ask the node to set ``durable-writes``. The engine counts on the new value at once."""
         self.new_mode = "" if mode == self.ctx.settings.durable_writes else mode
         if self.new_mode:
-            self.ctx.emit(FinishPass())
+            self.ctx.emit(FinishIteration())
 
     @property
     def has_ended(self) -> bool:

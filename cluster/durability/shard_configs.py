@@ -41,7 +41,7 @@ class ShardConfigs:
     def review(self, now_ms: int) -> None:
         """Issue a shard configuration if the present one is outdated.
 
-        Call this before the replies of a pass get their ticket.
+        Call this before the replies of an event-loop iteration get their ticket.
         """
         shard, state, old = self._shard, self._shard.ctx.state, self._shard.shard_config
         is_first, version = not shard.position[1], (state.routing_version, state.recent_migrations.granted)

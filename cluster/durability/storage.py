@@ -67,7 +67,9 @@ class Storage:
         return True
 
     def note_file(self, file: LogIntegrity) -> bool:
-        """Take the state of the file after the write of a pass. Return whether it allows an acknowledgement.
+        """Take the state of the file after the write of an event-loop iteration.
+
+        Return whether it allows an acknowledgement.
 
         ``file`` is LOST if the file is off, incomplete or behind, and INTACT if all of it is synced.
         """

@@ -6,8 +6,8 @@ Usage       * Every input returns local effects. Perform them at once, in order,
             * Call ``before_sleep`` after each batch of inputs, before any reply or bus message of that batch leaves the
               process. It returns local effects, then at most one SaveConfig, then bus effects that must wait for it.
             * Call ``tick`` every 100 ms. Until ``next_tick_ms``, once a second is enough.
-            * Call ``keep_alive`` before each pass over the clients. It notices that the process was blocked, before a
-              client is served from outdated knowledge of the cluster.
+            * Call ``keep_alive`` before each event-loop iteration over the clients. It notices that the process was
+              blocked, before a client is served from outdated knowledge of the cluster.
             * Call ``on_settings_changed`` after CONFIG SET of a cluster-* directive.
 Units       ``now_ms`` is monotonic, ``unix_ms`` wall clock; both in whole milliseconds.
 """

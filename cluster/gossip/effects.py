@@ -109,8 +109,10 @@ class PublishLocal:
 
 
 @attrs.frozen
-class FinishPass:
-    """Order to run the end of a pass soon, because a durable shard may have marks or replies to send."""
+class FinishIteration:
+    """Order to run the end of an event-loop iteration soon, because a durable shard may have marks or replies to
+    send.
+    """
 
 
 @attrs.frozen
@@ -146,7 +148,7 @@ LocalEffect: TypeAlias = (
     | DropShardChannels
     | EmptyDatabase
     | PublishLocal
-    | FinishPass
+    | FinishIteration
     | RefuseReplicas
     | OrderByCommand
     | SaveDroppedBackup

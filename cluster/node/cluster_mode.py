@@ -121,7 +121,7 @@ class ClusterAdapter(ReplicationFacts):
                 case local.EmptyDatabase(has_living_master):
                     evidence = Evidence.LIVING_MASTER if has_living_master else Evidence.NONE
                     self._between_requests(partial(self._empty_database, evidence))
-                case local.FinishPass():
+                case local.FinishIteration():
                     assert self.durable is not None
                     self.durable.watch_stream()
                     self.durable.wake()

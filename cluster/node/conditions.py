@@ -90,7 +90,7 @@ class Conditions:
         keyspace.deletion_word = b"UNLINK" if settings.lazyfree_lazy_expire else b"DEL"
         keyspace.expiry_policy = self._expiry_policy()
         keyspace.collects_effects = (
-            replication.feed.active or server.aof.wants_effects or server.passes.export_writes is not None
+            replication.feed.active or server.aof.wants_effects or server.event_loop.export_writes is not None
         ) and not server.loader.is_loading
 
     def is_ready(self) -> bool:

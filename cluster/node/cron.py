@@ -103,8 +103,8 @@ class Cron:
     async def run(self) -> None:
         """Run the jobs until this task is cancelled."""
         while True:
-            self._server.passes.rests = self._may_rest()
-            period_ms = REST_MS if self._server.passes.rests else self._period_ms()
+            self._server.event_loop.rests = self._may_rest()
+            period_ms = REST_MS if self._server.event_loop.rests else self._period_ms()
             with trio.CancelScope(deadline=next_beat(trio.current_time(), period_ms)) as self._wait:
                 await trio.sleep_forever()
             if not self.paused:
@@ -112,7 +112,7 @@ class Cron:
 
     def end_rest(self) -> None:
         """Run the jobs at their usual times again, because the server has something to do."""
-        self._server.passes.rests = False
+        self._server.event_loop.rests = False
         if self._wait is not None:
             self._wait.deadline = min(self._wait.deadline, next_beat(trio.current_time(), self._period_ms()))
 
@@ -142,10 +142,10 @@ class Cron:
         """Run the jobs that are due."""
         server = self._server
         statistics = server.statistics
-        statistics.passes += 1
+        statistics.iterations += 1
         began_us = clock.monotonic_us()
         server.keyspace.now_ms = clock.unix_ms()
-        server.passes.now_ms = now_ms
+        server.event_loop.now_ms = now_ms
         for index, (period_ms, job) in enumerate(self._jobs):
             if server.exit_requested.is_set():
                 break  # The shutdown has left its files, and a later save or rewrite would replace them.
@@ -155,11 +155,11 @@ class Cron:
             attempt(server.report_exception, job)
         if server.keyspace.effects:
             attempt(server.report_exception, lambda: server.dispatcher.end_unit(is_atomic=False))
-        server.passes.has_changes = True
+        server.event_loop.has_changes = True
         server.reactor.output.flush()
         elapsed_ns = (clock.monotonic_us() - began_us) * 1000
         statistics.cron_ns += elapsed_ns
-        statistics.time_pass(elapsed_ns, 0)
+        statistics.time_iteration(elapsed_ns, 0)
 
     def _expire(self) -> None:
         """Delete expired keys. If that takes longer than a slice, the loop serves clients between the slices.
@@ -236,8 +236,8 @@ class Cron:
         now_ms = clock.monotonic_ms()
         statistics, meters = server.statistics, server.meters
         meters["commands"].sample(statistics.commands, now_ms)
-        meters["passes"].sample(statistics.passes, now_ms)
-        meters["passes_ns"].sample(statistics.passes_ns, now_ms)
+        meters["passes"].sample(statistics.iterations, now_ms)
+        meters["passes_ns"].sample(statistics.iterations_ns, now_ms)
         meters["input"].sample(statistics.net_input_bytes + statistics.net_repl_input_bytes, now_ms)
         meters["output"].sample(statistics.net_output_bytes + statistics.net_repl_output_bytes, now_ms)
         meters["input_repl"].sample(statistics.net_repl_input_bytes, now_ms)
@@ -263,7 +263,7 @@ class Cron:
             server.reactor.output.drop_for_its_output(client)
 
     def _reclaim(self) -> None:
-        """Free the memory of deleted large values, a little in each pass of the loop."""
+        """Free the memory of deleted large values, a little in each event-loop iteration of the loop."""
         if RECLAIMER.drain(_RECLAIM_US) and not (self._reclaiming and self._reclaiming.is_pending):
             self._reclaiming = self._server.timers.call_at(clock.monotonic_ms() + _RECLAIM_PAUSE_MS, self._reclaim)
 

@@ -1,4 +1,4 @@
-"""The beginning and the end of each pass of the event loop, and the replication of what ran in it."""
+"""The beginning and the end of each event-loop iteration, and the replication of what ran in it."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ KEEP_ALIVE_MS: Final = 10
 second and more."""
 
 
-class Passes:
-    """The steps that one server takes before and after the requests of a pass."""
+class EventLoop:
+    """The steps that one server takes before and after the requests of an event-loop iteration."""
 
     def __init__(self, server: Server) -> None:
         self._server = server
@@ -27,11 +27,11 @@ class Passes:
         self._aof_waiters = server.aof_waits.waiters
         self._feed = server.replication.feed
         self.now_ms = server.started_ms
-        """The monotonic time at which the pass began."""
+        """The monotonic time at which the event-loop iteration began."""
         self.has_changes = True
         """True when the cluster bus or replication has work to do before the event loop sleeps."""
         self.has_migrations = False
-        """True while the engine for atomic slot migrations must see the end of each pass."""
+        """True while the engine for atomic slot migrations must see the end of each event-loop iteration."""
         self.export_writes: Callable[[list[tuple[int, list[bytes]]]], None] | None = None
         """The function that takes all effects while slots move to another node."""
         self.rests = False
@@ -39,9 +39,11 @@ class Passes:
         self._kept_alive_ms = 0
 
     def begin(self) -> None:
-        """Read the clocks for the commands of a pass, and let the cluster engine detect a stall of the process."""
+        """Read the clocks for the commands of an event-loop iteration, and let the cluster engine detect a stall of the
+        process.
+        """
         server = self._server
-        server.statistics.passes += 1
+        server.statistics.iterations += 1
         self._keyspace.now_ms = clock.unix_ms()
         server.handlers.spent_ns = 0
         now_ms = clock.monotonic_ms()
@@ -57,7 +59,9 @@ class Passes:
                 server.sharing.keep_alive(self.now_ms)
 
     def before_sleep(self) -> None:
-        """Finish a pass before its replies are sent: save cluster state and AOF, then feed the replicas."""
+        """Finish an event-loop iteration before its replies are sent: save cluster state and AOF, then feed the
+        replicas.
+        """
         server = self._server
         if not server.scripting.is_busy:  # A busy script is in the middle of its unit: no other may begin.
             if server.blocking.ready:

@@ -127,7 +127,7 @@ class Faults:
             case b"announce":
                 engine.announce(now_ms)
         bus.tick_soon()
-        self._server.passes.has_changes = True
+        self._server.event_loop.has_changes = True
 
     # Peers --------------------------------------------------------------------------------------------------
 

@@ -27,7 +27,7 @@ from cluster.node.conditions import Conditions
 from cluster.node.durable.hooks import ShardHooks
 from cluster.node.erase_guard.guard import EraseGuard
 from cluster.node.erase_guard.ignored_files import IgnoredFiles
-from cluster.node.event_loop import Passes
+from cluster.node.event_loop import EventLoop
 from cluster.node.execution.dispatch import Dispatcher
 from cluster.node.execution.handlers import Handlers
 from cluster.node.execution.scripts import Scripting
@@ -236,5 +236,5 @@ class Server:
         self.plain: PlainPort | None = PlainPort(self) if self.settings.cluster_plain_port else None
         """The port for clients without cluster support; None while it is off."""
 
-        self.passes = Passes(self)
+        self.event_loop = EventLoop(self)
         self.conditions.refresh()

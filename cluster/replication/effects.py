@@ -51,7 +51,7 @@ class Log(Value):
 
 
 class SendStream(Value):
-    """Order to send parts of the stream at once, before the replies of this pass.
+    """Order to send parts of the stream at once, before the replies of this event-loop iteration.
 
     The adapter then sends the parts that ``ReplicationFeed.next_parts`` returns, until it returns none.
     """

@@ -98,7 +98,9 @@ class ReplicationFeed:
         self._announcements: dict[int, Announcement] = {}
         self._unsettled: list[bytes] = []
         self._unfinished: list[tuple[Replica, int]] = []
-        """The replicas that get further parts in this pass, each with the offset up to which it gets them."""
+        """The replicas that get further parts in this event-loop iteration, each with the offset up to which it gets
+        them.
+        """
         self._limits_checked_at = 0
         """The end of the stream at the last check of the replicas' output limits before a sleep."""
 
@@ -273,9 +275,9 @@ class ReplicationFeed:
                 self.drop(replica, f"Client {client} scheduled to be closed ASAP for {OVERCOMING}")
                 continue
             if replica.state is ReplicaState.ONLINE and not replica.start_stream_on_ack and not replica.session.unsent:
-                # Send everything that this pass has added, because the replies to the writing clients follow. A replica
-                # that was behind before gets twice that amount and at least one part, so that it catches up without
-                # keeping clients waiting.
+                # Send everything that this event-loop iteration has added, because the replies to the writing clients
+                # follow. A replica that was behind before gets twice that amount and at least one part, so that it
+                # catches up without keeping clients waiting.
                 if not self._add_part(replica, backlog, parts):
                     is_behind = is_behind or cursor < previous_end
                     self._unfinished.append((replica, cursor + 2 * (end - previous_end)))
@@ -287,7 +289,8 @@ class ReplicationFeed:
             self._effects.append(SendStreamSoon())
 
     def next_parts(self) -> list[tuple[Replica, bytes]]:
-        """Return the next parts of a :class:`SendStream`, or none if all replicas have what this pass has added.
+        """Return the next parts of a :class:`SendStream`, or none if all replicas have what this event-loop iteration
+        has added.
 
         A replica whose connection has not accepted the last part gets no further one now.
         """

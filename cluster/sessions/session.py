@@ -269,7 +269,7 @@ class Session:
         self.is_durable = False
         """True after CLIENT DURABLE ON."""
         self.is_durable_once = False
-        """True if the replies of this pass are treated like those of a durable client."""
+        """True if the replies of this event-loop iteration are treated like those of a durable client."""
         self.shows_data = False
         """True if a reply in ``out``, or that of the running command, depends on the data set."""
         self.blocked: BlockedState | None = None

@@ -62,10 +62,10 @@ class Statistics:
         self.evicted_scripts = 0
         self.query_limit_disconnections = 0
         self.output_limit_disconnections = 0
-        self.passes = 0
-        self.passes_ns = 0
-        self.longest_pass_ns = 0
-        self.most_commands_in_pass = 0
+        self.iterations = 0
+        self.iterations_ns = 0
+        self.longest_iteration_ns = 0
+        self.most_commands_in_iteration = 0
         self.cron_ns = 0
         self.aof_us = 0
         self.denials: dict[int, int] = {}
@@ -84,11 +84,14 @@ class Statistics:
             code = other
         self.errors_by_code[code] = self.errors_by_code.get(code, 0) + 1
 
-    def time_pass(self, elapsed_ns: int, commands: int) -> None:
-        """Add the duration of a pass of the reactor or of a run of the cron. Both are cycles of the event loop."""
-        self.passes_ns += elapsed_ns
-        self.longest_pass_ns = max(self.longest_pass_ns, elapsed_ns)
-        self.most_commands_in_pass = max(self.most_commands_in_pass, commands)
+    def time_iteration(self, elapsed_ns: int, commands: int) -> None:
+        """Add the duration of an event-loop iteration of the reactor or of a run of the cron.
+
+        Both are cycles of the event loop.
+        """
+        self.iterations_ns += elapsed_ns
+        self.longest_iteration_ns = max(self.longest_iteration_ns, elapsed_ns)
+        self.most_commands_in_iteration = max(self.most_commands_in_iteration, commands)
 
 
 def percentile_us(buckets: list[int], percentile: float) -> float:

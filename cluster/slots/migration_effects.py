@@ -37,7 +37,8 @@ _MESSAGES: Final = (SNAPSHOT_EOF, REQUEST_PAUSE, PAUSED, REQUEST_FAILOVER, FAILO
 class Link:
     """A connection from the source to the client port of the target.
 
-    The engine creates it. The adapter notes all events in the fields from ``heard_ms`` on, and then lets a pass end.
+    The engine creates it. The adapter notes all events in the fields from ``heard_ms`` on, and then lets an event-loop
+    iteration end.
     """
 
     name: str

@@ -1,8 +1,9 @@
 """The engine for atomic slot migrations, which speaks Valkey's protocol. See docs/reference/whole-moves.md.
 
-Usage       While ``is_busy``, each pass ends with ``while effects := moves.advance(now_ms): perform(effects)``, before
-            cluster state is saved and the stream is marked or sent. A pass must also end every TICK_MS, and after
-            each event on a link, acknowledgement of a replica, and message of the bus.
+Usage       While ``is_busy``, each event-loop iteration ends with ``while effects := moves.advance(now_ms):
+            perform(effects)``, before cluster state is saved and the stream is marked or sent. An event-loop iteration
+            must also end every TICK_MS, and after each event on a link, acknowledgement of a replica, and message of
+            the bus.
 Parts       exports.py and imports.py have the rules of the two ends, and ledger.py the state that a successor finds.
             stale_files.py finds the keys of moved slots in files that are older than the move.
 Invariants  Without an open move, this engine does nothing and draws no random number.
@@ -71,7 +72,7 @@ class MigrationEngine:
         ctx = self._ctx
         return bool(self.jobs or ctx.ledger.open or ctx.effects or any(self.restriction) or self._old_files.has_work)
 
-    # -- the end of a pass ------------------------------------------------------------------------------
+    # -- the end of an event-loop iteration ------------------------------------------------------------------
 
     def advance(self, now_ms: int) -> list[Effect]:
         """Take the steps that are due, and return the effects. Call this again after performing any."""

@@ -298,7 +298,7 @@ def test_what_waits_for_the_end_of_a_pause_does_not_run_inside_exec(bench: Serve
     assert writer.read() == b"+OK\r\n"
 
 
-def test_what_a_client_says_in_the_pass_that_ends_its_wait_comes_after_what_it_said_before(
+def test_what_a_client_says_in_the_iteration_that_ends_its_wait_comes_after_what_it_said_before(
     bench: ServerHarness, client: BenchClient
 ) -> None:
     waiting = bench.connect()

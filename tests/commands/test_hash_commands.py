@@ -24,7 +24,9 @@ def effects(bench: ServerHarness, monkeypatch: pytest.MonkeyPatch) -> list[list[
     """Return the list to which all replicated commands are added."""
     commands: list[list[bytes]] = []
     bench.server.keyspace.collects_effects = True
-    monkeypatch.setattr(bench.server.passes, "replicate", lambda unit: commands.extend(argv for _index, argv in unit))
+    monkeypatch.setattr(
+        bench.server.event_loop, "replicate", lambda unit: commands.extend(argv for _index, argv in unit)
+    )
     return commands
 
 

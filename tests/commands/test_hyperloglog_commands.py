@@ -18,7 +18,7 @@ def effects(bench: ServerHarness, monkeypatch: pytest.MonkeyPatch) -> list[list[
     bench.server.keyspace.collects_effects = True
     for hook in ("replicate", "replicate_requests"):
         monkeypatch.setattr(
-            bench.server.passes, hook, lambda unit, _encoded=None: commands.extend(argv for _index, argv in unit)
+            bench.server.event_loop, hook, lambda unit, _encoded=None: commands.extend(argv for _index, argv in unit)
         )
     return commands
 

@@ -88,14 +88,14 @@ def test_a_cursor_that_no_step_returns_begins_again(client: BenchClient) -> None
 def _effects(bench: ServerHarness, client: BenchClient, *request: str | int) -> tuple[bytes, list[list[bytes]]]:
     units: list[list[tuple[int, list[bytes]]]] = []
     server = bench.server
-    original, original_requests = server.passes.replicate, server.passes.replicate_requests
-    server.passes.replicate = units.append  # type: ignore[method-assign, assignment]
-    server.passes.replicate_requests = lambda unit, _encoded=None: units.append(unit)  # type: ignore[method-assign]
+    original, original_requests = server.event_loop.replicate, server.event_loop.replicate_requests
+    server.event_loop.replicate = units.append  # type: ignore[method-assign, assignment]
+    server.event_loop.replicate_requests = lambda unit, _encoded=None: units.append(unit)  # type: ignore[method-assign]
     server.keyspace.collects_effects = True
     try:
         answer = client.ask(*request)
     finally:
-        server.passes.replicate, server.passes.replicate_requests = original, original_requests  # type: ignore[method-assign]
+        server.event_loop.replicate, server.event_loop.replicate_requests = original, original_requests  # type: ignore[method-assign]
         server.keyspace.collects_effects = False
     return answer, [argv for unit in units for _database, argv in unit]
 
@@ -140,12 +140,12 @@ def test_keys_that_scan_finds_expired_are_no_transaction(bench: ServerHarness, c
         client.ask("SET", number, "v", "EX", 100)
     for key in (b"0", b"1", b"2"):
         client.session.db.set_expiry(key, 1)
-    original = bench.server.passes.replicate
-    bench.server.passes.replicate = units.append  # type: ignore[method-assign, assignment]
+    original = bench.server.event_loop.replicate
+    bench.server.event_loop.replicate = units.append  # type: ignore[method-assign, assignment]
     bench.server.keyspace.collects_effects = True
     client.ask("SCAN", 0, "COUNT", 100)
     bench.server.keyspace.collects_effects = False
-    bench.server.passes.replicate = original  # type: ignore[method-assign]
+    bench.server.event_loop.replicate = original  # type: ignore[method-assign]
     assert sorted(units) == [[(0, [b"DEL", b"%d" % number])] for number in range(3)]  # type: ignore[type-var]
 
 

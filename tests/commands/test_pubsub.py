@@ -179,7 +179,7 @@ def test_replicas_are_told_and_the_data_set_is_not_changed(
     keyspace = bench.server.keyspace
     keyspace.collects_effects = True
     replicated: list[tuple[int, list[bytes]]] = []
-    monkeypatch.setattr(bench.server.passes, "replicate", replicated.extend)
+    monkeypatch.setattr(bench.server.event_loop, "replicate", replicated.extend)
 
     client.pipeline(("SELECT", 3), ("PUBLISH", "a", "x"), ("MULTI",), ("SPUBLISH", "s", "y"), ("EXEC",))
 

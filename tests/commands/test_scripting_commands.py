@@ -25,7 +25,7 @@ def units(bench: ServerHarness, monkeypatch: pytest.MonkeyPatch) -> list[list[li
     noted: list[list[list[bytes]]] = []
     bench.server.keyspace.collects_effects = True
     monkeypatch.setattr(
-        bench.server.passes, "replicate", lambda unit: noted.append([list(argv) for _index, argv in unit])
+        bench.server.event_loop, "replicate", lambda unit: noted.append([list(argv) for _index, argv in unit])
     )
     return noted
 

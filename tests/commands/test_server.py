@@ -216,7 +216,7 @@ def test_no_request_runs_after_the_last_save() -> None:
     with OurNode(save="3600 1") as node:
         with node.raw() as other, node.raw() as client:
             assert other.call("PING") == client.call("PING") == b"PONG"
-            node.pause()  # All requests then arrive in one pass.
+            node.pause()  # All requests then arrive in one event-loop iteration.
             for request in ["SET", "before", 1], ["SHUTDOWN"], ["SET", "after", 1]:
                 client.send(*request)
             other.send("SET", "other", 1)

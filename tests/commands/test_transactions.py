@@ -183,7 +183,7 @@ def test_nobody_watches_after_everybody_left(bench: ServerHarness, client: Bench
 
 def test_one_transaction_is_one_unit_for_replicas(bench: ServerHarness, client: BenchClient) -> None:
     units: list[list[tuple[int, list[bytes]]]] = []
-    bench.server.passes.replicate = units.append  # type: ignore[method-assign, assignment]
+    bench.server.event_loop.replicate = units.append  # type: ignore[method-assign, assignment]
     bench.server.keyspace.collects_effects = True
     client.pipeline(
         ("MULTI",), ("SET", "k", "v"), ("GET", "k"), ("INCRBYFLOAT", "f", "0.5"), ("SELECT", "1"), ("SET", "k", "w"),

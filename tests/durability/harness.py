@@ -89,7 +89,7 @@ def adapter_of(node: Node) -> DurableMode:
     return adapter
 
 
-def finish_pass(node: Node) -> None:
+def finish_iteration(node: Node) -> None:
     """Let a node react now to what the test has changed in it."""
     node.inside(adapter_of(node).wake)
 
@@ -97,7 +97,7 @@ def finish_pass(node: Node) -> None:
 def set_mode(node: Node, mode: str) -> None:
     """Set ``durable-writes``, as a master does whose CONFIG SET has just passed all checks."""
     node.server.config.note("durable-writes", mode)
-    finish_pass(node)
+    finish_iteration(node)
 
 
 def replicate_no_one(node: Node) -> None:

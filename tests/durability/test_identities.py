@@ -8,7 +8,7 @@ import pytest
 from cluster.durability.identities import Identities
 from cluster.replication.replica import Announcement, Replica
 from cluster.simulation.machines.node import Node
-from tests.durability.harness import ShardHarness, finish_pass
+from tests.durability.harness import ShardHarness, finish_iteration
 
 
 def link_of(master: Node, node: Node) -> Replica:
@@ -22,7 +22,7 @@ def counts(shard: ShardHarness, link: Replica, named: Node) -> bool:
     reply = shard.write(master, 1)
     numbers = (*master.shard.position, master.durability.commits.marked_ms)
     master.durability.identities.on_ack(link, b"%b %d %d %d 0" % (named.node_id.encode(), *numbers), master.now_ms)
-    finish_pass(master)
+    finish_iteration(master)
     shard.run(0)
     return reply.has_left
 

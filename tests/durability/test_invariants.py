@@ -13,7 +13,7 @@ from cluster.durability.engine import HALTED
 from cluster.durability.records import Kind, LogIntegrity
 from cluster.durability.shard_configs import ShardConfigs
 from cluster.simulation.machines.node import Node
-from tests.durability.harness import ShardHarness, finish_pass
+from tests.durability.harness import ShardHarness, finish_iteration
 
 DEFECTS: dict[str, Callable[[Node], None]] = {
     "the term has fallen": lambda node: setattr(node.shard, "term", 0),
@@ -38,7 +38,7 @@ def test_a_false_invariant_ends_a_simulation(defect: str) -> None:
     master = ShardHarness(2).nodes[0]
     DEFECTS[defect](master)
     with pytest.raises(AssertionError, match=f"unexpected exception.*{defect}"):
-        finish_pass(master)
+        finish_iteration(master)
 
 
 def test_a_shard_config_that_changes_two_members_ends_a_simulation(monkeypatch: pytest.MonkeyPatch) -> None:

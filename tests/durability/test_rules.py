@@ -227,7 +227,7 @@ def test_a_read_is_held_until_the_writes_before_it_are_committed() -> None:
     master, replica, _ = shard.nodes
     shard.cut_all()
     assert shard.read(master).has_left
-    master.inside(lambda: master.server.passes.replicate([(0, [b"DEL", b"k"])]))  # No reply waits for this write.
+    master.inside(lambda: master.server.event_loop.replicate([(0, [b"DEL", b"k"])]))  # No reply waits for this write.
     reply = shard.read(master)
     assert not reply.has_left
     shard.ack(master, replica)

@@ -81,7 +81,7 @@ def _store_expired(bench: ServerHarness, count: int) -> None:
 
 def test_expired_keys_go_without_anybody_asking_each_replicated_by_itself(bench: ServerHarness) -> None:
     units: list[list[tuple[int, list[bytes]]]] = []
-    bench.server.passes.replicate = units.append  # type: ignore[method-assign, assignment]
+    bench.server.event_loop.replicate = units.append  # type: ignore[method-assign, assignment]
     bench.server.keyspace.collects_effects = True
     _store_expired(bench, 3)
     cron = Cron(bench.server)
@@ -192,7 +192,7 @@ def _runs(bench: ServerHarness, seconds: float, act: Callable[[], object] = lamb
         async with trio.open_nursery() as nursery:
             nursery.start_soon(cron.run)
             await trio.sleep(1.15)
-            assert bench.server.passes.rests
+            assert bench.server.event_loop.rests
             act()
             runs.clear()
             await trio.sleep(seconds)

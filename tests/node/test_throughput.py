@@ -77,7 +77,7 @@ def test_a_replica_sleeps_only_after_short_reads(bench: ServerHarness, link: Any
 
 
 def serve_clients(bench: ServerHarness, duration_ms: int) -> None:
-    bench.server.statistics.time_pass(duration_ms * 1_000_000, 0)
+    bench.server.statistics.time_iteration(duration_ms * 1_000_000, 0)
 
 
 @pytest.mark.parametrize(("client_ms", "reads"), [(0, 2), (3, 3 * CATCH_UP_WEIGHT), (1000, SLICE_NS_MAX // 1_000_000)])
@@ -94,7 +94,7 @@ def test_a_replica_that_is_behind_reads_more_the_busier_its_clients_are(
 
 
 def test_a_job_that_has_caught_up_saves_up_no_time(bench: ServerHarness) -> None:
-    share = TimeShare(lambda: bench.server.statistics.passes_ns, 0)
+    share = TimeShare(lambda: bench.server.statistics.iterations_ns, 0)
     share.begin_slice()
     share.reset()
     serve_clients(bench, 1000)
@@ -152,7 +152,7 @@ def test_a_busy_source_of_a_migration_sends_its_snapshot_for_as_long_as_clients_
     assert connection.link.data_bytes == 1 + 5
 
 
-def test_the_source_of_a_migration_sends_all_writes_of_a_pass(bench: ServerHarness) -> None:
+def test_the_source_of_a_migration_sends_all_writes_of_an_iteration(bench: ServerHarness) -> None:
     connection: Any = export_link._Connection(bench.server, Link("name", 1, "peer", is_extended=True))
     connection._socket = SimpleNamespace(send=len)
     connection.queue_write(WRITE * 3000)
@@ -236,7 +236,7 @@ def test_a_replica_that_is_behind_gets_output_between_two_polls(bench: ServerHar
     replica.read()
     for writer in writers:
         writer.say(WRITE)
-    assert reactor._run_pass([(writer.session.fd, READ) for writer in writers], began_ns=1)
+    assert reactor._run_iteration([(writer.session.fd, READ) for writer in writers], began_ns=1)
     assert replica.read()
 
 

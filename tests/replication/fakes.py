@@ -116,7 +116,7 @@ class World:
     now_ms: int = 1_000_000
     replication: Replication = attrs.field(init=False)
     effects: list[Effect] = attrs.field(factory=list)
-    """All effects that were performed, except those that :meth:`sleep` has on each pass."""
+    """All effects that were performed, except those that :meth:`sleep` has on each event-loop iteration."""
     fork_fails: bool = False
     flush_wanted: bool = False
     report_exception: ReportException = reraise

@@ -242,7 +242,7 @@ def test_what_replicas_have_in_common_with_the_backlog_is_counted_once() -> None
     assert feed.buffer_bytes == backlog.memory_bytes + 320 + 48 + object_bytes(size)
 
 
-def test_all_that_a_pass_added_leaves_in_it() -> None:
+def test_all_that_an_iteration_added_leaves_in_it() -> None:
     """The clients' replies are sent afterwards. They must not confirm writes that only this node has."""
     world = World()
     replica = world.online_replica()
@@ -252,7 +252,7 @@ def test_all_that_a_pass_added_leaves_in_it() -> None:
     assert not world.flush_wanted
 
 
-def test_a_replica_that_catches_up_is_given_one_share_a_pass() -> None:
+def test_a_replica_that_catches_up_is_given_one_share_an_iteration() -> None:
     world = World()
     replica = world.online_replica()
     session_of(replica).stuck = True

@@ -77,8 +77,10 @@ def test_events_are_neither_replicated_nor_sent_to_the_cluster(
     listen(bench, "KEA")
     bench.server.keyspace.collects_effects = True
     replicated: list[tuple[int, list[bytes]]] = []
-    monkeypatch.setattr(bench.server.passes, "replicate", replicated.extend)
-    monkeypatch.setattr(bench.server.passes, "replicate_requests", lambda unit, _encoded=None: replicated.extend(unit))
+    monkeypatch.setattr(bench.server.event_loop, "replicate", replicated.extend)
+    monkeypatch.setattr(
+        bench.server.event_loop, "replicate_requests", lambda unit, _encoded=None: replicated.extend(unit)
+    )
 
     bench.connect().ask("SET", "k", "v")
 

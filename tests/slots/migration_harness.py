@@ -121,7 +121,7 @@ class Bench:
         return self.stream[-1].phase
 
     def run(self, duration_ms: int = 0) -> None:
-        """End a pass now, and another one after this time. The peer keeps its link alive."""
+        """End an event-loop iteration now, and another one after this time. The peer keeps its link alive."""
         for step_ms in (0, duration_ms):
             self.now_ms = self.link.heard_ms = self.now_ms + step_ms
             while effects := self.engine.advance(self.now_ms):

@@ -117,7 +117,7 @@ class ServerHarness:
         reactor = self.server.reactor
         while True:
             events = reactor.poller.poll(0, 1024)
-            reactor._run_pass(events, _NEVER_NS)
+            reactor._run_iteration(events, _NEVER_NS)
             if not events:
                 return
 

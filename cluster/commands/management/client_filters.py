@@ -87,7 +87,7 @@ def _by_seconds_since(time_ms_of: Callable[[Session], int]) -> _Filter:
         seconds = parse_integer(value, b"ERR %b is not an integer or out of range" % name.lower())
         if seconds <= 0:
             raise CommandError(b"ERR %b should be greater than 0" % name.lower())
-        return lambda session: client.server.passes.now_ms - time_ms_of(session) >= seconds * 1000
+        return lambda session: client.server.event_loop.now_ms - time_ms_of(session) >= seconds * 1000
 
     return parse
 

@@ -12,8 +12,8 @@ restart     successors that no new epoch reveals: one by CLUSTER FAILOVER TAKEOV
             delay, as after a partition, and after a restart also for WRITABLE_DELAY_MS.
 Refusals    Masters suspect a node that refuses their connections after ``cluster-crash-timeout`` (crashes.py). So a
             master that a majority refuses stops serving after the same time, measured from the first refusal and before
-            every pass over the clients. Then it is in the same position as after a stall. A master without replicas
-            goes on, because no node can replace it.
+            every event-loop iteration over the clients. Then it is in the same position as after a stall. A master
+            without replicas goes on, because no node can replace it.
 Durable     The other masters elect no master of a durable shard, so that master has the shortest rejoin delay. In that
             time it hears of a successor by TAKEOVER, if a node that it reaches knows one. A claim to its slots brings
             the whole delay back.

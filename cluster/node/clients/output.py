@@ -1,7 +1,8 @@
 """The writing side of the reactor: sends replies and the replication stream, and applies the limits of output buffers.
 
 Invariants  A client with unsent output is registered for writing.
-            Output written outside a pass (cron, bus) is sent soon, without waiting for a client's request.
+            Output written outside an event-loop iteration (cron, bus) is sent soon, without waiting for a client's
+            request.
 Turns       When the turn is used up, large replies wait for a later pass (time_slices.py). The replication stream never
             does.
 """
@@ -39,7 +40,7 @@ class Output:
         self._send_reply: Callable[[int, list[bytes]], int] = MACHINE.network.send_reply
         self._send: Callable[[int, bytes], int] = MACHINE.network.send
         self.scheduled: list[Client] = []
-        """The clients whose replies or messages wait for the end of the pass."""
+        """The clients whose replies or messages wait for the end of the event-loop iteration."""
         self._in_flush = False
 
     def schedule_write(self, client: Client) -> None:
@@ -64,7 +65,7 @@ class Output:
     def flush(self) -> None:
         """Save and replicate the changes, then send every client's replies. The last step before sleeping."""
         self._in_flush = True
-        self._server.passes.before_sleep()
+        self._server.event_loop.before_sleep()
         sent_total = writes = 0
         statistics = self._server.statistics
         has_replicas = bool(self._server.replication.feed.replicas)
@@ -254,14 +255,14 @@ class Output:
         self._count_sent(client, sent_bytes)
         client.unsent_bytes -= sent_bytes
         if sent_bytes and client.replica is None:  # A replica shows that it is alive only by what it sends.
-            client.last_active_ms = self._server.passes.now_ms  # A client that reads a long reply is not idle.
+            client.last_active_ms = self._server.event_loop.now_ms  # A client that reads a long reply is not idle.
         if bool(unsent) != client.wants_write:
             client.wants_write = bool(unsent)
             self._update_events(client)
         if not unsent:
             client.soft_limit_since_ms = None
             if client.replica is not None:
-                self._server.passes.has_changes = True  # The feed now hands out more of the stream.
+                self._server.event_loop.has_changes = True  # The feed now hands out more of the stream.
             if client.close_after_reply and not client.out and not client.held_bytes:
                 self._reactor.disconnect(client)
 

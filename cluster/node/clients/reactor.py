@@ -1,14 +1,14 @@
 """The reactor: one trio task that serves all client sockets in passes, through one poller.
 
-A pass reads every ready client, runs its requests to completion, and collects the replies. Before sleeping, the server
-saves and replicates the changes; then each client's replies leave in one ``send``, and the other trio tasks (bus,
-replication link, cron) run. Commands never await, so execution is atomic and in order, as in Redis.
+An event-loop iteration reads every ready client, runs its requests to completion, and collects the replies. Before
+sleeping, the server saves and replicates the changes; then each client's replies leave in one ``send``, and the other
+trio tasks (bus, replication link, cron) run. Commands never await, so execution is atomic and in order, as in Redis.
 
 One task    A trio task for each client would serve about half as many requests per second as one task that waits for
             one epoll set.
-Lingering   After a pass, the reactor first waits for the next requests by itself, for up to LINGER_S. Waiting through
-            trio takes about as long as serving a request. It does not linger while another task has work to do,
-            nor with maxmemory-clients, for which it must know when nothing was ready.
+Lingering   After an event-loop iteration, the reactor first waits for the next requests by itself, for up to LINGER_S.
+            Waiting through trio takes about as long as serving a request. It does not linger while another task has
+            work to do, nor with maxmemory-clients, for which it must know when nothing was ready.
 Resting     A replica reads a busy stream from its master once in LINGER_S, and before any client's request. Without
             that, it would wake up for every few commands, and need more time for that than to run them.
             It never rests while the socket has more data.
@@ -54,8 +54,11 @@ SHORT_READ_BYTES: Final = 256
 AFTER_SHORT_READ: Final = READ_BYTES - 1
 """The read size after one short read. It may have been the rest of a pipeline that the first, small read cut off. Only
 after another one are small requests expected again, so that the next pipeline is read at once."""
-PASS_NS: Final = 2_000_000
-"""The time after which a pass serves no further client. The remaining ones come first in the next pass."""
+ITERATION_NS: Final = 2_000_000
+"""The time after which an event-loop iteration serves no further client.
+
+The remaining ones come first in the next event-loop iteration.
+"""
 TURN_NS: Final = 5_000_000
 """The time for which passes may follow one another before the other trio tasks run. Each such turn takes as long as
 several requests."""
@@ -87,7 +90,7 @@ class Reactor:
         self._relayed: dict[int, tuple[Callable[[], None], Callable[[], None]]] = {}
         """The functions that serve and that close the plain port's relays and the metrics port's sockets, by fd."""
         self._resting_fd = -1
-        self._in_pass = False
+        self._in_iteration = False
         self._served_fd = -1
         self._flush_requested = False
         self._token: trio.lowlevel.TrioToken | None = None
@@ -101,7 +104,7 @@ class Reactor:
         """The number of other trio tasks that work in many short steps, such as the transfer of a snapshot."""
 
     def _client_ns(self) -> int:
-        return self._server.statistics.passes_ns
+        return self._server.statistics.iterations_ns
 
     def close(self) -> None:
         """Send as much output as the kernel accepts, then close all clients and listeners."""
@@ -151,7 +154,10 @@ class Reactor:
             self._resting_fd = fd
 
     def _end_rest(self, events: list[tuple[int, int]], *, lingered: bool) -> list[tuple[int, int]]:
-        """Watch the resting socket again. Return the events of the next pass, which reads that socket first."""
+        """Watch the resting socket again.
+
+        Return the events of the next event-loop iteration, which reads that socket first.
+        """
         fd, self._resting_fd = self._resting_fd, -1
         self.poller.modify(fd, READ)
         return [(fd, READ), *events] if events or lingered else events
@@ -208,13 +214,13 @@ class Reactor:
             if events or is_line_next:
                 commands = statistics.commands
                 if events:
-                    events = self._run_pass(events, began_ns)
+                    events = self._run_iteration(events, began_ns)
                     if line.has_clients and line.has_urgent():
                         self._serve_urgent()
                 else:
                     is_line_next = self._serve_line() and line.has_clients
                 ended_ns = clock_ns()
-                statistics.time_pass(ended_ns - began_ns, statistics.commands - commands)
+                statistics.time_iteration(ended_ns - began_ns, statistics.commands - commands)
             if ended_ns - turn_began_ns > self._turn_ns:
                 turns.end(ended_ns)
                 await trio.lowlevel.checkpoint()
@@ -252,24 +258,24 @@ class Reactor:
         self._serve_line()
 
     def _serve_line(self) -> bool:
-        """Run a pass for the clients in the line. Return True if it was one for the urgent ones."""
-        self._in_pass = True
-        self._server.passes.begin()
+        """Run an event-loop iteration for the clients in the line. Return True if it was one for the urgent ones."""
+        self._in_iteration = True
+        self._server.event_loop.begin()
         self._turns.is_over = False
         were_urgent = self._line.serve()
-        self._in_pass = False
+        self._in_iteration = False
         self.output.flush()
         return were_urgent
 
-    def _run_pass(self, events: list[tuple[int, int]], began_ns: int = 0) -> list[tuple[int, int]]:
+    def _run_iteration(self, events: list[tuple[int, int]], began_ns: int = 0) -> list[tuple[int, int]]:
         """Serve ready clients in order; return the events for which there was no time. ``began_ns``: now, if known."""
         server = self._server
-        self._in_pass = True
-        server.passes.begin()
+        self._in_iteration = True
+        server.event_loop.begin()
         clients = self._clients
         to_write = self.output.scheduled
         dispatcher = server.dispatcher
-        if server.passes.rests and not all(self._is_replica(fd) for fd, _mask in events):
+        if server.event_loop.rests and not all(self._is_replica(fd) for fd, _mask in events):
             server.cron.end_rest()
         if self._watched:
             for fd, _mask in events:
@@ -281,7 +287,7 @@ class Reactor:
             self._turns.is_over = True  # New requests join the line.
         received = 0
         receive, clock_ns = self._receive, clock.SOURCE.monotonic_ns
-        ends_ns = (began_ns or clock_ns()) + PASS_NS
+        ends_ns = (began_ns or clock_ns()) + ITERATION_NS
         if len(events) == 2 and events[0][0] == self._served_fd and server.client_limit.limit_bytes:
             # epoll may list the client served last ahead of one that has waited longer. With maxmemory-clients, the
             # waiting client goes first, even if its request arrived later: its memory must be measured in time.
@@ -339,25 +345,26 @@ class Reactor:
             self.output.retry_replicas()
         server.statistics.net_input_bytes += received
         server.statistics.reads_processed += len(events) - len(left) - not_read
-        self._in_pass = False
+        self._in_iteration = False
         self.output.flush()
         return left
 
     def _has_bus_messages(self) -> bool:
-        """Return whether this pass ends with writes to other nodes, as after PUBLISH."""
+        """Return whether this event-loop iteration ends with writes to other nodes, as after PUBLISH."""
         engine = self._server.engine
-        return engine is not None and self._server.passes.has_changes and len(engine.context.bus_effects) > 0
+        return engine is not None and self._server.event_loop.has_changes and len(engine.context.bus_effects) > 0
 
     def _read_once_more(self, client: Client) -> int:
         """Read and run more of a pipeline that has filled a read; return the number of bytes.
 
-        A pass with publications ends with a write to every node. This way, two reads share those writes.
+        An event-loop iteration with publications ends with a write to every node. This way, two reads share those
+        writes.
         """
         if client.closed or client.fd not in self._clients or client.blocked is not None or client.close_after_reply:
             return 0
         try:
             data = self._receive(client.fd, READ_BYTES)
-        except OSError:  # The next pass finds the end of a broken connection.
+        except OSError:  # The next event-loop iteration finds the end of a broken connection.
             return 0
         if data:
             self._server.statistics.reads_processed += 1
@@ -373,7 +380,7 @@ class Reactor:
     def pump(self, busy: Session) -> None:
         """Serve the other ready clients while a command of ``busy`` still runs. The input of ``busy`` waits."""
         turns = self._turns
-        was_in_pass, was_over, ends_ns = self._in_pass, turns.is_over, turns.ends_ns
+        was_in_iteration, was_over, ends_ns = self._in_iteration, turns.is_over, turns.ends_ns
         turns.is_over, turns.ends_ns = False, NEVER_NS  # A request that is put off could not end the command.
         while self._line.has_clients:
             self._serve_line()
@@ -384,10 +391,10 @@ class Reactor:
             elif mask & WRITE:
                 events.append((fd, WRITE))
         if events:
-            self._run_pass(events)
+            self._run_iteration(events)
         elif self.output.scheduled:
             self.output.flush()
-        self._in_pass, turns.is_over, turns.ends_ns = was_in_pass, was_over, ends_ns
+        self._in_iteration, turns.is_over, turns.ends_ns = was_in_iteration, was_over, ends_ns
 
     def _serve_other(self, fd: int, mask: int) -> int:
         """Serve a descriptor that is no client without TLS; return the size of the input that a client sent."""
@@ -421,7 +428,9 @@ class Reactor:
         return len(data)
 
     def _serve_tls_client(self, client: Client, mask: int) -> int:
-        """Do for a client that uses TLS what :meth:`_run_pass` does for the others; return the size of its input."""
+        """Do for a client that uses TLS what :meth:`_run_iteration` does for the others; return the size of its
+        input.
+        """
         if mask & WRITE:
             self.output.send_unsent(client)
         if client.closed or not mask & ~WRITE or client.blocked is PUT_OFF:
@@ -499,8 +508,8 @@ class Reactor:
 
     def request_flush(self) -> None:
         """Let :meth:`Output.flush` run soon, even if no client sends anything."""
-        self._server.passes.has_changes = True
-        if not self._in_pass and not self._flush_requested and self._token is not None:
+        self._server.event_loop.has_changes = True
+        if not self._in_iteration and not self._flush_requested and self._token is not None:
             self._flush_requested = True
             self.let_tasks_run()
             self._token.run_sync_soon(self._run_requested_flush)
@@ -511,18 +520,18 @@ class Reactor:
 
     def call_and_flush(self, work: Callable[[], bool]) -> bool:
         """Return the result of ``work``, and flush at once if it requests that. That saves a round of trio's loop."""
-        was_in_pass = self._in_pass
-        self._in_pass = True
+        was_in_iteration = self._in_iteration
+        self._in_iteration = True
         try:
             result = work()
         finally:
-            self._in_pass = was_in_pass
-        if self._server.passes.has_changes and not was_in_pass:
+            self._in_iteration = was_in_iteration
+        if self._server.event_loop.has_changes and not was_in_iteration:
             self._turns.run_at_once(self.output.flush)  # The work may have unblocked clients.
         return result
 
     def _run_requested_flush(self) -> None:
-        # Reset only here: a pass that flushes does not cancel the call that trio has queued.
+        # Reset only here: an event-loop iteration that flushes does not cancel the call that trio has queued.
         self._flush_requested = False
         self._turns.run_at_once(self.output.flush)
 

@@ -59,13 +59,13 @@ class Line:
         self._server.reactor.wake()
 
     def has_urgent(self) -> bool:
-        """Return whether the next pass for the line is one for urgent clients."""
+        """Return whether the next event-loop iteration for the line is one for urgent clients."""
         return bool(self._urgent)
 
     def serve(self) -> bool:
         """Run requests until the turn is over. Return True if they were the urgent ones.
 
-        Urgent requests get a pass of their own, so that their replies wait for no slow command.
+        Urgent requests get an event-loop iteration of their own, so that their replies wait for no slow command.
         """
         server = self._server
         are_urgent = self.has_urgent()

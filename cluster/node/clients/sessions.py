@@ -99,7 +99,7 @@ class Sessions:
 
     def describe(self, session: Session) -> str:
         """Return the session's line of CLIENT LIST."""
-        return describe(session, self._server.passes.now_ms)  # type: ignore[arg-type]
+        return describe(session, self._server.event_loop.now_ms)  # type: ignore[arg-type]
 
     def flags_of(self, session: Session) -> str:
         """Return the letters of the session's ``flags`` in CLIENT LIST."""

@@ -3,7 +3,8 @@
 Reason      Other nodes and Sentinels replace a master that does not answer, however much it works. Only one single
             command may keep a node from answering. A transaction or a script counts as one.
 Turns       The reactor, the timers and the link to the master work in turns. After WORK_NS, a turn begins no further
-            piece of work: no request, timer, command of the master, or large reply. The pass ends as usual.
+            piece of work: no request, timer, command of the master, or large reply. The event-loop iteration ends as
+            usual.
 Breaks      A break follows such a turn. No turn begins during it, so only the other trio tasks run: the bus, its ticks
             and the cron. Then the tasks that have waited for a turn get one, in order.
 Replicas    Replicas and Sentinels talk to the client port. run_queue.py lets their requests go first.

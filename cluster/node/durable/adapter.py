@@ -78,7 +78,7 @@ class DurableMode(ShardHooks):
         return self._server.bus is not None and self._server.bus.has_started
 
     def wake(self) -> None:
-        """Turn durable mode on if the engine wants it, and let a pass end soon."""
+        """Turn durable mode on if the engine wants it, and let an event-loop iteration end soon."""
         self._set_mode()
         self._is_look_due = True
         if self.engine.is_wanted:
@@ -289,10 +289,12 @@ class DurableMode(ShardHooks):
             fields["failed_command"] = self.engine.failed_commands.name
         return "".join([f"durable_{name}:{value}\r\n" for name, value in fields.items()])
 
-    # The end of a pass --------------------------------------------------------------------------------------
+    # The end of an event-loop iteration ---------------------------------------------------------------------
 
     def append_marker(self) -> None:
-        """Take the first step, before nodes.conf is saved: count acknowledgements, and mark the writes of the pass."""
+        """Take the first step, before nodes.conf is saved: count acknowledgements, and mark the writes of the
+        event-loop iteration.
+        """
         if not self._is_loaded:
             return
         server, messages, now_ms = self._server, self._messages, clock.monotonic_ms()

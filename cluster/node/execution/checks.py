@@ -180,7 +180,8 @@ class CommandChecks:
             self._check_replication(client, row)  # The only part of _check_state that is_ordinary does not rule out.
 
         # 6. Durable shards. Redis has no such checks, so they come after all of its own, whose errors stay the same.
-        # With shows_data, the end of the pass holds the reply back until a majority has confirmed the data.
+        # With shows_data, the end of the event-loop iteration holds the reply back until a majority has confirmed the
+        # data.
         if row.uses_data and not conditions.refuses_data:
             client.shows_data = True
         elif row.uses_data and not self._may_use_data(client, row):
@@ -429,7 +430,7 @@ class CommandChecks:
         goes_on = server.settings.replica_ignore_disk_write_errors or server.shard.outlives_disk_errors()
         if not goes_on and row.name != b"ping":
             panic(server.log, "Replica was unable to write command to disk.")
-        now_ms = server.passes.now_ms
+        now_ms = server.event_loop.now_ms
         if now_ms - self._disk_error_logged_ms > DISK_ERROR_LOG_INTERVAL_MS:
             self._disk_error_logged_ms = now_ms
             server.log.warning("Replica is applying a command even though it is unable to write to disk.")

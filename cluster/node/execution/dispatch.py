@@ -76,7 +76,7 @@ class Dispatcher:
     def receive(self, client: Client, data: bytes) -> None:
         """Run every request that ``data`` completes; replies are added to ``client.out``."""
         server = self._server
-        client.last_active_ms = server.passes.now_ms
+        client.last_active_ms = server.event_loop.now_ms
         client.received_bytes += len(data)
         parser = client.parser
         if self._conditions.limits_memory:
@@ -259,7 +259,7 @@ class Dispatcher:
         if client.blocked is None:
             client.request = None
         else:
-            server.passes.has_changes = True
+            server.event_loop.has_changes = True
         if client.defers_messages:
             client.push_deferred()
         if may_track:
@@ -381,7 +381,7 @@ class Dispatcher:
         writer = self._batch_writer
         if writer is not None:
             batch, self._batch, self._batch_writer = self._batch, [], None
-            self._server.passes.replicate_requests(batch, encoded)
+            self._server.event_loop.replicate_requests(batch, encoded)
             self._note_written(writer)
 
     def end_unit(self, *, is_atomic: bool = True) -> None:
@@ -393,7 +393,7 @@ class Dispatcher:
         keyspace = self._keyspace
         effects, keyspace.effects = keyspace.effects, []
         if is_atomic:
-            self._server.passes.replicate(effects)
+            self._server.event_loop.replicate(effects)
         else:
             for effect in effects:
-                attempt(self._server.report_exception, self._server.passes.replicate, [effect])
+                attempt(self._server.report_exception, self._server.event_loop.replicate, [effect])

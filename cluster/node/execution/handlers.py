@@ -103,7 +103,7 @@ class Handlers:
         if row.is_write and (_WAITING or _ABANDONED):
             RECLAIMER.keep_pace(self._keyspace.table_bytes())
         if row.concerns_node:
-            self._server.passes.has_changes = True
+            self._server.event_loop.has_changes = True
         if is_counted:
             self._read_clock()
             self._record(session, row, argv, self._now_ns - began_ns)

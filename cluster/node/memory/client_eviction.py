@@ -48,7 +48,7 @@ class ClientUsage:
         transaction = client.transaction or client.executing
         self.transaction: int = 0 if transaction is None else transaction.queued_bytes()
         self.ready: int = _total_length(client.out)
-        """Replies of the current pass of the event loop."""
+        """Replies of the current event-loop iteration."""
         self.unsent: int = client.unsent_bytes
         self.stream = 0 if client.replica is None else client.server.replication.feed.stream_bytes_for(client.replica)
         """Bytes of the replication stream that a replica has not received. All replicas share one buffer for them."""
@@ -133,7 +133,7 @@ class ClientLimit:
 
         The previous client's usage now includes its reply, for which no key must be evicted. If the reply exceeds that
         client's output buffer limit, disconnect the client here, not only before the loop sleeps. Otherwise clients
-        served in the same pass would see it in CLIENT LIST, or would be evicted because of it.
+        served in the same event-loop iteration would see it in CLIENT LIST, or would be evicted because of it.
         """
         last = self._served_last
         if last is not None and last is not client:

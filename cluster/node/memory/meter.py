@@ -3,7 +3,8 @@
 Counted     Keys and values, by their tables (native/table.py); clients and their buffers; the buffers of replication,
             the append-only file and the cluster bus; the sources of scripts; tracked keys; the ACL log; search
             indexes; deleted values that wait to be freed (keyspace/reclaim.py). No allocator is asked.
-Not counted The program itself, Lua and OpenSSL, as in Redis. Replies that leave at the end of the pass: messages about
+Not counted The program itself, Lua and OpenSSL, as in Redis. Replies that leave at the end of the event-loop iteration:
+messages about
             evicted keys would evict more keys.
 """
 
@@ -65,7 +66,7 @@ class MemoryMeter:
         return 0 if search is None else search.memory_bytes + search.cursors.memory_bytes
 
     def clients_bytes(self) -> int:
-        """Return the memory that clients other than replicas keep from one pass to the next."""
+        """Return the memory that clients other than replicas keep from one event-loop iteration to the next."""
         size = 0
         for client in self._server.sessions.by_id.values():
             if client.replica is not None:

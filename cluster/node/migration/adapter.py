@@ -1,8 +1,9 @@
 """The adapter of the engine for atomic slot migrations (cluster/slots/migration_engine.py): connects it with passes,
 links and keys.
 
-Order       :meth:`MigrationAdapter.advance` runs at the end of a pass, before nodes.conf, the append-only file and the
-            stream are written. :meth:`MigrationAdapter.flush` runs after them, and only then do bytes leave on a link.
+Order       :meth:`MigrationAdapter.advance` runs at the end of an event-loop iteration, before nodes.conf, the
+            append-only file and the stream are written. :meth:`MigrationAdapter.flush` runs after them, and only then
+            do bytes leave on a link.
 Invariants  Without an open move, no timer runs, and the bus calls nothing here.
 Units       Monotonic milliseconds. Sets of slots are numbers with one bit for each slot.
 """
@@ -80,7 +81,7 @@ class ServerData:
         if Todo.SAVE_CONFIG not in server.cluster.todo:
             return not server.bus.cannot_save
         if server.migrations is not None:
-            server.migrations.wake()  # The save follows in this pass.
+            server.migrations.wake()  # The save follows in this event-loop iteration.
         return False
 
     def ask_for_save(self) -> Callable[[], bool]:
@@ -126,8 +127,8 @@ class MigrationAdapter:
         """The closed slots that the shard has given away. Their subscribers stay until the new owner serves."""
 
     def wake(self) -> None:
-        """Let a pass end soon, so that the engine takes its next steps. Any task may call this."""
-        self._server.passes.has_migrations = True
+        """Let an event-loop iteration end soon, so that the engine takes its next steps. Any task may call this."""
+        self._server.event_loop.has_migrations = True
         self._server.reactor.request_flush()
 
     def role_changes(self, *, is_master: bool) -> None:
@@ -137,7 +138,7 @@ class MigrationAdapter:
             self._has_new_role = True
             self.wake()
 
-    # The end of a pass --------------------------------------------------------------------------------------
+    # The end of an event-loop iteration ---------------------------------------------------------------------
 
     def advance(self) -> None:
         """Take the engine's steps, and perform their effects."""
@@ -157,16 +158,16 @@ class MigrationAdapter:
             attempt(server.report_exception, self.orders.answer)
 
     def flush(self) -> None:
-        """Send the queued bytes of the links, and arrange for the next pass."""
+        """Send the queued bytes of the links, and arrange for the next event-loop iteration."""
         server = self._server
         attempt(server.report_exception, self.exports.flush)
         attempt(server.report_exception, self.imports.flush)
-        is_busy = server.passes.has_migrations = self.engine.is_busy or bool(self.orders.waiting)
+        is_busy = server.event_loop.has_migrations = self.engine.is_busy or bool(self.orders.waiting)
         assert server.bus is not None
         server.bus.on_input = self.wake if is_busy else None
         if is_busy and (self._tick is None or not self._tick.is_pending):
             self._tick = server.timers.call_at(clock.monotonic_ms() + TICK_MS, self.wake)
-        if self._has_acted:  # The writes of this pass can be all that the next step waits for.
+        if self._has_acted:  # The writes of this event-loop iteration can be all that the next step waits for.
             self._has_acted = False
             self.wake()
 

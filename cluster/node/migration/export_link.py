@@ -105,9 +105,9 @@ class ExportLinks:
         self._ask_for_effects()
 
     def _ask_for_effects(self) -> None:
-        passes = self._server.passes
-        if self.wants_effects != (passes.export_writes is not None):
-            passes.export_writes = self._writes.feed if self.wants_effects else None
+        event_loop = self._server.event_loop
+        if self.wants_effects != (event_loop.export_writes is not None):
+            event_loop.export_writes = self._writes.feed if self.wants_effects else None
             self._server.conditions.refresh()
 
     def _begin_snapshot(self) -> None:
@@ -147,7 +147,7 @@ class _Connection:
         self._ready = ByteQueue()
         """The output that waits only for the socket."""
         self._over_soft_limit_ms: int | None = None
-        self._share = TimeShare(lambda: server.statistics.passes_ns, 0)
+        self._share = TimeShare(lambda: server.statistics.iterations_ns, 0)
         self._life = trio.CancelScope()
         self._wait = trio.CancelScope()
         self._wait_for_replicas: trio.CancelScope | None = None
@@ -162,7 +162,7 @@ class _Connection:
         assert self._server.migrations is not None
         self._server.migrations.wake()
 
-    # The end of a pass --------------------------------------------------------------------------------------
+    # The end of an event-loop iteration ---------------------------------------------------------------------
 
     def queue_message(self, words: tuple[bytes, ...]) -> None:
         message = encode_command((*_SYNCSLOTS, *words))

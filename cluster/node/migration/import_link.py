@@ -61,7 +61,7 @@ class ImportLinks:
         self._connections[link].is_closed = True
 
     def flush(self) -> None:
-        """Hand the queued messages to the reactor, which sends them with the replies of this pass."""
+        """Hand the queued messages to the reactor, which sends them with the replies of this event-loop iteration."""
         for link, connection in list(self._connections.items()):
             if connection.is_closed:
                 del self._connections[link]
@@ -82,7 +82,7 @@ class _Connection:
         """False until the end of the greeting's pass, at which the slots are hidden."""
         self._is_behind = False
         """True if the last read may have left data in the socket."""
-        self._share = TimeShare(lambda: server.statistics.passes_ns, SLICE_NS)
+        self._share = TimeShare(lambda: server.statistics.iterations_ns, SLICE_NS)
         client.no_evict = True
         server.sessions.block(client, BlockedState("import", None, lambda: None, self._on_disconnect))
         server.reactor.divert(client, self._receive)
@@ -127,7 +127,8 @@ class _Connection:
         self._take(data)
         self._share.reset()
         self._work()
-        self._share.reset()  # That slice was a part of a pass, and must not count as the clients' time.
+        # That slice was a part of an event-loop iteration, and must not count as the clients' time.
+        self._share.reset()
 
     def _take(self, data: bytes) -> None:
         self._is_behind = len(data) >= DIVERTED_READ_BYTES // 4

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 def record(server: Server, entry: Entry) -> None:
     """Append an entry of this master to the stream and to the append-only file."""
     server.keyspace.dirty += 1
-    server.passes.replicate([(0, entry_command(entry))])
+    server.event_loop.replicate([(0, entry_command(entry))])
 
 
 class LedgerRecords:

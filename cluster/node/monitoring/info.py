@@ -437,13 +437,13 @@ def _stats(server: Server, text: list[str]) -> None:
         )
     text.append("reply_buffer_shrinks:0\r\nreply_buffer_expands:0\r\n")
     if dialect in IN_NEWER:
-        passes, passes_ns = meters["passes"].per_second(), meters["passes_ns"].per_second()
+        iterations, iterations_ns = meters["passes"].per_second(), meters["passes_ns"].per_second()
         text.append(
-            f"eventloop_cycles:{statistics.passes}\r\n"
-            f"eventloop_duration_sum:{statistics.passes_ns // 1000}\r\n"
+            f"eventloop_cycles:{statistics.iterations}\r\n"
+            f"eventloop_duration_sum:{statistics.iterations_ns // 1000}\r\n"
             f"eventloop_duration_cmd_sum:{sum(row.usec for row in server.commands.used_rows())}\r\n"
-            f"instantaneous_eventloop_cycles_per_sec:{round(passes)}\r\n"
-            f"instantaneous_eventloop_duration_usec:{int(passes_ns / passes / 1000) if passes else 0}\r\n"
+            f"instantaneous_eventloop_cycles_per_sec:{round(iterations)}\r\n"
+            f"instantaneous_eventloop_duration_usec:{int(iterations_ns / iterations / 1000) if iterations else 0}\r\n"
             f"acl_access_denied_auth:{statistics.denials.get(Reason.AUTH, 0)}\r\n"
             f"acl_access_denied_cmd:{statistics.denials.get(Reason.COMMAND, 0)}\r\n"
             f"acl_access_denied_key:{statistics.denials.get(Reason.KEY, 0)}\r\n"
@@ -474,7 +474,7 @@ def _cpu(server: Server, text: list[str]) -> None:
         f"used_cpu_user_main_thread:{in_user}\r\n"
     )
     if server.settings.compatible_with in IN_VALKEY:
-        text.append(f"used_active_time_main_thread:{_decimals(server.statistics.passes_ns / 1e9, 6)}\r\n")
+        text.append(f"used_active_time_main_thread:{_decimals(server.statistics.iterations_ns / 1e9, 6)}\r\n")
 
 
 def _modules(server: Server, text: list[str]) -> None:
@@ -538,8 +538,8 @@ def _debug(server: Server, text: list[str]) -> None:
     text.append(
         f"eventloop_duration_aof_sum:{statistics.aof_us}\r\n"
         f"eventloop_duration_cron_sum:{statistics.cron_ns // 1000}\r\n"
-        f"eventloop_duration_max:{statistics.longest_pass_ns // 1000}\r\n"
-        f"eventloop_cmd_per_cycle_max:{statistics.most_commands_in_pass}\r\n"
+        f"eventloop_duration_max:{statistics.longest_iteration_ns // 1000}\r\n"
+        f"eventloop_cmd_per_cycle_max:{statistics.most_commands_in_iteration}\r\n"
     )
 
 

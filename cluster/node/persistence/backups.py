@@ -53,7 +53,7 @@ class Backups:
         self._steps: deque[Callable[[], None]] = deque()
 
     def begin(self, client: Session, pause_ms: int) -> bytes:
-        """Pause writes, and fork after the replies of this pass. Raises CommandError."""
+        """Pause writes, and fork after the replies of this event-loop iteration. Raises CommandError."""
         server = self._server
         self.forget(client)
         if server.replication.state.is_replica:

@@ -116,7 +116,7 @@ class ReplicationAdapter:
                 server.sessions.unblock(waiter.session, integer(replicas))  # type: ignore[arg-type]
             case CollectEffects(is_wanted):
                 server.keyspace.collects_effects = (
-                    is_wanted or server.aof.wants_effects or server.passes.export_writes is not None
+                    is_wanted or server.aof.wants_effects or server.event_loop.export_writes is not None
                 ) and not server.loader.is_loading
             case StartSnapshot():
                 self._start_snapshot(effect)

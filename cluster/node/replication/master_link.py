@@ -108,7 +108,7 @@ class ReplicaLink:
         """True once the master has closed the connection of its stream."""
         self._is_behind = False
         """True if the last read of the stream may have left data in the socket."""
-        self._share = TimeShare(lambda: server.statistics.passes_ns, SLICE_NS)
+        self._share = TimeShare(lambda: server.statistics.iterations_ns, SLICE_NS)
         self._reads = 0
         """The number of reads since ``_counted_since_ms``."""
         self._counted_since_ms = 0
@@ -408,8 +408,8 @@ class ReplicaLink:
             self._newline_sent_ms = now_ms
             self.send(_STILL_HERE)
 
-    # Reading the stream. The reactor reads it before it serves the clients of a pass: a client may know of a write from
-    # the master, and read that key here next.
+    # Reading the stream. The reactor reads it before it serves the clients of an event-loop iteration: a client may
+    # know of a write from the master, and read that key here next.
 
     async def _let_reactor_read(self, sock: socket.socket) -> None:
         """Let the reactor read the stream until it needs this task: for many commands, a pause, or the stream's end."""
@@ -475,7 +475,7 @@ class ReplicaLink:
 
     def _is_busy(self) -> bool:
         """Count a read; return whether there are so many that the next one can wait for more data."""
-        now_ms = self._server.passes.now_ms
+        now_ms = self._server.event_loop.now_ms
         self._reads += 1
         if self._reads > BUSY_READS:
             return self._stream is not None and now_ms - self._stream.asked_ms > ASKED_MS

@@ -64,7 +64,7 @@ class MasterStream:
             return False
         keyspace = server.keyspace
         keyspace.now_ms = clock.unix_ms()
-        server.passes.now_ms = clock.monotonic_ms()
+        server.event_loop.now_ms = clock.monotonic_ms()
         parser = self._parser
         paused = server.pauses.holds_writes()
         deadline_ns = clock.monotonic_ns() + SLICE_NS
@@ -157,7 +157,7 @@ class MasterStream:
             # transaction may arrive much later.
             self._applied(self._parser.release_before_last())
             if row.name == b"replconf":
-                self.asked_ms = server.passes.now_ms
+                self.asked_ms = server.event_loop.now_ms
                 if len(argv) == 3 and argv[1] == b"GETACK" and argv[2] != b"*" and server.shard.takes_marker(argv[2]):
                     return  # Marks are frequent, and need none of the checks.
         statistics = server.statistics

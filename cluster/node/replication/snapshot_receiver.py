@@ -122,8 +122,8 @@ class FileReceiver:
         _stop_saving(server, to_disk=True)
         step = "Failed trying to sync the temp DB to disk in MASTER <-> REPLICA synchronization"
         try:
-            # This comes before clients get LOADING. A small data set is then loaded within one pass, as in Redis, and
-            # clients never get that error.
+            # This comes before clients get LOADING. A small data set is then loaded within one event-loop iteration, as
+            # in Redis, and clients never get that error.
             await file.sync()
             _stop_saving(server, to_disk=True)  # A client can have begun a file of the old data meanwhile.
             name = server.settings.dbfilename
@@ -154,7 +154,7 @@ class FileReceiver:
     async def _load(self, path: str) -> RdbParser:
         server = self._server
         progress = server.loader.begin_loading(MACHINE.files.stat(path).st_size)
-        share = TimeShare(lambda: server.statistics.passes_ns, SLICE_NS)
+        share = TimeShare(lambda: server.statistics.iterations_ns, SLICE_NS)
         share.begin_slice()
         keys, _delay_s = _slice(server)
         sink = server.loader.sink(server.keyspace)
@@ -200,7 +200,7 @@ class DirectReceiver:
     def __init__(self, server: Server, keep_alive: Callable[[], None], *, swap: bool, same_history: bool) -> None:
         self._server = server
         self._keep_alive = keep_alive
-        self._share = TimeShare(lambda: server.statistics.passes_ns, SLICE_NS)
+        self._share = TimeShare(lambda: server.statistics.iterations_ns, SLICE_NS)
         self._swap = swap
         self._same_history = same_history
         self._keyspace = server.keyspace

@@ -1,7 +1,7 @@
 """The adapter of the engine: calls its ``tick`` and performs its effects.
 
-Invariants  Effects are performed at the end of the pass, in order, after one save for all of them. So votes and epochs
-            are never sent before they are saved, and a slow disk delays many votes as little as one.
+Invariants  Effects are performed at the end of the event-loop iteration, in order, after one save for all of them. So
+            votes and epochs are never sent before they are saved, and a slow disk delays many votes as little as one.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ class SentinelAdapter:
         self.is_saved = True
         """The last attempt to save the state succeeded."""
         self._effects: list[Effect] = []
-        """The effects that wait for the end of the pass."""
+        """The effects that wait for the end of the event-loop iteration."""
         self._connections: InstanceConnections
         self._nursery: trio.Nursery
 
@@ -86,13 +86,13 @@ class SentinelAdapter:
         self.engine.config_saved(now_ms, took_ms=now_ms - began_ms, is_saved=self.is_saved)
 
     def perform(self, effects: list[Effect]) -> None:
-        """Perform effects of the engine at the end of the pass."""
+        """Perform effects of the engine at the end of the event-loop iteration."""
         if effects:
             self._effects += effects
             self.server.reactor.request_flush()
 
     def before_sleep(self) -> None:
-        """Perform the effects of the pass: save once, then do all others in order."""
+        """Perform the effects of the event-loop iteration: save once, then do all others in order."""
         while self._effects:
             effects, self._effects = self._effects, []
             if any(isinstance(effect, SaveConfig) for effect in effects):

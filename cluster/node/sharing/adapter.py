@@ -337,7 +337,7 @@ class Sharing:
         has_waited = self.is_behind or self._waiting
         self._answer_clients(now_ms)
         if has_waited or self._ctx.bus_effects:
-            server.passes.has_changes = True
+            server.event_loop.has_changes = True
             server.reactor.request_flush()
 
     def _exchange(self, now_ms: int, *, is_tick: bool) -> None:

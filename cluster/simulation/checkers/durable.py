@@ -57,7 +57,7 @@ class DurableElections(Rule):
 
     # -- masters ----------------------------------------------------------------------------------------
 
-    def after_pass(self, node: Node) -> None:
+    def after_iteration(self, node: Node) -> None:
         if node.leads:
             term = Term(node.shard.shard_config.shard_id, node.shard.term)
             if self._masters.setdefault(term, (node, self.world.now_ms))[0] is not node:

@@ -71,7 +71,7 @@ class Elections(Rule):
         if NODES_CONF in node.disk.edited:
             self._votes.pop(node, None)
 
-    def after_pass(self, node: Node) -> None:
+    def after_iteration(self, node: Node) -> None:
         if node.is_master:
             self._origins[node] = self.world.judge.roles[node].shard
         if node.is_master or node.replication.state.link_up:

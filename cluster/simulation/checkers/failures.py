@@ -43,7 +43,7 @@ class Failures(Rule):
         self._content_ms: dict[Node, int] = {}
         """The replicas whose master is marked as FAIL but works, each with the time since which it does."""
 
-    def after_pass(self, node: Node) -> None:
+    def after_iteration(self, node: Node) -> None:
         if node not in self._masters and node.is_master:
             self._masters.add(node)
 

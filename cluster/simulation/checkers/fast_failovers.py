@@ -30,7 +30,7 @@ class StandIns(Rule):
         self._timeouts_ms: dict[Node, int] = {}
         """The time from which on the node timeout may have passed for each ended process."""
 
-    def after_pass(self, node: Node) -> None:
+    def after_iteration(self, node: Node) -> None:
         if node.replication.state.link_up:
             self._unlinked.pop(node, None)
         else:

@@ -277,7 +277,7 @@ class Files(Rule):
 
     # -- the running server -----------------------------------------------------------------------------
 
-    def after_pass(self, node: Node) -> None:
+    def after_iteration(self, node: Node) -> None:
         diary, snapshot, is_idle = self[node], self._snapshots[node], node.process.loop.is_idle
         snapshot.look_at_transfer()
         if diary.is_replacing and is_idle and not node.is_loading and not node.server.exit_requested.is_set():

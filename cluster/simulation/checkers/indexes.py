@@ -73,9 +73,9 @@ class Indexes(Rule):
 
     def started(self, node: Node) -> None:
         self._drops[node] = _drops_on(node)  # The commands of a loaded file are no new orders.
-        self.after_pass(node)
+        self.after_iteration(node)
 
-    def after_pass(self, node: Node) -> None:
+    def after_iteration(self, node: Node) -> None:
         if not self._settled or node not in self.world.nodes:
             return
         self._note_orders(node)

@@ -68,9 +68,9 @@ class Libraries(Rule):
                 settled.holders.discard(node)
 
     def started(self, node: Node) -> None:
-        self.after_pass(node)
+        self.after_iteration(node)
 
-    def after_pass(self, node: Node) -> None:
+    def after_iteration(self, node: Node) -> None:
         for name, settled in list(self._settled.items()):
             if _code_on(node, name) not in settled.codes and not node.settings.shares_functions:
                 if node in settled.holders and self._has_later_write(node, settled):

@@ -32,7 +32,7 @@ class Majorities(Rule):
 
     # -- replies ----------------------------------------------------------------------------------------
 
-    def after_pass(self, node: Node) -> None:
+    def after_iteration(self, node: Node) -> None:
         if node.is_durable:
             for item, value in self.world.judge.files[node].values.items():
                 if not (had := self._had[node, item]) or value is not had[-1]:

@@ -67,7 +67,7 @@ class Migrations(Rule):
         """The attempts whose targets still run, by name."""
         self._seen: set[tuple[str, object]] = set()
 
-    def after_pass(self, node: Node) -> None:
+    def after_iteration(self, node: Node) -> None:
         for job in node.server.migrations.engine.jobs.values() if node.server.migrations is not None else ():
             if isinstance(job, exports.Export):
                 self._look_at_export(node, job.entry)

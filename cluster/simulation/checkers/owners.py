@@ -127,7 +127,7 @@ class Owners(Rule):
 
     # -- claims -----------------------------------------------------------------------------------------
 
-    def after_pass(self, node: Node) -> None:
+    def after_iteration(self, node: Node) -> None:
         state = node.server.cluster
         if state is not None and state.importing:
             self._importers |= dict.fromkeys(state.importing, node)

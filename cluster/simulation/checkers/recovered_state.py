@@ -39,7 +39,7 @@ class Trust(Rule):
         super().__init__(world)
         self._members: dict[Node, Member] = defaultdict(Member)
 
-    def after_pass(self, node: Node) -> None:
+    def after_iteration(self, node: Node) -> None:
         if node.is_durable and node.shard.has_data and not node.is_loading:
             member, shard = self._members[node], node.shard
             if shard.promised_until_ms > member.promised_until_ms:

@@ -38,7 +38,7 @@ class Copies(Rule):
         if text == HAS_COPY:
             self._mended_errors[node] = node.expected_errors
 
-    def after_pass(self, node: Node) -> None:
+    def after_iteration(self, node: Node) -> None:
         diary = self.world.judge.files[node]
         lacks_a_command = node.expected_errors > self._mended_errors.get(node, 0)
         if not node.process.loop.is_idle or node.is_loading or diary.is_replacing or lacks_a_command:
@@ -86,7 +86,7 @@ class Copies(Rule):
         self._places.clear()  # A server may have changed its data without a word in the stream.
         for node in self.world.servers:
             if node.is_ready:
-                self.after_pass(node)
+                self.after_iteration(node)
         for node in self.world.present:
             if node.in_cluster and node.state.myself.slot_count:
                 for item in self.world.clients.items:

@@ -269,7 +269,7 @@ class Replies(Rule):
                 for item in self.items_of_shard(node):
                     self.end_promise(item)
 
-    def after_pass(self, node: Node) -> None:
+    def after_iteration(self, node: Node) -> None:
         if node in self._forgetful and node.is_durable and node.shard.is_welcome:
             self._forgetful.remove(node)
 

@@ -79,7 +79,7 @@ class Roles(Rule):
         self._master_hosts.pop(node, None)
         self._stopping_ms.pop(node, None)
 
-    def after_pass(self, node: Node) -> None:
+    def after_iteration(self, node: Node) -> None:
         host = node.replication.state.master_host
         if host != self._master_hosts.get(node):
             self._master_hosts[node], role = host, self[node]

@@ -31,7 +31,7 @@ class Rule:
     def started(self, node: Node) -> None:
         """Hear that a server has loaded its files."""
 
-    def after_pass(self, node: Node) -> None:
+    def after_iteration(self, node: Node) -> None:
         """Hear that a server has run, and waits again."""
 
     def on_log(self, node: Node, text: str) -> None:

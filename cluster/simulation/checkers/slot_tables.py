@@ -46,7 +46,7 @@ class SlotTables(Rule):
         self._versions.pop(node, None)
         self._tables.pop(node, None)
 
-    def after_pass(self, node: Node) -> None:
+    def after_iteration(self, node: Node) -> None:
         state = node.server.cluster
         if state is None or (version := (state.routing_version, state.myself.config_epoch)) == self._versions.get(node):
             return

@@ -35,7 +35,7 @@ class Streams(Rule):
         if text.startswith("Protocol error") and " flags=M" in text:
             self.world.fail(f"{node} has continued its master's stream in the middle of a command")
 
-    def after_pass(self, node: Node) -> None:
+    def after_iteration(self, node: Node) -> None:
         if not node.has_started or not node.process.loop.is_idle:
             return
         state, known = node.replication.state, self._told[node]

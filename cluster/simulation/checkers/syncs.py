@@ -124,7 +124,7 @@ class Syncs(Rule):
         is_touched = node.settings.dir != DIR or any(path.startswith(LOG_FOLDER) for path in node.disk.edited)
         return node.server.aof.state is AofState.ON and not is_touched
 
-    def after_pass(self, node: Node) -> None:
+    def after_iteration(self, node: Node) -> None:
         watch, aof, saver = self._watches[node], node.server.aof, node.server.saving.saver
         if not node.process.loop.is_idle:
             watch.was_busy = True  # It waits inside a system call, so its claims can be ahead of the disk.

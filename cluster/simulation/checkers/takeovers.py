@@ -40,7 +40,7 @@ class Takeovers(Rule):
         self._reached: dict[Node, list[Node]] = {}
         """For each node with an order: the members that it has reached all the time since the order."""
 
-    def after_pass(self, node: Node) -> None:
+    def after_iteration(self, node: Node) -> None:
         if node.is_durable:
             self._members[node] = Member(
                 node.shard.shard_config, node.shard.has_data, node.shard.fence_reason is not None

@@ -154,7 +154,7 @@ class Node(Host):
         if self.server.statistics.internal_errors > self.expected_errors:
             self.world.fail(f"{self} reports an unexpected exception: {self.log[-1]}")
         if not self.is_starting:
-            self.judge.after_pass(self)
+            self.judge.after_iteration(self)
         self.world.look_at_waits()
 
     def process_ends(self) -> None:

@@ -105,7 +105,7 @@ def test_a_node_without_a_free_descriptor_does_not_linger(
 
 
 @pytest.mark.parametrize(("has_peer", "reads"), [(True, 2), (False, 1)])
-def test_a_pass_reads_a_long_pipeline_twice_if_it_publishes_to_other_nodes(has_peer: bool, reads: int) -> None:
+def test_an_iteration_reads_a_long_pipeline_twice_if_it_publishes_to_other_nodes(has_peer: bool, reads: int) -> None:
     conf = f"{ME} 127.0.0.1:1@2 myself,master - 0 0 0 connected\n"
     conf += f"{PEER} 127.0.0.1:3@4 master - 0 0 0 connected\n" * has_peer
     with ServerHarness() as bench:
@@ -118,5 +118,5 @@ def test_a_pass_reads_a_long_pipeline_twice_if_it_publishes_to_other_nodes(has_p
         client.session.sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4 * READ_BYTES)
         client._socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4 * READ_BYTES)
         assert client.say(request * 40) > 2 * READ_BYTES
-        server.reactor._run_pass(server.reactor.poller.poll(0, 1))
+        server.reactor._run_iteration(server.reactor.poller.poll(0, 1))
         assert client.read() == b":0\r\n" * (reads * READ_BYTES // len(request))

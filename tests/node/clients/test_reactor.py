@@ -201,7 +201,7 @@ def test_however_often_a_flush_is_asked_for_trio_keeps_one_request(bench: Server
     bench.server.reactor._token = token  # type: ignore[assignment]
     for _ in range(100):
         bench.server.reactor.request_flush()
-        assert client.ask("PING") == b"+PONG\r\n"  # This needs a pass, which also flushes.
+        assert client.ask("PING") == b"+PONG\r\n"  # This needs an event-loop iteration, which also flushes.
     assert len(token.queued) == 1
     token.run()
     client.session.push(b"+late\r\n")
@@ -216,7 +216,7 @@ def test_what_is_written_in_the_step_before_sleeping_leaves_in_it(
     """The replication stream is written in this step with every command. It needs no other flush."""
     token, follower = _Token(), bench.connect()
     bench.server.reactor._token = token  # type: ignore[assignment]
-    monkeypatch.setattr(bench.server.passes, "before_sleep", lambda: follower.session.push(b"+stream\r\n"))
+    monkeypatch.setattr(bench.server.event_loop, "before_sleep", lambda: follower.session.push(b"+stream\r\n"))
     assert client.ask("SET", "k", "v") == b"+OK\r\n"
     assert follower.read() and not token.queued
 
@@ -250,7 +250,7 @@ def test_a_replica_that_has_sent_what_it_was_given_is_given_more(bench: ServerHa
     _perform_effects(bench)
     assert not bench.server.keyspace.collects_effects
     bench.server.replication.feed.proxy(stream)
-    bench.server.passes.has_changes = True
+    bench.server.event_loop.has_changes = True
     bench.run()
     assert _read_all(bench, client, len(stream)) == stream
 
@@ -476,13 +476,13 @@ def test_who_is_left_when_the_time_is_up_comes_first_in_the_next_pass(
     clients = [bench.connect() for _ in range(3)]
     for client in clients:
         client._socket.sendall(encode("PING"))
-    monkeypatch.setattr(reactor_module, "PASS_NS", -1)
+    monkeypatch.setattr(reactor_module, "ITERATION_NS", -1)
     monkeypatch.setattr(reactor_module, "SHORT_READ_BYTES", 0)
     reactor = bench.server.reactor
     events = reactor.poller.poll(0, 10)
     order = [fd for fd, _mask in events]
     for expected_left in (2, 1, 0):
-        events = reactor._run_pass(events)
+        events = reactor._run_iteration(events)
         assert [fd for fd, _mask in events] == order[3 - expected_left :]
     assert [client.read() for client in clients] == [b"+PONG\r\n"] * 3
 
@@ -491,7 +491,7 @@ def test_an_event_for_a_client_that_is_gone_is_harmless(bench: ServerHarness, cl
     fd = client.session.fd
     client.close()
     bench.run()
-    assert bench.server.reactor._run_pass([(fd, READ)]) == []
+    assert bench.server.reactor._run_iteration([(fd, READ)]) == []
 
 
 def test_a_client_that_leaves_in_the_middle_of_a_request(bench: ServerHarness, client: BenchClient) -> None:

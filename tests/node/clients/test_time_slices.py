@@ -287,7 +287,7 @@ def test_a_sentinel_goes_ahead_of_the_line(scene: Scene, requests: list[str], pi
 
 
 def test_a_sentinel_that_was_read_waits_for_no_further_slow_piece(scene: Scene) -> None:
-    """A timer waits for its turn when the pass reads the PING."""
+    """A timer waits for its turn when the event-loop iteration reads the PING."""
     scene.client(*slow("a", 1))
     sentinel = scene.client(("PING",))
     heard: list[bytes] = []
@@ -374,19 +374,21 @@ def test_a_command_that_serves_other_clients_serves_the_line(scene: Scene) -> No
 
 
 def test_every_turn_lets_the_node_notice_a_stall(scene: Scene) -> None:
-    """The beginning of a pass calls ``keep_alive``, so no request of a pipeline runs on the knowledge of the first."""
+    """The beginning of an event-loop iteration calls ``keep_alive``, so no request of a pipeline runs on the knowledge
+    of the first.
+    """
     ages_ms: list[int] = []
-    scene.after_work = lambda: ages_ms.append(clock.monotonic_ms() - scene.server.passes.now_ms)
+    scene.after_work = lambda: ages_ms.append(clock.monotonic_ms() - scene.server.event_loop.now_ms)
     scene.client(*slow("a", 4))
     scene.run(4)
     assert ages_ms == [SLOW_MS] * 4
 
 
-def test_quick_requests_of_many_clients_share_one_pass(scene: Scene) -> None:
+def test_quick_requests_of_many_clients_share_one_iteration(scene: Scene) -> None:
     """So they share one fsync, and one mark of a durable shard."""
     clients = [scene.client(*[("INCR", "n")] * 10) for _ in range(50)]
     scene.run(0)
-    assert scene.server.statistics.passes == 1 and clients[-1].read().endswith(b":500\r\n")
+    assert scene.server.statistics.iterations == 1 and clients[-1].read().endswith(b":500\r\n")
 
 
 @pytest.mark.parametrize("parts", [1, 100])

@@ -156,7 +156,7 @@ def test_a_call_is_not_charged_with_handing_over_the_write_before_it(
 ) -> None:
     monkeypatch.setattr(bench.server.keyspace, "collects_effects", True)
     for name in ("replicate", "replicate_requests"):
-        monkeypatch.setattr(bench.server.passes, name, lambda *_arguments: still_time.pass_ms(20))
+        monkeypatch.setattr(bench.server.event_loop, name, lambda *_arguments: still_time.pass_ms(20))
     began_ms = clock.monotonic_ms()
     client.pipeline(("SETEX", "k", "100", "v"), ("LRANGE", "l", "0", "1"), ("MSET", "k", "v"), ("PING",))
     assert clock.monotonic_ms() - began_ms == 40
@@ -312,7 +312,7 @@ def test_a_pipeline_propagates_its_writes_in_order(bench: ServerHarness) -> None
     server, units = bench.server, []
     waiter, client = bench.connect(), bench.connect()
     waiter.ask("BLPOP", "list", 0)
-    server.passes.export_writes = lambda effects: units.extend(argv[:2] for _index, argv in effects)
+    server.event_loop.export_writes = lambda effects: units.extend(argv[:2] for _index, argv in effects)
     server.conditions.refresh()
     client.pipeline(
         ("SET", "a", 1), ("MULTI",), ("INCR", "b"), ("EXEC",), ("SET", "c", 1), ("SET", "d", 1, "EX", 100),

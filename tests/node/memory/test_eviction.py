@@ -187,7 +187,7 @@ def test_evictions_are_replicated_each_for_itself() -> None:
         fill(client, 50)
         bench.server.keyspace.collects_effects = True
         seen: list[list[tuple[int, list[bytes]]]] = []
-        bench.server.passes.replicate = seen.append  # type: ignore[method-assign, assignment]
+        bench.server.event_loop.replicate = seen.append  # type: ignore[method-assign, assignment]
         limit_to(bench, "allkeys-random", -20_000, maxmemory_eviction_tenacity=100)
         bench.server.keyspace.collects_effects = True
         client.ask("PING", "x")
@@ -445,7 +445,8 @@ def test_who_may_not_have_its_reply_is_gone_before_the_next_client_is_served() -
         first.ask("CONFIG", "SET", "client-output-buffer-limit", "normal 90000 0 0")
         limit_clients(bench, 1_000_000)
         first.say(encode("GET", "k"))
-        second.say(encode("CLIENT", "LIST"))  # Both requests are in the same pass, as on a busy machine.
+        # Both requests are in the same event-loop iteration, as on a busy machine.
+        second.say(encode("CLIENT", "LIST"))
         bench.run()
         assert second.read().count(b"id=") == 1
         first.read()

@@ -295,15 +295,15 @@ def test_a_target_that_does_not_read_stops_the_child_and_the_writes_have_a_limit
         await source.establish()
         source.fork()
         await source.until(lambda: link.unsent_bytes, reads=False)
-        passes = server.statistics.passes
-        await source.until(lambda: server.statistics.passes > passes + 50, reads=False)
+        passes = server.statistics.iterations
+        await source.until(lambda: server.statistics.iterations > passes + 50, reads=False)
         assert links.buffer_bytes < len(MEGABYTE)
         assert not link.is_snapshot_sent
         counted_bytes = server.memory.used_bytes() - server.memory_limit.not_counted_bytes()
         server.settings.client_output_buffer_limit["replica"] = OutputBufferLimit(5 * len(MEGABYTE) // 2, 0, 0)
         for _ in range(3):
             assert not link.failure
-            server.passes.replicate([(0, [b"SET", b"0", MEGABYTE])])
+            server.event_loop.replicate([(0, [b"SET", b"0", MEGABYTE])])
             links.flush()
         assert link.failure == export_link.TOO_MANY_WRITES
         assert server.memory.used_bytes() - server.memory_limit.not_counted_bytes() == counted_bytes

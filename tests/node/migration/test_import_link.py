@@ -254,7 +254,7 @@ def test_the_link_waits_for_a_busy_script(source: HandSource) -> None:
         runner.send("EVAL", "while true do end", 0)
         eventually(lambda: str(other.ask("PING")).startswith("BUSY"))
         source.send(("SET", "{}k", 1))
-        for _ in range(2):  # Each round trip takes a pass.
+        for _ in range(2):  # Each round trip takes an event-loop iteration.
             assert str(other.ask("PING")).startswith("BUSY")
         assert stored_keys(source.replica) == 0
         other.call("SCRIPT", "KILL")

@@ -94,7 +94,7 @@ def test_every_write_and_every_type_arrive_with_the_documented_rights(dialect: s
         source, stream, snapshot = Node(first), list[bytes](), list[bytes]()
         writes = SlotWrites(source.server.commands, reraise)
         writes.add(source.link, stream.append)
-        source.server.passes.export_writes = writes.feed
+        source.server.event_loop.export_writes = writes.feed
         source.server.conditions.refresh()
         client = first.connect()
         for request in (*requests, *later):

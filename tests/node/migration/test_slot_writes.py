@@ -29,7 +29,7 @@ class Watched:
         self.sent_to_other: list[bytes] = []
         self.writes.add(self.link, self.sent.append)
         self.writes.add(other, self.sent_to_other.append)
-        bench.server.passes.export_writes = self.writes.feed
+        bench.server.event_loop.export_writes = self.writes.feed
         bench.server.conditions.refresh()
 
     def run(self, requests: str) -> None:

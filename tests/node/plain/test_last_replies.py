@@ -41,7 +41,7 @@ def test_an_element_that_was_popped_in_the_same_pass_arrives(bench: ServerHarnes
         relay._socket.shutdown(socket.SHUT_WR)
     reactor = bench.server.reactor
     events = reactor.poller.poll(0, 3)
-    reactor._run_pass(sorted(events, key=lambda event: event[0] != client.session.fd), 1 << 62)
+    reactor._run_iteration(sorted(events, key=lambda event: event[0] != client.session.fd), 1 << 62)
     bench.run()
     assert (served.read(), waiting.read()) == (encode("jobs", "a"), b"")
     assert served.closed and waiting.closed

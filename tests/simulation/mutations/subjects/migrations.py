@@ -298,7 +298,7 @@ MUTATIONS = [
     Mutation(
         "move-keeps-entries-local",
         _RECORDS,
-        "server.passes.replicate([(0, entry_command(entry))])",
+        "server.event_loop.replicate([(0, entry_command(entry))])",
         "pass",
         "replicas and the append-only file get no entry of a move",
         "moves-stories",
