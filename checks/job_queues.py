@@ -230,12 +230,12 @@ def report(traffic: Traffic, faults: Sequence[tuple[float, Fault]]) -> None:
     outages = [max((delays[number] for number in span), default=0) for span in spans]
     print(f"{'fault':<26}{'times':>6}{'outage':>8}{'wait':>8}{'lost':>6}{'dropped':>9}{'redelivered':>13}")
     for kind in dict.fromkeys(fault for _, fault in faults):
-        turns = [turn for turn, (_, fault) in enumerate(faults) if fault == kind]
-        numbers = {number for turn in turns for number in spans[turn]}
-        outage = max(outages[turn] for turn in turns)
+        time_slices = [turn for turn, (_, fault) in enumerate(faults) if fault == kind]
+        numbers = {number for turn in time_slices for number in spans[turn]}
+        outage = max(outages[turn] for turn in time_slices)
         wait = max((waits.get(number, 0) for number in numbers), default=0)
         counts = f"{len(numbers & lost):6}{len(numbers & dropped):9}{len(numbers & late_waits.keys()):13}"
-        print(f"{kind!s:<26}{len(turns):6}{outage:8.2f}{wait:8.2f}{counts}")
+        print(f"{kind!s:<26}{len(time_slices):6}{outage:8.2f}{wait:8.2f}{counts}")
     figures = {
         "acknowledged jobs": len(delays),
         "acknowledged writes that the servers lost": len(traffic.without_receipt),

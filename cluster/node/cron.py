@@ -108,7 +108,7 @@ class Cron:
             with trio.CancelScope(deadline=next_beat(trio.current_time(), period_ms)) as self._wait:
                 await trio.sleep_forever()
             if not self.paused:
-                self._server.turns.run_at_once(lambda: self.run_due(clock.monotonic_ms()))
+                self._server.time_slices.run_at_once(lambda: self.run_due(clock.monotonic_ms()))
 
     def end_rest(self) -> None:
         """Run the jobs at their usual times again, because the server has something to do."""

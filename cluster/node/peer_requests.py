@@ -34,7 +34,9 @@ class PeerRequests:
     def __init__(self, server: Server) -> None:
         self._server = server
         self._idle: defaultdict[tuple[str, int], list[PeerConnection]] = defaultdict(list)
-        self._turns: defaultdict[tuple[str, int], trio.Semaphore] = defaultdict(lambda: trio.Semaphore(CONNECTIONS_MAX))
+        self._time_slices: defaultdict[tuple[str, int], trio.Semaphore] = defaultdict(
+            lambda: trio.Semaphore(CONNECTIONS_MAX)
+        )
 
     def send(self, node: Node, command: Sequence[bytes], on_reply: Callable[[Reply], None]) -> Callable[[], None]:
         """Send a command, and return the function that cancels it. A failure is an exception in place of the reply."""
@@ -49,7 +51,7 @@ class PeerRequests:
         self._server.reactor.tasks_at_work += 1
         try:
             with scope:
-                async with self._turns[address]:
+                async with self._time_slices[address]:
                     try:
                         reply = await self._exchange(address, words)
                     except OSError as failure:

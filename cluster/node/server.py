@@ -18,9 +18,9 @@ from cluster.machine import MACHINE
 from cluster.node.clients.monitor import MonitorFeed
 from cluster.node.clients.pauses import ClientPauses
 from cluster.node.clients.reactor import Reactor
-from cluster.node.clients.run_queue import Line
+from cluster.node.clients.run_queue import RunQueue
 from cluster.node.clients.sessions import Sessions
-from cluster.node.clients.time_slices import Turns
+from cluster.node.clients.time_slices import TimeSlices
 from cluster.node.clients.timers import Timers
 from cluster.node.clients.user_changes import UserChanges
 from cluster.node.conditions import Conditions
@@ -139,9 +139,9 @@ class Server:
         """Changes to users that affect sessions, and the ACL file (ACL LOAD, ACL SAVE)."""
         self.tls: TlsContexts | None = None
         """The certificates and rules of TLS; None while no setting turns it on."""
-        self.turns = Turns()
-        self.timers = Timers(self.report_exception, self.turns)
-        self.line = Line(self)
+        self.time_slices = TimeSlices()
+        self.timers = Timers(self.report_exception, self.time_slices)
+        self.run_queue = RunQueue(self)
         self.sessions = Sessions(self)
         """The connected clients."""
         self.reactor = Reactor(self)

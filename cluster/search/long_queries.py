@@ -101,7 +101,7 @@ class LongQueries:
         goes_first: bool = False,
     ) -> Result | LongQuery:
         """Run a first piece. Return the result, or the query for which ``end`` gets it. Raises CommandError."""
-        budget = Budget(piece_ms=self._server.turns.query_piece_ms)
+        budget = Budget(piece_ms=self._server.time_slices.query_slice_ms)
         work = begin(budget)
         try:
             next(work)
@@ -115,7 +115,7 @@ class LongQueries:
             self.paused.append(query)
         else:
             work.close()
-            query.budget = Budget(piece_ms=self._server.turns.query_piece_ms)
+            query.budget = Budget(piece_ms=self._server.time_slices.query_slice_ms)
             query.budget.pause()
             query.work = begin(query.budget)
             self.waiting = {query: None} | self.waiting if goes_first else self.waiting
@@ -150,7 +150,7 @@ class LongQueries:
         began_ms = clock.monotonic_ms()
         try:
             if self._garbage:
-                self._free(began_ms + self._server.turns.query_piece_ms)
+                self._free(began_ms + self._server.time_slices.query_slice_ms)
             elif self.paused:
                 self._advance(self._next())
         finally:

@@ -438,14 +438,14 @@ def test_a_master_that_is_only_unresponsive_leaves_no_vacancy() -> None:
     assert not node.work.has_vacancy
 
 
-@pytest.mark.parametrize(("offset", "is_heard", "turns"), [(1, True, 1), (1, False, 0), (-1, True, 0)])
-def test_a_working_replica_with_more_data_goes_first(offset: int, is_heard: bool, turns: int) -> None:
+@pytest.mark.parametrize(("offset", "is_heard", "time_slices"), [(1, True, 1), (1, False, 0), (-1, True, 0)])
+def test_a_working_replica_with_more_data_goes_first(offset: int, is_heard: bool, time_slices: int) -> None:
     node = Orphan()
     node.data.offset, node.myself.repl_offset = 5, 9
     rival = node.heard("b", of=node.master) if is_heard else node.peer("b", of=node.master)
     rival.repl_offset = 5 + offset
 
-    assert [node.stands(), node.stands(HEARING_MS + turns * TURN_MS - 1), node.stands(1)] == [False, False, True]
+    assert [node.stands(), node.stands(HEARING_MS + time_slices * TURN_MS - 1), node.stands(1)] == [False, False, True]
 
 
 def test_a_replica_does_not_stand_for_a_master_without_slots() -> None:

@@ -110,8 +110,8 @@ def test_replicas_of_masters_that_failed_together_take_turns() -> None:
     assert bench.state.election.epoch == 6
 
 
-@pytest.mark.parametrize(("requester", "turns"), [("0", 2), ("1", 1), ("z", 2)])
-def test_the_turns_count_from_the_latest_request_of_another_shard(requester: str, turns: int) -> None:
+@pytest.mark.parametrize(("requester", "time_slices"), [("0", 2), ("1", 1), ("z", 2)])
+def test_the_turns_count_from_the_latest_request_of_another_shard(requester: str, time_slices: int) -> None:
     """A slow election delays the following ones. A shard that has let its turn pass delays none."""
     bench, successors = Replica(), {}
     for slot, (name, successor) in enumerate(["0h", "1i", "zj"]):
@@ -126,7 +126,7 @@ def test_the_turns_count_from_the_latest_request_of_another_shard(requester: str
     heard_ms = bench.now_ms
     bench.wait(100)
 
-    assert bench.state.election.start_ms == heard_ms + 500 * turns
+    assert bench.state.election.start_ms == heard_ms + 500 * time_slices
 
 
 def test_a_replica_with_less_data_stays_behind_its_sibling_after_a_late_turn() -> None:

@@ -22,7 +22,7 @@ from tests.fuzz.processes import run_apart
 from tests.fuzz.target import Target
 from tests.fuzz.targets import TARGETS
 
-TURN_INPUTS = 20_000
+INPUTS_PER_TIME_SLICE = 20_000
 COMPARED_EVERY = 100
 """The parser reads all inputs, and one of so many goes through the comparisons, which take longer."""
 PROGRESS_S = 120
@@ -51,14 +51,14 @@ def main() -> int:
     totals = dict.fromkeys(targets, Outcome())
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
-        _run_in_turns(targets, totals, options.seed, options.inputs or sys.maxsize, seconds)
+        _run_in_time_slices(targets, totals, options.seed, options.inputs or sys.maxsize, seconds)
     except KeyboardInterrupt:
         pass
     _show(totals)
     return any(total.findings for total in totals.values())
 
 
-def _run_in_turns(
+def _run_in_time_slices(
     targets: dict[str, Target], totals: dict[str, Outcome], seed: str, inputs: int, seconds: float
 ) -> None:
     """Add to ``totals`` until each parser has had its inputs or its time."""
@@ -83,7 +83,7 @@ def _run_in_turns(
             outcome = run_apart(
                 targets[name],
                 f"{seed}/{turn}",
-                inputs=min(inputs - before.inputs, TURN_INPUTS),
+                inputs=min(inputs - before.inputs, INPUTS_PER_TIME_SLICE),
                 seconds=seconds - before.seconds,
                 compared_every=COMPARED_EVERY,
                 tried=tried[name],

@@ -158,7 +158,7 @@ def test_results_have_each_document_once_while_slots_move(way: str) -> None:
 
 def pause_always(world: World) -> None:
     for node in world.nodes:
-        node.server.turns.query_piece_ms = 0
+        node.server.time_slices.query_slice_ms = 0
 
 
 @pytest.mark.parametrize("masters", [1, 2])

@@ -186,13 +186,13 @@ class Story:
 
     def check_during(self, steps: list[Step], kind: str, query: str, form: str) -> None:
         """Perform the steps in the pauses of a query."""
-        turns, reader = self.bench.server.turns, self.bench.connect()
+        time_slices, reader = self.bench.server.time_slices, self.bench.connect()
         command, *options = form.split()
         self.call("FT.SEARCH", kind, "*")  # The index is complete afterwards.
         states = [self.matching(kind, query)]
-        ample_ms, turns.query_piece_ms = turns.query_piece_ms, 0
+        ample_ms, time_slices.query_slice_ms = time_slices.query_slice_ms, 0
         data = reader.ask(command, kind, query, *options, "PARAMS", 2, "zero", bytes(4), "DIALECT", 2)
-        turns.query_piece_ms = ample_ms
+        time_slices.query_slice_ms = ample_ms
         assert not data
         for each in steps:
             self.perform(*each)

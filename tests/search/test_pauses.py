@@ -53,7 +53,7 @@ class Pauses:
 
 @pytest.fixture
 def pauses(still_time: StillTime, bench: ServerHarness, shop: BenchClient, monkeypatch: pytest.MonkeyPatch) -> Pauses:
-    bench.server.turns.query_piece_ms = 0
+    bench.server.time_slices.query_slice_ms = 0
     for module in (pieces, steps):
         monkeypatch.setattr(module, "BATCH", 5)
     return Pauses(bench, still_time)

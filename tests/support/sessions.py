@@ -102,7 +102,7 @@ class ServerHarness:
         self.server = Server(Config(values, Log(values)), Log(values))
         assert os.getcwd() == directory
         values.dir = settings.get("dir", directory)  # Config has set the working directory, which all tests share.
-        self.server.turns.query_piece_ms = _AMPLE_S * 1000
+        self.server.time_slices.query_slice_ms = _AMPLE_S * 1000
         SettingsListeners(self.server).register()
         self._clients: list[BenchClient] = []
 

@@ -3,8 +3,8 @@
 Invariants  A client with unsent output is registered for writing.
             Output written outside an event-loop iteration (cron, bus) is sent soon, without waiting for a client's
             request.
-Turns       When the turn is used up, large replies wait for a later pass (time_slices.py). The replication stream never
-            does.
+Turns       When the time slice is used up, large replies wait for a later pass (time_slices.py). The replication stream
+            never does.
 """
 
 from __future__ import annotations
@@ -97,7 +97,7 @@ class Output:
                 size = len(data)
                 if size > unlimited_bytes and self._refuse_output(client, size):
                     continue
-                if size > LARGE_BYTES and self._server.turns.is_used_up():
+                if size > LARGE_BYTES and self._server.time_slices.is_used_up():
                     writes -= 1
                     out.clear()
                     self._keep_unsent(client, data, 0)
@@ -181,7 +181,7 @@ class Output:
         was_idle = not client.unsent
         size = len(out[0]) if len(out) == 1 else sum(map(len, out))
         has_big_value = client.must_queue_output
-        must_wait = size > LARGE_BYTES and client.replica is None and self._server.turns.is_used_up()
+        must_wait = size > LARGE_BYTES and client.replica is None and self._server.time_slices.is_used_up()
         if client.uses_tls:
             has_big_value = size > SEND_BYTES_MAX
             if was_idle and not has_big_value and client.replica is None and not must_wait:

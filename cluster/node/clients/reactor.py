@@ -13,7 +13,7 @@ Resting     A replica reads a busy stream from its master once in LINGER_S, and 
             that, it would wake up for every few commands, and need more time for that than to run them.
             It never rests while the socket has more data.
 Turns       Passes run in turns (time_slices.py). While requests are put off (run_queue.py), the reactor alternates: it
-            reads all ready clients into the line, then serves the urgent ones, then the others for one turn.
+            reads all ready clients into the run queue, then serves the urgent ones, then the others for one turn.
 Invariants  Only this module and output.py touch the sockets of sessions.
             Clients that use TLS are in a table of their own, so that the others need no check for it.
 """
@@ -59,10 +59,10 @@ ITERATION_NS: Final = 2_000_000
 
 The remaining ones come first in the next event-loop iteration.
 """
-TURN_NS: Final = 5_000_000
+TIME_SLICE_NS: Final = 5_000_000
 """The time for which passes may follow one another before the other trio tasks run. Each such turn takes as long as
 several requests."""
-SHORT_TURN_NS: Final = 2_000_000
+SHORT_TIME_SLICE_NS: Final = 2_000_000
 """The same while another trio task is known to have something to do."""
 _NO_LINGER: Final = struct.pack("ii", 1, 0)
 
@@ -72,8 +72,8 @@ class Reactor:
 
     def __init__(self, server: Server) -> None:
         self._server = server
-        self._turns: Final = server.turns
-        self._line: Final = server.line
+        self._time_slices: Final = server.time_slices
+        self._run_queue: Final = server.run_queue
         self._receive: Callable[[int, int], bytes] = MACHINE.network.receive
         self.poller = new_poller()
         """The poller for the clients, the listeners and the watched sockets."""
@@ -98,7 +98,7 @@ class Reactor:
         self._is_asleep = False
         self._serving = trio.CancelScope()
         """The scope that :meth:`wake` cancels. A scope for each sleep would slow down single requests."""
-        self._turn_ns = TURN_NS
+        self._slice_ns = TIME_SLICE_NS
         """The time after which the current sequence of passes ends."""
         self.tasks_at_work = 0
         """The number of other trio tasks that work in many short steps, such as the transfer of a snapshot."""
@@ -173,60 +173,60 @@ class Reactor:
                 await self._serve()
 
     def wake(self) -> None:
-        """End the wait for sockets, because the line has clients."""
+        """End the wait for sockets, because the run queue has clients."""
         if self._is_asleep:
             self._is_asleep = False
             self._serving.cancel()
 
     async def _serve(self) -> None:
-        turns, line = self._turns, self._line
-        if turns.owes_break:
-            await turns.wait()
+        time_slices, run_queue = self._time_slices, self._run_queue
+        if time_slices.owes_break:
+            await time_slices.wait()
         poll, clock_ns = self.poller.poll, clock.SOURCE.monotonic_ns
         poller_fd = self.poller.fileno()
         client_limit, statistics = self._server.client_limit, self._server.statistics
-        turn_began_ns = self._begin_turn()
+        slice_began_ns = self._begin_time_slice()
         events: list[tuple[int, int]] = []
-        is_line_next = False
+        is_run_queue_next = False
         while True:
-            if not events and not is_line_next:
-                is_line_next = line.has_clients
-                lingers = self._may_linger and not (self.tasks_at_work or client_limit.limit_bytes or is_line_next)
-                # The clients in the line may be ready too, and must not hide the others.
-                events = poll(LINGER_S if lingers else 0, EVENTS_MAX + len(self) if is_line_next else EVENTS_MAX)
+            if not events and not is_run_queue_next:
+                is_run_queue_next = run_queue.has_clients
+                lingers = self._may_linger and not (self.tasks_at_work or client_limit.limit_bytes or is_run_queue_next)
+                # The clients in the run queue may be ready too, and must not hide the others.
+                events = poll(LINGER_S if lingers else 0, EVENTS_MAX + len(self) if is_run_queue_next else EVENTS_MAX)
                 self._may_linger = False
                 if self._resting_fd >= 0:
                     events = self._end_rest(events, lingered=lingers)
-            if not events and not is_line_next:
+            if not events and not is_run_queue_next:
                 self._served_fd = -1  # epoll's ready list is empty, and in order of arrival from now on.
-                turns.end(turn_began_ns)  # A long turn has ended below.
+                time_slices.end(slice_began_ns)  # A long turn has ended below.
                 self._is_asleep = True
                 await MACHINE.loop.wait_readable(poller_fd)
                 self._is_asleep = False
-                if turns.owes_break:
-                    await turns.wait()
-                turn_began_ns = self._begin_turn()
+                if time_slices.owes_break:
+                    await time_slices.wait()
+                slice_began_ns = self._begin_time_slice()
                 continue
             self._may_linger = True
             if self._relayed:
                 events = self._serve_relays(events)
             ended_ns = began_ns = clock_ns()
-            if events or is_line_next:
+            if events or is_run_queue_next:
                 commands = statistics.commands
                 if events:
                     events = self._run_iteration(events, began_ns)
-                    if line.has_clients and line.has_urgent():
+                    if run_queue.has_clients and run_queue.has_urgent():
                         self._serve_urgent()
                 else:
-                    is_line_next = self._serve_line() and line.has_clients
+                    is_run_queue_next = self._serve_run_queue() and run_queue.has_clients
                 ended_ns = clock_ns()
                 statistics.time_iteration(ended_ns - began_ns, statistics.commands - commands)
-            if ended_ns - turn_began_ns > self._turn_ns:
-                turns.end(ended_ns)
+            if ended_ns - slice_began_ns > self._slice_ns:
+                time_slices.end(ended_ns)
                 await trio.lowlevel.checkpoint()
-                if turns.owes_break:
-                    await turns.wait()
-                turn_began_ns = self._begin_turn()
+                if time_slices.owes_break:
+                    await time_slices.wait()
+                slice_began_ns = self._begin_time_slice()
 
     def _serve_relays(self, events: list[tuple[int, int]]) -> list[tuple[int, int]]:
         """Serve the sockets of relays, which need no pass; return the other events."""
@@ -243,26 +243,32 @@ class Reactor:
                 attempt(self._server.report_exception, relayed[1])
         return others
 
-    def _begin_turn(self) -> int:
+    def _begin_time_slice(self) -> int:
         """Begin a sequence of passes, after the other trio tasks have run. Return the time."""
-        self._turn_ns = SHORT_TURN_NS if self.tasks_at_work else TURN_NS
+        self._slice_ns = SHORT_TIME_SLICE_NS if self.tasks_at_work else TIME_SLICE_NS
         now_ns = clock.monotonic_ns()
-        self._turns.begin(now_ns)
+        self._time_slices.begin(now_ns)
         return now_ns
 
     def _serve_urgent(self) -> None:
-        """Give the urgent clients a turn at once. After the break, another task may be next with a slow command."""
-        now_ns = clock.monotonic_ns()
-        self._turns.end(now_ns)
-        self._turns.begin(now_ns)
-        self._serve_line()
+        """Give the urgent clients a time slice at once.
 
-    def _serve_line(self) -> bool:
-        """Run an event-loop iteration for the clients in the line. Return True if it was one for the urgent ones."""
+        After the break, another task may be next with a slow command.
+        """
+        now_ns = clock.monotonic_ns()
+        self._time_slices.end(now_ns)
+        self._time_slices.begin(now_ns)
+        self._serve_run_queue()
+
+    def _serve_run_queue(self) -> bool:
+        """Run an event-loop iteration for the clients in the run queue.
+
+        Return True if it was one for the urgent ones.
+        """
         self._in_iteration = True
         self._server.event_loop.begin()
-        self._turns.is_over = False
-        were_urgent = self._line.serve()
+        self._time_slices.is_over = False
+        were_urgent = self._run_queue.serve()
         self._in_iteration = False
         self.output.flush()
         return were_urgent
@@ -283,8 +289,8 @@ class Reactor:
                 if read_from_server is not None:
                     read_from_server()
                     began_ns = 0  # The clients get their full time.
-        if self._line.has_clients:
-            self._turns.is_over = True  # New requests join the line.
+        if self._run_queue.has_clients:
+            self._time_slices.is_over = True  # New requests join the run queue.
         received = 0
         receive, clock_ns = self._receive, clock.SOURCE.monotonic_ns
         ends_ns = (began_ns or clock_ns()) + ITERATION_NS
@@ -309,7 +315,7 @@ class Reactor:
                     self.output.send_unsent(client)
                 if client.closed or not mask & ~WRITE or client.blocked is PUT_OFF:
                     not_read += 1
-                    if mask & WRITE and self._turns.is_used_up():
+                    if mask & WRITE and self._time_slices.is_used_up():
                         break
                     continue
             try:
@@ -379,11 +385,12 @@ class Reactor:
 
     def pump(self, busy: Session) -> None:
         """Serve the other ready clients while a command of ``busy`` still runs. The input of ``busy`` waits."""
-        turns = self._turns
-        was_in_iteration, was_over, ends_ns = self._in_iteration, turns.is_over, turns.ends_ns
-        turns.is_over, turns.ends_ns = False, NEVER_NS  # A request that is put off could not end the command.
-        while self._line.has_clients:
-            self._serve_line()
+        time_slices = self._time_slices
+        was_in_iteration, was_over, ends_ns = self._in_iteration, time_slices.is_over, time_slices.ends_ns
+        # A request that is put off could not end the command.
+        time_slices.is_over, time_slices.ends_ns = False, NEVER_NS
+        while self._run_queue.has_clients:
+            self._serve_run_queue()
         events = []
         for fd, mask in self._serve_relays(self.poller.poll(0, EVENTS_MAX)):
             if (self._clients.get(fd) or self._tls_clients.get(fd)) is not busy:
@@ -394,7 +401,7 @@ class Reactor:
             self._run_iteration(events)
         elif self.output.scheduled:
             self.output.flush()
-        self._in_iteration, turns.is_over, turns.ends_ns = was_in_iteration, was_over, ends_ns
+        self._in_iteration, time_slices.is_over, time_slices.ends_ns = was_in_iteration, was_over, ends_ns
 
     def _serve_other(self, fd: int, mask: int) -> int:
         """Serve a descriptor that is no client without TLS; return the size of the input that a client sent."""
@@ -498,7 +505,7 @@ class Reactor:
     def let_tasks_run(self) -> None:
         """Let the other trio tasks run soon, because one of them has something to do: at once if no client waits."""
         self._may_linger = False
-        self._turn_ns = SHORT_TURN_NS
+        self._slice_ns = SHORT_TIME_SLICE_NS
 
     def call_soon(self, callback: Callable[[], None]) -> None:
         """Call ``callback`` between two passes. A signal handler may call this."""
@@ -516,7 +523,7 @@ class Reactor:
 
     def is_idle(self) -> bool:
         """Return whether the reactor only waits for its sockets, and knows of no work for another task."""
-        return self._is_asleep and not (self._flush_requested or self.tasks_at_work or self._turns.owes_break)
+        return self._is_asleep and not (self._flush_requested or self.tasks_at_work or self._time_slices.owes_break)
 
     def call_and_flush(self, work: Callable[[], bool]) -> bool:
         """Return the result of ``work``, and flush at once if it requests that. That saves a round of trio's loop."""
@@ -527,13 +534,13 @@ class Reactor:
         finally:
             self._in_iteration = was_in_iteration
         if self._server.event_loop.has_changes and not was_in_iteration:
-            self._turns.run_at_once(self.output.flush)  # The work may have unblocked clients.
+            self._time_slices.run_at_once(self.output.flush)  # The work may have unblocked clients.
         return result
 
     def _run_requested_flush(self) -> None:
         # Reset only here: an event-loop iteration that flushes does not cancel the call that trio has queued.
         self._flush_requested = False
-        self._turns.run_at_once(self.output.flush)
+        self._time_slices.run_at_once(self.output.flush)
 
     # Connecting and disconnecting ---------------------------------------------------------------------------
 

@@ -1,10 +1,11 @@
-"""The line of clients whose requests are put off, because a turn was over (time_slices.py).
+"""The run queue of clients whose requests are put off, because a time slice was over (time_slices.py).
 
-Order       Clients get their turns in the order in which they were put off. While the line has clients, new requests
-            join its end, and so does the rest of a pipeline that has used up a turn. So no client starves.
+Order       Clients get their turns in the order in which they were put off. While the run queue has clients, new
+            requests join its end, and so does the rest of a pipeline that has used up a time slice. So no client
+            starves.
 Urgent      Replicas go first, and so do the few short requests by which a Sentinel or a probe tests the node.
-Invariants  The reactor does not read from a client in the line. So its input stays bounded, and its requests run even
-            if it has closed the connection.
+Invariants  The reactor does not read from a client in the run queue. So its input stays bounded, and its requests run
+            even if it has closed the connection.
 """
 
 from __future__ import annotations
@@ -19,7 +20,10 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
 
 PUT_OFF: Final = BlockedState("resuming", None, lambda: None)
-"""The state of a client in the line. Its next requests are in ``queued``. It does not count as a blocked client."""
+"""The state of a client in the run queue.
+
+Its next requests are in ``queued``. It does not count as a blocked client.
+"""
 _URGENT_COMMANDS: Final = frozenset(
     [
         *(b"auth", b"hello", b"client", b"ping", b"info", b"role", b"publish", b"subscribe", b"sentinel"),
@@ -42,8 +46,8 @@ def _is_urgent(client: Client) -> bool:
     return all(argv[0].lower() in _URGENT_COMMANDS for argv in client.queued)
 
 
-class Line:
-    """The clients of one server that wait for a turn."""
+class RunQueue:
+    """The clients of one server that wait for a time slice."""
 
     def __init__(self, server: Server) -> None:
         self._server = server
@@ -59,18 +63,18 @@ class Line:
         self._server.reactor.wake()
 
     def has_urgent(self) -> bool:
-        """Return whether the next event-loop iteration for the line is one for urgent clients."""
+        """Return whether the next event-loop iteration for the run queue is one for urgent clients."""
         return bool(self._urgent)
 
     def serve(self) -> bool:
-        """Run requests until the turn is over. Return True if they were the urgent ones.
+        """Run requests until the time slice is over. Return True if they were the urgent ones.
 
         Urgent requests get an event-loop iteration of their own, so that their replies wait for no slow command.
         """
         server = self._server
         are_urgent = self.has_urgent()
         clients = self._urgent if are_urgent else self._others
-        while clients and not server.turns.is_over:
+        while clients and not server.time_slices.is_over:
             client = clients.popleft()
             if client.blocked is PUT_OFF and not client.closed:
                 client.blocked = None

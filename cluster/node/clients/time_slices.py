@@ -1,12 +1,12 @@
-"""The rule of turns: between two pieces of work, a node serves its bus and its replicas when they are due.
+"""The time-slicing rule: between two pieces of work, a node serves its bus and its replicas when they are due.
 
 Reason      Other nodes and Sentinels replace a master that does not answer, however much it works. Only one single
             command may keep a node from answering. A transaction or a script counts as one.
-Turns       The reactor, the timers and the link to the master work in turns. After WORK_NS, a turn begins no further
-            piece of work: no request, timer, command of the master, or large reply. The event-loop iteration ends as
-            usual.
-Breaks      A break follows such a turn. No turn begins during it, so only the other trio tasks run: the bus, its ticks
-            and the cron. Then the tasks that have waited for a turn get one, in order.
+Turns       The reactor, the timers and the link to the master work in turns. After WORK_NS, a time slice begins no
+            further piece of work: no request, timer, command of the master, or large reply. The event-loop iteration
+            ends as usual.
+Breaks      A break follows such a time slice. No turn begins during it, so only the other trio tasks run: the bus, its
+            ticks and the cron. Then the tasks that have waited for a time slice get one, in order.
 Replicas    Replicas and Sentinels talk to the client port. run_queue.py lets their requests go first.
 Units       Monotonic ns.
 """
@@ -27,8 +27,8 @@ BREAK_ROUNDS: Final = 16
 NEVER_NS: Final = 1 << 61
 
 
-class Turns:
-    """The turns of one server. A task ends its turn before it awaits anything."""
+class TimeSlices:
+    """The turns of one server. A task ends its time slice before it awaits anything."""
 
     def __init__(self) -> None:
         self.ends_ns: int = NEVER_NS
@@ -36,12 +36,12 @@ class Turns:
         self.is_over = False
         """True if no further piece of work may begin. Code that reads the clock anyway sets it."""
         self.owes_break = False
-        self.query_piece_ms = 5
+        self.query_slice_ms = 5
         """The time after which a search query lets other clients in (search/long_queries.py)."""
         self._order = trio.StrictFIFOLock()
 
     def begin(self, now_ns: int) -> None:
-        """Begin a turn. While a break is owed, it is over at once: a task calls :meth:`wait` before."""
+        """Begin a time slice. While a break is owed, it is over at once: a task calls :meth:`wait` before."""
         self.ends_ns = now_ns + WORK_NS
         self.is_over = self.owes_break
 
@@ -72,7 +72,7 @@ class Turns:
         return was_owed
 
     def run_at_once(self, work: Callable[[], None]) -> None:
-        """Give a turn to work that cannot wait. During a break, that turn is over from its beginning."""
+        """Give a time slice to work that cannot wait. During a break, that turn is over from its beginning."""
         self.begin(clock.monotonic_ns())
         try:
             work()

@@ -15,7 +15,7 @@ import attrs
 import trio
 
 from cluster import clock
-from cluster.node.clients.time_slices import Turns
+from cluster.node.clients.time_slices import TimeSlices
 
 _CANCELLED_MAX = 64
 """The number of cancelled timers that may always stay in the heap. More may stay while they are at most half of it."""
@@ -51,9 +51,9 @@ class Timers:
     If a callback raises an exception, ``report`` is called while it is being handled, and the other timers go on.
     """
 
-    def __init__(self, report: Callable[[], None], turns: Turns | None = None) -> None:
+    def __init__(self, report: Callable[[], None], time_slices: TimeSlices | None = None) -> None:
         self._report = report
-        self._turns = turns or Turns()
+        self._time_slices = time_slices or TimeSlices()
         self._heap: list[tuple[int, int, Timer]] = []
         self._ticket = itertools.count()
         self._cancelled = 0
@@ -89,16 +89,16 @@ class Timers:
             elif wait_ms > 0:
                 with trio.move_on_after(wait_ms / 1000):
                     await self._changed.wait()
-            if self._turns.owes_break:
-                await self._turns.wait()
+            if self._time_slices.owes_break:
+                await self._time_slices.wait()
             now_ns = clock.monotonic_ns()
-            self._turns.begin(now_ns)
+            self._time_slices.begin(now_ns)
             self.run_due(now_ns // 1_000_000)
-            self._turns.end(clock.monotonic_ns())
+            self._time_slices.end(clock.monotonic_ns())
             await trio.lowlevel.checkpoint()
 
     def run_due(self, now_ms: int) -> None:
-        """Run the callbacks that are due, until the turn is used up."""
+        """Run the callbacks that are due, until the time slice is used up."""
         while self._heap and self._heap[0][0] <= now_ms:
             _at_ms, _ticket, timer = heapq.heappop(self._heap)
             callback = timer.take()
@@ -109,5 +109,5 @@ class Timers:
                 callback()
             except Exception:
                 self._report()
-            if self._turns.is_used_up():
+            if self._time_slices.is_used_up():
                 return

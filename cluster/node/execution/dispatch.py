@@ -3,7 +3,7 @@
 Invariants  One request runs to completion before the next; its effects are handed to replication as one unit.
 Batches     Consecutive writes that are propagated as they are wait in a batch. The batch is handed over before any
             other effect, before a command that uses more than its keys, and when the client's requests end.
-Turns       When the turn is over, a client's further requests are put off (clients/time_slices.py, run_queue.py).
+Turns       When the time slice is over, a client's further requests are put off (clients/time_slices.py, run_queue.py).
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class Dispatcher:
         self._conditions: Final = server.conditions
         self._handlers: Final = server.handlers
         self._keyspace: Final = server.keyspace
-        self._turns: Final = server.turns
+        self._time_slices: Final = server.time_slices
         share_names(list(server.commands.by_spelling))
         self._replication_state = server.replication.state
         self.slots = SlotMaps(server)
@@ -130,8 +130,8 @@ class Dispatcher:
         """Run parsed requests in order. The rest waits when the client gets blocked, and is dropped when it closes.
 
         ``encoded`` is the client's input if it contains exactly these requests, in their usual spelling.
-        After ``at_least`` requests, the end of the turn stops the run. Return the index of the first request that is
-        then left to the caller, or -1 if none is.
+        After ``at_least`` requests, the end of the time slice stops the run. Return the index of the first request that
+        is then left to the caller, or -1 if none is.
         """
         self.slots.refresh()
         left = -1
@@ -144,7 +144,7 @@ class Dispatcher:
                     break
                 if client.close_after_reply or client.closed:
                     break
-                if self._turns.is_over and index >= at_least:
+                if self._time_slices.is_over and index >= at_least:
                     left = index
                     break
                 if index == seen:
@@ -158,7 +158,7 @@ class Dispatcher:
 
     def _put_off(self, client: Client, requests: list[list[bytes]]) -> None:
         client.queued.extend(requests)
-        self._server.line.add(client)
+        self._server.run_queue.add(client)
 
     def resume(self, client: Client, *, together: bool = False) -> None:
         """Run the requests that a client sent while it was blocked, or that were put off.
@@ -170,12 +170,13 @@ class Dispatcher:
             self._run_together(client)
         while client.blocked is None and not client.closed and not client.close_after_reply:
             if not client.queued:
-                if self._turns.is_used_up():  # handlers.py does not time refused requests, such as those with MOVED.
-                    self._turns.is_over = True
+                # handlers.py does not time refused requests, such as those with MOVED.
+                if self._time_slices.is_used_up():
+                    self._time_slices.is_over = True
                 if not self._queue_piece(client):
                     break
-            if self._turns.is_over:
-                self._server.line.add(client)
+            if self._time_slices.is_over:
+                self._server.run_queue.add(client)
             elif together:
                 self._run_together(client)
             else:

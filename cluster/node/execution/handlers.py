@@ -4,8 +4,9 @@ Role        Commands of clients, transactions, scripts, the master and the AOF r
 Timing      Reading the clock takes a tenth of a quick command's time. Therefore consecutive calls of the same quick
             command form a series, which is timed as a whole. Each call counts with the average.
             In a pipeline of other short requests, the end of one call is also the beginning of the next.
-Turns       Each reading of the clock also shows whether the turn is over (clients/time_slices.py). A quick command can
-            be slow, such as LPOP with a large count. So a series looks after its second call, and then after every 32.
+Turns       Each reading of the clock also shows whether the time slice is over (clients/time_slices.py). A quick
+            command can be slow, such as LPOP with a large count. So a series looks after its second call, and then
+            after every 32.
 Invariants  An exception other than CommandError is a bug in this program: the log shows its traceback, and the
             caller gets INTERNAL_ERROR.
 """
@@ -46,7 +47,7 @@ class Handlers:
         self._server: Final = server
         self._conditions: Final = server.conditions
         self._keyspace: Final = server.keyspace
-        self._turns: Final = server.turns
+        self._time_slices: Final = server.time_slices
         self._clock_ns = clock.SOURCE.monotonic_ns
         self._now_ns = 0
         """The last reading of the clock. A series began at that time."""
@@ -97,8 +98,8 @@ class Handlers:
             self._series_request = argv
             self._series_calls += 1
             session.commands_run += 1
-            if self._series_calls & 31 == 2 and self._clock_ns() > self._turns.ends_ns:
-                self._turns.is_over = True
+            if self._series_calls & 31 == 2 and self._clock_ns() > self._time_slices.ends_ns:
+                self._time_slices.is_over = True
             return reply
         if row.is_write and (_WAITING or _ABANDONED):
             RECLAIMER.keep_pace(self._keyspace.table_bytes())
@@ -126,8 +127,8 @@ class Handlers:
         """Read the clock. This ends a series."""
         began_ns = self._now_ns
         self._now_ns = self._clock_ns()
-        if self._now_ns > self._turns.ends_ns:
-            self._turns.is_over = True
+        if self._now_ns > self._time_slices.ends_ns:
+            self._time_slices.is_over = True
         row = self._series_row
         if row is None and not self._series_calls:
             return

@@ -515,14 +515,14 @@ class ReplicaLink:
             self._is_applying = False
 
     async def _apply_in_turn(self) -> bool:
-        turns = self._server.turns
-        if turns.owes_break:
-            await turns.wait()
-        turns.begin(clock.monotonic_ns())
+        time_slices = self._server.time_slices
+        if time_slices.owes_break:
+            await time_slices.wait()
+        time_slices.begin(clock.monotonic_ns())
         try:
             return not self._closed and self._catch_up()
         finally:
-            turns.end(clock.monotonic_ns())
+            time_slices.end(clock.monotonic_ns())
 
     def _catch_up(self) -> bool:
         """Run commands and read further ones for one slice of the time share; return whether there may be more."""
@@ -535,7 +535,7 @@ class ReplicaLink:
                 RECLAIMER.keep_pace(server.keyspace.table_bytes())
             if not has_more and not (self._is_behind and not stream.is_held and self._read_once()):
                 return False
-            if server.turns.is_over or not self._share.has_time():
+            if server.time_slices.is_over or not self._share.has_time():
                 return True
 
     def _apply_slice(self) -> bool:

@@ -93,7 +93,9 @@ class MasterStream:
                 if self._session.closed:
                     return False  # The command ended the link, or made this node a master.
                 count += 1
-                if server.turns.is_over or (count % _LOOK_AT_CLOCK_EVERY == 0 and clock.monotonic_ns() > deadline_ns):
+                if server.time_slices.is_over or (
+                    count % _LOOK_AT_CLOCK_EVERY == 0 and clock.monotonic_ns() > deadline_ns
+                ):
                     break
         except StreamError:
             raise
@@ -122,7 +124,7 @@ class MasterStream:
                 if reply[:1] == b"-":
                     self._report(argv, reply)
             session.out.clear()
-            if session.closed or self._server.turns.is_over or clock.monotonic_ns() > deadline_ns:
+            if session.closed or self._server.time_slices.is_over or clock.monotonic_ns() > deadline_ns:
                 return True
         return False
 

@@ -65,7 +65,7 @@ class Client:
         self._durable: set[Connection] = set()
         """The connections on which a node has accepted CLIENT DURABLE ON."""
         self._is_asking = False
-        self._turns = self._plans = 0
+        self._time_slices = self._plans = 0
         self._wander()
 
     def wake(self, pause_ms: int = 0) -> None:
@@ -85,8 +85,8 @@ class Client:
         if not self._node.is_ready:
             self._retry(ConnectionError("no connection"))
             return
-        self._turns += 1
-        turn, sent_ms, was_master = self._turns, self._world.now_ms, self._node.is_master
+        self._time_slices += 1
+        turn, sent_ms, was_master = self._time_slices, self._world.now_ms, self._node.is_master
         self.is_busy, is_answered = True, False
 
         def on_outcome(outcome: Outcome) -> None:
@@ -104,7 +104,7 @@ class Client:
             return self._write(value) if self._world.clients.is_writing and self._node.is_ready else self._pause()
 
         def give_up() -> None:
-            if not is_answered and turn == self._turns:
+            if not is_answered and turn == self._time_slices:
                 self._connections.pop((self._node, self._port)).close()
                 self._retry(TimeoutError("no answer"))
 
@@ -114,7 +114,7 @@ class Client:
     def _write(self, value: Value) -> None:
         master, sent_ms = self._master, self._world.now_ms
         unix_ms, padding = sent_ms + UNIX_OFFSET_MS, self._world.clients.padding
-        write = self._workload.write(Turn(self.item.keys[0], value, self._turns, unix_ms, self._rng, padding))
+        write = self._workload.write(Turn(self.item.keys[0], value, self._time_slices, unix_ms, self._rng, padding))
         attempt = self._judge.sent(self.item, master, [*write.passes, write.value], write.on_nothing)
         outcomes: list[Outcome] = []
 

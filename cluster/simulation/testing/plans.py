@@ -55,10 +55,13 @@ def draw_plan(seed: int, kinds: Sequence[str], words: set[str], census: Census) 
         return ()
     rng, commands = Random(f"plan {seed}"), sorted(census.counts)
     weights = [_WEIGHT_OF_WRITES if command in census.writes else 1 for command in commands]
-    turns = [kind for turn in range(max(WEIGHTS.values())) for kind in kinds if turn < WEIGHTS.get(kind, 1)]
+    time_slices = [kind for turn in range(max(WEIGHTS.values())) for kind in kinds if turn < WEIGHTS.get(kind, 1)]
     words = {*words, *kinds, *([NEW_KEYS] if census.new_keys else [])}
     plan = []
-    for kind in [turns[(seed - 1) % len(turns)], *rng.choices(turns, k=rng.choice(_FAULTS_IN_A_RUN) - 1)]:
+    for kind in [
+        time_slices[(seed - 1) % len(time_slices)],
+        *rng.choices(time_slices, k=rng.choice(_FAULTS_IN_A_RUN) - 1),
+    ]:
         (command,) = rng.choices(commands, weights)
         rows = fitting_rows(kind, words)
         (row,) = rng.choices(rows, [ROWS[name].weight for name in rows])

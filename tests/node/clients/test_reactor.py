@@ -182,7 +182,7 @@ def test_a_client_that_leaves_in_the_middle_of_a_reply(bench: ServerHarness, cli
 
 
 class _Token:
-    """A fake trio token that queues calls for the next turn of the event loop."""
+    """A fake trio token that queues calls for the next time slice of the event loop."""
 
     def __init__(self) -> None:
         self.queued: list[Callable[[], None]] = []
@@ -568,7 +568,7 @@ def test_the_reactor_waits_shortly_for_the_next_request(bench: ServerHarness, *,
 
 def test_busy_clients_do_not_keep_another_task_waiting(bench: ServerHarness, monkeypatch: pytest.MonkeyPatch) -> None:
     """Passes follow one another for a while. They end sooner if another task is known to have something to do."""
-    monkeypatch.setattr(reactor_module, "TURN_NS", 3_600_000_000_000)
+    monkeypatch.setattr(reactor_module, "TIME_SLICE_NS", 3_600_000_000_000)
     reactor = bench.server.reactor
     ours, peer = socket.socketpair()
     passes = 0

@@ -1,4 +1,4 @@
-"""Tests of the rule of turns: only one single command keeps a node from its bus, its replicas and its Sentinels.
+"""Tests of the time-slicing rule: only one single command keeps a node from its bus, its replicas and its Sentinels.
 
 The reactor and the timers run under trio. Only slow commands move the clock.
 """
@@ -180,7 +180,7 @@ def test_a_request_that_blocks_keeps_the_rest_of_its_pipeline_waiting(scene: Sce
     assert client.read() == encode("list", "x") + b"$4\r\nlast\r\n"
 
 
-def test_a_turn_takes_only_a_part_of_a_long_queue_and_keeps_its_order(
+def test_a_time_slice_takes_only_a_part_of_a_long_queue_and_keeps_its_order(
     scene: Scene, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The requests pile up behind a BLPOP. A pause postpones one of them in the middle of a part."""
@@ -211,7 +211,7 @@ def test_a_turn_takes_only_a_part_of_a_long_queue_and_keeps_its_order(
     assert client.read() == b":6\r\n:7\r\n:8\r\n:9\r\n:10\r\n$4\r\nlast\r\n"
 
 
-def test_a_turn_parses_only_a_piece_of_the_input_that_a_blocked_client_has_piled_up(scene: Scene) -> None:
+def test_a_time_slice_parses_only_a_piece_of_the_input_that_a_blocked_client_has_piled_up(scene: Scene) -> None:
     count = encode("INCR", "n")
     counts = 4 * dispatch.PIECE_BYTES // len(count)
     client = scene.client(("BLPOP", "list", "0"))
@@ -231,12 +231,14 @@ def test_a_turn_parses_only_a_piece_of_the_input_that_a_blocked_client_has_piled
     assert client.closed
 
 
-def test_clients_that_a_bus_message_unblocks_get_a_turn(scene: Scene) -> None:
+def test_clients_that_a_bus_message_unblocks_get_a_time_slice(scene: Scene) -> None:
     scene.unblock(scene.blocked_client(*slow("a", 3)))
-    assert len(scene.done) == 1 and scene.server.line.has_clients
+    assert len(scene.done) == 1 and scene.server.run_queue.has_clients
 
 
-def test_piled_up_requests_that_are_refused_use_up_a_turn_too(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_piled_up_requests_that_are_refused_use_up_a_time_slice_too(
+    scene: Scene, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """After a failover, every request of a paused client gets MOVED. No command runs, so none is timed."""
     monkeypatch.setattr(dispatch, "error", lambda _message: scene.work(b"refused"))
     client = scene.blocked_client(*[("GET", "key", HALF_A_PIECE)] * 12)
@@ -287,7 +289,7 @@ def test_a_sentinel_goes_ahead_of_the_line(scene: Scene, requests: list[str], pi
 
 
 def test_a_sentinel_that_was_read_waits_for_no_further_slow_piece(scene: Scene) -> None:
-    """A timer waits for its turn when the event-loop iteration reads the PING."""
+    """A timer waits for its time slice when the event-loop iteration reads the PING."""
     scene.client(*slow("a", 1))
     sentinel = scene.client(("PING",))
     heard: list[bytes] = []
@@ -392,12 +394,12 @@ def test_quick_requests_of_many_clients_share_one_iteration(scene: Scene) -> Non
 
 
 @pytest.mark.parametrize("parts", [1, 100])
-def test_large_replies_wait_when_the_turn_is_used_up(scene: Scene, still_time: StillTime, parts: int) -> None:
+def test_large_replies_wait_when_the_time_slice_is_used_up(scene: Scene, still_time: StillTime, parts: int) -> None:
     value = bytes(100_000 // parts)
     scene.server.keyspace.databases[0].put(b"big", value)
     large, small = scene.bench.connect(), scene.bench.connect()
-    turns, reactor = scene.server.turns, scene.server.reactor
-    turns.begin(clock.monotonic_ns())
+    time_slices, reactor = scene.server.time_slices, scene.server.reactor
+    time_slices.begin(clock.monotonic_ns())
     for client in (large, small):
         client.session.write_scheduled = True
         reactor.output.scheduled.append(client.session)
@@ -406,7 +408,7 @@ def test_large_replies_wait_when_the_turn_is_used_up(scene: Scene, still_time: S
     still_time.pass_ms(WORK_NS // 1_000_000 + 1)
     reactor.output.flush()
     assert (large.read(), small.read()) == (b"", b"+PONG\r\n")
-    turns.end(clock.monotonic_ns())
+    time_slices.end(clock.monotonic_ns())
     scene.bench.run()
     assert large.read() == b"$%d\r\n%b\r\n" % (len(value), value) * parts
 
