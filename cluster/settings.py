@@ -18,7 +18,7 @@ from typing import Final
 
 import attrs
 
-from cluster.compat.table import DIALECTS, REDIS_7_0, Dialect
+from cluster.compat.table import COMPAT_MODES, REDIS_7_0, CompatMode
 
 
 def decode_text(value: bytes) -> str:
@@ -113,8 +113,8 @@ def _default_output_buffer_limits() -> dict[str, OutputBufferLimit]:
     }
 
 
-def _choose_dialect(settings: Settings, _field: object, name: str) -> str:
-    settings.dialect = DIALECTS[name]
+def _choose_compat_mode(settings: Settings, _field: object, name: str) -> str:
+    settings.compat_mode = COMPAT_MODES[name]
     return name
 
 
@@ -173,7 +173,7 @@ class Settings:
 
     # --- General
     compatible_with: str = attrs.field(
-        default=REDIS_7_0, on_setattr=_choose_dialect
+        default=REDIS_7_0, on_setattr=_choose_compat_mode
     )  # the server to answer like; see dialects.md
     strict_compatibility: bool = False  # refuse the commands and options that the server of compatible-with lacks
     extended_redis_compatibility: bool = False  # be called Redis in HELLO, INFO and errors
@@ -413,11 +413,11 @@ class Settings:
     aof_rewrite_cpulist: str = ""  # CPUs for AOF rewrites
     bgsave_cpulist: str = ""  # CPUs for snapshots
 
-    dialect: Dialect = attrs.field(init=False)
+    compat_mode: CompatMode = attrs.field(init=False)
     """The behaviour of the server that ``compatible_with`` names. This field is no directive."""
 
     def __attrs_post_init__(self) -> None:
-        self.dialect = DIALECTS[self.compatible_with]
+        self.compat_mode = COMPAT_MODES[self.compatible_with]
 
     def database_count(self) -> int:
         """Return the number of databases. The plain port never takes away one that cluster-databases gives."""

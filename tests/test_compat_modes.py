@@ -24,13 +24,13 @@ from tests.support.servers import OurNode
 from tests.support.sessions import BenchClient
 
 
-def test_the_dialect_follows_compatible_with() -> None:
+def test_the_compat_mode_follows_compatible_with() -> None:
     settings = Settings(compatible_with=REDIS_8_0)
-    assert settings.dialect.version == "8.0.6"
+    assert settings.compat_mode.version == "8.0.6"
 
     settings.compatible_with = VALKEY_9_1
 
-    assert settings.dialect.version == "9.1.2"
+    assert settings.compat_mode.version == "9.1.2"
 
 
 def configured(path: Path, text: str, overrides: bytes = b"") -> Config:
@@ -96,10 +96,10 @@ def test_errors_name_valkey_unless_it_poses_as_redis() -> None:
     assert reworded(errors.LOADING, settings) == errors.LOADING
 
 
-@pytest.mark.parametrize("dialect", [REDIS_8_0, VALKEY_9_1])
-def test_the_refusal_of_failover_in_a_cluster_keeps_its_advice(dialect: str) -> None:
+@pytest.mark.parametrize("compat_mode", [REDIS_8_0, VALKEY_9_1])
+def test_the_refusal_of_failover_in_a_cluster_keeps_its_advice(compat_mode: str) -> None:
     text = b"ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead."
-    assert reworded(text, Settings(compatible_with=dialect)) == text
+    assert reworded(text, Settings(compatible_with=compat_mode)) == text
 
 
 def test_formats_of_the_log(tmp_path: Path) -> None:

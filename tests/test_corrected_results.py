@@ -6,13 +6,13 @@ from collections.abc import Iterator
 
 import pytest
 
-from cluster.compat.table import DIALECTS
+from cluster.compat.table import COMPAT_MODES
 from cluster.gossip.outgoing import announced_ports
 from cluster.settings import Settings
 from tests.support.sessions import BenchClient, ServerHarness
 
 
-@pytest.fixture(params=DIALECTS)
+@pytest.fixture(params=COMPAT_MODES)
 def bench(request: pytest.FixtureRequest) -> Iterator[ServerHarness]:
     with ServerHarness(compatible_with=request.param) as harness:
         yield harness

@@ -69,12 +69,12 @@ def main() -> None:
         table = [row for row in table if row[0] == "sentinel"]
         docs = [(name, doc) for name, doc in docs if name == "sentinel"]
     hello = ask(address, b"HELLO", b"3")
-    dialect = f"{hello['server']}-{hello['version'].rpartition('.')[0]}"
-    suffix = ".json" if dialect == "redis-7.0" else f".{dialect}.json"
-    if dialect != "redis-7.0":
+    compat_mode = f"{hello['server']}-{hello['version'].rpartition('.')[0]}"
+    suffix = ".json" if compat_mode == "redis-7.0" else f".{compat_mode}.json"
+    if compat_mode != "redis-7.0":
         old = [in_order(row) for row in json.loads((target / "command_table.json").read_text())]
         table = [row for row in map(in_order, table) if row not in old]
-    if dialect == "redis-8.0":
+    if compat_mode == "redis-8.0":
         docs = [(name, without_texts(doc)) for name, doc in docs]
     write(target / f"command_table{suffix}", [json.dumps(row, separators=(",", ":")) for row in table])
     write(target / f"command_docs{suffix}", [json.dumps(row, separators=(",", ":")) for row in docs])

@@ -44,7 +44,7 @@ class AccessControl:
         ``find_keys`` returns the positions of the keys in a request, and ``find_prefixes`` the prefixes of its indexes.
         """
         self._settings = settings
-        self.catalog = Catalog(read_records, settings.dialect)
+        self.catalog = Catalog(read_records, settings.compat_mode)
         self._checker = Checker(find_keys, database_count, find_prefixes)
         self.log = AccessLog()
         self.default = self.all_powerful(DEFAULT_NAME)
@@ -126,7 +126,7 @@ class AccessControl:
         name. The clients of all these users are therefore disconnected.
         """
         new = {DEFAULT_NAME: self.all_powerful(DEFAULT_NAME)} | {user.name: user for user in users}
-        kept = new.keys() if self._settings.dialect.acl_load_keeps_clients else {DEFAULT_NAME}
+        kept = new.keys() if self._settings.compat_mode.acl_load_keeps_clients else {DEFAULT_NAME}
         removed = [self._users.pop(name) for name in list(self._users) if name not in kept]
         for user in new.values():
             self.add(user)

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import attrs
 
-from cluster.compat.table import Dialect
+from cluster.compat.table import CompatMode
 
 CATEGORIES: Final = (
     *("keyspace", "read", "write", "set", "sortedset", "list", "hash", "string", "bitmap", "hyperloglog", "geo"),
@@ -57,10 +57,10 @@ class Category:
 class Catalog:
     """All commands by name and by category."""
 
-    def __init__(self, read_records: Callable[[str], list[Any]], dialect: Dialect) -> None:
+    def __init__(self, read_records: Callable[[str], list[Any]], compat_mode: CompatMode) -> None:
         """Create the catalog; ``read_records`` returns the recorded command table (cluster.sessions.registry)."""
         self._read_records = read_records
-        self.dialect = dialect
+        self.compat_mode = compat_mode
         self.warn: Callable[[str], None] = lambda text: None
         """Function that logs a warning about a rule that is allowed but deprecated."""
         self._commands: tuple[CatalogCommand, ...] = ()
@@ -122,8 +122,8 @@ class Catalog:
                 found.setdefault(category.removeprefix("@"), []).append(row)
             return row
 
-        for record in self._read_records(self.dialect.name):
-            if not self.dialect.acl_repeats_rules and "module" in record[2]:
+        for record in self._read_records(self.compat_mode.name):
+            if not self.compat_mode.acl_repeats_rules and "module" in record[2]:
                 for name in (record[0], *record[6]):
                     self._module_names.setdefault(name.encode(), []).append(record[0].encode())
                 continue

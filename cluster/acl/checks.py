@@ -41,7 +41,7 @@ class Denial:
     position: int = 0
     """Index of the refused key or channel in the request."""
     user: bytes | None = None
-    """The user's name, in the dialects whose texts have it."""
+    """The user's name, in the compatibility modes whose texts have it."""
     is_of_index: bool = False
     """True if the refused keys are those of a search index. ``position`` is then that of its name."""
 
@@ -162,7 +162,7 @@ class Checker:
             if worst is None or refusal > worst:
                 worst = refusal
         assert worst is not None
-        name = user.name if user.root.catalog.dialect.acl_errors_name_user else None
+        name = user.name if user.root.catalog.compat_mode.acl_errors_name_user else None
         return Denial(worst[0], row.name, worst[1], name, worst[0] is Reason.KEY and "@search" in row.acl_categories)
 
     def may_use_all_keys(self, user: User, row: Command, argv: list[bytes], needed: int, database: int) -> bool:

@@ -4,7 +4,7 @@ The text is canonical, as ACLDescribeSelectorCommandRules in acl.c builds it. It
 the categories that fit best, and last the single commands that are still wrong.
 
 Redis lists the single commands in the order of a hash table, which differs between processes. Here they have the order
-of the command table. The newer dialects instead repeat the rules that they were given.
+of the command table. The newer compatibility modes instead repeat the rules that they were given.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def user_flags(user: User) -> list[bytes]:
     flags = [b"on" if user.enabled else b"off"]
     if user.nopass:
         flags.append(b"nopass")
-    if user.sanitizes_payload is not None and user.root.catalog.dialect.acl_shows_sanitizing:
+    if user.sanitizes_payload is not None and user.root.catalog.compat_mode.acl_shows_sanitizing:
         flags.append(b"sanitize-payload" if user.sanitizes_payload else b"skip-sanitize-payload")
     return flags
 
@@ -74,7 +74,7 @@ def describe_commands(selector: Selector) -> bytes:
     is_additive = not wanted & FUTURE
     reached = NO_COMMANDS if is_additive else ALL_COMMANDS
     words = [b"-@all" if is_additive else b"+@all"]
-    if selector.catalog.dialect.acl_repeats_rules:
+    if selector.catalog.compat_mode.acl_repeats_rules:
         words += [sign + name for name, sign in selector.command_rules.items()]
     elif wanted != reached or selector.first_arguments:
         sign = b"+@" if is_additive else b"-@"

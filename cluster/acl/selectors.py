@@ -123,7 +123,7 @@ class Selector:
         if action is not None:
             action(self)
             return
-        if self.catalog.dialect.acl_has_database_rules and self._choose_databases(word.lower()):
+        if self.catalog.compat_mode.acl_has_database_rules and self._choose_databases(word.lower()):
             return
         prefixed = _PREFIXES.get(word[:1])
         if prefixed is None:
@@ -132,7 +132,7 @@ class Selector:
             prefixed(self, rule)
         elif not self._apply_to_modules(word[1:].lower(), allow=word.startswith(b"+")):
             prefixed(self, rule)
-            if self.catalog.dialect.acl_repeats_rules:
+            if self.catalog.compat_mode.acl_repeats_rules:
                 self._note_command_rule(word[:1], word[1:].lower())
 
     def _choose_databases(self, word: bytes) -> bool:

@@ -46,7 +46,7 @@ class User:
         return User(
             name,
             [Selector(catalog, all_channels=all_channels)],
-            sanitizes_payload=catalog.dialect.acl_sanitizes_at_first or None,
+            sanitizes_payload=catalog.compat_mode.acl_sanitizes_at_first or None,
         )
 
     @property

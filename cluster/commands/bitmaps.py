@@ -77,7 +77,7 @@ def _range_of_bits(start: int, end: int, unit: int, size_bytes: int) -> tuple[in
 
 def _bitcount_range(client: Session, argv: list[bytes]) -> tuple[int, int]:
     """Parse the start and the end. Raises CommandError."""
-    if len(argv) not in ((2, 3, 4, 5) if client.server.settings.dialect.bitcount_end_is_optional else (2, 4, 5)):
+    if len(argv) not in ((2, 3, 4, 5) if client.server.settings.compat_mode.bitcount_end_is_optional else (2, 4, 5)):
         raise CommandError(errors.SYNTAX)
     return parse_integer(argv[2]) if len(argv) > 2 else 0, parse_integer(argv[3]) if len(argv) > 3 else -1
 
@@ -93,7 +93,7 @@ def _bitpos_range(argv: list[bytes]) -> tuple[int, int, int]:
 
 @command("bitcount")
 def bitcount(client: Session, argv: list[bytes]) -> bytes:
-    if client.server.settings.dialect.checks_bit_range_first:
+    if client.server.settings.compat_mode.checks_bit_range_first:
         _bitcount_range(client, argv)
         _unit(argv, 4)
     value = client.db.string_to_read(argv[1])
@@ -112,7 +112,7 @@ def bitpos(client: Session, argv: list[bytes]) -> bytes:
     wanted = parse_integer(argv[2])
     if wanted not in (0, 1):
         raise CommandError(b"ERR The bit argument must be 1 or 0.")
-    if client.server.settings.dialect.checks_bit_range_first:
+    if client.server.settings.compat_mode.checks_bit_range_first:
         _bitpos_range(argv)
     value = client.db.string_to_read(argv[1])
     if value is None:

@@ -81,7 +81,7 @@ def reset(client: Session, argv: list[bytes]) -> bytes:
     server.tracking.disable(client)
     server.channels.remove_all(client)
     client.db = server.keyspace.databases[0]
-    client.encoder = encoders_of(client.server.settings.dialect)[2]
+    client.encoder = encoders_of(client.server.settings.compat_mode)[2]
     client.transaction = None
     unwatch_all(client)
     client.name = b""
@@ -150,7 +150,7 @@ def _hello(client: Session, argv: list[bytes]) -> bytes | None:
         version = parse_integer(argv[1], b"ERR Protocol version is not an integer or out of range")
         if version not in (2, 3):
             raise CommandError(b"NOPROTO unsupported protocol version")
-        proto = encoders_of(client.server.settings.dialect)[version]
+        proto = encoders_of(client.server.settings.compat_mode)[version]
     login: list[bytes] = []
     new_name: bytes | None = None
     position = 2
@@ -187,7 +187,7 @@ def _hello(client: Session, argv: list[bytes]) -> bytes | None:
         is_replica = server.replication.state.is_replica or client.is_shown_replica()
         parts += [bulk(b"role"), bulk(b"replica" if is_replica else b"master")]
     parts += [bulk(b"modules"), EMPTY_ARRAY]
-    if server.settings.availability_zone and server.settings.dialect.shows_zone:
+    if server.settings.availability_zone and server.settings.compat_mode.shows_zone:
         parts += [bulk(b"availability_zone"), bulk(encode_text(server.settings.availability_zone))]
     return proto.map(parts)
 
@@ -416,7 +416,7 @@ def client_help(client: Session, argv: list[bytes]) -> bytes:
             b"    Report tracking status for the current connection.",
             b"NO-EVICT (ON|OFF)",
             b"    Protect current client connection from eviction.",
-            *(_HELP_OF_7_4 if client.server.settings.dialect.has_later_client_help else []),
-            *(_HELP_OF_VALKEY if client.server.settings.dialect.has_client_capa else []),
+            *(_HELP_OF_7_4 if client.server.settings.compat_mode.has_later_client_help else []),
+            *(_HELP_OF_VALKEY if client.server.settings.compat_mode.has_client_capa else []),
         ],
     )

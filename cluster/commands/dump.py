@@ -140,7 +140,7 @@ def _restore(client: Session, argv: list[bytes], assembled: object = None) -> by
             db.changed(key)
             db.notify("g", b"del", key)
             settings = client.server.settings
-            unlinks = settings.lazyfree_lazy_server_del and settings.dialect.restore_may_unlink
+            unlinks = settings.lazyfree_lazy_server_del and settings.compat_mode.restore_may_unlink
             client.propagated_commands = [[b"UNLINK" if unlinks else b"DEL", key]]
         return OK
 

@@ -50,14 +50,14 @@ _DELETED: Final = integer(2)
 
 
 def _rules(client: Session) -> _Rules:
-    return _VALKEY if client.server.settings.dialect.has_valkey_field_grammar else _REDIS
+    return _VALKEY if client.server.settings.compat_mode.has_valkey_field_grammar else _REDIS
 
 
 # Arguments ------------------------------------------------------------------------------------------------------
 
 
 def _parse(client: Session, parse: Callable[[Grammar], T], key: bytes | None = None) -> T:
-    """Apply the grammar of the node's dialect. A wrong type of ``key`` may be reported instead of its error.
+    """Apply the grammar of the node's compatibility mode. A wrong type of ``key`` may be reported instead of its error.
 
     A master and an append-only file may use either grammar.
     """

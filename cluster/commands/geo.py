@@ -77,7 +77,7 @@ def _parse_polygon(words: list[bytes]) -> Shape:
 def _place_of_member(client: Session, value: SortedSet, member: bytes) -> tuple[float, float]:
     score = value.score(member)
     if score is None:
-        raise CommandError(client.server.settings.dialect.no_such_geo_member.replace(b"{}", errors.quoted(member)))
+        raise CommandError(client.server.settings.compat_mode.no_such_geo_member.replace(b"{}", errors.quoted(member)))
     return geohash.place_of(score)
 
 
@@ -95,7 +95,7 @@ def _distance_text(distance: float) -> bytes:
 def _place_reply(client: Session, score: float) -> bytes:
     """Encode the longitude and latitude of a score without trailing zeros."""
     longitude, latitude = geohash.place_of(score)
-    if client.server.settings.dialect.has_short_coordinates:
+    if client.server.settings.compat_mode.has_short_coordinates:
         return array([client.encoder.double(longitude), client.encoder.double(latitude)])
     texts = [(b"%.17f" % number).rstrip(b"0").rstrip(b".") for number in (longitude, latitude)]
     texts = [b"0" if text == b"-0" else text for text in texts]
@@ -252,7 +252,7 @@ class Search:
         raise CommandError(errors.SYNTAX)
 
     def _may_be_polygon(self) -> bool:
-        is_known = self.client.is_master_link or self.client.server.settings.dialect.has_polygons
+        is_known = self.client.is_master_link or self.client.server.settings.compat_mode.has_polygons
         return is_known and not (self.has_member or self.has_place or self.circle or self.box)
 
     def check(self, name: bytes) -> None:
@@ -263,7 +263,7 @@ class Search:
         if self.is_geosearch and not (self.has_member or self.has_place or self.polygon):
             raise CommandError(b"ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for %b" % name)
         if self.is_geosearch and not (self.circle or self.box or self.polygon):
-            has_polygons = self.client.server.settings.dialect.has_polygons
+            has_polygons = self.client.server.settings.compat_mode.has_polygons
             shapes = b"BYRADIUS, BYBOX and BYPOLYGON" if has_polygons else b"BYRADIUS and BYBOX"
             raise CommandError(b"ERR exactly one of %b can be specified for %b" % (shapes, name))
         if self.is_any and not self.count:

@@ -97,7 +97,7 @@ def hincrbyfloat(client: Session, argv: list[bytes]) -> bytes:
 @command("hdel")
 def hdel(client: Session, argv: list[bytes]) -> bytes:
     fields = client.db.hash_to_change(argv[1])
-    if fields.has_times() and client.server.settings.dialect.hdel_skips_expired:
+    if fields.has_times() and client.server.settings.compat_mode.hdel_skips_expired:
         fields.drop_expired(argv[2:])
     return integer(fields.remove(argv[2:], b"hdel"))
 

@@ -192,7 +192,7 @@ def database_index(client: Session, text: bytes) -> int:
     """Parse a database number. Raises CommandError if there is no such database."""
     index = parse_int32(text)
     settings = client.server.settings
-    counts_unusable = settings.dialect.counts_unusable_databases and forbids_other_databases(client)
+    counts_unusable = settings.compat_mode.counts_unusable_databases and forbids_other_databases(client)
     if not 0 <= index < (settings.databases if counts_unusable else len(client.server.keyspace.databases)):
         raise CommandError(errors.DB_INDEX_OUT_OF_RANGE)
     check_plain_database(client, index)
@@ -265,7 +265,7 @@ def scan(client: Session, argv: list[bytes]) -> bytes:
     cursor, found = db.scan(cursor, options.count)
     if options.matches is not None:
         found = list(filter(options.matches, found))
-    if wanted_type is not None and client.server.settings.dialect.scan_peeks_at_type:
+    if wanted_type is not None and client.server.settings.compat_mode.scan_peeks_at_type:
         found = [key for key in found if values.type_name(db.peek(key)).lower() == wanted_type]
         wanted_type = None
     return scan_reply(cursor, visible_keys(db, found, wanted_type))
@@ -305,7 +305,7 @@ def flushall(client: Session, argv: list[bytes]) -> bytes | None:
 
 
 def _empty(client: Session, databases: list[Database], *, lazily: bool) -> None:
-    counts_as_lazy = lazily or (client.server.settings.dialect.counts_sync_as_lazy and may_block(client))
+    counts_as_lazy = lazily or (client.server.settings.compat_mode.counts_sync_as_lazy and may_block(client))
     client.db.keyspace.was_flushed = True
     if client.server.migrations is not None:
         client.server.migrations.engine.data_flushed()
@@ -361,7 +361,7 @@ def object_refcount(client: Session, argv: list[bytes]) -> bytes:
         return client.encoder.null
     settings = client.server.settings
     shares = not settings.maxmemory or not settings.maxmemory_policy.endswith(("lru", "lfu"))
-    return integer(values.reference_count(value, shares_integers=shares and settings.dialect.shares_integers))
+    return integer(values.reference_count(value, shares_integers=shares and settings.compat_mode.shares_integers))
 
 
 @command("object|idletime")

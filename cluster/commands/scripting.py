@@ -148,6 +148,6 @@ def script_help(client: Session, argv: list[bytes]) -> bytes:
             b"    Kill the currently executing Lua script.",
             b"LOAD <script>",
             b"    Load a script into the scripts cache without executing it.",
-            *(_SHOW_HELP if client.server.settings.dialect.has_script_show else []),
+            *(_SHOW_HELP if client.server.settings.compat_mode.has_script_show else []),
         ],
     )

@@ -79,10 +79,10 @@ def _spop_several(client: Session, key: bytes, count: int) -> bytes:
         client.db.set_to_read(key)  # Redis handles this case as a SUNION of the key, which counts as a read.
     popped = members.pop_many(count, client.server.rng)
     if count >= size:
-        unlinks = settings.lazyfree_lazy_server_del and settings.dialect.spop_may_unlink
+        unlinks = settings.lazyfree_lazy_server_del and settings.compat_mode.spop_may_unlink
         client.propagated_commands = [[b"UNLINK" if unlinks else b"DEL", key]]
     else:
-        step = settings.dialect.members_per_srem
+        step = settings.compat_mode.members_per_srem
         client.propagated_commands = [[b"SREM", key, *popped[at : at + step]] for at in range(0, len(popped), step)]
     return _set_reply(client, popped)
 

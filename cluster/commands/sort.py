@@ -117,7 +117,7 @@ def _check_may_look_up(client: Session, argv: list[bytes], option: bytes, patter
     server = client.server
     if client.sees_cluster() and not client.is_master_link:
         denied = b"ERR %b option of SORT denied in Cluster mode" % option
-        if not server.settings.dialect.sorts_by_pattern_of_one_slot:
+        if not server.settings.compat_mode.sorts_by_pattern_of_one_slot:
             raise CommandError(denied + b".")
         if pattern != b"#" and pattern_slot(pattern) != key_slot(argv[1]):
             raise CommandError(denied + b" when keys formed by the pattern may be in different slots.")

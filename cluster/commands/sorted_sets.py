@@ -166,7 +166,7 @@ def zrevrank(client: Session, argv: list[bytes]) -> bytes:
 def _rank(client: Session, argv: list[bytes], *, backwards: bool) -> bytes:
     with_score = len(argv) > 3
     if with_score and (len(argv) > 4 or argv[3].upper() != b"WITHSCORE"):
-        if len(argv) == 4 and client.server.settings.dialect.zrank_has_options:
+        if len(argv) == 4 and client.server.settings.compat_mode.zrank_has_options:
             raise CommandError(errors.SYNTAX)
         raise errors.wrong_arity(b"zrevrank" if backwards else b"zrank")
     members = client.db.sorted_set_to_read(argv[1])
@@ -187,7 +187,7 @@ def zscan(client: Session, argv: list[bytes]) -> bytes:
     cursor, found = scan_step(members, cursor, options, has_values=True)
     if not options.names_only:
         # As in Redis, the text depends on how scores are stored: as text in a listpack, else as a double.
-        in_listpack = short_double if client.server.settings.dialect.has_short_doubles else _listpack_score
+        in_listpack = short_double if client.server.settings.compat_mode.has_short_doubles else _listpack_score
         to_text = in_listpack if members.is_compact() else format_double
         for index in range(1, len(found), 2):
             found[index] = to_text(found[index])

@@ -288,7 +288,7 @@ class _Claims:
         self.effects: list[list[bytes]] = []
         self.claimed: list[bytes] = []
         """The encoded replies, one for each claimed entry."""
-        if client.server.settings.dialect.notes_every_read_attempt:
+        if client.server.settings.compat_mode.notes_every_read_attempt:
             self._claimant()
 
     def drop(self, pending: Pending, id_argument: bytes) -> None:

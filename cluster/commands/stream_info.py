@@ -130,8 +130,8 @@ def _full_consumer(client: Session, consumer: Consumer, count: int) -> bytes:
 
 
 def _activity(client: Session, name: bytes, consumer: Consumer, time_ms: int) -> dict[bytes, bytes]:
-    """Return the field about the consumer's last delivery, if the dialect has it."""
-    if not client.server.settings.dialect.shows_consumer_activity:
+    """Return the field about the consumer's last delivery, if the compatibility mode has it."""
+    if not client.server.settings.compat_mode.shows_consumer_activity:
         return {}
     return {name: integer(NEVER_ACTIVE if consumer.active_ms == NEVER_ACTIVE else time_ms)}
 
@@ -146,7 +146,7 @@ def _entries_read(client: Session, group: Group) -> bytes:
 
 
 def _lag(client: Session, stream: StreamValue, group: Group) -> bytes:
-    lag = lag_of(stream, group, client.server.settings.dialect)
+    lag = lag_of(stream, group, client.server.settings.compat_mode)
     return client.encoder.null if lag is None else integer(lag)
 
 

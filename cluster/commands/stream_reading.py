@@ -72,7 +72,7 @@ def _parse(client: Session, argv: list[bytes], *, is_group_read: bool) -> ReadRe
     while place <= last:
         word = argv[place].upper()
         if word == b"BLOCK" and place < last:
-            if client.is_script and not client.server.settings.dialect.xread_takes_block_in_scripts:
+            if client.is_script and not client.server.settings.compat_mode.xread_takes_block_in_scripts:
                 raise CommandError(b"ERR %b command is not allowed with BLOCK option from scripts" % argv[0])
             place += 1
             request.timeout_ms = parse_timeout_ms(client, argv[place])
@@ -81,8 +81,8 @@ def _parse(client: Session, argv: list[bytes], *, is_group_read: bool) -> ReadRe
             request.count = max(parse_integer(argv[place]), 0)
         elif word == b"STREAMS" and place < last:
             if (last - place) % 2:
-                dialect = client.server.settings.dialect
-                words = dialect.xreadgroup_words if is_group_read else dialect.xread_words
+                compat_mode = client.server.settings.compat_mode
+                words = compat_mode.xreadgroup_words if is_group_read else compat_mode.xread_words
                 raise CommandError(
                     b"ERR Unbalanced %b list of streams: for each stream key %b must be specified." % words
                 )
@@ -168,11 +168,11 @@ def _last_known_id(client: Session, key: bytes, text: bytes) -> StreamId:
     stream = client.db.stream_to_read(key)
     if text == b"$":
         return 0 if stream is None else stream.last_id
-    if text == b"+" and not client.server.settings.refuses(client.server.settings.dialect.xread_takes_plus):
+    if text == b"+" and not client.server.settings.refuses(client.server.settings.compat_mode.xread_takes_plus):
         if stream is None or not stream.length:
             return 0
         return (
-            stream.greatest_id() if client.server.settings.dialect.plus_finds_last_remaining else stream.last_id
+            stream.greatest_id() if client.server.settings.compat_mode.plus_finds_last_remaining else stream.last_id
         ) - 1
     if text == b">":
         raise CommandError(
@@ -207,7 +207,7 @@ def _read_in_group(client: Session, request: ReadRequest) -> list[bytes]:
                 db.count_changes()
             continue
         if last_id == _NEW and not _has_new_entries(stream, group):
-            if client.server.settings.dialect.notes_every_read_attempt:
+            if client.server.settings.compat_mode.notes_every_read_attempt:
                 _consumer(db, key, request, group)
             continue
         consumer = _consumer(db, key, request, group, delivers=last_id == _NEW)
@@ -216,7 +216,7 @@ def _read_in_group(client: Session, request: ReadRequest) -> list[bytes]:
         else:
             entries = _history(client, stream, group, consumer, last_id + 1, request.count)
         found += [bulk(key), array(entries)]
-        if last_id == _NEW or client.server.settings.dialect.counts_history_as_change:
+        if last_id == _NEW or client.server.settings.compat_mode.counts_history_as_change:
             db.count_changes()
     return found
 
@@ -227,7 +227,7 @@ def _group_read_id(client: Session, request: ReadRequest, key: bytes, text: byte
         raise CommandError(_no_group(request, key))
     if text == b">":
         return _NEW
-    if text in ((b"$", b"+") if client.server.settings.dialect.xread_takes_plus else (b"$",)):
+    if text in ((b"$", b"+") if client.server.settings.compat_mode.xread_takes_plus else (b"$",)):
         raise CommandError(
             b"ERR The %b ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer "
             b"by specifying a proper ID, or use the > ID to get new messages. The %b ID would just return an empty "
@@ -393,7 +393,7 @@ def _wait(client: Session, request: ReadRequest) -> bytes | None:
     request.effects = []  # The command that blocks keeps its own.
     reader = _BlockedReader(db, request, dict(zip(reversed(request.keys), reversed(request.after), strict=True)))
     claims = request.least_idle_ms != _NO_CLAIM
-    retries = claims or client.server.settings.dialect.retries_blocked_read
+    retries = claims or client.server.settings.compat_mode.retries_blocked_read
 
     def serve(key: bytes, stream: StreamValue) -> bytes | None:
         if claims and not client.server.blocking.may_write(key):

@@ -169,7 +169,7 @@ def xsetid(client: Session, argv: list[bytes]) -> bytes:
     if stream is None:
         raise CommandError(errors.NO_SUCH_KEY)
     is_below_top = stream.length > 0 and last_id < stream.greatest_id()
-    names_top = is_below_top and client.server.settings.dialect.xsetid_names_top_item_first
+    names_top = is_below_top and client.server.settings.compat_mode.xsetid_names_top_item_first
     if last_id < stream.max_deleted_id and not client.is_master_link and not names_top:
         raise CommandError(b"ERR The ID specified in XSETID is smaller than current max_deleted_entry_id")
     if is_below_top:

@@ -221,8 +221,8 @@ def set_(client: Session, argv: list[bytes]) -> bytes:
     if len(argv) == 3:
         db.set_string(key, value)
         return OK
-    dialect = client.server.settings.dialect
-    allowed = _OF_LATER_SET if client.may_use_redis_8_8() else _OF_VALKEYS_SET if dialect.has_ifeq else _OF_SET
+    compat_mode = client.server.settings.compat_mode
+    allowed = _OF_LATER_SET if client.may_use_redis_8_8() else _OF_VALKEYS_SET if compat_mode.has_ifeq else _OF_SET
     options = _SetOptions(argv, 3, allowed)
     compares, keep_ttl = bool(options.comparison), options.expiry == b"KEEPTTL"
     if options.comparison == b"IFEQ" and not options.condition:
@@ -234,13 +234,13 @@ def set_(client: Session, argv: list[bytes]) -> bytes:
     found = db.claim(key)
     if not options.allow(found):
         return reply if options.get else client.encoder.null
-    if at_ms is not None and dialect.set_skips_expired_value and client.is_already_expired(at_ms):
+    if at_ms is not None and compat_mode.set_skips_expired_value and client.is_already_expired(at_ms):
         if found is not None:
             expire_by_command(client, key)
         return reply
     db.set_string(key, value, at_ms, keep_ttl)
     if at_ms is not None:
-        if compares or options.expiry != b"PXAT" or not dialect.propagates_pxat_unchanged:
+        if compares or options.expiry != b"PXAT" or not compat_mode.propagates_pxat_unchanged:
             _propagate_expiring(client, key, value, at_ms)
     elif compares:
         client.propagated_commands = [[*argv[:3], b"KEEPTTL"] if keep_ttl else argv[:3]]
@@ -281,7 +281,7 @@ def expire_by_command(client: Session, key: bytes) -> None:
     db = client.db
     db.delete(key)
     client.propagated_commands = [[db.keyspace.deletion_word, key]]
-    if client.server.settings.dialect.counts_past_time_as_expiry:
+    if client.server.settings.compat_mode.counts_past_time_as_expiry:
         db.keyspace.expired_keys += 1
         db.notify("x", b"expired", key)
     else:
@@ -382,7 +382,7 @@ def getdel(client: Session, argv: list[bytes]) -> bytes:
     db.delete(key)
     db.notify("g", b"del", key)
     settings = client.server.settings
-    unlinks = settings.lazyfree_lazy_user_del and settings.dialect.getdel_may_unlink
+    unlinks = settings.lazyfree_lazy_user_del and settings.compat_mode.getdel_may_unlink
     client.propagated_commands = [[b"UNLINK" if unlinks else b"DEL", key]]
     return reply
 
@@ -390,7 +390,7 @@ def getdel(client: Session, argv: list[bytes]) -> bytes:
 @command("getex")
 def getex(client: Session, argv: list[bytes]) -> bytes:
     options = _SetOptions(argv, 2, _OF_GETEX)
-    if client.server.settings.dialect.getex_checks_time_first:
+    if client.server.settings.compat_mode.getex_checks_time_first:
         options.at_ms(client, b"getex")
     db, key = client.db, argv[1]
     value = db.string_to_read(key)
@@ -435,7 +435,7 @@ def msetnx(client: Session, argv: list[bytes]) -> bytes:
 @command("msetex")
 def msetex(client: Session, argv: list[bytes]) -> bytes:
     """Handle MSETEX numkeys key value … [NX|XX] [expiry]. Replicas get one SET for each key, in a transaction."""
-    bad_count, too_few = client.server.settings.dialect.msetex_errors
+    bad_count, too_few = client.server.settings.compat_mode.msetex_errors
     end = 2 + 2 * parse_bounded(argv[1], 1, INT32_MAX, bad_count)
     options = _SetOptions(argv, end, _OF_MSETEX)
     if end > len(argv):

@@ -1,6 +1,6 @@
 """The servers that a node can answer like (``compatible-with``), and every point in which they differ.
 
-Code reads a row as ``settings.dialect.NAME``. The comment on the first line of each row is its entry in
+Code reads a row as ``settings.compat_mode.NAME``. The comment on the first line of each row is its entry in
 docs/reference/dialect-table.md; ``# --- title`` lines are the headings there.
 """
 
@@ -14,19 +14,19 @@ REDIS_7_0: Final = "redis-7.0"
 REDIS_8_0: Final = "redis-8.0"
 VALKEY_9_1: Final = "valkey-9.1"
 
-Dialects = tuple[str, ...]
+CompatModes = tuple[str, ...]
 """The names of the dialects that have a directive, a subcommand or a field, as a column in the tables of those."""
-IN_ALL: Final[Dialects] = (REDIS_7_0, REDIS_8_0, VALKEY_9_1)
-IN_NEWER: Final[Dialects] = (REDIS_8_0, VALKEY_9_1)
-IN_REDIS: Final[Dialects] = (REDIS_7_0, REDIS_8_0)
-IN_REDIS_7: Final[Dialects] = (REDIS_7_0,)
-IN_REDIS_8: Final[Dialects] = (REDIS_8_0,)
-IN_VALKEY: Final[Dialects] = (VALKEY_9_1,)
+IN_ALL: Final[CompatModes] = (REDIS_7_0, REDIS_8_0, VALKEY_9_1)
+IN_NEWER: Final[CompatModes] = (REDIS_8_0, VALKEY_9_1)
+IN_REDIS: Final[CompatModes] = (REDIS_7_0, REDIS_8_0)
+IN_REDIS_7: Final[CompatModes] = (REDIS_7_0,)
+IN_REDIS_8: Final[CompatModes] = (REDIS_8_0,)
+IN_VALKEY: Final[CompatModes] = (VALKEY_9_1,)
 
 T = TypeVar("T")
 
 
-class Dialect:
+class CompatMode:
     """The behaviour of one server, with a field for each difference."""
 
     def __init__(self, name: str) -> None:
@@ -239,4 +239,4 @@ class Dialect:
         return (redis_7_0, redis_8_0, valkey_9_1)[IN_ALL.index(self.name)]
 
 
-DIALECTS: Final = {name: Dialect(name) for name in IN_ALL}
+COMPAT_MODES: Final = {name: CompatMode(name) for name in IN_ALL}

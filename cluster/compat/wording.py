@@ -41,19 +41,21 @@ _NAMING_THE_SERVER: Final = (b"LOADING Redis", b"BUSY Redis", b"MISCONF Redis")
 
 def calls_itself_valkey(settings: Settings) -> bool:
     """Return whether HELLO, INFO and errors use Valkey's name."""
-    return settings.dialect.has_valkey_words and not settings.extended_redis_compatibility
+    return settings.compat_mode.has_valkey_words and not settings.extended_redis_compatibility
 
 
 def name_and_version(settings: Settings) -> tuple[bytes, bytes]:
     """Return the server's name, in lower case, and its version for HELLO."""
     if calls_itself_valkey(settings):
-        return b"valkey", settings.dialect.version.encode()
-    return b"redis", settings.dialect.redis_version.encode()
+        return b"valkey", settings.compat_mode.version.encode()
+    return b"redis", settings.compat_mode.redis_version.encode()
 
 
 def reworded(message: bytes, settings: Settings) -> bytes:
-    """Return an error of Redis 7.0 in the words of the node's dialect."""
-    changes = _IN_VALKEY if settings.dialect.has_valkey_words else _IN_BOTH if settings.dialect.rewords_texts else {}
+    """Return an error of Redis 7.0 in the words of the node's compatibility mode."""
+    changes = (
+        _IN_VALKEY if settings.compat_mode.has_valkey_words else _IN_BOTH if settings.compat_mode.rewords_texts else {}
+    )
     if not changes:
         return message
     if message.startswith(_NAMING_THE_SERVER) and calls_itself_valkey(settings):

@@ -205,7 +205,7 @@ def my_rank(ctx: Context) -> int:
     my_offset = ctx.facts.replication_offset()
     siblings = [] if myself.master is None else _siblings(ctx, myself.master)
     rank = sum(node.repl_offset > my_offset for node in siblings)
-    if ctx.settings.dialect.ranks_replicas_by_id:
+    if ctx.settings.compat_mode.ranks_replicas_by_id:
         rank += sum(node.repl_offset == my_offset and node.node_id < myself.node_id for node in siblings)
     return rank
 

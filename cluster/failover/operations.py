@@ -71,7 +71,7 @@ class ClusterOperations:
         ctx = self._at(now_ms)
         membership.cancel_invitation(ctx, node_id)
         if (
-            ctx.settings.dialect.forgets_twice
+            ctx.settings.compat_mode.forgets_twice
             and node_id not in ctx.state.nodes
             and membership.is_forgotten(ctx, node_id)
         ):

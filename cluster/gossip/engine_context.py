@@ -101,7 +101,7 @@ class Context:
 
     def named(self, node: Node) -> str:
         """Return a node as the log names it: by its id, and after Redis 7.0 also by the name that it announces."""
-        if not self.settings.dialect.logs_node_names:
+        if not self.settings.compat_mode.logs_node_names:
             return node.node_id
         name = node.profile.nodename if is_word(node.profile.nodename) else ""
         return f"{node.node_id} ({name.encode('latin-1', 'replace').decode(errors='replace')})"

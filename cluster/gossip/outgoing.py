@@ -69,7 +69,7 @@ def announced_ports(settings: Settings) -> tuple[int, int, int]:
     port = settings.tls_port if settings.tls_cluster else settings.port
     plain_port = settings.port if settings.tls_cluster else _announced_tls_port(settings)
     bus_port = settings.cluster_port or port + BUS_PORT_INCREMENT
-    if settings.dialect.announces_both_ports:
+    if settings.compat_mode.announces_both_ports:
         both = settings.cluster_announce_port or settings.port, settings.cluster_announce_tls_port or settings.tls_port
         port, plain_port = both[::-1] if settings.tls_cluster else both
     elif settings.tls_cluster and settings.cluster_announce_tls_port:
@@ -248,7 +248,7 @@ def _gossip_for(ctx: Context, peer: Node | None, entries: tuple[GossipEntry, ...
     profile = myself.profile if peer.reads is Extensions.VALKEY else Profile(myself.profile.nodename)
     shard_id = myself.shard_id if myself.master is None else ""  # Peers give a replica the id of its master.
     forgotten: tuple[tuple[str, int], ...] = ()
-    if ctx.state.forgotten and ctx.settings.dialect.spreads_forget:
+    if ctx.state.forgotten and ctx.settings.compat_mode.spreads_forget:
         left = [(node_id, (until_ms - ctx.now_ms) // 1000) for node_id, until_ms in ctx.state.forgotten.items()]
         forgotten = tuple(entry for entry in left if entry[1] > 0)[-FORGOTTEN_MAX:]
     return Gossip(entries, hostname, (), times, shard_id, profile, forgotten)

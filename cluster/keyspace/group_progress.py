@@ -6,7 +6,7 @@ reports wrong numbers, so the default has the rules of Redis 8.0. Valkey knows t
 
 from __future__ import annotations
 
-from cluster.compat.table import Dialect
+from cluster.compat.table import CompatMode
 from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, Group
 from cluster.keyspace.stream_ids import StreamId
 from cluster.keyspace.streams import StreamValue
@@ -30,9 +30,9 @@ def _lag_by_counter(stream: StreamValue, group: Group) -> int | None:
     return None if read == ENTRIES_READ_UNKNOWN else as_int64(stream.entries_added - read)
 
 
-def lag_of(stream: StreamValue, group: Group, dialect: Dialect) -> int | None:
+def lag_of(stream: StreamValue, group: Group, compat_mode: CompatMode) -> int | None:
     """Return the number of entries that a group has not read yet, or None if the number is unknown."""
-    if dialect.lag_needs_counter:
+    if compat_mode.lag_needs_counter:
         return _lag_by_counter(stream, group)
     # A group before the first entry has just the remaining entries to read.
     if not stream.length or (stream.entries_added and max(group.last_id, stream.max_deleted_id) < stream.first_id):

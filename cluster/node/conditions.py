@@ -81,7 +81,7 @@ class Conditions:
         self.slow_us = min(slow_log_us if slow_log_us >= 0 else _NEVER_US, spike_ms * 1000 if spike_ms else _NEVER_US)
         sizes = (settings.commandlog_request_larger_than, settings.commandlog_reply_larger_than)
         self.large_bytes = (
-            min([size for size in sizes if size >= 0], default=-1) if settings.dialect.has_command_log else -1
+            min([size for size in sizes if size >= 0], default=-1) if settings.compat_mode.has_command_log else -1
         )
         self.tracks_latency = settings.latency_tracking
         limits = settings.client_output_buffer_limit

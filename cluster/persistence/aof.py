@@ -73,7 +73,7 @@ class AppendOnlyFile:
         """The database that is selected where the buffer begins."""
         self.ends_in_a_command = False
         """True while the file has the beginning of a short write, and the buffer has the rest."""
-        self._selects_after_multi = settings.dialect.selects_after_multi
+        self._selects_after_multi = settings.compat_mode.selects_after_multi
         self._timestamp_unix_s = 0
         self.current_size = 0
         """The size of the base file and all incr files."""

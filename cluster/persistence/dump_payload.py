@@ -51,7 +51,7 @@ def dump(value: Any, settings: Settings = DEFAULTS, family: Family | None = None
     if type(value) is PackedValue and len(value) <= COMPRESS_MAX_BYTES:
         ((entry, _count, _key, _value),) = rdb_runs({b"": value}, {}, MOST_BYTES, compress_up_to, ENCODERS, settings)
         return _sealed(entry[:1] + entry[2:] + _VERSION)  # Without the empty key.
-    family = family or settings.dialect.family
+    family = family or settings.compat_mode.family
     code, pieces = encode_value(value, settings, compress_up_to=compress_up_to, family=family)
     version = VERSION_WITH_EXPIRING_FIELDS[family].to_bytes(2, "little") if has_times(value) else _VERSION
     return _sealed(b"".join((bytes((code,)), *pieces, version)))

@@ -86,7 +86,7 @@ READERS: Final[dict[int, Callable[[Cursor], _Fields]]] = {
 def read_expiring_hash(code: int, cursor: Cursor, settings: Settings) -> HashValue:
     """Read a hash of one of the types in ``READERS``. It is an ordinary hash if no field has a time."""
     value = ExpiringHash(HashValue())
-    value.is_compact = settings.dialect.family is Family.REDIS
+    value.is_compact = settings.compat_mode.family is Family.REDIS
     for field, text, at_ms in READERS[code](cursor):
         if not value.put_keeping_time(field, text, settings):
             raise cursor.error("Duplicate hash fields detected")

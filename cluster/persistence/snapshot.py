@@ -107,7 +107,7 @@ def write_snapshot(
     progress: Callable[[int], None] | None = None,
 ) -> int:
     """Write all data through ``write``, which must write everything or raise an error; return the number of keys."""
-    family = options.family or options.settings.dialect.family
+    family = options.family or options.settings.compat_mode.family
     is_newer = options.include_keys and has_expiring_fields(keyspace)
     writer = RdbWriter(
         write,

@@ -85,7 +85,7 @@ class ReplicationFeed:
         self.no_replicas_since_ms = 0
         self.selected_database = NO_DATABASE
         self.notes = StreamMetadata(1)
-        self._selects_after_multi = settings.dialect.selects_after_multi
+        self._selects_after_multi = settings.compat_mode.selects_after_multi
         self.confirmed_offset = 0
         """The last offset of the stream that a replica surely has; 0: none has been a replica of this master."""
         self._kept_offset: int | None = None
@@ -496,7 +496,7 @@ class ReplicationFeed:
         elif replica.state is ReplicaState.WAIT_BGSAVE_END:
             replica.acknowledged_early = True
         is_empty = not self.state.master_repl_offset
-        if is_empty and self.settings.dialect.pings_empty_stream and not self._facts.writes_paused():
+        if is_empty and self.settings.compat_mode.pings_empty_stream and not self._facts.writes_paused():
             self.feed_without_database(PING)  # CLUSTER SLOTS omits a replica while its offset is 0.
 
     def acknowledge_sync(self, replica: Replica, offset: int) -> None:

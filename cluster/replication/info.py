@@ -1,6 +1,6 @@
 """The replication data in INFO.
 
-Invariants  Fields, order and conditions are those of the dialect. Reading them changes nothing.
+Invariants  Fields, order and conditions are those of the compatibility mode. Reading them changes nothing.
 Source      Redis 7.0 server.c (genRedisInfoString, "replication").
 Units       ``now_ms`` monotonic; fields that end in ``_seconds`` whole seconds.
 """
@@ -26,7 +26,7 @@ def info_replication(state: ReplicationState, feed: ReplicationFeed, settings: S
     if settings.min_replicas_to_write and settings.min_replicas_max_lag:
         fields.append(("min_slaves_good_slaves", feed.good_replicas))
     fields += _replicas(feed.replicas, settings, now_ms)
-    if settings.dialect.counts_second_channels:
+    if settings.compat_mode.counts_second_channels:
         fields.append(("replicas_waiting_psync", 0))  # No replica gets its snapshot over a second connection.
     backlog = feed.backlog
     fields += [
@@ -101,7 +101,7 @@ def _replicas(replicas: list[Replica], settings: Settings, now_ms: int) -> list[
             (
                 f"slave{len(fields)}",
                 f"ip={replica.host},port={replica.announced.listening_port},state={replica.state.info_name},"
-                f"offset={replica.acknowledged_offset},lag={lag_s}{settings.dialect.replica_type_field}",
+                f"offset={replica.acknowledged_offset},lag={lag_s}{settings.compat_mode.replica_type_field}",
             )
         )
     return fields

@@ -116,7 +116,7 @@ class Announcement:
 
     def snapshot_kind(self, settings: Settings) -> tuple[RdbRequirement, Family]:
         """Return what replicas must have in common to share a snapshot."""
-        return self.requirement, self.family or settings.dialect.family
+        return self.requirement, self.family or settings.compat_mode.family
 
 
 @attrs.define(eq=False)

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from cluster.compat.table import Dialect
+from cluster.compat.table import CompatMode
 from cluster.native import kernel
 from cluster.resp.doubles import short_double
 
@@ -145,9 +145,9 @@ RESP2: Final = _OF_REDIS_7_0[2]
 RESP3: Final = _OF_REDIS_7_0[3]
 
 
-def encoders_of(dialect: Dialect) -> dict[int, Encoder]:
-    """Return the encoders by protocol version. The dialects differ in the format of doubles."""
-    return _WITH_SHORT_DOUBLES if dialect.has_short_doubles else _OF_REDIS_7_0
+def encoders_of(compat_mode: CompatMode) -> dict[int, Encoder]:
+    """Return the encoders by protocol version. The compatibility modes differ in the format of doubles."""
+    return _WITH_SHORT_DOUBLES if compat_mode.has_short_doubles else _OF_REDIS_7_0
 
 
 def framed_bytes(length: int) -> int:

@@ -72,7 +72,7 @@ HELP: Final = (
 
 @attrs.frozen
 class _Words:
-    """The words of a dialect's debugger."""
+    """The words of a compatibility mode's debugger."""
 
     calling_verbs: tuple[bytes, ...]
     """The debugger's commands that run a command of the server."""
@@ -134,7 +134,7 @@ class DebugSession:
         self._console = console
         self._call = call
         self._settings = settings
-        self._words = _VALKEY_WORDS if settings.dialect.has_server_api else _REDIS_WORDS
+        self._words = _VALKEY_WORDS if settings.compat_mode.has_server_api else _REDIS_WORDS
         self._patience_ms = patience_ms
         source = source.rstrip(b"\r\n")
         self._lines = source.split(b"\n") if source else []

@@ -135,7 +135,7 @@ class LuaEngine:
             raise LuaMissing
         self._host = host
         self._settings = settings
-        self._has_short_doubles = self._settings.dialect.has_short_doubles
+        self._has_short_doubles = self._settings.compat_mode.has_short_doubles
         self._lua_error: type[Exception] = lua51.LuaError
         self._syntax_error: type[Exception] = lua51.LuaSyntaxError
         self._memory_error: type[Exception] = lua51.LuaMemoryError

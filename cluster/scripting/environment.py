@@ -1,4 +1,4 @@
-"""The globals and constants in which the scripts of the dialects differ. sandbox/api.lua installs them."""
+"""The globals and constants in which the scripts of the compatibility modes differ. sandbox/api.lua installs them."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ def _version_constants(name: bytes, version: str) -> dict[bytes, Any]:
 
 def environment_of(settings: Settings) -> dict[bytes, Any]:
     """Return the table ``sandbox.dialect``."""
-    dialect = settings.dialect
-    constants = _version_constants(b"REDIS", dialect.redis_version)
-    if dialect.has_server_api:
-        constants |= {b"SERVER_NAME": b"valkey", **_version_constants(b"VALKEY", dialect.version)}
+    compat_mode = settings.compat_mode
+    constants = _version_constants(b"REDIS", compat_mode.redis_version)
+    if compat_mode.has_server_api:
+        constants |= {b"SERVER_NAME": b"valkey", **_version_constants(b"VALKEY", compat_mode.version)}
     return {
-        b"api_names": [b"redis", b"server"] if dialect.has_server_api else [b"redis"],
+        b"api_names": [b"redis", b"server"] if compat_mode.has_server_api else [b"redis"],
         b"constants": constants,
-        b"has_clock": dialect.scripts_have_clock,
-        b"has_short_doubles": dialect.has_short_doubles,
+        b"has_clock": compat_mode.scripts_have_clock,
+        b"has_short_doubles": compat_mode.has_short_doubles,
     }

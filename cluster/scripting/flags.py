@@ -9,7 +9,7 @@ from typing import Final
 
 import attrs
 
-from cluster.compat.table import Dialect
+from cluster.compat.table import CompatMode
 from cluster.resp.parser import split_inline
 
 
@@ -48,7 +48,7 @@ def _words(line: bytes) -> list[bytes]:
     return split_inline(line.split(b"\0", 1)[0]) or []
 
 
-def read_script_header(body: bytes, dialect: Dialect) -> tuple[int, int]:
+def read_script_header(body: bytes, compat_mode: CompatMode) -> tuple[int, int]:
     """Parse the first line of a script; return its flags and its length in bytes. Raises HeaderError."""
     if not body.startswith(b"#!"):
         return ScriptFlag.COMPATIBLE, 0
@@ -58,8 +58,8 @@ def read_script_header(body: bytes, dialect: Dialect) -> tuple[int, int]:
     words = _words(body[:end])
     if not words:
         raise HeaderError(b"Invalid engine in script shebang")
-    if (words[0].lower() if dialect.ignores_case_of_engine else words[0]) != b"#!lua":
-        raise HeaderError(dialect.unknown_engine % words[0][2:])
+    if (words[0].lower() if compat_mode.ignores_case_of_engine else words[0]) != b"#!lua":
+        raise HeaderError(compat_mode.unknown_engine % words[0][2:])
     flags = 0
     for word in words[1:]:
         if not word.startswith(b"flags="):

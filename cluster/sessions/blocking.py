@@ -218,7 +218,7 @@ class BlockingTable:
 
     def _serve_key(self, index: int, key: bytes) -> None:
         database, queue = self._keyspace.databases[index], self.waiters[index, key]
-        is_left = database.is_expired(key) and self._server.settings.dialect.wake_leaves_expired_key
+        is_left = database.is_expired(key) and self._server.settings.compat_mode.wake_leaves_expired_key
         value = None if is_left else database.claim(key)
         # Usually the first clients take all elements. A long queue is copied only if one of them stays blocked.
         while value is not None and queue and self._serve_waiter(next(iter(queue)), key, value):
@@ -273,7 +273,7 @@ class BlockingTable:
 
     def _source(self, waiter: KeyWaiter, key: bytes) -> bytes:
         """Return the key that serves a client which ``key`` has woken. Its type may be wrong."""
-        if waiter.kind != "stream" and self._server.settings.dialect.pops_from_first_key:
+        if waiter.kind != "stream" and self._server.settings.compat_mode.pops_from_first_key:
             for earlier in waiter.keys:
                 if earlier == key or waiter.database.claim(earlier) is not None:
                     return earlier
@@ -387,7 +387,10 @@ def _block(client: Session, pop: Pop, deadline_ms: int | None) -> None:
 
 
 def _check_end(client: Session, timeout_ms: int) -> None:
-    if client.server.settings.dialect.refuses_endless_timeout and timeout_ms + client.db.keyspace.now_ms > INT64_MAX:
+    if (
+        client.server.settings.compat_mode.refuses_endless_timeout
+        and timeout_ms + client.db.keyspace.now_ms > INT64_MAX
+    ):
         raise CommandError(b"ERR timeout is out of range")
 
 

@@ -21,8 +21,8 @@ def help_reply(client: Session, container: bytes, lines: list[bytes]) -> bytes:
     """Build the reply of ``<container> HELP``: a title, the lines, and HELP itself (addReplyHelp)."""
     title = b"%b <subcommand> [<arg> [value] [opt] ...]. Subcommands are:" % container
     text = b"\n".join([title, *lines, b"HELP", b"    Prints this help."])
-    dialect = client.server.settings.dialect
-    changes = _IN_VALKEY if dialect.has_valkey_words else _IN_BOTH if dialect.rewords_texts else {}
+    compat_mode = client.server.settings.compat_mode
+    changes = _IN_VALKEY if compat_mode.has_valkey_words else _IN_BOTH if compat_mode.rewords_texts else {}
     for old, new in changes.items():
         text = text.replace(old, new)
     return array([simple(line) for line in text.split(b"\n")])

@@ -38,7 +38,8 @@ BACKPORTED_FROM_REDIS_8: Final[dict[str, tuple[str, ...]]] = {
     **dict.fromkeys(("vcard", "vdim", "vemb", "vgetattr", "vinfo", "vismember"), ("zrange",)),
     **dict.fromkeys(("vlinks", "vrandmember", "vsim"), ("zrange",)),
 }
-"""The commands of Redis 8.0 that a dialect has besides its own, each with the commands whose permissions it needs.
+"""The commands of Redis 8.0 that a compatibility mode has besides its own, each with the commands whose permissions it
+needs.
 
 ACL rules cannot name them: Redis 7.0 could not read such rules.
 """
@@ -73,15 +74,15 @@ BORROWED_ARITIES: Final = {b"zrank": -3, b"zrevrank": -3}
 
 
 @cache
-def changed_records(dialect: str) -> tuple[Record, ...]:
+def changed_records(compat_mode: str) -> tuple[Record, ...]:
     """Return the commands that Redis 7.0 lacks or describes otherwise."""
-    return tuple(json.loads(_CHANGES[dialect]))
+    return tuple(json.loads(_CHANGES[compat_mode]))
 
 
 @cache
-def own_records(dialect: str) -> tuple[Record, ...]:
-    """Return the commands of the dialect's real server."""
-    by_name = {record[0].lower(): record for record in (*json.loads(_OF_REDIS_7_0), *changed_records(dialect))}
+def own_records(compat_mode: str) -> tuple[Record, ...]:
+    """Return the commands of the compatibility mode's real server."""
+    by_name = {record[0].lower(): record for record in (*json.loads(_OF_REDIS_7_0), *changed_records(compat_mode))}
     return tuple(by_name[name] for name in sorted(by_name))
 
 

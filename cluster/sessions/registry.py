@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from cluster.compat.table import DIALECTS, VALKEY_9_1
+from cluster.compat.table import COMPAT_MODES, VALKEY_9_1
 from cluster.sessions import records as recorded
 
 if TYPE_CHECKING:
@@ -362,7 +362,7 @@ class CommandTable:
         # Names are looked up as clients write them: GET and get are found here, Get only by ``find``.
         self.by_spelling: dict[bytes, Command] = dict(self.by_name)
         self.by_spelling.update((name.upper(), row) for name, row in self.by_name.items())
-        self.of_other_dialects: dict[bytes, Command] = {}
+        self.of_other_compat_modes: dict[bytes, Command] = {}
         """Commands that clients cannot use, by their full name. A master or a file may still have them."""
 
     def find(self, name: bytes) -> Command | None:
@@ -377,8 +377,10 @@ class CommandTable:
         return row.subcommands.get(argv[1].lower())
 
     def resolve_replicated(self, argv: list[bytes]) -> Command | None:
-        """Return the row for a command of the master or of an append-only file, which may be of any dialect."""
-        others = self.of_other_dialects
+        """Return the row for a command of the master or of an append-only file, which may be of any compatibility
+        mode.
+        """
+        others = self.of_other_compat_modes
         return self.resolve(argv) or others.get(argv[0].lower()) or others.get(b"|".join(argv[:2]).lower())
 
     def all_rows(self) -> Iterable[Command]:
@@ -409,7 +411,7 @@ class CommandTable:
         self._add_subcommand(row)
 
     def offer_atomic_migrations(self) -> None:
-        """Add Valkey's subcommands for atomic slot migrations, in a dialect that lacks them.
+        """Add Valkey's subcommands for atomic slot migrations, in a compatibility mode that lacks them.
 
         ACL rules cannot name them there, because Redis could not read such rules. They count as CLUSTER SETSLOT.
         """
@@ -417,11 +419,11 @@ class CommandTable:
             self._borrow(name, b"cluster|setslot")
 
     def offer_slot_stats(self) -> None:
-        """Add CLUSTER SLOT-STATS, which ``rebalance --by requests`` needs, in a dialect that lacks it."""
+        """Add CLUSTER SLOT-STATS, which ``rebalance --by requests`` needs, in a compatibility mode that lacks it."""
         self._borrow(b"cluster|slot-stats", b"cluster|countkeysinslot")
 
     def _borrow(self, name: bytes, acl_name: bytes) -> None:
-        row = self.of_other_dialects.get(name)
+        row = self.of_other_compat_modes.get(name)
         if row is not None:
             row.acl_names = (acl_name,)
             self._add_subcommand(row)
@@ -445,15 +447,17 @@ class CommandTable:
 
 
 def recorded_names() -> Iterator[bytes]:
-    """Iterate over the commands of all dialects, with or without a handler here: rename-command accepts them."""
-    for dialect in DIALECTS:
-        for record in read_records(dialect):
+    """Iterate over the commands of all compatibility modes, with or without a handler here: rename-command accepts
+    them.
+    """
+    for compat_mode in COMPAT_MODES:
+        for record in read_records(compat_mode):
             yield record[0].lower().encode()
     for name in recorded.BACKPORTED_FROM_REDIS_8_8:
         yield name.encode()
 
 
-def read_records(dialect: str) -> list[list[Any]]:
+def read_records(compat_mode: str) -> list[list[Any]]:
     """Return the commands, each with its subcommands, that ACL rules may name."""
     importlib.import_module("cluster.commands.modules")
     later = {*recorded.BACKPORTED_FROM_REDIS_8_8, *recorded.ONLY_REPLICATED}
@@ -462,7 +466,7 @@ def read_records(dialect: str) -> list[list[Any]]:
         for name, each in _declarations.items()
         if each.metadata is not None and not each.metadata.permissions and name not in later
     ]
-    return recorded.with_additions(recorded.own_records(dialect), declared)
+    return recorded.with_additions(recorded.own_records(compat_mode), declared)
 
 
 @cache
@@ -484,15 +488,15 @@ def _records_of_redis_8_8(names: Iterable[str]) -> list[list[Any]]:
     ]
 
 
-def load_command_table(dialect: str, *, is_strict: bool = False) -> CommandTable:
+def load_command_table(compat_mode: str, *, is_strict: bool = False) -> CommandTable:
     """Import every command module and join its handlers to the metadata. A strict table borrows no commands."""
     for module in _HANDLER_MODULES:
         importlib.import_module(module)
     declared = dict(_declarations)
-    borrows = DIALECTS[dialect].borrows_commands and not is_strict
-    records = recorded.with_additions(read_records(dialect), recorded.borrowed_records() if borrows else [])
+    borrows = COMPAT_MODES[compat_mode].borrows_commands and not is_strict
+    records = recorded.with_additions(read_records(compat_mode), recorded.borrowed_records() if borrows else [])
     later = _records_of_redis_8_8(recorded.BACKPORTED_FROM_REDIS_8_8)
-    borrows_later = DIALECTS[dialect].borrows_from_redis_8_8 and not is_strict
+    borrows_later = COMPAT_MODES[compat_mode].borrows_from_redis_8_8 and not is_strict
     records = recorded.with_additions(records, later if borrows_later else [])
     of_modules = _records_of_redis_8_8(module_commands())
     records = recorded.with_additions(records, of_modules)
@@ -507,14 +511,14 @@ def load_command_table(dialect: str, *, is_strict: bool = False) -> CommandTable
         if needed := permissions.get(each.name.decode()):
             each.acl_names = tuple(name.encode() for name in needed)
     only_replicated = _records_of_redis_8_8(recorded.ONLY_REPLICATED)
-    for others in (*map(recorded.changed_records, DIALECTS), later, of_modules, only_replicated):
+    for others in (*map(recorded.changed_records, COMPAT_MODES), later, of_modules, only_replicated):
         for record in recorded.flatten(others):
             if (declaration := declared.pop(record[0].lower(), None)) is not None:
                 foreign = Command(record, declaration.handler, declaration)
-                table.of_other_dialects[foreign.name] = foreign
-    if not DIALECTS[dialect].acl_repeats_rules:
+                table.of_other_compat_modes[foreign.name] = foreign
+    if not COMPAT_MODES[compat_mode].acl_repeats_rules:
         for name in module_commands():
-            each = table.by_name.get(name.encode()) or table.of_other_dialects[name.encode()]
+            each = table.by_name.get(name.encode()) or table.of_other_compat_modes[name.encode()]
             stand_ins = recorded.STAND_INS_OF_MODULES.get(name, ("set" if each.is_write else "get",))
             each.acl_names = tuple(stand_in.encode() for stand_in in stand_ins)
     declared = {name: each for name, each in declared.items() if each.metadata is None}  # The others await offer().

@@ -54,31 +54,31 @@ class ScanOptions:
 def parse_scan_options(client: Session, name: bytes, words: list[bytes]) -> ScanOptions:
     """Parse the options that follow the cursor of the command ``name``. Raises CommandError."""
     options, settings = ScanOptions(), client.server.settings
-    dialect = settings.dialect
+    compat_mode = settings.compat_mode
     index, pattern = 0, b"*"
     while index < len(words):
         option = words[index].upper()
         index += 1
-        owner = (_NAMES_ONLY_IN_VALKEY if dialect.has_scan_noscores else _NAMES_ONLY).get(option)
-        if owner is not None and (dialect.has_scan_novalues or not settings.strict_compatibility):
+        owner = (_NAMES_ONLY_IN_VALKEY if compat_mode.has_scan_noscores else _NAMES_ONLY).get(option)
+        if owner is not None and (compat_mode.has_scan_novalues or not settings.strict_compatibility):
             if owner == name:
                 options.names_only = True
                 continue
-            if dialect.scan_explains_misplaced_option:
+            if compat_mode.scan_explains_misplaced_option:
                 raise CommandError(b"ERR %b option can only be used in %b" % (option, owner))
         if index == len(words):
             raise CommandError(errors.SYNTAX)
         argument = words[index]
         index += 1
         if option == b"COUNT":
-            options.count, options.is_paged = parse_integer(argument), dialect.scan_pages_small_collections
+            options.count, options.is_paged = parse_integer(argument), compat_mode.scan_pages_small_collections
             if options.count < 1:
                 raise CommandError(errors.SYNTAX)
         elif option == b"MATCH":
             pattern = argument
         elif option == b"TYPE" and name == b"SCAN":
             options.wanted_type = argument.lower()
-            if options.wanted_type not in _TYPES and dialect.scan_refuses_unknown_type:
+            if options.wanted_type not in _TYPES and compat_mode.scan_refuses_unknown_type:
                 raise CommandError(b"ERR unknown type name '%b'" % errors.quoted(argument))
         else:
             raise CommandError(errors.SYNTAX)
@@ -191,7 +191,7 @@ def parse_cursor(client: Session, text: bytes) -> int:
     cursor = parse_int64(text)
     if cursor is not None and cursor >= 0:
         return cursor
-    if client.server.settings.dialect.refuses_negative_cursor:
+    if client.server.settings.compat_mode.refuses_negative_cursor:
         if not text.strip() or cursor is not None:
             raise CommandError(errors.INVALID_CURSOR)
         text = text.lstrip()

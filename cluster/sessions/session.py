@@ -129,7 +129,9 @@ class BlockedState:
         self.timer: Timer | None = None
         """The timer for ``deadline_ms``; set by ``Sessions.block``."""
         self.uncounted: tuple[Command, int] | None = None
-        """The command and its nanoseconds, in the dialects whose statistics count a call when its wait ends."""
+        """The command and its nanoseconds, in the compatibility modes whose statistics count a call when its wait
+        ends.
+        """
         self.on_reply: Callable[[bytes | None], None] | None = None
         """The function that counts such a call and its reply for CLUSTER SLOT-STATS."""
 
@@ -205,11 +207,13 @@ class Session:
         self.server = server
         self.id = session_id
         self.db: Database = server.keyspace.databases[0]
-        self.encoder: Encoder = encoders_of(server.settings.dialect)[2]
+        self.encoder: Encoder = encoders_of(server.settings.compat_mode)[2]
         self.out: list[bytes] = []
         """Encoded replies since the last write; the reactor sends them together."""
         self.defers_messages = False
-        """True while the client's own command runs, in the dialects that send its reply before any message."""
+        """True while the client's own command runs, in the compatibility modes that send its reply before any
+        message.
+        """
         self.deferred_messages: list[bytes] | None = None
         self.uses_tls = False
         self.must_queue_output = False
@@ -373,7 +377,9 @@ class Session:
     def may_use_redis_8_8(self) -> bool:
         """Return whether this client has the options of Redis 8.8. A master and a file always have them."""
         settings = self.server.settings
-        return self.is_master_link or (settings.dialect.borrows_from_redis_8_8 and not settings.strict_compatibility)
+        return self.is_master_link or (
+            settings.compat_mode.borrows_from_redis_8_8 and not settings.strict_compatibility
+        )
 
     def is_already_expired(self, at_ms: int) -> bool:
         """Return whether a key that gets this expiry time is deleted at once (checkAlreadyExpired in expire.c)."""

@@ -153,7 +153,7 @@ def story_of(name: str, seed: int, options: argparse.Namespace) -> Story:
     steps = options.story.steps if options.story else SCENARIOS[name].steps(seed, wishes)
     if options.sentinels:
         steps = tuple(re.sub(r"^watch \d+", f"watch {options.sentinels}", step) for step in steps)
-    return Story(seed, steps, {"compatible_with": wishes.dialect}, is_strict=options.story is not None)
+    return Story(seed, steps, {"compatible_with": wishes.compat_mode}, is_strict=options.story is not None)
 
 
 def _survey(stories: list[tuple[str, Story]], jobs: int) -> int:

@@ -51,7 +51,7 @@ _COMMON: Final = "set repl-timeout 7; set repl-ping-replica-period 3"
 class Wishes(NamedTuple):
     """The options of the command that shape a drawn story."""
 
-    dialect: str = REDIS_7_0
+    compat_mode: str = REDIS_7_0
     episodes: int = 2
     nodes: int | None = None
     """The size of the cluster, if a cluster is drawn."""
@@ -205,7 +205,7 @@ def draw(
 ) -> tuple[str, ...]:
     """Return the steps of a seed."""
     choices = _Draw(seed, only)
-    choices.given.add(wishes.dialect)
+    choices.given.add(wishes.compat_mode)
     chore, fault = choices.in_turn(CHORES, seed * _CHORE_STRIDE % 1), choices.in_turn(FAULTS, seed * _FAULT_STRIDE % 1)
     leads: list[Chore | Fault] = [CHORES[chore], FAULTS[fault]]
     texts = [_COMMON, *choices.setup_for(leads[::-1] if seed % 2 else leads, wishes.nodes)]

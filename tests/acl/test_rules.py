@@ -13,11 +13,11 @@ from cluster.acl.errors import DefinitionError, RuleError, UnknownCommandError
 from cluster.acl.passwords import hash_password
 from cluster.acl.selectors import READ_AND_WRITE
 from cluster.acl.users import User, merge_selectors
-from cluster.compat.table import DIALECTS, REDIS_7_0
+from cluster.compat.table import COMPAT_MODES, REDIS_7_0
 from cluster.sessions.registry import read_records
 from tests.support.differential.acl import user_rules
 
-CATALOG = Catalog(read_records, DIALECTS[REDIS_7_0])
+CATALOG = Catalog(read_records, COMPAT_MODES[REDIS_7_0])
 
 
 def user_of(text: str, *, channels: str = "resetchannels") -> User:

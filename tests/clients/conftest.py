@@ -8,12 +8,12 @@ from itertools import product
 import pytest
 
 import hashslot
-from cluster.compat.table import DIALECTS
+from cluster.compat.table import COMPAT_MODES
 
 
 @pytest.fixture(
     scope="module",
-    params=product([hashslot.Node, hashslot.Cluster], DIALECTS),
+    params=product([hashslot.Node, hashslot.Cluster], COMPAT_MODES),
     ids=lambda param: f"{param[0].__name__}-{param[1]}",
 )
 def started(request: pytest.FixtureRequest) -> Iterator[hashslot.ServerSet]:

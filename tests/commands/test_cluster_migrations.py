@@ -6,16 +6,16 @@ from typing import Any
 
 import pytest
 
-from cluster.compat.table import DIALECTS, VALKEY_9_1
+from cluster.compat.table import COMPAT_MODES, VALKEY_9_1
 from tests.support.clusters import ClusterFixture
 from tests.support.servers import OurNode, Server
 from tests.support.waiting import eventually
 from tests.support.wire import ReplyError
 
 
-@pytest.mark.parametrize("dialect", DIALECTS)
-def test_each_setting_has_the_commands_with_the_permissions_of_an_administrator(dialect: str) -> None:
-    with OurNode(cluster=True, compatible_with=dialect) as node, node.raw() as client:
+@pytest.mark.parametrize("compat_mode", COMPAT_MODES)
+def test_each_setting_has_the_commands_with_the_permissions_of_an_administrator(compat_mode: str) -> None:
+    with OurNode(cluster=True, compatible_with=compat_mode) as node, node.raw() as client:
         assert node.call("CLUSTER", "GETSLOTMIGRATIONS") == []
         assert b"GETSLOTMIGRATIONS" in node.call("CLUSTER", "HELP")
         assert b"summary" in node.call("COMMAND", "DOCS", "cluster|migrateslots")[1]
@@ -24,7 +24,7 @@ def test_each_setting_has_the_commands_with_the_permissions_of_an_administrator(
         for words in (("CANCELSLOTMIGRATIONS",), ("MIGRATESLOTS", "SLOTSRANGE", "0"), ("SYNCSLOTS", "ACK")):
             assert str(client.ask("CLUSTER", *words)).startswith("NOPERM")
         client.call("AUTH", "default", "")
-        assert (client.ask("ACL", "SETUSER", "app", "+cluster|migrateslots") == b"OK") == (dialect == VALKEY_9_1)
+        assert (client.ask("ACL", "SETUSER", "app", "+cluster|migrateslots") == b"OK") == (compat_mode == VALKEY_9_1)
 
 
 def test_a_strict_node_lacks_the_commands_of_another_server() -> None:

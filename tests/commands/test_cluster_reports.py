@@ -8,7 +8,7 @@ import hiredis
 import pytest
 
 from cluster.commands.management.cluster_reports import Reporter, info_lines, links
-from cluster.compat.table import DIALECTS, REDIS_7_0
+from cluster.compat.table import COMPAT_MODES, REDIS_7_0
 from cluster.gossip.nodes import ClusterHealth, Link, Node, NodeFlags
 from cluster.gossip.state import ClusterState, new_state
 from cluster.gossip.wire.messages import MessageType
@@ -38,7 +38,7 @@ def state() -> ClusterState:
 
 
 def reporter(state: ClusterState, **changes: Any) -> Reporter:
-    made = Reporter(state, DIALECTS[REDIS_7_0], RESP3)
+    made = Reporter(state, COMPAT_MODES[REDIS_7_0], RESP3)
     vars(made).update({"my_offset": 70, **changes})
     return made
 
@@ -181,7 +181,7 @@ def test_links(state: ClusterState) -> None:
 
 class TestInfo:
     def fields(self, state: ClusterState) -> dict[str, str]:
-        return dict(line.split(":") for line in info_lines(state, DIALECTS[REDIS_7_0]))
+        return dict(line.split(":") for line in info_lines(state, COMPAT_MODES[REDIS_7_0]))
 
     def test_slots_by_the_state_of_their_owner(self, state: ClusterState) -> None:
         state.nodes[OTHER].flags |= NodeFlags.PFAIL
@@ -208,7 +208,7 @@ class TestInfo:
         state.messages_sent[MessageType.FAILOVER_AUTH_REQUEST] = 1
         state.messages_received[MessageType.PONG] = 2
 
-        lines = list(info_lines(state, DIALECTS[REDIS_7_0]))
+        lines = list(info_lines(state, COMPAT_MODES[REDIS_7_0]))
 
         assert lines[0] == "cluster_state:ok"
         assert lines[9:] == [

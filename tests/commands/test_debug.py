@@ -166,13 +166,13 @@ def test_the_statistics_of_a_hash_table(node: OurNode) -> None:
     assert b" number of elements: 1\n" in node.call("DEBUG", "HTSTATS-KEY", "hash")
 
 
-@pytest.mark.parametrize("dialect", ["redis-7.0", "redis-8.0", "valkey-9.1"])
-def test_the_newer_servers_have_more_options_for_hash_tables(dialect: str) -> None:
-    with ServerHarness(compatible_with=dialect, enable_debug_command="yes") as bench:
+@pytest.mark.parametrize("compat_mode", ["redis-7.0", "redis-8.0", "valkey-9.1"])
+def test_the_newer_servers_have_more_options_for_hash_tables(compat_mode: str) -> None:
+    with ServerHarness(compatible_with=compat_mode, enable_debug_command="yes") as bench:
         client = bench.connect()
         client.ask("SADD", "set", "x" * 100)
         for request in ("DICT-RESIZING 0", "HTSTATS 0 FULL", "HTSTATS-KEY set FULL"):
-            assert client.ask("DEBUG", *request.split()).startswith(b"-ERR unknown") is (dialect == "redis-7.0")
+            assert client.ask("DEBUG", *request.split()).startswith(b"-ERR unknown") is (compat_mode == "redis-7.0")
 
 
 def test_the_entries_of_a_listpack_are_printed(capsys: pytest.CaptureFixture[str]) -> None:

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from cluster.compat.table import DIALECTS, REDIS_8_0, VALKEY_9_1
+from cluster.compat.table import COMPAT_MODES, REDIS_8_0, VALKEY_9_1
 from cluster.sessions.registry import load_command_table, module_commands
 from tests.support.pages import REPOSITORY
 from tests.support.sessions import BenchClient, ServerHarness
@@ -15,9 +15,9 @@ from tests.support.wire import decode
 
 
 @pytest.mark.parametrize("is_strict", [False, True])
-@pytest.mark.parametrize("dialect", DIALECTS)
-def test_libraries_find_them_unless_the_node_is_strict(dialect: str, is_strict: bool) -> None:
-    with ServerHarness(compatible_with=dialect, strict_compatibility=is_strict) as bench:
+@pytest.mark.parametrize("compat_mode", COMPAT_MODES)
+def test_libraries_find_them_unless_the_node_is_strict(compat_mode: str, is_strict: bool) -> None:
+    with ServerHarness(compatible_with=compat_mode, strict_compatibility=is_strict) as bench:
         client = bench.connect()
         signs = [
             b"json.set" in client.ask("COMMAND", "INFO", "json.set"),  # redis-om
@@ -52,11 +52,11 @@ def test_cluster_clients_find_the_keys(client: BenchClient, request_text: str) -
 
 
 @pytest.mark.parametrize(
-    ("dialect", "rules", "allowed"),
+    ("compat_mode", "rules", "allowed"),
     [
-        *((dialect, "+@read", {"JSON.GET", "FT.SEARCH"}) for dialect in DIALECTS),
+        *((compat_mode, "+@read", {"JSON.GET", "FT.SEARCH"}) for compat_mode in COMPAT_MODES),
         ("redis-7.0", "+set", {"JSON.SET"}),
-        *((dialect, "+@json -json.del", {"JSON.GET", "JSON.SET"}) for dialect in DIALECTS),
+        *((compat_mode, "+@json -json.del", {"JSON.GET", "JSON.SET"}) for compat_mode in COMPAT_MODES),
         ("redis-7.0", "+@all -@JSON", {"FT.SEARCH"}),
         ("redis-7.0", "+@json -@write +FT.SEARCH", {"JSON.GET", "FT.SEARCH"}),
         ("redis-7.0", "+json.get -get", {"JSON.GET"}),
@@ -64,8 +64,8 @@ def test_cluster_clients_find_the_keys(client: BenchClient, request_text: str) -
         (VALKEY_9_1, "+@search db=0", {"FT.SEARCH"}),
     ],
 )
-def test_permissions(dialect: str, rules: str, allowed: set[str]) -> None:
-    with ServerHarness(compatible_with=dialect) as bench:
+def test_permissions(compat_mode: str, rules: str, allowed: set[str]) -> None:
+    with ServerHarness(compatible_with=compat_mode) as bench:
         client = bench.connect()
         client.ask("ACL", "SETUSER", "u", "~*", *rules.split())
         names = ("JSON.GET", "JSON.SET", "JSON.DEL", "FT.SEARCH")

@@ -102,9 +102,9 @@ def test_a_safe_shutdown_leaves_no_slot_without_a_master() -> None:
         assert operator.recv_until_closed() == b""
 
 
-@pytest.mark.parametrize(("dialect", "counted"), [("redis-7.0", 0), ("redis-8.0", 1), ("valkey-9.1", 0)])
-def test_redis_8_counts_a_flush_as_lazy_unless_it_is_in_a_transaction(dialect: str, counted: int) -> None:
-    with ServerHarness(compatible_with=dialect) as bench:
+@pytest.mark.parametrize(("compat_mode", "counted"), [("redis-7.0", 0), ("redis-8.0", 1), ("valkey-9.1", 0)])
+def test_redis_8_counts_a_flush_as_lazy_unless_it_is_in_a_transaction(compat_mode: str, counted: int) -> None:
+    with ServerHarness(compatible_with=compat_mode) as bench:
         before = RECLAIMER.freed_objects + RECLAIMER.pending_objects
         bench.connect().send(b"SET k v\nFLUSHDB SYNC\nSET k v\nMULTI\nFLUSHDB SYNC\nEXEC\n")
         assert RECLAIMER.freed_objects + RECLAIMER.pending_objects == before + counted

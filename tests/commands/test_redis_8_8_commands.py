@@ -15,11 +15,11 @@ from tests.support.wire import encode
 
 
 @pytest.mark.parametrize(
-    ("dialect", "is_strict", "is_offered"),
+    ("compat_mode", "is_strict", "is_offered"),
     [(REDIS_8_0, False, True), (REDIS_7_0, True, False), (VALKEY_9_1, False, False)],
 )
-def test_a_master_has_them_even_if_clients_do_not(dialect: str, is_strict: bool, is_offered: bool) -> None:
-    table = load_command_table(dialect, is_strict=is_strict)
+def test_a_master_has_them_even_if_clients_do_not(compat_mode: str, is_strict: bool, is_offered: bool) -> None:
+    table = load_command_table(compat_mode, is_strict=is_strict)
 
     assert (table.find(b"DELEX") is not None) == is_offered
     assert all(table.resolve_replicated([name.encode()]) for name in BACKPORTED_FROM_REDIS_8_8)

@@ -10,7 +10,7 @@ import textwrap
 from collections import defaultdict
 from collections.abc import Iterable
 
-from cluster.compat.table import DIALECTS, REDIS_7_0, REDIS_8_0
+from cluster.compat.table import COMPAT_MODES, REDIS_7_0, REDIS_8_0
 from cluster.node.sentinel.command_table import sentinel_records
 from cluster.sessions.documentation import docs_of
 from cluster.sessions.records import BACKPORTED_FROM_REDIS_8_8, flatten, own_records
@@ -49,9 +49,9 @@ ALWAYS_FAILING = {"module|load", "module|loadex", "module|unload"}
 
 
 @functools.cache
-def rows_of(dialect: str) -> dict[str, Command]:
+def rows_of(compat_mode: str) -> dict[str, Command]:
     """Return the commands and subcommands that a cluster node runs."""
-    table = load_command_table(dialect)
+    table = load_command_table(compat_mode)
     for name in OFFERED:
         table.offer(name)
     table.offer_atomic_migrations()
@@ -60,13 +60,13 @@ def rows_of(dialect: str) -> dict[str, Command]:
 
 
 @functools.cache
-def names_of_real_server(dialect: str) -> set[str]:
+def names_of_real_server(compat_mode: str) -> set[str]:
     """Return the commands and subcommands of a real server, without containers that only take a subcommand."""
-    return {record[0].lower() for record in flatten(own_records(dialect)) if not record[9] or record[1] == -1}
+    return {record[0].lower() for record in flatten(own_records(compat_mode)) if not record[9] or record[1] == -1}
 
 
-def group_of(name: str, dialect: str) -> str:
-    docs = rows_of(dialect)[name].declaration.docs or docs_of(dialect)[name]
+def group_of(name: str, compat_mode: str) -> str:
+    docs = rows_of(compat_mode)[name].declaration.docs or docs_of(compat_mode)[name]
     return docs["module"] if name in module_commands() else docs["group"]
 
 
@@ -76,18 +76,22 @@ def shown(names: Iterable[str]) -> str:
     return textwrap.fill(text, 110, break_long_words=False, break_on_hyphens=False).replace("|", " ")
 
 
-def only_with(dialects: list[str]) -> str:
-    return "" if len(dialects) == len(DIALECTS) else "only with " + " or ".join(f"`{each}`" for each in dialects)
+def only_with(compat_modes: list[str]) -> str:
+    return (
+        ""
+        if len(compat_modes) == len(COMPAT_MODES)
+        else "only with " + " or ".join(f"`{each}`" for each in compat_modes)
+    )
 
 
 def label_of(name: str) -> str:
     """Return the conditions under which a command exists, or "" if there are none."""
-    conditions = [only_with([dialect for dialect in DIALECTS if name in rows_of(dialect)])]
+    conditions = [only_with([compat_mode for compat_mode in COMPAT_MODES if name in rows_of(compat_mode)])]
     if name in BACKPORTED_FROM_REDIS_8_8:
         conditions.insert(0, "from Redis 8.8")
     elif name in module_commands():
         conditions.insert(0, "from Redis 8.0")
-    elif not any(name in names_of_real_server(dialect) for dialect in DIALECTS):
+    elif not any(name in names_of_real_server(compat_mode) for compat_mode in COMPAT_MODES):
         conditions.insert(0, "Hashslot's own")
     elif name in rows_of(REDIS_7_0) and name not in names_of_real_server(REDIS_7_0):
         conditions.insert(0, "from Redis 8.0" if name in names_of_real_server(REDIS_8_0) else "from Valkey 9.1")
@@ -106,19 +110,19 @@ def section(title: str, names_by_label: dict[str, set[str]]) -> str:
 def supported() -> str:
     """Return a section for each group of commands."""
     groups: dict[str, dict[str, set[str]]] = {group: defaultdict(set) for group in TITLES}
-    for dialect in DIALECTS:
-        for name in rows_of(dialect):
-            groups[group_of(name, dialect)][label_of(name)].add(name)
+    for compat_mode in COMPAT_MODES:
+        for name in rows_of(compat_mode):
+            groups[group_of(name, compat_mode)][label_of(name)].add(name)
     return "\n\n".join(section(TITLES[group], names) for group, names in groups.items())
 
 
 def of_sentinels() -> str:
     """Return the commands that a Sentinel has, and the subcommands of SENTINEL."""
     settings: dict[str, list[str]] = defaultdict(list)
-    for dialect in DIALECTS:
-        for record in sentinel_records(dialect):
+    for compat_mode in COMPAT_MODES:
+        for record in sentinel_records(compat_mode):
             for each in record[9] if record[0] == "sentinel" else [record]:
-                settings[each[0]].append(dialect)
+                settings[each[0]].append(compat_mode)
     names: dict[str, set[str]] = defaultdict(set)
     for name, known in settings.items():
         names[only_with(known)].add(name)
@@ -128,9 +132,9 @@ def of_sentinels() -> str:
 def missing() -> str:
     """Return the table of the commands that a real server has, and that a node lacks under its setting."""
     rows = ["| setting | commands of that server that a node lacks |", "|---|---|"]
-    for dialect in DIALECTS:
-        names = shown(names_of_real_server(dialect) - set(rows_of(dialect)))
-        rows.append(cells(f"`{dialect}`", names.replace("\n", " ") or "none"))
+    for compat_mode in COMPAT_MODES:
+        names = shown(names_of_real_server(compat_mode) - set(rows_of(compat_mode)))
+        rows.append(cells(f"`{compat_mode}`", names.replace("\n", " ") or "none"))
     return "\n".join(rows)
 
 

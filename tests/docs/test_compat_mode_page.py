@@ -1,4 +1,4 @@
-"""docs/reference/dialect-table.md lists the table of dialects.
+"""docs/reference/dialect-table.md lists the table of compatibility modes.
 
 ``make reference`` brings the page up to date.
 """
@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 
 from cluster.compat.families import Family
-from cluster.compat.table import DIALECTS
+from cluster.compat.table import COMPAT_MODES
 from tests.support.pages import REPOSITORY, cells, with_generated
 
 DOCUMENT = REPOSITORY / "docs" / "reference" / "dialect-table.md"
@@ -46,8 +46,8 @@ def shown(value: object) -> str:
 def updated(document: str) -> str:
     lines = []
     for heading, rows in rows_by_heading().items():
-        lines += ["", f"## {heading}", "", cells("", *(f"`{name}`" for name in DIALECTS)), "|---|---|---|---|"]
-        lines += [cells(text, *(shown(getattr(each, name)) for each in DIALECTS.values())) for name, text in rows]
+        lines += ["", f"## {heading}", "", cells("", *(f"`{name}`" for name in COMPAT_MODES)), "|---|---|---|---|"]
+        lines += [cells(text, *(shown(getattr(each, name)) for each in COMPAT_MODES.values())) for name, text in rows]
     return with_generated(document, "\n".join(lines[1:]))
 
 
@@ -61,12 +61,12 @@ def test_every_row_has_a_sentence() -> None:
     assert [name for name, text in ROWS.items() if not text.endswith(".")] == []
 
 
-def test_the_dialects_differ_in_every_row() -> None:
-    assert [name for name in ROWS if len({getattr(each, name) for each in DIALECTS.values()}) == 1] == []
+def test_the_compat_modes_differ_in_every_row() -> None:
+    assert [name for name in ROWS if len({getattr(each, name) for each in COMPAT_MODES.values()}) == 1] == []
 
 
 def test_every_row_is_read_somewhere() -> None:
     sources = [path.read_text() for path in (REPOSITORY / "cluster").rglob("*.py") if path != TABLE]
-    read = {name for source in sources for name in re.findall(r"dialect\]?\.(\w+)", source)}
+    read = {name for source in sources for name in re.findall(r"compat_mode\]?\.(\w+)", source)}
 
     assert ROWS.keys() - read == set()

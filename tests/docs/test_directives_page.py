@@ -13,7 +13,7 @@ from collections.abc import Iterator
 
 import attrs
 
-from cluster.compat.table import DIALECTS
+from cluster.compat.table import COMPAT_MODES
 from cluster.node.config.directives import LATER_NAMES, TABLE, Directive, Effect, Flag
 from cluster.settings import Settings
 from tests.support.pages import REPOSITORY, cells, title_of, with_generated
@@ -60,8 +60,8 @@ def row_text(row: Directive, meaning: str) -> str:
     may_set = "no" if row.flags & Flag.IMMUTABLE else "protected" if row.flags & Flag.PROTECTED else "yes"
     alias = f"<br>`{row.alias}`" if row.alias else ""
     alias += "".join(f"<br>`{later.decode()}`" for later, (name, _) in LATER_NAMES.items() if name == row.name.encode())
-    known = [dialect for dialect in DIALECTS if dialect in row.known]
-    if len(known) < len(DIALECTS):
+    known = [compat_mode for compat_mode in COMPAT_MODES if compat_mode in row.known]
+    if len(known) < len(COMPAT_MODES):
         meaning += f" ({', '.join(known)})"
     meaning = re.sub(r"[\w-]+\.md", lambda name: f"[{title_of(DOCUMENT.with_name(name[0]))}]({name[0]})", meaning)
     return cells(f"`{row.name}`{alias}", row.kind.label, default, may_set, row.effect.value, meaning)

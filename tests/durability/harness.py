@@ -101,7 +101,10 @@ def set_mode(node: Node, mode: str) -> None:
 
 
 def replicate_no_one(node: Node) -> None:
-    """Give the order of CLUSTER REPLICATE NO ONE, a command that only Valkey's dialect has. Raises CommandError."""
+    """Give the order of CLUSTER REPLICATE NO ONE, a command that only Valkey's compatibility mode has.
+
+    Raises CommandError.
+    """
     bus = node.server.bus
     assert bus is not None
     node.inside(lambda: bus.perform(node.engine.operations.replicate_no_one(node.now_ms)))

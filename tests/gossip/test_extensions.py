@@ -6,7 +6,7 @@ import struct
 
 import pytest
 
-from cluster.compat.table import DIALECTS
+from cluster.compat.table import COMPAT_MODES
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.nodes import Node, NodeFlags
 from cluster.gossip.nodes_conf.parser import parse
@@ -59,9 +59,9 @@ def test_an_unknown_extension_is_logged_once() -> None:
     assert not logged(second)
 
 
-@pytest.mark.parametrize("dialect", DIALECTS)
-def test_the_shard_id_outlasts_a_failover_and_a_restart(dialect: str) -> None:
-    bench = EngineHarness(compatible_with=dialect)
+@pytest.mark.parametrize("compat_mode", COMPAT_MODES)
+def test_the_shard_id_outlasts_a_failover_and_a_restart(compat_mode: str) -> None:
+    bench = EngineHarness(compatible_with=compat_mode)
     master = bench.peer("a", slots=[1])
     bench.replicate(master)
     bench.hear(master, MessageType.PING, Gossip(shard_id=SHARD, profile=PROFILE))
@@ -71,7 +71,7 @@ def test_the_shard_id_outlasts_a_failover_and_a_restart(dialect: str) -> None:
     assert loaded.state.myself.shard_id == SHARD
     assert not loaded.warnings
     saved = {"redis-7.0": NO_PROFILE, "redis-8.0": Profile("name"), "valkey-9.1": PROFILE}
-    assert loaded.state.nodes[master.node_id].profile == saved[dialect]
+    assert loaded.state.nodes[master.node_id].profile == saved[compat_mode]
 
 
 def test_text_of_a_peer_cannot_damage_nodes_conf() -> None:
@@ -83,13 +83,13 @@ def test_text_of_a_peer_cannot_damage_nodes_conf() -> None:
     assert format_nodes_conf(bench.state, bench.settings) == before
 
 
-@pytest.mark.parametrize("dialect", DIALECTS)
-def test_removed_nodes_are_forgotten_but_never_the_own_master(dialect: str) -> None:
-    bench = EngineHarness(compatible_with=dialect)
+@pytest.mark.parametrize("compat_mode", COMPAT_MODES)
+def test_removed_nodes_are_forgotten_but_never_the_own_master(compat_mode: str) -> None:
+    bench = EngineHarness(compatible_with=compat_mode)
     sender, master, gone = map(bench.peer, "abc")
     bench.replicate(master)
 
     pong = answer(bench, sender, Gossip(shard_id=SHARD, forgotten=tuple((each, 30) for each in bench.state.nodes)))
 
     assert set(bench.state.nodes.values()) == {bench.myself, sender, master}
-    assert pong.forgotten == (() if dialect == "redis-7.0" else ((gone.node_id, 30),))
+    assert pong.forgotten == (() if compat_mode == "redis-7.0" else ((gone.node_id, 30),))

@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 
 from cluster.commands.management.cluster_reports import replicas_of
-from cluster.compat.table import DIALECTS
+from cluster.compat.table import COMPAT_MODES
 from cluster.failover.election import my_rank
 from cluster.gossip.effects import OpenLink
 from cluster.gossip.nodes import NodeFlags
 from cluster.gossip.wire.messages import MessageType
 from tests.support.engines import EngineHarness, node_id, of_kind, receivers, sent
 
-BOTH = pytest.mark.parametrize(("dialect", "is_valkey"), [("redis-7.0", False), ("valkey-9.1", True)])
+BOTH = pytest.mark.parametrize(("compat_mode", "is_valkey"), [("redis-7.0", False), ("valkey-9.1", True)])
 
 
 def test_a_meet_that_was_lost_is_sent_again() -> None:
@@ -27,8 +27,8 @@ def test_a_meet_that_was_lost_is_sent_again() -> None:
 
 
 @BOTH
-def test_masters_without_slots_do_not_declare_a_failure(dialect: str, is_valkey: bool) -> None:
-    node = EngineHarness(compatible_with=dialect)
+def test_masters_without_slots_do_not_declare_a_failure(compat_mode: str, is_valkey: bool) -> None:
+    node = EngineHarness(compatible_with=compat_mode)
     silent, empty = node.peer("a", slots=[0]), node.peer("b")
     silent.flags |= NodeFlags.PFAIL
 
@@ -60,16 +60,16 @@ def test_the_only_master_declares_a_failure_by_itself() -> None:
 
 
 @BOTH
-def test_replies_list_replicas_in_the_same_order_on_all_nodes(dialect: str, is_valkey: bool) -> None:
-    node = EngineHarness(compatible_with=dialect)
+def test_replies_list_replicas_in_the_same_order_on_all_nodes(compat_mode: str, is_valkey: bool) -> None:
+    node = EngineHarness(compatible_with=compat_mode)
     late, early = node.peer("b", of=node.myself), node.peer("a", of=node.myself)
 
-    assert replicas_of(node.myself, DIALECTS[dialect]) == ([early, late] if is_valkey else [late, early])
+    assert replicas_of(node.myself, COMPAT_MODES[compat_mode]) == ([early, late] if is_valkey else [late, early])
 
 
 @BOTH
-def test_the_node_id_decides_the_rank_of_replicas_with_equal_offsets(dialect: str, is_valkey: bool) -> None:
-    node = EngineHarness(compatible_with=dialect)
+def test_the_node_id_decides_the_rank_of_replicas_with_equal_offsets(compat_mode: str, is_valkey: bool) -> None:
+    node = EngineHarness(compatible_with=compat_mode)
     master = node.peer("a", slots=[0])
     node.replicate(master)
     for letter in "bz":

@@ -7,21 +7,21 @@ import redis
 from redis.cache import CacheConfig
 from redis.connection import CacheProxyConnection
 
-from cluster.compat.table import DIALECTS, REDIS_7_0, VALKEY_9_1
+from cluster.compat.table import COMPAT_MODES, REDIS_7_0, VALKEY_9_1
 from tests.support.clusters import ClusterFixture
 from tests.support.waiting import eventually
 
 _RELAXED_CHECKS = {REDIS_7_0: ("MIN_ALLOWED_VERSION", "7.0.0"), VALKEY_9_1: ("DEFAULT_SERVER_NAME", "valkey")}
 
 
-@pytest.mark.parametrize("dialect", DIALECTS)
-def test_redis_py_reads_from_its_cache_until_the_key_changes(dialect: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    with ClusterFixture(1, compatible_with=dialect) as cluster:
+@pytest.mark.parametrize("compat_mode", COMPAT_MODES)
+def test_redis_py_reads_from_its_cache_until_the_key_changes(compat_mode: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    with ClusterFixture(1, compatible_with=compat_mode) as cluster:
         (node,) = cluster.nodes
-        if dialect in _RELAXED_CHECKS:
+        if compat_mode in _RELAXED_CHECKS:
             with pytest.raises(redis.ConnectionError, match=r"Redis 7\.4 or later"):
                 node.client(protocol=3, cache_config=CacheConfig()).ping()
-            monkeypatch.setattr(CacheProxyConnection, *_RELAXED_CHECKS[dialect])
+            monkeypatch.setattr(CacheProxyConnection, *_RELAXED_CHECKS[compat_mode])
         for connect in (node.client, cluster.client):
             node.call("SET", "k", "old")
             node.call("CONFIG", "RESETSTAT")

@@ -26,7 +26,7 @@ _PAGE = (Path(__file__).parents[2] / "docs" / "reference" / "dialects.md").read_
 
 @pytest.fixture(scope="module", params=[REDIS_8_0, VALKEY_9_1])
 def pair(request: pytest.FixtureRequest) -> Iterator[Pair]:
-    with Pair(dialect=request.param, followed=False) as servers:
+    with Pair(compat_mode=request.param, followed=False) as servers:
         yield servers
 
 
@@ -71,7 +71,7 @@ def test_commands_have_the_same_metadata_and_syntax(pair: Pair) -> None:
     other_flags = _OTHER_KEY_FLAGS.get(release, {})
     ours, theirs = map(set, both(pair, "COMMAND", "LIST"))
     ours -= {name.encode() for name in module_commands()}
-    if pair.dialect != VALKEY_9_1:
+    if pair.compat_mode != VALKEY_9_1:
         ours -= {name.encode() for name in BACKPORTED_FROM_REDIS_8_8}
     assert ours == theirs
     for name in ours - {name.partition(b"|")[0] for name in ours if b"|" in name}:
@@ -86,7 +86,7 @@ def test_commands_have_the_same_metadata_and_syntax(pair: Pair) -> None:
         if name.islower():  # Redis does not document the commands of its module for vector sets.
             docs = [as_dict(reply[1]) for reply in both(pair, "COMMAND", "DOCS", name)]
             assert docs[0][b"summary"], name
-            for field in docs[1] if pair.dialect == VALKEY_9_1 else (b"since", b"group", b"arguments"):
+            for field in docs[1] if pair.compat_mode == VALKEY_9_1 else (b"since", b"group", b"arguments"):
                 assert docs[0].get(field) == docs[1].get(field), (name, field)
 
 
@@ -237,7 +237,7 @@ def test_users(pair: Pair, rules: str) -> None:
 
 
 def test_loading_users_keeps_their_clients(pair: Pair) -> None:
-    for server in both_servers(pair.dialect, aclfile="users.acl"):
+    for server in both_servers(pair.compat_mode, aclfile="users.acl"):
         path = server.directory / "users.acl"
         path.write_text("user u on >p +@all ~*\n")
         with server, server.raw() as client:
@@ -257,7 +257,7 @@ def test_sentinel(pair: Pair) -> None:
         CLIENT SETINFO lib-name x; COMMAND INFO sentinel|config; ROLE
     """
     replies = []
-    for server in both_servers(pair.dialect):
+    for server in both_servers(pair.compat_mode):
         server.arguments = ["--sentinel"]
         with server, server.raw() as client:
             answers = [str(client.ask(*request.split())) for request in re.split(r"[;\n]", requests.strip())]

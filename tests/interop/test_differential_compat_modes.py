@@ -1,4 +1,4 @@
-"""Comparison of the newer dialects with Redis 8.0 and Valkey 9.1: random requests, scripts and stories.
+"""Comparison of the newer compatibility modes with Redis 8.0 and Valkey 9.1: random requests, scripts and stories.
 
 The requests are those of the comparisons with Redis 7.0. docs/reference/dialects.md lists the allowed differences.
 """
@@ -53,7 +53,7 @@ def collate_alike(both: BothServers) -> None:
         server.call("CONFIG", "SET", "locale-collate", "C")
 
 
-class DialectPair(GrammarPair):
+class CompatModePair(GrammarPair):
     """Two servers with the differences that docs/reference/dialects.md lists."""
 
     def connect(self) -> None:
@@ -64,14 +64,14 @@ class DialectPair(GrammarPair):
         if _LEFT_OUT.match(b" ".join(request).lower()):
             return False
         row = _TABLE.resolve(list(request))
-        if self.cluster and self.dialect == VALKEY_9_1 and row is not None and row.accepts(len(request)):
+        if self.cluster and self.compat_mode == VALKEY_9_1 and row is not None and row.accepts(len(request)):
             # After one call with keys of two slots, Valkey 9.1.2 refuses all further calls of scripts.
             if not all(key.startswith(b"{t}") for key in keys_of(row, list(request))):
                 return False
         return super().may_ask(request)
 
     def ask(self, connection: int, request: Request, *, about: tuple[Request, ...] = ()) -> bytes:
-        if self.dialect == VALKEY_9_1:  # Its Lua has another order in the tables that stand for maps and sets.
+        if self.compat_mode == VALKEY_9_1:  # Its Lua has another order in the tables that stand for maps and sets.
             request = tuple(word.replace(b"setresp(3)", b"setresp(2)") for word in request)
         return super().ask(connection, request, about=about)
 
@@ -93,7 +93,7 @@ class DialectPair(GrammarPair):
     def _comparable(self, reply: object) -> object:
         if not isinstance(reply, bytes):
             return reply
-        if self.dialect == VALKEY_9_1:  # It does not encode the numbers that scripts store.
+        if self.compat_mode == VALKEY_9_1:  # It does not encode the numbers that scripts store.
             reply = _STRING_ENCODING.sub(b"<short string>", reply)
         # Several texts of 16 or 17 digits stand for the same double.
         reply = _LONG_DOUBLE.sub(lambda found: found[0][:1] + float(found[1]).hex().encode(), reply)
@@ -101,15 +101,15 @@ class DialectPair(GrammarPair):
 
 
 @pytest.fixture(scope="module", params=[REDIS_8_0, VALKEY_9_1])
-def dialect(request: pytest.FixtureRequest) -> str:
+def compat_mode(request: pytest.FixtureRequest) -> str:
     return str(request.param)
 
 
 @pytest.mark.parametrize("cluster", [False, True], ids=["followed", "cluster"])
-def test_random_requests_have_the_same_effect(dialect: str, cluster: bool) -> None:
+def test_random_requests_have_the_same_effect(compat_mode: str, cluster: bool) -> None:
     """The profile of Hypothesis gives the number of runs, and says whether they are new ones each time."""
     first = 0 if settings().derandomize else randrange(1 << 32)
-    with DialectPair(cluster=cluster, dialect=dialect) as pair:
+    with CompatModePair(cluster=cluster, compat_mode=compat_mode) as pair:
         for seed in range(first, first + settings().max_examples // 2):
             random = Random(2 * seed + cluster)
             pair.begin()
@@ -118,8 +118,8 @@ def test_random_requests_have_the_same_effect(dialect: str, cluster: bool) -> No
             pair.compare_state()
 
 
-def test_scripts_are_answered_alike(dialect: str) -> None:
-    with DialectPair(dialect=dialect) as pair:
+def test_scripts_are_answered_alike(compat_mode: str) -> None:
+    with CompatModePair(compat_mode=compat_mode) as pair:
         for body in CORPUS:
             if "REDIS_VERSION" not in body:  # The real server may be a later patch release.
                 pair.ask(0, (b"EVAL", body.encode("latin-1"), b"0"))
@@ -133,9 +133,9 @@ def test_scripts_are_answered_alike(dialect: str) -> None:
             pair.ask(0, (b"FCALL", b"f", b"0"))
 
 
-def test_rare_calls_are_answered_alike(dialect: str) -> None:
+def test_rare_calls_are_answered_alike(compat_mode: str) -> None:
     text = Path(scenario.__file__).with_name("stories_calls.txt").read_text()
-    with scenario.Stage(dialect=dialect) as stage:
+    with scenario.Stage(compat_mode=compat_mode) as stage:
         collate_alike(stage)
         for story in scenario.stories(_STEP_LEFT_OUT.sub("", text)).values():
             stage.check(story)
@@ -200,7 +200,7 @@ x: INFO commandstats
 """
 
 
-def test_behaviour_that_changed_after_redis_7_0(dialect: str) -> None:
-    with scenario.Stage(dialect=dialect) as stage:
+def test_behaviour_that_changed_after_redis_7_0(compat_mode: str) -> None:
+    with scenario.Stage(compat_mode=compat_mode) as stage:
         for story in scenario.stories(_CHANGED_STORIES).values():
             stage.check(story)

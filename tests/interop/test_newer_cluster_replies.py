@@ -1,4 +1,6 @@
-"""One cluster node of Redis 8 or Valkey 9, and one of ours in that dialect: the same requests, the same replies."""
+"""One cluster node of Redis 8 or Valkey 9, and one of ours in that compatibility mode: the same requests, the same
+replies.
+"""
 
 from __future__ import annotations
 
@@ -54,9 +56,9 @@ FOR_VALKEY = f"""
 
 
 @contextmanager
-def pair(dialect: Kind, **directives: Any) -> Iterator[tuple[Server, Server]]:
+def pair(compat_mode: Kind, **directives: Any) -> Iterator[tuple[Server, Server]]:
     directives |= {"cluster": True, "cluster_node_timeout": 600_000}
-    servers = make_server(dialect, **directives), OurNode(compatible_with=dialect, **directives)
+    servers = make_server(compat_mode, **directives), OurNode(compatible_with=compat_mode, **directives)
     with ExitStack() as stack:
         for server in servers:
             (server.directory / "nodes.conf").write_text(NODES_CONF)
@@ -79,9 +81,9 @@ def info_fields(server: Server) -> list[str]:
     return [name for name in server.cluster_info() if not re.fullmatch(r"cluster_stats_messages_[^_]+_sent", name)]
 
 
-@pytest.mark.parametrize("dialect", NEWER_KINDS)
-def test_replies_and_nodes_conf(dialect: Kind) -> None:
-    with pair(dialect) as (real, ours):
+@pytest.mark.parametrize("compat_mode", NEWER_KINDS)
+def test_replies_and_nodes_conf(compat_mode: Kind) -> None:
+    with pair(compat_mode) as (real, ours):
         assert replies(ours, FOR_BOTH) == replies(real, FOR_BOTH)
         assert info_fields(ours) == info_fields(real)
 

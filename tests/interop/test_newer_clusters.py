@@ -27,12 +27,12 @@ SLOT = key_slot(b"06S")  # The first one.
 
 
 @contextmanager
-def mixed(kinds: Sequence[Kind], dialect: str, **directives: Any) -> Iterator[ClusterFixture]:
+def mixed(kinds: Sequence[Kind], compat_mode: str, **directives: Any) -> Iterator[ClusterFixture]:
     """Start two masters, with a replica each if there are four kinds."""
     cluster = ClusterFixture(2, len(kinds) // 2 - 1, kinds, create="none", **directives)
     for node in cluster.nodes:
         node.directives["cluster-node-timeout"] = 30_000
-        node.directives |= {"compatible-with": dialect} if node.kind == "ours" else {"cluster-ping-interval": 200}
+        node.directives |= {"compatible-with": compat_mode} if node.kind == "ours" else {"cluster-ping-interval": 200}
     with cluster:
         for epoch, replica in enumerate(cluster.nodes[2:], start=3):  # A TAKEOVER needs epochs that differ.
             replica.call("CLUSTER", "SET-CONFIG-EPOCH", epoch)
@@ -120,9 +120,9 @@ def test_a_full_synchronisation_brings_the_open_slots_in_both_directions() -> No
         eventually(lambda: cluster.view_of(target_replica, on=target_replica).importing == {SLOT})
 
 
-@pytest.mark.parametrize(("other", "dialect"), [("valkey-9.1", "valkey-9.1"), ("ours", "redis-7.0")])
-def test_both_tools_move_all_databases(other: Kind, dialect: str) -> None:
-    with mixed([other, "ours"], dialect, cluster_databases=4) as cluster:
+@pytest.mark.parametrize(("other", "compat_mode"), [("valkey-9.1", "valkey-9.1"), ("ours", "redis-7.0")])
+def test_both_tools_move_all_databases(other: Kind, compat_mode: str) -> None:
+    with mixed([other, "ours"], compat_mode, cluster_databases=4) as cluster:
         first, second = cluster.nodes
         ids = [cluster.node_id(node) for node in cluster.nodes]
         for index in (0, 1, 3):

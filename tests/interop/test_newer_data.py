@@ -124,7 +124,7 @@ def test_replication(way: Way) -> None:
 
 
 def test_redis_8_8_replicates_from_our_node() -> None:
-    """Hashslot has no dialect of Redis 8.8, but data can move there."""
+    """Hashslot has no compatibility mode of Redis 8.8, but data can move there."""
     with OurNode(**OPTIONS) as ours, make_server("redis-8.8") as target:
         run(ours, all_data())
         follow(target, ours)

@@ -30,9 +30,9 @@ STORIES = [
 ]
 
 
-@pytest.mark.parametrize("dialect", [REDIS_8_0, VALKEY_9_1])
-def test_lists_and_sets_are_converted_alike(dialect: str) -> None:
-    with Pair(dialect=dialect, followed=False) as pair:
+@pytest.mark.parametrize("compat_mode", [REDIS_8_0, VALKEY_9_1])
+def test_lists_and_sets_are_converted_alike(compat_mode: str) -> None:
+    with Pair(compat_mode=compat_mode, followed=False) as pair:
         for story in STORIES:
             for request in ("FLUSHALL", *story.split(";")):
                 for side in pair.sides:

@@ -9,7 +9,7 @@ from tests.support.servers import NEWER_KINDS, Kind, OurNode
 from tests.support.waiting import eventually
 from tests.support.wire import encode
 
-pytestmark = pytest.mark.parametrize("dialect", NEWER_KINDS)
+pytestmark = pytest.mark.parametrize("compat_mode", NEWER_KINDS)
 
 REPLICA_CONF = f"""\
 {ME} 127.0.0.1:1@2 myself,slave {OTHER} 0 0 1 connected
@@ -18,15 +18,15 @@ vars currentEpoch 1 lastVoteEpoch 0
 """
 
 
-def test_a_replica_runs_a_transaction_that_publishes_to_its_shard(dialect: Kind) -> None:
-    node = OurNode(compatible_with=dialect, cluster=True)
+def test_a_replica_runs_a_transaction_that_publishes_to_its_shard(compat_mode: Kind) -> None:
+    node = OurNode(compatible_with=compat_mode, cluster=True)
     (node.directory / "nodes.conf").write_text(REPLICA_CONF)
     with node:
         assert replies(node, "MULTI; SPUBLISH k text; EXEC")[-1] == "EXEC: [0]"
 
 
-def test_a_call_fails_if_its_server_becomes_a_replica_during_the_wait(dialect: Kind) -> None:
-    with OurNode(compatible_with=dialect) as node, node.raw() as blocked:
+def test_a_call_fails_if_its_server_becomes_a_replica_during_the_wait(compat_mode: Kind) -> None:
+    with OurNode(compatible_with=compat_mode) as node, node.raw() as blocked:
         blocked.sendall(encode("BLPOP", "k", 0))
         eventually(lambda: int(node.info()["blocked_clients"]) == 1)
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from hypothesis import strategies as st
 
-from cluster.compat.table import DIALECTS, REDIS_7_0
+from cluster.compat.table import COMPAT_MODES, REDIS_7_0
 from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, Group
 from cluster.keyspace.digest import EMPTY_DIGEST
 from cluster.keyspace.group_progress import lag_of
@@ -186,7 +186,7 @@ def test_ids_may_go_back_behind_what_was_deleted() -> None:
 
 
 def test_lag_is_known_only_where_nothing_was_deleted_ahead() -> None:
-    lag = partial(lag_of, dialect=DIALECTS[REDIS_7_0])
+    lag = partial(lag_of, compat_mode=COMPAT_MODES[REDIS_7_0])
     stream = stream_of([((number, 0), [b"f", b"v"]) for number in range(1, 6)])
     group = Group(0)
     assert lag(stream, group) == 5  # The group is before the first entry.

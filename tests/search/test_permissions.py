@@ -10,7 +10,7 @@ import pytest
 
 from cluster.acl.selectors import READ, Selector
 from cluster.commands.modules import SEARCH_RIGHTS
-from cluster.compat.table import DIALECTS, REDIS_8_0, VALKEY_9_1
+from cluster.compat.table import COMPAT_MODES, REDIS_8_0, VALKEY_9_1
 from cluster.sessions.registry import module_commands
 from tests.support.sessions import BenchClient, ServerHarness
 from tests.support.wire import decode
@@ -224,8 +224,8 @@ def test_a_user_of_another_database_has_no_index() -> None:
         assert {ask(ann, line.format("shop"))[:7] for line in [*REQUESTS, "FT._LIST"]} == {b"-NOPERM"}
 
 
-@pytest.mark.parametrize("dialect", DIALECTS)
-def test_dropping_is_dangerous(dialect: str) -> None:
+@pytest.mark.parametrize("compat_mode", COMPAT_MODES)
+def test_dropping_is_dangerous(compat_mode: str) -> None:
     allowed = {
         "+@write": True,
         "+@all -flushall -flushdb -swapdb": True,
@@ -234,7 +234,7 @@ def test_dropping_is_dangerous(dialect: str) -> None:
         "+@all -@dangerous": False,
         "+@read +@write +@search -@dangerous": False,
     }
-    with ServerHarness(compatible_with=dialect) as bench:
+    with ServerHarness(compatible_with=compat_mode) as bench:
         admin = bench.connect()
         for rules, is_allowed in allowed.items():
             ask(admin, f"ACL SETUSER ann reset ~* {rules}")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.compat.table import DIALECTS, REDIS_7_0
+from cluster.compat.table import COMPAT_MODES, REDIS_7_0
 from cluster.node.sentinel.command_table import sentinel_records
 from cluster.sessions.key_positions import InvalidKeys, _find, key_positions
 from cluster.sessions.records import changed_records, own_records
@@ -126,10 +126,10 @@ def test_renaming_what_does_not_exist_stops_the_start() -> None:
         assert ">>> 'rename-command nosuch x'\nNo such command in rename-command" in node.log_text()
 
 
-@pytest.mark.parametrize("dialect", DIALECTS)
-def test_no_table_changes_the_records_that_all_servers_of_a_process_share(dialect: str) -> None:
-    load_command_table(dialect)
-    sentinel_records(dialect)
+@pytest.mark.parametrize("compat_mode", COMPAT_MODES)
+def test_no_table_changes_the_records_that_all_servers_of_a_process_share(compat_mode: str) -> None:
+    load_command_table(compat_mode)
+    sentinel_records(compat_mode)
 
-    assert changed_records(dialect) == changed_records.__wrapped__(dialect)
-    assert own_records(dialect) == own_records.__wrapped__(dialect)
+    assert changed_records(compat_mode) == changed_records.__wrapped__(compat_mode)
+    assert own_records(compat_mode) == own_records.__wrapped__(compat_mode)

@@ -78,7 +78,7 @@ def test_one_seed_gives_one_trace_in_any_process() -> None:
     assert traces[0].count(b"\n") > 50
 
 
-def test_the_seed_draws_the_dialect_unless_an_option_names_it() -> None:
+def test_the_seed_draws_the_compat_mode_unless_an_option_names_it() -> None:
     assert {story(seed).settings["compatible_with"] for seed in range(12)} == set(IN_ALL)
     assert {story(seed, "--compatible-with", VALKEY_9_1).settings["compatible_with"] for seed in range(12)} == {
         VALKEY_9_1

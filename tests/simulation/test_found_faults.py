@@ -137,7 +137,7 @@ def test_a_node_syncs_the_nodes_conf_that_a_killed_process_has_left() -> None:
 
 
 def test_a_follower_without_cluster_mode_passes_over_the_cluster_commands_in_its_stream() -> None:
-    """A master with Valkey's dialect sends CLUSTER SETSLOT to its replicas."""
+    """A master with Valkey's compatibility mode sends CLUSTER SETSLOT to its replicas."""
     steps = """
         cluster 2 1; follow node0; clients log; check
         move-keys node1 slot0; check; expect-no-log follower CRITICAL

@@ -24,7 +24,7 @@ def test_rows_give_exactly_the_words_of_the_glossary() -> None:
     assert {word for _, row in ROWS for word in getattr(row, "gives", "").split()} == set(WORDS)
 
 
-def test_rows_need_only_words_of_the_glossary_and_names_of_rows_or_dialects() -> None:
+def test_rows_need_only_words_of_the_glossary_and_names_of_rows_or_compat_modes() -> None:
     needed = {word.lstrip("!") for _, row in ROWS for word in row.needs.replace("|", " ").split()}
 
     assert needed <= {*WORDS, *(name for name, _ in ROWS), *IN_ALL}

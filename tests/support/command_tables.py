@@ -29,10 +29,10 @@ _fill: Final = _compile_filler()
 class _Original:
     """A table that no server uses."""
 
-    def __init__(self, dialect: str, is_strict: bool) -> None:
-        self._table = registry.load_command_table(dialect, is_strict=is_strict)
+    def __init__(self, compat_mode: str, is_strict: bool) -> None:
+        self._table = registry.load_command_table(compat_mode, is_strict=is_strict)
         self.declarations = dict(registry._declarations)
-        rows = [*self._table.all_rows(), *self._table.of_other_dialects.values()]
+        rows = [*self._table.all_rows(), *self._table.of_other_compat_modes.values()]
         self._values = {row: attrgetter(*_FIELDS)(row) for row in rows}
 
     def copy(self) -> CommandTable:
@@ -44,16 +44,16 @@ class _Original:
             if row.subcommands is not None:
                 row.subcommands = {name: copy_of[each] for name, each in row.subcommands.items()}
         table = CommandTable([copy_of[row] for row in self._table.by_name.values()])
-        table.of_other_dialects = {name: copy_of[row] for name, row in self._table.of_other_dialects.items()}
+        table.of_other_compat_modes = {name: copy_of[row] for name, row in self._table.of_other_compat_modes.items()}
         return table
 
 
 _originals: dict[tuple[str, bool], _Original] = {}
 
 
-def copied_table(dialect: str, *, is_strict: bool = False) -> CommandTable:
+def copied_table(compat_mode: str, *, is_strict: bool = False) -> CommandTable:
     """Return what `load_command_table` returns, also after a test has declared a command."""
-    original = _originals.get((dialect, is_strict))
+    original = _originals.get((compat_mode, is_strict))
     if original is None or original.declarations != registry._declarations:
-        original = _originals[dialect, is_strict] = _Original(dialect, is_strict)
+        original = _originals[compat_mode, is_strict] = _Original(compat_mode, is_strict)
     return original.copy()

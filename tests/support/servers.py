@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 Directive = str | int | Sequence[str]
 Kind = Literal["ours", "real", "redis-8.0", "valkey-9.1", "redis-8.8"]
 NEWER_KINDS: tuple[Kind, ...] = ("redis-8.0", "valkey-9.1")
-"""The kinds after Redis 7.0 of which Hashslot has a dialect."""
+"""The kinds after Redis 7.0 of which Hashslot has a compatibility mode."""
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 _NODE_PROGRAM = [sys.executable, "-m", "cluster.node"]

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from cluster.compat.table import DIALECTS, REDIS_7_0
+from cluster.compat.table import COMPAT_MODES, REDIS_7_0
 from cluster.sessions import registry
 from cluster.sessions.registry import Command, CommandTable, load_command_table
 from tests.support.command_tables import copied_table
@@ -22,16 +22,18 @@ def plain(value: Any) -> Any:
 
 
 @pytest.mark.parametrize("is_strict", [False, True])
-@pytest.mark.parametrize("dialect", DIALECTS)
-def test_a_copy_equals_a_new_table_although_a_server_has_changed_another(dialect: str, is_strict: bool) -> None:
-    used = copied_table(dialect, is_strict=is_strict)
+@pytest.mark.parametrize("compat_mode", COMPAT_MODES)
+def test_a_copy_equals_a_new_table_although_a_server_has_changed_another(compat_mode: str, is_strict: bool) -> None:
+    used = copied_table(compat_mode, is_strict=is_strict)
     used.rename(b"get", b"fetch")
     used.offer_atomic_migrations()
     for row in used.all_rows():
         row.latencies.append(1)
         row.calls += 1
 
-    assert plain(copied_table(dialect, is_strict=is_strict)) == plain(load_command_table(dialect, is_strict=is_strict))
+    assert plain(copied_table(compat_mode, is_strict=is_strict)) == plain(
+        load_command_table(compat_mode, is_strict=is_strict)
+    )
 
 
 def test_a_copy_has_the_handler_that_a_test_declares(monkeypatch: pytest.MonkeyPatch) -> None:

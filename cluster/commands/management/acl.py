@@ -41,7 +41,7 @@ def _refuse_more_than(count: int, argv: list[bytes]) -> None:
 
 
 def _hide_names(client: Session, argv: list[bytes]) -> None:
-    if client.server.settings.dialect.acl_hides_names:
+    if client.server.settings.compat_mode.acl_hides_names:
         client.redact(argv, *range(2, len(argv)))
 
 
@@ -90,7 +90,7 @@ def _selector_fields(selector: Selector) -> list[bytes]:
         *(bulk(b"commands"), bulk(describe_commands(selector))),
         *(bulk(b"keys"), bulk(describe_keys(selector))),
         *(bulk(b"channels"), bulk(describe_channels(selector))),
-        *(databases if selector.catalog.dialect.acl_has_database_rules else ()),
+        *(databases if selector.catalog.compat_mode.acl_has_database_rules else ()),
     ]
 
 
@@ -201,7 +201,7 @@ def _describe_entry(client: Session, entry: LogEntry, now_ms: int) -> bytes:
             *(bulk(b"username"), bulk(entry.user_name)),
             *(bulk(b"age-seconds"), client.encoder.double((now_ms - entry.at_ms) / 1000)),
             *(bulk(b"client-info"), bulk(entry.client_info)),
-            *(numbers if client.server.settings.dialect.acl_log_has_ids else ()),
+            *(numbers if client.server.settings.compat_mode.acl_log_has_ids else ()),
         ]
     )
 

@@ -46,7 +46,7 @@ def _by_id(client: Session, name: bytes, value: bytes) -> _Test:
 
 
 def _by_type(client: Session, name: bytes, value: bytes) -> _Test:
-    types = _VALKEY_TYPES if client.server.settings.dialect.has_client_type_primary else _REDIS_TYPES
+    types = _VALKEY_TYPES if client.server.settings.compat_mode.has_client_type_primary else _REDIS_TYPES
     wanted = types.get(value.lower())
     if wanted is None:
         raise CommandError(b"ERR Unknown client type '%b'" % errors.quoted(value))
@@ -132,13 +132,13 @@ def _select(client: Session, arguments: list[bytes]) -> list[Session]:
     """Return the clients that pass all filters. A repeated filter replaces the earlier one. Raises CommandError."""
     settings = client.server.settings
     tests: dict[bytes, _Test] = {}
-    has_more = settings.dialect.has_more_client_filters
+    has_more = settings.compat_mode.has_more_client_filters
     filters = _OF_VALKEY | _NEGATED if has_more else _OF_REDIS
     ids: dict[bytes, set[int]] = {b"ID": set(), b"NOT-ID": set()} if has_more else {}
     words = deque(arguments)
     while words:
         name = words.popleft().upper()
-        if name == b"MAXAGE" and settings.refuses(settings.dialect.has_kill_maxage):
+        if name == b"MAXAGE" and settings.refuses(settings.compat_mode.has_kill_maxage):
             raise CommandError(errors.SYNTAX)
         if name in ids and len(arguments) > 1:
             while words and parse_int64(words[0]) is not None:
@@ -167,7 +167,7 @@ def client_info(client: Session, argv: list[bytes]) -> bytes:
 @command("client|list")
 def client_list(client: Session, argv: list[bytes]) -> bytes:
     is_by_type = len(argv) == 4 and argv[2].upper() == b"TYPE"
-    if len(argv) == 2 or is_by_type or client.server.settings.dialect.has_more_client_filters:
+    if len(argv) == 2 or is_by_type or client.server.settings.compat_mode.has_more_client_filters:
         return _describe_all(client, _select(client, argv[2:]))
     if argv[2].upper() != b"ID" or len(argv) == 3:
         raise CommandError(errors.SYNTAX)

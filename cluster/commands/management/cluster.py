@@ -55,7 +55,7 @@ if TYPE_CHECKING:
 @command("readonly")
 def readonly(client: Session, argv: list[bytes]) -> bytes:
     """Allow this client to read the slots of this replica's master."""
-    if not client.server.settings.dialect.has_readonly_without_cluster:
+    if not client.server.settings.compat_mode.has_readonly_without_cluster:
         cluster_state(client)
     client.readonly = True
     return OK
@@ -64,7 +64,7 @@ def readonly(client: Session, argv: list[bytes]) -> bytes:
 @command("readwrite")
 def readwrite(client: Session, argv: list[bytes]) -> bytes:
     """Undo READONLY."""
-    if not client.server.settings.dialect.has_readonly_without_cluster:
+    if not client.server.settings.compat_mode.has_readonly_without_cluster:
         cluster_state(client)
     client.readonly = False
     return OK
@@ -84,7 +84,7 @@ def asking(client: Session, argv: list[bytes]) -> bytes:
 @command("cluster|info")
 def cluster_info(client: Session, argv: list[bytes]) -> bytes:
     server = client.server
-    text = "\r\n".join(info_lines(cluster_state(client), server.settings.dialect)) + "\r\n" + server.shard.info()
+    text = "\r\n".join(info_lines(cluster_state(client), server.settings.compat_mode)) + "\r\n" + server.shard.info()
     text += "" if server.orders is None else server.orders.ignored_info()
     text += "" if server.bootstrap is None else server.bootstrap.info()
     text += "" if server.sharing is None or server.sharing.users is None else server.sharing.users.info()
@@ -101,7 +101,7 @@ def cluster_nodes(client: Session, argv: list[bytes]) -> bytes:
         state,
         uses_second_port=client.uses_second_port(),
         as_told=partial(as_told_to, client),
-        shows_open=state.myself.is_master or client.server.settings.dialect.replicas_show_open_slots,
+        shows_open=state.myself.is_master or client.server.settings.compat_mode.replicas_show_open_slots,
     )
     return client.encoder.verbatim(text.encode("latin-1", "replace"))
 
@@ -141,7 +141,7 @@ def cluster_replicas(client: Session, argv: list[bytes]) -> bytes:
         raise CommandError(b"ERR The specified node is not a master")
     lines = [
         node_line(state, as_told_to(client, replica), uses_second_port=client.uses_second_port())
-        for replica in replicas_of(node, client.server.settings.dialect)
+        for replica in replicas_of(node, client.server.settings.compat_mode)
     ]
     return array([bulk(line.encode("latin-1", "replace")) for line in lines])
 
@@ -155,8 +155,10 @@ def cluster_count_failure_reports(client: Session, argv: list[bytes]) -> bytes:
 def cluster_help(client: Session, argv: list[bytes]) -> bytes:
     cluster_state(client)
     has_migrations = client.server.commands.resolve([argv[0], b"migrateslots"]) is not None
-    dialect = client.server.settings.dialect
-    later = (_MYSHARDID_HELP if dialect.has_myshardid else []) + (_SLOT_STATS_HELP if dialect.has_slot_stats else [])
+    compat_mode = client.server.settings.compat_mode
+    later = (_MYSHARDID_HELP if compat_mode.has_myshardid else []) + (
+        _SLOT_STATS_HELP if compat_mode.has_slot_stats else []
+    )
     return help_reply(client, b"CLUSTER", _HELP + later + (_MOVES_HELP if has_migrations else []))
 
 
@@ -165,7 +167,7 @@ def cluster_help(client: Session, argv: list[bytes]) -> bytes:
 
 @command("cluster|keyslot")
 def cluster_keyslot(client: Session, argv: list[bytes]) -> bytes:
-    if not client.server.settings.dialect.has_keyslot_without_cluster:
+    if not client.server.settings.compat_mode.has_keyslot_without_cluster:
         cluster_state(client)
     return integer(key_slot(argv[2]))
 
@@ -179,7 +181,7 @@ def cluster_countkeysinslot(client: Session, argv: list[bytes]) -> bytes:
     migrations = client.server.migrations
     if (
         client.db.keyspace.hides_slots
-        and client.server.settings.dialect.counts_imported_keys
+        and client.server.settings.compat_mode.counts_imported_keys
         and migrations is not None
     ):
         if migrations.engine.ledger.slots_in(Phase.IMPORTING, Phase.COMPLETE) >> slot & 1:
@@ -311,8 +313,8 @@ def cluster_meet(client: Session, argv: list[bytes]) -> bytes:
     operations = cluster_operations(client)
     if len(argv) > 5:
         raise subcommand_syntax_error(argv)
-    invalid = client.server.settings.dialect.invalid_meet_port
-    checks_range = client.server.settings.dialect.names_port_out_of_range
+    invalid = client.server.settings.compat_mode.invalid_meet_port
+    checks_range = client.server.settings.compat_mode.names_port_out_of_range
     port = parse_integer(argv[3], invalid % (b"base", argv[3]))
     if checks_range and not 0 < port <= PORT_MAX:
         raise CommandError(b"ERR Port number is out of range")
@@ -347,7 +349,7 @@ def cluster_failover(client: Session, argv: list[bytes]) -> bytes:
         if _node_id(argv[-1]) != cluster_state(client).myself.node_id:
             return OK
         argv = argv[:-2]
-    if len(argv) > 3 and not client.server.settings.dialect.takes_several_failover_modes:
+    if len(argv) > 3 and not client.server.settings.compat_mode.takes_several_failover_modes:
         raise subcommand_syntax_error(argv)
     words = {word.lower() for word in argv[2:]}
     if not words <= {b"force", b"takeover"}:
@@ -507,7 +509,7 @@ _SLOT_STATS_HELP: Final = [
 
 @subcommand(b"close-cluster-link-on-packet-drop", 1)
 def _debug_close_link_on_packet_drop(client: Session, arguments: list[bytes]) -> bytes:
-    if not client.server.settings.dialect.closes_links_on_drop:
+    if not client.server.settings.compat_mode.closes_links_on_drop:
         raise subcommand_syntax_error([b"DEBUG", b"CLOSE-CLUSTER-LINK-ON-PACKET-DROP"])
     if client.server.cluster is not None:
         client.server.cluster.closes_link_on_drop = atoll(arguments[0]) != 0

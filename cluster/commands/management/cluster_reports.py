@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
-from cluster.compat.table import Dialect
+from cluster.compat.table import CompatMode
 from cluster.gossip.nodes import ClusterHealth
 from cluster.gossip.wire.messages import MESSAGE_NAMES, MessageType
 from cluster.net.hosts import is_loopback
@@ -39,9 +39,9 @@ _SHOWN_OF_NODE: Final = attrgetter(
 class Reporter:
     """The cluster's state together with the settings that CLUSTER SLOTS and SHARDS depend on."""
 
-    def __init__(self, state: ClusterState, dialect: Dialect, proto: Encoder) -> None:
+    def __init__(self, state: ClusterState, compat_mode: CompatMode, proto: Encoder) -> None:
         self.state = state
-        self.dialect = dialect
+        self.compat_mode = compat_mode
         self.proto = proto
         self.endpoint_type = EndpointType.IP
         self.is_tls = False
@@ -60,7 +60,7 @@ class Reporter:
         """Create a reporter for one client."""
         server = client.server
         replication = server.replication.state
-        reporter = cls(state, server.settings.dialect, client.encoder)
+        reporter = cls(state, server.settings.compat_mode, client.encoder)
         reporter.endpoint_type = EndpointType(server.settings.cluster_preferred_endpoint_type)
         reporter.is_tls = server.settings.tls_cluster
         reporter.my_replica_offset = 0 if has_foreign_data(server) else replication.replica_offset
@@ -87,7 +87,7 @@ class Reporter:
         return iter(sorted(runs, key=lambda entry: entry[0]))
 
     def _slot_run(self, run: SlotRange, owner: Node) -> bytes:
-        nodes = [owner, *filter(self._is_available, replicas_of(owner, self.dialect))]
+        nodes = [owner, *filter(self._is_available, replicas_of(owner, self.compat_mode))]
         return array([integer(run.start), integer(run.end), *map(self._endpoint, nodes)])
 
     def _is_available(self, replica: Node) -> bool:
@@ -116,7 +116,7 @@ class Reporter:
 
     def _zone(self, node: Node) -> list[bytes]:
         zone = node.profile.availability_zone
-        return [bulk(b"availability-zone"), _text(zone)] if zone and self.dialect.shows_zone else []
+        return [bulk(b"availability-zone"), _text(zone)] if zone and self.compat_mode.shows_zone else []
 
     # -- SHARDS ---------------------------------------------------------------------------------------------------
 
@@ -135,13 +135,15 @@ class Reporter:
         return array([self._shard(shard, members) for shard, members in listed if members])
 
     def _members(self, masters: list[Node]) -> list[Node]:
-        return [node for master in masters for node in (master, *replicas_of(master, self.dialect)) if node.has_address]
+        return [
+            node for master in masters for node in (master, *replicas_of(master, self.compat_mode)) if node.has_address
+        ]
 
     def _shard(self, masters: list[Node], members: list[Node]) -> bytes:
         # Every second edge is the slot after a range.
         bounds = [integer(edge - place % 2) for place, edge in enumerate(sorted(masters[0].slot_edges))]
         nodes = [self._details(self._as_told(node)) for node in members]
-        shard_id = [bulk(b"id"), _text(masters[0].shard_id)] if self.dialect.shows_shard_id else []
+        shard_id = [bulk(b"id"), _text(masters[0].shard_id)] if self.compat_mode.shows_shard_id else []
         return self.proto.map([bulk(b"slots"), array(bounds), bulk(b"nodes"), array(nodes), *shard_id])
 
     def _details(self, node: Node) -> bytes:
@@ -196,9 +198,9 @@ def topology(client: Session, state: ClusterState, *, as_shards: bool) -> bytes:
     return kept[1]
 
 
-def replicas_of(master: Node, dialect: Dialect) -> list[Node]:
+def replicas_of(master: Node, compat_mode: CompatMode) -> list[Node]:
     """Return a master's replicas in the order of replies. Valkey sorts them, so that all nodes give the same reply."""
-    return sorted(master.replicas, key=lambda node: node.node_id) if dialect.sorts_replicas else master.replicas
+    return sorted(master.replicas, key=lambda node: node.node_id) if compat_mode.sorts_replicas else master.replicas
 
 
 def links(state: ClusterState, proto: Encoder) -> bytes:
@@ -231,7 +233,7 @@ def _link(state: ClusterState, proto: Encoder, link: Link, node: Node) -> bytes:
     )
 
 
-def info_lines(state: ClusterState, dialect: Dialect) -> list[str]:
+def info_lines(state: ClusterState, compat_mode: CompatMode) -> list[str]:
     """Return the lines of CLUSTER INFO, in order."""
     nodes = list(state.nodes.values())
     owners = [node for node in nodes if node.slot_count]
@@ -250,7 +252,7 @@ def info_lines(state: ClusterState, dialect: Dialect) -> list[str]:
         f"cluster_slots_pfail:{slots_pfail}",
         f"cluster_slots_fail:{slots_fail}",
     ]
-    if dialect.counts_failed_nodes:
+    if compat_mode.counts_failed_nodes:
         for name, group in (("nodes", nodes), ("voting_nodes", owners)):
             lines.append(f"cluster_{name}_pfail:{sum(node.is_pfail for node in group)}")
             lines.append(f"cluster_{name}_fail:{sum(node.is_fail for node in group)}")
@@ -263,7 +265,7 @@ def info_lines(state: ClusterState, dialect: Dialect) -> list[str]:
             if counts[kind]:
                 lines.append(f"cluster_stats_messages_{name}_{direction}:{counts[kind]}")
         lines.append(f"cluster_stats_messages_{direction}:{sum(counts)}")
-    if dialect.counts_bus_bytes:
+    if compat_mode.counts_bus_bytes:
         for name, kinds in _BYTE_COUNTS.items():
             for direction, sizes in (("sent", state.bytes_sent), ("received", state.bytes_received)):
                 lines.append(f"cluster_stats_{name}_{direction}:{sum(sizes.get(kind, 0) for kind in kinds)}")

@@ -64,7 +64,7 @@ def cluster_setslot(client: Session, argv: list[bytes]) -> bytes | None:
     slots, action = parse_slots(argv[2]), argv[3].lower()
     refuse_during_move(client, zip(slots, slots, strict=True))
     end = 4 if action == b"stable" else 5
-    has_options = client.is_master_link or settings.dialect.replicates_setslot
+    has_options = client.is_master_link or settings.compat_mode.replicates_setslot
     if action not in _ACTIONS or len(argv) < end or (len(argv) > end and not has_options):
         raise CommandError(b"ERR Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP")
     node_id = "" if action == b"stable" else argv[4].decode("latin-1")
@@ -78,7 +78,7 @@ def cluster_setslot(client: Session, argv: list[bytes]) -> bytes | None:
         if action == b"node" and any(map(state.myself.owns, admitted)):
             operations.announce_durable_slots()
         effects = [effect for slot in admitted for effect in _ACTIONS[action](operations, slot, node_id, now_ms)]
-        if target is state.myself and action != b"node" and settings.dialect.setslot_refuses_myself:
+        if target is state.myself and action != b"node" and settings.compat_mode.setslot_refuses_myself:
             raise CommandError(b"ERR Target node is myself")
         return effects
 

@@ -116,5 +116,5 @@ def forbids_other_databases(client: Session) -> bool:
         server.cluster is not None
         and server.plain is None
         and server.settings.cluster_databases == 1
-        and not server.settings.dialect.has_cluster_databases
+        and not server.settings.compat_mode.has_cluster_databases
     )

@@ -17,7 +17,7 @@ from cluster import clock, errors
 from cluster.commands.encodings import reported_encoding
 from cluster.commands.management.debug_help import HELP
 from cluster.commands.management.table_statistics import describe_database, describe_table
-from cluster.compat.table import IN_ALL, IN_NEWER, Dialects
+from cluster.compat.table import IN_ALL, IN_NEWER, CompatModes
 from cluster.errors import CommandError
 from cluster.keyspace import digest, values
 from cluster.keyspace.effects import ReplicasOnly
@@ -38,11 +38,11 @@ if TYPE_CHECKING:
 
 Subcommand = Callable[[Session, list[bytes]], bytes | None]
 
-_SUBCOMMANDS: dict[bytes, tuple[range, Dialects, Subcommand]] = {}
+_SUBCOMMANDS: dict[bytes, tuple[range, CompatModes, Subcommand]] = {}
 
 
 def subcommand(
-    name: bytes, least: int, most: int | None = None, *, known: Dialects = IN_ALL
+    name: bytes, least: int, most: int | None = None, *, known: CompatModes = IN_ALL
 ) -> Callable[[Subcommand], Subcommand]:
     """Register ``DEBUG <name>`` with ``least`` to ``most`` arguments; without ``most`` exactly ``least``."""
 
@@ -334,7 +334,7 @@ def _sdslen(client: Session, arguments: list[bytes]) -> bytes:
 
 @subcommand(b"htstats", 1, _ANY)
 def _htstats(client: Session, arguments: list[bytes]) -> bytes:
-    if len(arguments) > (_ANY if client.server.settings.dialect.has_htstats_full else 1):
+    if len(arguments) > (_ANY if client.server.settings.compat_mode.has_htstats_full else 1):
         raise _UnknownSubcommand
     index = parse_integer(arguments[0])
     databases = client.db.keyspace.databases
@@ -345,7 +345,7 @@ def _htstats(client: Session, arguments: list[bytes]) -> bytes:
 
 @subcommand(b"htstats-key", 1, _ANY)
 def _htstats_key(client: Session, arguments: list[bytes]) -> bytes:
-    if len(arguments) > (_ANY if client.server.settings.dialect.has_htstats_full else 1):
+    if len(arguments) > (_ANY if client.server.settings.compat_mode.has_htstats_full else 1):
         raise _UnknownSubcommand
     value = client.db.lookup_for_write(arguments[0])
     if value is None:

@@ -9,7 +9,7 @@ from functools import lru_cache
 from typing import Any, Final
 
 from cluster import errors
-from cluster.compat.table import DIALECTS
+from cluster.compat.table import COMPAT_MODES
 from cluster.errors import CommandError
 from cluster.keyspace.glob import compile_glob
 from cluster.resp.encode import Encoder, array, bulk, bulk_array, integer, simple
@@ -54,10 +54,12 @@ def _info(client: Session, row: Command) -> bytes:
 
 
 @lru_cache(maxsize=_KEPT_REPLIES)
-def _encode_info(row: Command, subrows: tuple[Command, ...], proto: Encoder, dialect: str) -> bytes:
+def _encode_info(row: Command, subrows: tuple[Command, ...], proto: Encoder, compat_mode: str) -> bytes:
     name, arity, flags, first, last, step, categories, tips, specs, _subcommands = row.record
-    is_set = not subrows and DIALECTS[dialect].has_empty_set_of_subcommands
-    empty_or_array = proto.set([]) if is_set else array([_encode_info(each, (), proto, dialect) for each in subrows])
+    is_set = not subrows and COMPAT_MODES[compat_mode].has_empty_set_of_subcommands
+    empty_or_array = (
+        proto.set([]) if is_set else array([_encode_info(each, (), proto, compat_mode) for each in subrows])
+    )
     return array(
         [
             bulk(name.encode()),
@@ -119,19 +121,19 @@ def command_list(client: Session, argv: list[bytes]) -> bytes:
 
 @command("command|docs")
 def command_docs(client: Session, argv: list[bytes]) -> bytes:
-    proto, dialect = client.encoder, client.server.settings.compatible_with
+    proto, compat_mode = client.encoder, client.server.settings.compatible_with
     if len(argv) == 2:
         rows: list[Command] = list(client.server.commands.by_name.values())
     else:
         rows = [row for name in argv[2:] if (row := _find(client, name)) is not None]
-    pairs = [pair for row in rows if (pair := _encode_docs(row, _subrows(row), proto, dialect))]
+    pairs = [pair for row in rows if (pair := _encode_docs(row, _subrows(row), proto, compat_mode))]
     return proto.map_header(len(pairs)) + b"".join(pairs)
 
 
 @lru_cache(maxsize=_KEPT_REPLIES)
-def _encode_docs(row: Command, subrows: tuple[Command, ...], proto: Encoder, dialect: str) -> bytes:
+def _encode_docs(row: Command, subrows: tuple[Command, ...], proto: Encoder, compat_mode: str) -> bytes:
     """Encode the name and the documentation of a row; nothing if it has none."""
-    record = _doc_of(row, subrows, docs_of(dialect))
+    record = _doc_of(row, subrows, docs_of(compat_mode))
     return b"" if record is None else bulk(row.record[0].encode()) + _encode(proto, record)
 
 

@@ -87,7 +87,7 @@ def latency_latest(client: Session, argv: list[bytes]) -> bytes:
         [bulk(event), *map(integer, (*spikes.samples[-1], spikes.worst_ms, spikes.total_ms, spikes.count))]
         for event, spikes in client.server.latency.events.items()
     ]
-    return array([array(row[: client.server.settings.dialect.latency_latest_columns]) for row in rows])
+    return array([array(row[: client.server.settings.compat_mode.latency_latest_columns]) for row in rows])
 
 
 @command("latency|history")

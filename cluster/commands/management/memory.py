@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from cluster import errors
-from cluster.compat.table import IN_NEWER, IN_REDIS_7, IN_REDIS_8, IN_VALKEY, Dialects
+from cluster.compat.table import IN_NEWER, IN_REDIS_7, IN_REDIS_8, IN_VALKEY, CompatModes
 from cluster.errors import CommandError
 from cluster.keyspace.database import ENTRY_BYTES
 from cluster.keyspace.values import memory_bytes
@@ -23,13 +23,13 @@ _DEFAULT_SAMPLES = 5  # OBJ_COMPUTE_SIZE_DEF_SAMPLES
 _ALMOST_EMPTY_BYTES = 5 << 20
 _BIG_CLIENT_BYTES = 200 << 10
 _BIG_REPLICA_BYTES = 10 << 20
-_SHOWN: Final[dict[bytes, Dialects]] = {
+_SHOWN: Final[dict[bytes, CompatModes]] = {
     b"overhead.hashtable.slot-to-keys": IN_REDIS_7,
     b"allocator.muzzy": IN_NEWER,
     **dict.fromkeys((b"replica.fullsync.buffer", b"script.VMs"), IN_REDIS_8),
     **dict.fromkeys((b"replicas.repl.buffer", b"cluster.slot_import", b"cluster.slot_export"), IN_VALKEY),
 }
-"""The fields of MEMORY STATS that only some dialects have."""
+"""The fields of MEMORY STATS that only some compatibility modes have."""
 
 
 @command("memory|usage")
@@ -52,7 +52,7 @@ def memory_usage(client: Session, argv: list[bytes]) -> bytes:
 
 
 def _map(client: Session, fields: dict[bytes, int | float | bytes]) -> bytes:
-    """Encode the fields that the dialect has. Bytes are encoded already."""
+    """Encode the fields that the compatibility mode has. Bytes are encoded already."""
     proto = client.encoder
     parts: list[bytes] = []
     for name, value in fields.items():

@@ -212,7 +212,7 @@ def _next_slice(
                 break
             return _large_slice(key, steps_of(key, value, expire_at_ms, replace=migration.replace))
         if type(value) is not bytes and has_times(value) and migration.refusals.setdefault(key, 0):
-            payload = dump_value(value, settings, settings.dialect.family.other)
+            payload = dump_value(value, settings, settings.compat_mode.family.other)
         else:
             payload = dump_value(value, settings)
         keys.append(key)

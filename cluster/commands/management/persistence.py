@@ -26,7 +26,7 @@ def save(client: Session, argv: list[bytes]) -> bytes:
 
 @command("bgsave")
 def bgsave(client: Session, argv: list[bytes]) -> bytes:
-    if len(argv) == 2 and argv[1].lower() == b"cancel" and client.server.settings.dialect.has_bgsave_cancel:
+    if len(argv) == 2 and argv[1].lower() == b"cancel" and client.server.settings.compat_mode.has_bgsave_cancel:
         return _cancel_bgsave(client)
     scheduled = len(argv) == 2 and argv[1].lower() == b"schedule"
     if len(argv) > 1 and not scheduled:

@@ -30,7 +30,7 @@ def info(client: Session, argv: list[bytes]) -> bytes:
 @command("time")
 def time(client: Session, argv: list[bytes]) -> bytes:
     now_us, run = clock.unix_us(), client.server.scripting.current
-    if run is not None and client.is_script and client.server.settings.dialect.time_stands_still_in_scripts:
+    if run is not None and client.is_script and client.server.settings.compat_mode.time_stands_still_in_scripts:
         now_us = run.told_unix_us = run.told_unix_us or now_us
     return bulk_array([b"%d" % (now_us // 1_000_000), b"%d" % (now_us % 1_000_000)])
 
@@ -137,10 +137,10 @@ def shutdown(client: Session, argv: list[bytes]) -> bytes | None:
     """
     words = [word.lower() for word in argv[1:]]
     settings = client.server.settings
-    known = _REDIS_SHUTDOWN | {b"safe"} if settings.dialect.has_shutdown_safe else _REDIS_SHUTDOWN
+    known = _REDIS_SHUTDOWN | {b"safe"} if settings.compat_mode.has_shutdown_safe else _REDIS_SHUTDOWN
     if not set(words) <= known or {b"save", b"nosave"} <= set(words):
         raise CommandError(errors.SYNTAX)
-    if b"failover" in words and settings.refuses(settings.dialect.has_shutdown_failover):
+    if b"failover" in words and settings.refuses(settings.compat_mode.has_shutdown_failover):
         raise CommandError(errors.SYNTAX)
     stopping = client.server.stopping
     if b"abort" in words:

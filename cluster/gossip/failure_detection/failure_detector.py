@@ -36,7 +36,7 @@ COLLECTING_MS: Final = 1500
 
 def may_report(ctx: Context, node: Node) -> bool:
     """Return whether the suspicions of ``node`` count for the quorum."""
-    return node.is_master and (node.slot_count > 0 or not ctx.settings.dialect.reporter_needs_slots)
+    return node.is_master and (node.slot_count > 0 or not ctx.settings.compat_mode.reporter_needs_slots)
 
 
 def add_failure_report(ctx: Context, about: Node, reporter: Node) -> bool:

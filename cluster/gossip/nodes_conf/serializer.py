@@ -6,8 +6,9 @@ Units       Ping and pong times in lines are Unix milliseconds; in the state the
 
 A line: ``<id> <ip>:<port>@<bus port>[,<hostname>] <flags> <master id or -> <ping sent> <pong received> <config epoch>
 <link state> <slot or range> … [<slot>->-<id>] [<slot>-<-<id>]``; and one line ``vars currentEpoch 6 lastVoteEpoch 0``.
-Newer servers add fields such as ``,shard-id=<id>`` after the hostname. All are read, but only those of the dialect are
-written, because each server refuses others. Redis 7.0 has none; there the variable ``shardId`` holds this node's shard.
+Newer servers add fields such as ``,shard-id=<id>`` after the hostname. All are read, but only those of the
+compatibility mode are written, because each server refuses others. Redis 7.0 has none; there the variable ``shardId``
+holds this node's shard.
 """
 
 from __future__ import annotations
@@ -146,9 +147,9 @@ def format_nodes_conf(state: ClusterState, settings: Settings | None = None) -> 
 
 def _newer_fields(node: Node, settings: Settings | None) -> str:
     """Return the fields after the hostname, each with its comma."""
-    if settings is None or not settings.dialect.saves_node_name:
+    if settings is None or not settings.compat_mode.saves_node_name:
         return ""
-    names = Profile._fields if settings.dialect.saves_whole_profile else ("nodename",)
+    names = Profile._fields if settings.compat_mode.saves_whole_profile else ("nodename",)
     text = f",{'tcp' if settings.tls_cluster else 'tls'}-port={node.plain_port}"
     if node.profile != NO_PROFILE:
         values = {name.replace("_", "-"): str(getattr(node.profile, name) or "") for name in names}

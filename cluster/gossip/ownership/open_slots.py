@@ -56,7 +56,7 @@ def follow_claims(ctx: Context, claimant: Node) -> None:
     state = ctx.state
     if claimant.shard_id == state.myself.shard_id:
         return
-    if state.myself.is_replica or ctx.settings.dialect.closes_slots_by_gossip:
+    if state.myself.is_replica or ctx.settings.compat_mode.closes_slots_by_gossip:
         for slot in [slot for slot in state.migrating if state.owners[slot] is claimant]:
             state.set_migrating(slot, None)
     for target in dict.fromkeys(state.migrating.values()):
@@ -83,7 +83,7 @@ def take_released_slots(ctx: Context, source: Node, asked_ms: int) -> None:
     ``asked_ms`` is the time of the PING that the present message of ``source`` answers; 0: it is no answer.
     """
     state, myself = ctx.state, ctx.state.myself
-    takes_all = ctx.settings.dialect.closes_slots_by_gossip and not state.rules.commits_slots
+    takes_all = ctx.settings.compat_mode.closes_slots_by_gossip and not state.rules.commits_slots
     released = state.not_claimed if takes_all else state.not_claimed & state.awaited
     if not released or not myself.is_master or not source.is_master:
         return

@@ -203,7 +203,7 @@ def _may_migrate_to(ctx: Context, master: Node) -> bool:
 
 
 def _log_last_slot_gone(ctx: Context, successor: Node) -> None:
-    if ctx.settings.dialect.logs_empty_master:
+    if ctx.settings.compat_mode.logs_empty_master:
         text = f"My last slot was migrated to node {ctx.named(successor)} in shard {successor.shard_id}."
         ctx.log(LogLevel.NOTICE, f"{text} I am now an empty primary.")
 
@@ -293,7 +293,7 @@ def reconfigure_as_replica_of(ctx: Context, master: Node, *, is_successor: bool)
 
     ``is_successor``: that master was elected in this shard, and has its data.
     """
-    name = ctx.settings.dialect.new_master_in_log.format(node=ctx.named(master), shard=master.shard_id)
+    name = ctx.settings.compat_mode.new_master_in_log.format(node=ctx.named(master), shard=master.shard_id)
     ctx.log(LogLevel.WARNING, f"Configuration change detected. Reconfiguring myself as a replica of {name}")
     if ctx.state.myself.is_master and is_successor and master.slot_count:
         announce_successor(ctx, master)

@@ -1,9 +1,9 @@
 """The lines of CLIENT LIST (catClientInfoString in networking.c).
 
-The fields, their order and their meaning are those of the dialect. With Redis 7.0, lib-name and lib-ver follow if a
-client has set them. The sizes of unparsed input and unsent output are measured. There is no query buffer and no reply
-buffer for each client here: ``qbuf-free`` and ``rbs`` are the sizes that Redis's buffers would have. They grow with the
-client's traffic, and shrink while it is idle.
+The fields, their order and their meaning are those of the compatibility mode. With Redis 7.0, lib-name and lib-ver
+follow if a client has set them. The sizes of unparsed input and unsent output are measured. There is no query buffer
+and no reply buffer for each client here: ``qbuf-free`` and ``rbs`` are the sizes that Redis's buffers would have. They
+grow with the client's traffic, and shrink while it is idle.
 Units: bytes, whole seconds.
 """
 
@@ -43,7 +43,7 @@ def flags_of(client: Client) -> str:
         f"{'U' if client.is_unix else ''}"
         f"{'r' if client.readonly else ''}"
         f"{'e' if client.no_evict else ''}"
-        f"{'T' if client.no_touch and client.server.settings.dialect.has_client_fields_of_7_4 else ''}"
+        f"{'T' if client.no_touch and client.server.settings.compat_mode.has_client_fields_of_7_4 else ''}"
         f"{'I' if client.is_import_source else ''}"
     )
     return letters or "N"
@@ -56,9 +56,9 @@ def describe(client: Client, now_ms: int) -> str:
     usage = ClientUsage(client)
     idle_ms = now_ms - client.last_active_ms
     free_bytes = max(_QUERY_BUFFER_BYTES, client.large_value_bytes) if idle_ms <= _BUFFER_KEPT_MS else 0
-    dialect = client.server.settings.dialect
-    capabilities = f" capa={'r' if client.follows_redirects else ''}" if dialect.has_client_capa else ""
-    watched = f" watch={len(client.watching)}" if dialect.has_client_fields_of_7_4 else ""
+    compat_mode = client.server.settings.compat_mode
+    capabilities = f" capa={'r' if client.follows_redirects else ''}" if compat_mode.has_client_capa else ""
+    watched = f" watch={len(client.watching)}" if compat_mode.has_client_fields_of_7_4 else ""
     line = (
         f"id={client.id} addr={client.address} laddr={client.local_address} fd={client.fd}"
         f" name={client.name.decode('latin-1')} age={(now_ms - client.created_ms) // 1000}"
@@ -71,9 +71,9 @@ def describe(client: Client, now_ms: int) -> str:
         f" events={'rw' if client.wants_write else 'r'} cmd={client.last_command.decode('latin-1')}"
         f" user={client.user.name.decode('utf-8', 'surrogateescape')} redir={redirect_id} resp={client.encoder.version}"
     )
-    if client.lib_name or client.lib_version or dialect.has_client_fields_of_7_4:
+    if client.lib_name or client.lib_version or compat_mode.has_client_fields_of_7_4:
         line += f" lib-name={client.lib_name.decode('latin-1')} lib-ver={client.lib_version.decode('latin-1')}"
-    return line + dialect.last_client_fields.format(client) if dialect.last_client_fields else line
+    return line + compat_mode.last_client_fields.format(client) if compat_mode.last_client_fields else line
 
 
 def _reply_buffer_bytes(client: Client, idle_ms: int) -> int:

@@ -243,7 +243,7 @@ class Master(Kind):
             return None
         port = lenient_integer(arguments[1])
         if port is None or not 0 <= signed(port, 32) <= 65535:
-            raise ConfigError(settings.dialect.invalid_master_port)
+            raise ConfigError(settings.compat_mode.invalid_master_port)
         return MasterAddress(decode_text(host), signed(port, 32))
 
     def show(self, value: MasterAddress | None) -> bytes:

@@ -13,7 +13,7 @@ from typing import Final
 
 import attrs
 
-from cluster.compat.table import IN_ALL, IN_NEWER, IN_REDIS, IN_REDIS_7, IN_REDIS_8, IN_VALKEY, Dialects
+from cluster.compat.table import IN_ALL, IN_NEWER, IN_REDIS, IN_REDIS_7, IN_REDIS_8, IN_VALKEY, CompatModes
 from cluster.net.hosts import MEMBERS_MAX
 from cluster.node.config import checks
 from cluster.node.config.compound_value_types import (
@@ -36,11 +36,11 @@ from cluster.node.config.value_types import (
     ULONG_MAX,
     Choice,
     Choices,
-    ChoicesPerDialect,
+    ChoicesPerCompatMode,
     Kind,
     Notation,
     Number,
-    PerDialect,
+    PerCompatMode,
     Switch,
     Text,
 )
@@ -60,8 +60,8 @@ class Flag:
     DENY_LOADING: Final = 16  # CONFIG SET refuses it while a data set is being loaded.
     VOLATILE: Final = 32  # Setting the same value again counts as a change: the file it names may have changed.
     OWN: Final = 64  # Unknown to Redis. CONFIG REWRITE leaves it out at its default, so that Redis can read the file.
-    ASKED_BY_TOOLS: Final = 128  # CONFIG GET shows it by its full name in every dialect.
-    SET_FOR_TOOLS: Final = 256  # CONFIG SET takes it in every dialect, except with strict-compatibility.
+    ASKED_BY_TOOLS: Final = 128  # CONFIG GET shows it by its full name in every compatibility mode.
+    SET_FOR_TOOLS: Final = 256  # CONFIG SET takes it in every compatibility mode, except with strict-compatibility.
 
 
 class Effect(enum.Enum):
@@ -84,8 +84,8 @@ class Directive:
     """The old name, or "". CONFIG GET lists both names."""
     attribute: str
     """The name of the field in Settings."""
-    known: Dialects
-    """The dialects that have the directive."""
+    known: CompatModes
+    """The compatibility modes that have the directive."""
 
 
 NONE, IMMUTABLE, SENSITIVE, HIDDEN = Flag.NONE, Flag.IMMUTABLE, Flag.SENSITIVE, Flag.HIDDEN
@@ -108,7 +108,7 @@ def _row(
     effect: Effect = WORKS,
     alias: str = "",
     *,
-    known: Dialects = IN_ALL,
+    known: CompatModes = IN_ALL,
 ) -> Directive:
     return Directive(name, kind, flags, effect, alias, name.replace("-", "_"), known)
 
@@ -131,7 +131,7 @@ _SCORER = Choice(("bm25std", "bm25std.norm", "bm25std.tanh", "bm25", "tfidf", "t
 _PERMISSION = Choice(("no", "yes", "local"))
 _REDIS_SHUTDOWN = ("default", "save", "nosave", "now", "force")
 _VALKEY_SHUTDOWN = (*_REDIS_SHUTDOWN, "safe", "failover")
-_SHUTDOWN = ChoicesPerDialect(
+_SHUTDOWN = ChoicesPerCompatMode(
     Choices((*_REDIS_SHUTDOWN, "failover"), checks.shutdown_words, _REDIS_SHUTDOWN),
     IN_VALKEY,
     Choices(_VALKEY_SHUTDOWN, checks.shutdown_words, _VALKEY_SHUTDOWN),
@@ -139,7 +139,7 @@ _SHUTDOWN = ChoicesPerDialect(
 _MIB = 1 << 20
 _LOG_LEVELS = ("debug", "verbose", "notice", "warning")
 _LOADS = ("disabled", "on-empty-db", "swapdb")
-_DISKLESS_LOAD = PerDialect(Choice(_LOADS), IN_VALKEY, Choice((*_LOADS, "flush-before-load")))
+_DISKLESS_LOAD = PerCompatMode(Choice(_LOADS), IN_VALKEY, Choice((*_LOADS, "flush-before-load")))
 
 TABLE: Final[tuple[Directive, ...]] = (
     # Network
@@ -192,7 +192,7 @@ TABLE: Final[tuple[Directive, ...]] = (
     _row("daemonize", _SWITCH, IMMUTABLE),
     _row("supervised", Choice(("upstart", "systemd", "auto", "no")), IMMUTABLE),
     _row("pidfile", _OPTIONAL_TEXT, IMMUTABLE),
-    _row("loglevel", PerDialect(Choice(_LOG_LEVELS), IN_NEWER, Choice((*_LOG_LEVELS, "nothing")))),
+    _row("loglevel", PerCompatMode(Choice(_LOG_LEVELS), IN_NEWER, Choice((*_LOG_LEVELS, "nothing")))),
     _row("logfile", _TEXT, IMMUTABLE),
     _row("log-format", Choice(("legacy", "logfmt", "json")), known=IN_VALKEY),
     _row("log-timestamp-format", Choice(("legacy", "iso8601", "milliseconds")), known=IN_VALKEY),
@@ -290,7 +290,7 @@ TABLE: Final[tuple[Directive, ...]] = (
             )
         ),
     ),
-    _row("maxmemory-samples", PerDialect(_POSITIVE, IN_NEWER, Number(1, 64))),
+    _row("maxmemory-samples", PerCompatMode(_POSITIVE, IN_NEWER, Number(1, 64))),
     _row("maxmemory-eviction-tenacity", Number(0, 100)),
     _row("maxmemory-clients", Number(-100, LONG_MAX, Notation.MEMORY_OR_PERCENT)),
     _row("replica-ignore-maxmemory", _SWITCH, alias="slave-ignore-maxmemory"),
@@ -433,7 +433,7 @@ BY_NAME: Final[dict[bytes, Directive]] = {row.name.encode(): row for row in TABL
 }
 """The row of each name, old or new, in lower case."""
 
-LATER_NAMES: Final[dict[bytes, tuple[bytes, Dialects]]] = {
+LATER_NAMES: Final[dict[bytes, tuple[bytes, CompatModes]]] = {
     b"primaryauth": (b"masterauth", IN_VALKEY),
     b"primaryuser": (b"masteruser", IN_VALKEY),
     b"commandlog-execution-slower-than": (b"slowlog-log-slower-than", IN_VALKEY),
@@ -443,7 +443,7 @@ LATER_NAMES: Final[dict[bytes, tuple[bytes, Dialects]]] = {
     b"aof-rewrite-cpulist": (b"aof_rewrite_cpulist", IN_NEWER),
     b"bgsave-cpulist": (b"bgsave_cpulist", IN_NEWER),
 }
-"""Further names of directives, and the dialects that have them."""
+"""Further names of directives, and the compatibility modes that have them."""
 BY_NAME.update({later: BY_NAME[name] for later, (name, _known) in LATER_NAMES.items()})
 
 VALKEY_DEFAULTS: Final[dict[str, object]] = {

@@ -16,7 +16,7 @@ from typing import Final
 
 import attrs
 
-from cluster.compat.table import DIALECTS, REDIS_7_0, Dialect
+from cluster.compat.table import COMPAT_MODES, REDIS_7_0, CompatMode
 from cluster.errors import ConfigError
 from cluster.files.text_files import normalized_text
 from cluster.machine import MACHINE
@@ -62,16 +62,18 @@ def fatal(reason: str, line: ConfigLine | None = None) -> ConfigError:
     if line is not None:
         shown = decode_text(shown_line(line.text, line.arguments))
         where = f"Reading the configuration file, at line {line.number}\n>>> '{shown}'\n"
-    return ConfigError(f"{_heading(DIALECTS[REDIS_7_0])}{where}{reason}")
+    return ConfigError(f"{_heading(COMPAT_MODES[REDIS_7_0])}{where}{reason}")
 
 
-def with_version(error: ConfigError, dialect: Dialect) -> ConfigError:
-    """Return an error of :func:`fatal` with the version of a dialect, which is only known while the file is read."""
-    return ConfigError(str(error).replace(_heading(DIALECTS[REDIS_7_0]), _heading(dialect), 1))
+def with_version(error: ConfigError, compat_mode: CompatMode) -> ConfigError:
+    """Return an error of :func:`fatal` with the version of a compatibility mode, which is only known while the file is
+    read.
+    """
+    return ConfigError(str(error).replace(_heading(COMPAT_MODES[REDIS_7_0]), _heading(compat_mode), 1))
 
 
-def _heading(dialect: Dialect) -> str:
-    return f"\n*** FATAL CONFIG FILE ERROR ({dialect.word_before_version} {dialect.version}) ***\n"
+def _heading(compat_mode: CompatMode) -> str:
+    return f"\n*** FATAL CONFIG FILE ERROR ({compat_mode.word_before_version} {compat_mode.version}) ***\n"
 
 
 def expand(path: str) -> list[str]:

@@ -16,7 +16,7 @@ from functools import cache
 from typing import Any, Final
 
 from cluster.compat import module_directives
-from cluster.compat.table import DIALECTS
+from cluster.compat.table import COMPAT_MODES
 from cluster.errors import LOADING, CommandError, ConfigError, reason_of
 from cluster.keyspace.glob import compile_glob, is_pattern
 from cluster.machine import MACHINE
@@ -124,11 +124,11 @@ class Config:
         try:
             self._read_text(self._file_text(self.path) if self.path else b"", from_stdin, overrides)
         except ConfigError as error:
-            raise config_file.with_version(error, self.settings.dialect) from None
+            raise config_file.with_version(error, self.settings.compat_mode) from None
         self._user_lines = None
         self._warn_of_dropped_members()
         self._on_command_line = {line.arguments[0] for line in config_file.directives(overrides)}
-        for attribute, default in (VALKEY_DEFAULTS if self.settings.dialect.has_valkey_defaults else {}).items():
+        for attribute, default in (VALKEY_DEFAULTS if self.settings.compat_mode.has_valkey_defaults else {}).items():
             setattr(self._defaults, attribute, default)
             if attribute not in self._configured:
                 setattr(self.settings, attribute, default)
@@ -267,7 +267,7 @@ class Config:
     # --- One value ----------------------------------------------------------------------------------------------------
 
     def _offered(self, name: bytes) -> Directive | None:
-        """Return the row of a name in lower case that CONFIG SET takes although the dialect lacks it."""
+        """Return the row of a name in lower case that CONFIG SET takes although the compatibility mode lacks it."""
         row = BY_NAME.get(name)
         is_offered = row is not None and row.flags & Flag.SET_FOR_TOOLS and not self.settings.strict_compatibility
         return row if is_offered else None
@@ -309,21 +309,21 @@ class Config:
 
     def get(self, patterns: Sequence[bytes]) -> list[tuple[bytes, bytes]]:
         """Return name and value of each directive whose name, or old name, matches one of the patterns."""
-        dialect = self.settings.compatible_with
+        compat_mode = self.settings.compatible_with
         found: dict[bytes, tuple[bytes, bytes]] = {}
         for pattern in patterns:
             lower = pattern.lower()
             if not is_pattern(pattern):
                 row = BY_NAME.get(lower)
-                if row is not None and (row.flags & Flag.ASKED_BY_TOOLS or lower in _known(dialect)):
+                if row is not None and (row.flags & Flag.ASKED_BY_TOOLS or lower in _known(compat_mode)):
                     found.setdefault(lower, (pattern, self._shown(row)))  # The reply repeats the client's spelling.
                 continue
             # The names are in lower case. Only a class needs the slower match that ignores case.
             matches = compile_glob(pattern, ignore_case=True) if b"[" in pattern else compile_glob(lower)
-            for name in filter(matches, _listed(dialect)):
+            for name in filter(matches, _listed(compat_mode)):
                 if name not in found:
                     found[name] = name, self._shown(BY_NAME[name])
-        return sorted(found.values()) if self.settings.dialect.config_get_sorts else list(found.values())
+        return sorted(found.values()) if self.settings.compat_mode.config_get_sorts else list(found.values())
 
     def _shown(self, row: Directive) -> bytes:
         """Return a value for CONFIG GET. Tools ask cluster-databases for the databases in which to look for keys."""
@@ -507,17 +507,17 @@ _FILE_DIRECTIVES: Final[dict[bytes, tuple[range, Callable[[Config, list[bytes]],
 
 
 @cache
-def _known(dialect: str) -> dict[bytes, Directive]:
-    """Return the rows by the names that a dialect has."""
+def _known(compat_mode: str) -> dict[bytes, Directive]:
+    """Return the rows by the names that a compatibility mode has."""
     later = {name: known for name, (_former, known) in LATER_NAMES.items()}
-    return {name: row for name, row in BY_NAME.items() if dialect in later.get(name, row.known)}
+    return {name: row for name, row in BY_NAME.items() if compat_mode in later.get(name, row.known)}
 
 
 @cache
-def _listed(dialect: str) -> list[bytes]:
-    """Return the names that a pattern of CONFIG GET can find in a dialect."""
-    hidden = DIALECTS[dialect].hidden_directive
-    return [name for name, row in _known(dialect).items() if not row.flags & Flag.HIDDEN and row.name != hidden]
+def _listed(compat_mode: str) -> list[bytes]:
+    """Return the names that a pattern of CONFIG GET can find in a compatibility mode."""
+    hidden = COMPAT_MODES[compat_mode].hidden_directive
+    return [name for name, row in _known(compat_mode).items() if not row.flags & Flag.HIDDEN and row.name != hidden]
 
 
 def _working_directory() -> str:

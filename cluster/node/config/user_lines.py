@@ -23,7 +23,7 @@ class UserLines:
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
-        self._catalog = Catalog(read_records, settings.dialect)
+        self._catalog = Catalog(read_records, settings.compat_mode)
         self._names: set[bytes] = set()
 
     def check(self, arguments: Sequence[bytes]) -> None:

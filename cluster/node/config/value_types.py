@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import attrs
 
-from cluster.compat.table import Dialects
+from cluster.compat.table import CompatModes
 from cluster.errors import ConfigError
 from cluster.resp.parser import parse_length
 from cluster.resp.quoting import quote
@@ -258,28 +258,28 @@ class Choices(Kind):
 
 
 @attrs.frozen(eq=False, repr=False)
-class PerDialect(Kind):
-    """A single value whose words or bounds depend on the dialect."""
+class PerCompatMode(Kind):
+    """A single value whose words or bounds depend on the compatibility mode."""
 
     usual: Kind
-    dialects: Dialects
+    compat_modes: CompatModes
     other: Kind
-    """The kind in ``dialects``."""
+    """The kind in ``compat_modes``."""
 
     @property
     def label(self) -> str:
         return self.usual.label
 
     def parse(self, arguments: Sequence[bytes], settings: Settings, current: Any) -> Any:
-        kind = self.other if settings.compatible_with in self.dialects else self.usual
+        kind = self.other if settings.compatible_with in self.compat_modes else self.usual
         return kind.parse(arguments, settings, current)
 
     def show(self, value: Any) -> bytes:
         return self.usual.show(value)
 
 
-class ChoicesPerDialect(PerDialect):
-    """Any number of words from a list that depends on the dialect."""
+class ChoicesPerCompatMode(PerCompatMode):
+    """Any number of words from a list that depends on the compatibility mode."""
 
     takes_many = True
 

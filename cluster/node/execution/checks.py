@@ -135,7 +135,7 @@ class CommandChecks:
         if not client.authenticated and not flags & Flag.NO_AUTH and not server.acl.default.needs_no_password:
             return self._admit_guest(client, row, argv)
         if transaction is not None and flags & Flag.NO_MULTI:
-            raise self._rejected(row, server.settings.dialect.not_in_transaction.replace(b"{name}", row.name))
+            raise self._rejected(row, server.settings.compat_mode.not_in_transaction.replace(b"{name}", row.name))
         if not client.user.is_unrestricted:
             self._check_permission(client, row, argv)
 

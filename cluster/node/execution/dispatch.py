@@ -63,8 +63,8 @@ class Dispatcher:
         self._depth = 0
         self._batch: list[tuple[int, list[bytes]]] = []
         self._batch_writer: Session | None = None
-        self.replies_first = server.settings.dialect.replies_first
-        self._limits_whole_input = server.settings.dialect.limits_whole_input
+        self.replies_first = server.settings.compat_mode.replies_first
+        self._limits_whole_input = server.settings.compat_mode.limits_whole_input
 
     @property
     def is_in_transaction(self) -> bool:

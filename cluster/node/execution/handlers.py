@@ -147,7 +147,11 @@ class Handlers:
         blocked = session.blocked
         if blocked is None:
             session.commands_run += 1
-        if blocked is not None and blocked.kind in CLIENT_UNBLOCK_KINDS and server.settings.dialect.counts_after_wait:
+        if (
+            blocked is not None
+            and blocked.kind in CLIENT_UNBLOCK_KINDS
+            and server.settings.compat_mode.counts_after_wait
+        ):
             blocked.uncounted = row, elapsed_ns
         else:
             self.count(row, elapsed_ns)
@@ -203,7 +207,7 @@ class Handlers:
         """Record a command that took long enough for LATENCY, the slow log, or both."""
         server = self._server
         server.latency.note(b"fast-command" if row.flags & Flag.FAST else b"command", elapsed_us)
-        if session.blocked is not None and server.settings.dialect.counts_after_wait:
+        if session.blocked is not None and server.settings.compat_mode.counts_after_wait:
             return
         threshold_us = server.settings.slowlog_log_slower_than
         if elapsed_us >= threshold_us >= 0 and not row.flags & Flag.SKIP_SLOWLOG and not row.is_exec:

@@ -50,7 +50,7 @@ class ScriptRun:
         """The slot of the declared keys, or else of the first key used; None before any key is known."""
         self.began_ms = clock.monotonic_ms()
         self.told_unix_us = 0
-        """The first reply of TIME, in the dialects that repeat it; else 0."""
+        """The first reply of TIME, in the compatibility modes that repeat it; else 0."""
         self.targets = TO_ALL
         self.has_written = False
         self.is_killed = False
@@ -123,7 +123,10 @@ class ScriptCalls:
         server = self._server
         row = server.commands.resolve(argv)
         if row is None:
-            if server.settings.dialect.scripts_name_unknown_subcommand and server.commands.find(argv[0]) is not None:
+            if (
+                server.settings.compat_mode.scripts_name_unknown_subcommand
+                and server.commands.find(argv[0]) is not None
+            ):
                 raise self._refused(None, errors.unknown_subcommand(argv[0], argv[1]).message)
             raise self._refused(None, b"ERR Unknown Redis command called from script")
         if not row.accepts(len(argv)) or row.handler is None:
@@ -234,7 +237,7 @@ class ScriptCalls:
         if outcome is not Serve.HERE or server.pauses.closed_slots >> key_slot(keys[0]) & 1:
             raise self._refused(
                 row,
-                (_IN_DETAIL if server.settings.dialect.scripts_explain_cluster_refusals else _WHILE_DOWN)
+                (_IN_DETAIL if server.settings.compat_mode.scripts_explain_cluster_refusals else _WHILE_DOWN)
                 .get(outcome, _NOT_LOCAL)
                 .replace(b"{name}", row.name),
             )
@@ -256,7 +259,7 @@ class ScriptCalls:
     def _remember_keys(self, run: ScriptRun, called: Command, argv: list[bytes]) -> None:
         """Track the keys that a script reads: its caller may cache the result. Redis 7.0 tracks the declared keys."""
         self._server.tracking.remember_keys(run.caller, called, argv)
-        if not self._server.settings.dialect.tracks_declared_keys:
+        if not self._server.settings.compat_mode.tracks_declared_keys:
             return
         row = self._server.commands.find(run.argv[0])
         if row is not None:

@@ -68,7 +68,7 @@ class Scripting:
         self._evictable: OrderedDict[bytes, None] = OrderedDict()
         """The SHA1s of the scripts that may leave the cache, the least recently used first."""
         self._evictable_bytes = 0
-        self._encoders = encoders_of(server.settings.dialect)
+        self._encoders = encoders_of(server.settings.compat_mode)
         self._calls = ScriptCalls(server)
         self.call = self._calls.call
         self.functions: FunctionStore = FunctionStore(lambda store: LuaEngine(self, store, settings=server.settings))
@@ -109,7 +109,7 @@ class Scripting:
                 self._evictable_bytes -= len(body) + _ENTRY_BYTES
             return script
         try:
-            flags, header_size = read_script_header(body, self._server.settings.dialect)
+            flags, header_size = read_script_header(body, self._server.settings.compat_mode)
             self._make_room_in_lua(len(body))
             function = self.engine.compile(body[header_size:], "@user_script")
         except HeaderError as problem:
@@ -124,7 +124,7 @@ class Scripting:
         if for_eval:
             self._evictable[sha] = None
             self._evictable_bytes += len(body) + _ENTRY_BYTES
-            if 0 < self._server.settings.dialect.eval_scripts_max < len(self._evictable):
+            if 0 < self._server.settings.compat_mode.eval_scripts_max < len(self._evictable):
                 self.evict_script()
         return script
 
@@ -197,7 +197,7 @@ class Scripting:
         if is_sha:
             return ScriptFlag.COMPATIBLE
         try:
-            return read_script_header(script, self._server.settings.dialect)[0]
+            return read_script_header(script, self._server.settings.compat_mode)[0]
         except HeaderError:
             return ScriptFlag.COMPATIBLE
 
@@ -287,12 +287,12 @@ class Scripting:
                 return encoded
             case FailedOddly(message):
                 return self._refusal(
-                    self._server.settings.dialect.odd_script_failure % {b"name": run.name, b"text": message[:100]}
+                    self._server.settings.compat_mode.odd_script_failure % {b"name": run.name, b"text": message[:100]}
                 )
             case Failed(message, source, line, is_counted):
                 text = errors.quoted(message) if message is not None else b"ERR unknown error"
                 if source is not None and line is not None:
-                    text += self._server.settings.dialect.script_error_place % {
+                    text += self._server.settings.compat_mode.script_error_place % {
                         b"name": run.name,
                         b"source": source,
                         b"line": line,

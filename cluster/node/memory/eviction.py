@@ -208,7 +208,7 @@ class MemoryLimit:
         refused = bool((row.flags | flags) & Flag.DENYOOM)
         if client.transaction is not None and not row.ends_transaction:
             # Redis 7.0 has no other limit for the memory of a queue.
-            refused = refused or not self._server.settings.dialect.queues_at_maxmemory
+            refused = refused or not self._server.settings.compat_mode.queues_at_maxmemory
         if refused:
             row.rejected_calls += 1
             raise CommandError(errors.OOM)

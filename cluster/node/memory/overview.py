@@ -81,7 +81,7 @@ class MemoryOverview:
         self.clients = meter.clients_bytes()
         self.cluster_links = meter.links_bytes()
         self.indexes = meter.indexes_bytes()
-        shows_all = server.settings.dialect.shows_emptied_databases
+        shows_all = server.settings.compat_mode.shows_emptied_databases
         databases = [DatabaseOverhead(in_use[index]) for index in sorted(in_use)]
         self.databases = [database for database in databases if database.keys or shows_all]
         tables = sum(database.main_bytes + database.expires_bytes for database in self.databases)

@@ -146,7 +146,7 @@ def _add_cluster(page: Page, server: Server) -> None:
     """Add each line of CLUSTER INFO that begins with ``cluster_`` and has a number."""
     if server.cluster is None or server.bus is None:
         return
-    for line in [*info_lines(server.cluster, server.settings.dialect), *server.bus.token_info().split()]:
+    for line in [*info_lines(server.cluster, server.settings.compat_mode), *server.bus.token_info().split()]:
         field, _, value = line.partition(":")
         value = _NUMBERS.get(value, value)
         if field.startswith("cluster_") and value.isdecimal():

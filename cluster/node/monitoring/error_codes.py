@@ -40,4 +40,4 @@ _ABOVE_LIMIT: Final = {"leave out": _leave_out, "stop counting": _stop_counting,
 
 def code_above_limit(server: Server, code: bytes, is_of_script: bool) -> bytes | None:
     """Return the code under which an error with a new code counts while the table is full; None for no code."""
-    return _ABOVE_LIMIT[server.settings.dialect.errors_above_limit](server, code, is_of_script)
+    return _ABOVE_LIMIT[server.settings.compat_mode.errors_above_limit](server, code, is_of_script)

@@ -1,4 +1,4 @@
-"""INFO: the sections and fields of the dialect's server, in the same order (genRedisInfoString in server.c).
+"""INFO: the sections and fields of the compatibility mode's server, in the same order (genRedisInfoString in server.c).
 
 A section is a function that appends its lines to a text; the table at the end lists all sections. Values are
 measured. An f-string has no format specification here, because mypyc would then build all of its text slowly.
@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 from cluster import __version__, clock
 from cluster.acl.checks import Reason
 from cluster.commands.management.cluster_reports import info_lines
-from cluster.compat.table import IN_NEWER, IN_REDIS, IN_REDIS_8, IN_VALKEY, Dialects
+from cluster.compat.table import IN_NEWER, IN_REDIS, IN_REDIS_8, IN_VALKEY, CompatModes
 from cluster.compat.wording import calls_itself_valkey
 from cluster.keyspace.field_expiry import expiring_hashes
 from cluster.keyspace.reclaim import RECLAIMER
@@ -34,18 +34,18 @@ if TYPE_CHECKING:
 
 Section = Callable[["Server", list[str]], None]
 
-_SHOWN: Final[dict[str, Dialects]] = {
+_SHOWN: Final[dict[str, CompatModes]] = {
     "Threads": IN_REDIS_8,
     "Cluster Info": IN_VALKEY,
     "Debug": IN_NEWER,
     "sentinel_total_tilt": IN_VALKEY,
 }
-"""The sections, and the fields of a Sentinel, that only some dialects have."""
+"""The sections, and the fields of a Sentinel, that only some compatibility modes have."""
 _SCALES: Final = [10**places for places in range(7)]
 
 
 def is_shown(name: str, server: Server) -> bool:
-    """Return whether the server's dialect has a field of a Sentinel, or the section of this title."""
+    """Return whether the server's compatibility mode has a field of a Sentinel, or the section of this title."""
     if name == "Search":
         return bool(listed_modules(server))
     return name not in _SHOWN or server.settings.compatible_with in _SHOWN[name]
@@ -83,12 +83,14 @@ def _executable() -> str:
 
 
 def _server(server: Server, text: list[str]) -> None:
-    dialect = server.settings.compatible_with
+    compat_mode = server.settings.compatible_with
     uptime = (clock.monotonic_ms() - server.started_ms) // 1000
     settings, platform = server.settings, MACHINE.process.platform
-    text.append(f"redis_version:{settings.dialect.redis_version}\r\n")
-    if dialect in IN_VALKEY:
-        text.append(f"server_name:valkey\r\nvalkey_version:{settings.dialect.version}\r\nvalkey_release_stage:ga\r\n")
+    text.append(f"redis_version:{settings.compat_mode.redis_version}\r\n")
+    if compat_mode in IN_VALKEY:
+        text.append(
+            f"server_name:valkey\r\nvalkey_version:{settings.compat_mode.version}\r\nvalkey_release_stage:ga\r\n"
+        )
     text.append("redis_git_sha1:00000000\r\nredis_git_dirty:0\r\nredis_build_id:0\r\n")
     mode = "cluster" if server.cluster is not None else "sentinel" if server.config.sentinel_mode else "standalone"
     text.append(
@@ -98,7 +100,7 @@ def _server(server: Server, text: list[str]) -> None:
         "monotonic_clock:POSIX clock_gettime\r\n"
         f"multiplexing_api:{platform.polling_call}\r\n"
     )
-    if dialect in IN_REDIS:
+    if compat_mode in IN_REDIS:
         text.append("atomicvar_api:python-gil\r\n")
     text.append(
         "gcc_version:0.0.0\r\n"
@@ -112,7 +114,7 @@ def _server(server: Server, text: list[str]) -> None:
         f"hz:{settings.hz}\r\n"
         f"configured_hz:{settings.hz}\r\n"
     )
-    if dialect in IN_VALKEY:
+    if compat_mode in IN_VALKEY:
         text.append(f"clients_hz:{settings.hz}\r\n")
     text.append(
         f"lru_clock:{(clock.unix_ms() // 1000) & 0xFFFFFF}\r\n"
@@ -120,11 +122,11 @@ def _server(server: Server, text: list[str]) -> None:
         f"config_file:{server.config.path or ''}\r\n"
         "io_threads_active:0\r\n"
     )
-    if settings.availability_zone or settings.dialect.shows_zone:
+    if settings.availability_zone or settings.compat_mode.shows_zone:
         text.append(f"availability_zone:{settings.availability_zone}\r\n")
     if server.stopping.in_progress:
         text.append(f"shutdown_in_milliseconds:{server.stopping.remaining_ms()}\r\n")
-    if dialect in IN_NEWER:
+    if compat_mode in IN_NEWER:
         addresses = "".join([f",bind={address}" for address in settings.bind])
         if settings.port:
             text.append(f"listener0:name=tcp{addresses},port={settings.port}\r\n")
@@ -149,7 +151,7 @@ def _server(server: Server, text: list[str]) -> None:
 
 
 def _clients(server: Server, text: list[str]) -> None:
-    dialect = server.settings.compatible_with
+    compat_mode = server.settings.compatible_with
     connected = blocked = timed = subscribed = watching = input_bytes = output_bytes = 0
     for client in server.sessions.by_id.values():
         if client.replica is not None:
@@ -173,10 +175,10 @@ def _clients(server: Server, text: list[str]) -> None:
         f"blocked_clients:{blocked}\r\n"
         f"tracking_clients:{len(server.tracking.clients)}\r\n"
     )
-    if dialect in IN_NEWER:
+    if compat_mode in IN_NEWER:
         text.append(f"pubsub_clients:{subscribed}\r\nwatching_clients:{watching}\r\n")
     text.append(f"clients_in_timeout_table:{timed}\r\n")
-    if dialect in IN_NEWER:
+    if compat_mode in IN_NEWER:
         on_nokey = sum(any(each.if_gone for each in of_key) for of_key in server.blocking.waiters.values())
         text.append(
             f"total_watched_keys:{server.watches.key_count}\r\n"
@@ -185,7 +187,7 @@ def _clients(server: Server, text: list[str]) -> None:
         )
     if server.plain is not None:
         text.append(_lines(server.plain.admission.info()))
-    if dialect in IN_VALKEY:
+    if compat_mode in IN_VALKEY:
         reason, actions, remaining_ms = server.pauses.describe()
         text.append(
             f"paused_reason:{reason}\r\npaused_actions:{actions}\r\npaused_timeout_milliseconds:{remaining_ms}\r\n"
@@ -193,7 +195,7 @@ def _clients(server: Server, text: list[str]) -> None:
 
 
 def _memory(server: Server, text: list[str]) -> None:
-    dialect = server.settings.compatible_with
+    compat_mode = server.settings.compatible_with
     memory = overview(server)
     used, peak, startup, allocator = memory.used, memory.peak, memory.startup, memory.allocator
     total = MACHINE.process.platform.memory_bytes
@@ -214,7 +216,7 @@ def _memory(server: Server, text: list[str]) -> None:
         f"allocator_active:{allocator.active}\r\n"
         f"allocator_resident:{allocator.resident}\r\n"
     )
-    if dialect in IN_NEWER:
+    if compat_mode in IN_NEWER:
         text.append("allocator_muzzy:0\r\n")
     text.append(f"total_system_memory:{total}\r\ntotal_system_memory_human:{human(total)}\r\n")
     scripting = server.scripting
@@ -250,9 +252,9 @@ def _memory(server: Server, text: list[str]) -> None:
         f"mem_replication_backlog:{memory.backlog}\r\n"
         f"mem_total_replication_buffers:{memory.backlog + memory.replicas}\r\n"
     )
-    if dialect in IN_REDIS_8:
+    if compat_mode in IN_REDIS_8:
         text.append("mem_replica_full_sync_buffer:0\r\n")
-    if dialect in IN_VALKEY:
+    if compat_mode in IN_VALKEY:
         text.append("mem_replicas_repl_buffer:0\r\n")
     text.append(
         f"mem_clients_slaves:{memory.replicas}\r\n"
@@ -261,10 +263,10 @@ def _memory(server: Server, text: list[str]) -> None:
     )
     if memory.indexes:
         text.append(f"search_used_memory_indexes:{memory.indexes}\r\n")
-    if dialect in IN_VALKEY:
+    if compat_mode in IN_VALKEY:
         text.append("mem_cluster_slot_import:0\r\nmem_cluster_slot_export:0\r\n")
     text.append(f"mem_aof_buffer:{server.aof.buffer_bytes}\r\nmem_allocator:python\r\n")
-    if dialect in IN_NEWER:
+    if compat_mode in IN_NEWER:
         text.append("mem_overhead_db_hashtable_rehashing:0\r\n")
     text.append(
         "active_defrag_running:0\r\n"
@@ -274,7 +276,7 @@ def _memory(server: Server, text: list[str]) -> None:
 
 
 def _persistence(server: Server, text: list[str]) -> None:
-    dialect = server.settings.compatible_with
+    compat_mode = server.settings.compatible_with
     saving, loader = server.saving, server.loader
     saver = saving.saver
     child = saver.child
@@ -322,7 +324,7 @@ def _persistence(server: Server, text: list[str]) -> None:
         "module_fork_in_progress:0\r\n"
         "module_fork_last_cow_size:0\r\n"
     )
-    if dialect in IN_VALKEY:
+    if compat_mode in IN_VALKEY:
         text.append("slot_migration_fork_in_progress:0\r\n")
     if server.settings.appendonly:
         text.append(
@@ -354,7 +356,7 @@ def _threads(server: Server, text: list[str]) -> None:
 
 
 def _stats(server: Server, text: list[str]) -> None:
-    dialect = server.settings.compatible_with
+    compat_mode = server.settings.compatible_with
     statistics, keyspace, meters = server.statistics, server.keyspace, server.meters
     replication = server.replication.engine
     text.append(
@@ -366,7 +368,7 @@ def _stats(server: Server, text: list[str]) -> None:
         f"total_net_repl_input_bytes:{statistics.net_repl_input_bytes}\r\n"
         f"total_net_repl_output_bytes:{statistics.net_repl_output_bytes}\r\n"
     )
-    if dialect in IN_VALKEY:
+    if compat_mode in IN_VALKEY:
         text.append("total_net_cluster_slot_import_bytes:0\r\ntotal_net_cluster_slot_export_bytes:0\r\n")
     text.append(
         f"instantaneous_input_kbps:{_decimals(meters['input'].per_second() / 1024)}\r\n"
@@ -378,10 +380,10 @@ def _stats(server: Server, text: list[str]) -> None:
         f"sync_partial_ok:{replication.sync_partial_ok}\r\n"
         f"sync_partial_err:{replication.sync_partial_err}\r\n"
     )
-    if dialect in IN_REDIS_8:
+    if compat_mode in IN_REDIS_8:
         text.append(f"expired_subkeys:{keyspace.expired_fields}\r\n")
     text.append(f"expired_keys:{keyspace.expired_keys}\r\n")
-    if dialect in IN_VALKEY:
+    if compat_mode in IN_VALKEY:
         text.append(f"expired_fields:{keyspace.expired_fields}\r\n")
     text.append(
         "expired_stale_perc:0.00\r\n"
@@ -390,7 +392,7 @@ def _stats(server: Server, text: list[str]) -> None:
         f"evicted_keys:{keyspace.evicted_keys}\r\n"
         f"evicted_clients:{statistics.evicted_clients}\r\n"
     )
-    if dialect in IN_NEWER:
+    if compat_mode in IN_NEWER:
         text.append(f"evicted_scripts:{statistics.evicted_scripts}\r\n")
     current_us = server.memory_limit.current_exceeded_us()
     text.append(
@@ -422,7 +424,7 @@ def _stats(server: Server, text: list[str]) -> None:
         "io_threaded_reads_processed:0\r\n"
         "io_threaded_writes_processed:0\r\n"
     )
-    if dialect in IN_VALKEY:
+    if compat_mode in IN_VALKEY:
         text.append(
             "io_threaded_freed_objects:0\r\n"
             "io_threaded_accept_processed:0\r\n"
@@ -430,13 +432,13 @@ def _stats(server: Server, text: list[str]) -> None:
             "io_threaded_total_prefetch_batches:0\r\n"
             "io_threaded_total_prefetch_entries:0\r\n"
         )
-    if dialect in IN_NEWER:
+    if compat_mode in IN_NEWER:
         text.append(
             f"client_query_buffer_limit_disconnections:{statistics.query_limit_disconnections}\r\n"
             f"client_output_buffer_limit_disconnections:{statistics.output_limit_disconnections}\r\n"
         )
     text.append("reply_buffer_shrinks:0\r\nreply_buffer_expands:0\r\n")
-    if dialect in IN_NEWER:
+    if compat_mode in IN_NEWER:
         iterations, iterations_ns = meters["passes"].per_second(), meters["passes_ns"].per_second()
         text.append(
             f"eventloop_cycles:{statistics.iterations}\r\n"
@@ -449,7 +451,7 @@ def _stats(server: Server, text: list[str]) -> None:
             f"acl_access_denied_key:{statistics.denials.get(Reason.KEY, 0)}\r\n"
             f"acl_access_denied_channel:{statistics.denials.get(Reason.CHANNEL, 0)}\r\n"
         )
-    if dialect in IN_VALKEY:
+    if compat_mode in IN_VALKEY:
         text.append(
             f"acl_access_denied_tls_cert:0\r\nacl_access_denied_db:{statistics.denials.get(Reason.DATABASE, 0)}\r\n"
         )
@@ -518,7 +520,7 @@ def _cluster(server: Server, text: list[str]) -> None:
 
 
 def _cluster_info(server: Server, text: list[str]) -> None:
-    for line in info_lines(server.cluster, server.settings.dialect) if server.cluster is not None else ():
+    for line in info_lines(server.cluster, server.settings.compat_mode) if server.cluster is not None else ():
         text.append(f"{line}\r\n")
 
 
@@ -528,7 +530,7 @@ def _keyspace(server: Server, text: list[str]) -> None:
         count = database.count_visible()
         if count:
             expiring = server.keyspace.hidden.count_visible_expiring(database.table)
-            field = server.settings.dialect.expiring_hashes_field
+            field = server.settings.compat_mode.expiring_hashes_field
             hashes = field and field.format(expiring_hashes(database))
             text.append(f"db{index}:keys={count},expires={expiring},avg_ttl={database.avg_ttl_ms}{hashes}\r\n")
 

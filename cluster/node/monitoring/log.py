@@ -122,12 +122,12 @@ class Log:
     @property
     def redis_version(self) -> str:
         """The version that INFO reports."""
-        return self._settings.dialect.redis_version
+        return self._settings.compat_mode.redis_version
 
     @property
     def name_and_version(self) -> str:
-        """The server of the dialect and its version, as the second line of a start names them."""
-        return f"{self._settings.dialect.server_name.title()} version={self._settings.dialect.version}"
+        """The server of the compatibility mode and its version, as the second line of a start names them."""
+        return f"{self._settings.compat_mode.server_name.title()} version={self._settings.compat_mode.version}"
 
     def raw(self, text: str) -> None:
         """Log several lines without a prefix, at level notice, such as the logo."""

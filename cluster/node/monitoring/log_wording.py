@@ -106,5 +106,5 @@ def _with_other_words(text: str) -> str:
 
 
 def reworded_line(line: str, settings: Settings) -> str:
-    """Return a log line of Redis 7.0 in the words of the node's dialect."""
-    return _in_valkeys_words(line) if settings.dialect.has_valkey_words else line
+    """Return a log line of Redis 7.0 in the words of the node's compatibility mode."""
+    return _in_valkeys_words(line) if settings.compat_mode.has_valkey_words else line

@@ -48,10 +48,10 @@ class SlowLog:
 
     def add(self, client: Session, argv: list[bytes], amount: int) -> None:
         """Add a request of ``client``."""
-        if not self.max_entries and not client.server.settings.dialect.slowlog_uses_ids_while_off:
+        if not self.max_entries and not client.server.settings.compat_mode.slowlog_uses_ids_while_off:
             return
         run = client.server.scripting.current if client.is_script else None
-        if run is not None and client.server.settings.dialect.slowlog_names_script_caller:
+        if run is not None and client.server.settings.compat_mode.slowlog_names_script_caller:
             client = run.caller
         address = _NO_ADDRESS if client.is_script else client.address
         entry = SlowEntry(self._next_id, clock.system_unix_ms() // 1000, amount, shortened(argv), address, client.name)

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster import clock
-from cluster.compat.table import DIALECTS
+from cluster.compat.table import COMPAT_MODES
 from cluster.errors import CommandError
 from cluster.gossip.nodes import Node
 from cluster.gossip.state import ClusterState
@@ -50,18 +50,19 @@ _HELP: Final = [
 ]
 
 
-def with_sentinel(read_records: Callable[[str], list[Any]], dialect: str) -> list[Any]:
-    """Return the commands that ACL rules may name, and SENTINEL with the subcommands of every dialect's Sentinel.
+def with_sentinel(read_records: Callable[[str], list[Any]], compat_mode: str) -> list[Any]:
+    """Return the commands that ACL rules may name, and SENTINEL with the subcommands of every compatibility mode's
+    Sentinel.
 
     So the users of Sentinels carry over. SENTINEL is in no category, so ACL LIST names it only where a rule does.
     """
-    recorded = [record for name in DIALECTS for record in sentinel_records(name) if record[0] == "sentinel"]
+    recorded = [record for name in COMPAT_MODES for record in sentinel_records(name) if record[0] == "sentinel"]
     names = sorted({subrecord[0] for record in recorded for subrecord in record[9]})
 
     def record_of(name: str, subrecords: list[Any]) -> list[Any]:
         return [name, -2, [], 0, 0, 0, [], [], [], subrecords]
 
-    return [*read_records(dialect), record_of("sentinel", [record_of(name, []) for name in names])]
+    return [*read_records(compat_mode), record_of("sentinel", [record_of(name, []) for name in names])]
 
 
 def _row(name: str, arity: int, handler: Handler | None) -> Command:

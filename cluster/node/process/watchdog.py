@@ -35,7 +35,7 @@ class Watchdog:
             self._set_alarm(settings.watchdog_period)
         else:
             self.stop()
-            if settings.dialect.reports_stack_on_sigalrm:
+            if settings.compat_mode.reports_stack_on_sigalrm:
                 signal.signal(signal.SIGALRM, self._expired)
 
     def stop(self) -> None:
@@ -58,7 +58,7 @@ class Watchdog:
         say = self._server.log.from_handler
         settings = self._server.settings
         has_expired = settings.watchdog_period and not signal.getitimer(signal.ITIMER_REAL)[0]
-        is_sent = settings.dialect.reports_stack_on_sigalrm and not has_expired
+        is_sent = settings.compat_mode.reports_stack_on_sigalrm and not has_expired
         say("Received SIGALRM" if is_sent else "--- WATCHDOG TIMER EXPIRED ---")
         for entry in traceback.format_stack(frame):
             for line in entry.rstrip().splitlines():

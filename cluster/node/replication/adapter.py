@@ -196,7 +196,7 @@ class ReplicationAdapter:
         server = self._server
         cluster, info = server.cluster, order.info
         if cluster is not None and not cluster.rules.commits_slots:
-            field = OPEN_SLOTS_FIELD if server.settings.dialect.replicates_setslot else NOTED_SLOTS_FIELD
+            field = OPEN_SLOTS_FIELD if server.settings.compat_mode.replicates_setslot else NOTED_SLOTS_FIELD
             info = attrs.evolve(info, open_slots=open_slots.encode(cluster), open_slots_field=field)
         if order.is_streamed:
             started = server.sender.start_stream_snapshot(info, order.replicas, order.requirement)

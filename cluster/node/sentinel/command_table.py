@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.compat.table import DIALECTS
+from cluster.compat.table import COMPAT_MODES
 from cluster.sessions import documentation
 from cluster.sessions.registry import Command, CommandTable, Declaration, Handler, load_command_table, read_records
 
@@ -17,30 +17,32 @@ _FROM_NODE: Final = frozenset(
 )
 _ONLY_OF_NODES: Final = frozenset({"client|no-touch", "client|capa", "client|import-source"})
 _FOLDER: Final = Path(__file__).parent
-_TABLES: Final = {dialect: documentation.recorded_file(_FOLDER, "command_table", dialect) for dialect in DIALECTS}
+_TABLES: Final = {
+    compat_mode: documentation.recorded_file(_FOLDER, "command_table", compat_mode) for compat_mode in COMPAT_MODES
+}
 _TAKES_COORDINATED: Final = "sentinel|failover"
 
 
-def sentinel_records(dialect: str, *, is_strict: bool = False) -> list[Any]:
+def sentinel_records(compat_mode: str, *, is_strict: bool = False) -> list[Any]:
     """Return the metadata of all commands of a Sentinel. ACL rules may name exactly these commands."""
-    own: list[Any] = json.loads(_TABLES[dialect])
+    own: list[Any] = json.loads(_TABLES[compat_mode])
     for record in own[0][9]:
         if record[0] == _TAKES_COORDINATED and not is_strict:
             record[1] = -abs(record[1])
     shared = [
         [*record[:9], [subrecord for subrecord in record[9] if subrecord[0] not in _ONLY_OF_NODES]]
-        for record in read_records(dialect)
+        for record in read_records(compat_mode)
         if record[0] in _FROM_NODE
     ]
     return sorted([*shared, *own], key=lambda row: row[0])
 
 
-def build_command_table(handlers: Mapping[str, Handler], dialect: str, *, is_strict: bool = False) -> CommandTable:
+def build_command_table(handlers: Mapping[str, Handler], compat_mode: str, *, is_strict: bool = False) -> CommandTable:
     """Return the command table. Commands without a handler in ``handlers`` use the node's."""
     documentation.add_folder(_FOLDER)
-    of_node = load_command_table(dialect)
+    of_node = load_command_table(compat_mode)
     rows = []
-    for record in sentinel_records(dialect, is_strict=is_strict):
+    for record in sentinel_records(compat_mode, is_strict=is_strict):
         row = of_node.find(record[0].encode())
         if row is None or record[0] in handlers:
             declaration = Declaration() if row is None else row.declaration

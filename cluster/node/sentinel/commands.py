@@ -262,7 +262,7 @@ class SentinelCommands:
         return self._operate_and_save(lambda operations: operations.set_options(decode_text(argv[2]), words))
 
     def config(self, client: Session, argv: list[bytes]) -> bytes:
-        if client.server.settings.dialect.sentinel_config_takes_many:
+        if client.server.settings.compat_mode.sentinel_config_takes_many:
             return self._config_of_many(client, argv)
         word = argv[2].lower()
         if word == b"set" and len(argv) == 5:

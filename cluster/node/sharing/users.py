@@ -125,7 +125,10 @@ class SharedUsers(SharedKind):
         return names
 
     def _parse(self, name: bytes, value: bytes) -> User:
-        """Return the user of a record. A node of another dialect may name commands that do not exist here."""
+        """Return the user of a record.
+
+        A node of another compatibility mode may name commands that do not exist here.
+        """
         user = User.create(name, self._acl.catalog)
         try:
             for rule in merge_selectors(value.split(b" ")):

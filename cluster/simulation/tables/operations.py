@@ -125,7 +125,7 @@ CHORES: Final = {
         weight=1.5,
         moments="until {x} switched-on 500",
     ),
-    # Only Valkey's dialect can shorten the minute for which the other nodes ban a forgotten id.
+    # Only Valkey's compatibility mode can shorten the minute for which the other nodes ban a forgotten id.
     "forget-member": Chore(
         "send all CONFIG SET cluster-blacklist-ttl 1; name any-member =f; hurry 400; wait 0..100;"
         "send master-of-f|shard-of-f CLUSTER FORGET id:f; wait 100..1100; end-faults; introduce f; wait 1000;"
@@ -187,7 +187,8 @@ CHORES: Final = {
         weight=0.7,
     ),
     "sure-move": _move("migrate; heal; expect-moved", weight=0),
-    # In the newer dialects, FORGET spreads. Once all nodes have forgotten the target, only MEET brings it back.
+    # In the newer compatibility modes, FORGET spreads. Once all nodes have forgotten the target, only MEET brings it
+    # back.
     "forgetful-move": _move(
         f"migrate; {_IN_A_MOVE}; send source CLUSTER FORGET id:target; {_MOVED}; end-faults; wait 2000;"
         "introduce nodes; call-operator",

@@ -1,7 +1,7 @@
 """The words that rows give and need, with their meaning.
 
-A row may also need the name of another row, or of a dialect. tests/simulation/test_generator.py refuses all other
-words.
+A row may also need the name of another row, or of a compatibility mode. tests/simulation/test_generator.py refuses all
+other words.
 """
 
 from typing import Final

@@ -13,16 +13,16 @@ from tests.support.engines import EngineHarness, logged, node_id, receivers
 AS_MASTER = {"master_id": None, "flags": NodeFlags.MASTER, "config_epoch": 9, "current_epoch": 9}
 
 
-def shards(dialect: str = "valkey-9.1", **settings: object) -> EngineHarness:
+def shards(compat_mode: str = "valkey-9.1", **settings: object) -> EngineHarness:
     """Return this node with the slots 0 and 1, and a master "a" with 2 and 3, whose replica is "b"."""
-    node = EngineHarness(slots=[0, 1], epoch=1, compatible_with=dialect, **settings)
+    node = EngineHarness(slots=[0, 1], epoch=1, compatible_with=compat_mode, **settings)
     node.peer("b", of=node.peer("a", slots=[2, 3], epoch=2))
     return node
 
 
-@pytest.mark.parametrize("dialect", ["valkey-9.1", "redis-7.0"])
-def test_the_source_follows_a_failover_of_the_target(dialect: str) -> None:
-    node = shards(dialect)
+@pytest.mark.parametrize("compat_mode", ["valkey-9.1", "redis-7.0"])
+def test_the_source_follows_a_failover_of_the_target(compat_mode: str) -> None:
+    node = shards(compat_mode)
     node.do(node.engine.operations.set_slot_migrating(0, node_id("a"), node.now_ms))
 
     node.hear(node.find("b"), MessageType.PONG, **AS_MASTER)

@@ -101,9 +101,9 @@ def test_growth_that_cannot_be_seen_from_its_arguments_is_measured_before_the_ne
         assert client.ask("EXISTS", "k") == b":0\r\n"
 
 
-@pytest.mark.parametrize("dialect", ["redis-8.0", "valkey-9.1"])
-def test_newer_dialects_run_a_transaction_that_needs_no_memory(dialect: str) -> None:
-    with ServerHarness(compatible_with=dialect) as bench:
+@pytest.mark.parametrize("compat_mode", ["redis-8.0", "valkey-9.1"])
+def test_newer_compat_modes_run_a_transaction_that_needs_no_memory(compat_mode: str) -> None:
+    with ServerHarness(compatible_with=compat_mode) as bench:
         client = bench.connect()
         client.ask("RPUSH", "jobs", "first", "second")
         client.pipeline(("MULTI",), ("SET", "k", "v"))

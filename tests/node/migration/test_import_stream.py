@@ -84,12 +84,12 @@ def target(tmp_path: Path) -> Iterator[Node]:
         yield Node(bench)
 
 
-@pytest.mark.parametrize("dialect", IN_ALL)
-def test_every_write_and_every_type_arrive_with_the_documented_rights(dialect: str) -> None:
+@pytest.mark.parametrize("compat_mode", IN_ALL)
+def test_every_write_and_every_type_arrive_with_the_documented_rights(compat_mode: str) -> None:
     flushes = (b"FLUSHDB", b"FLUSHALL", b"SWAPDB")
     requests = [request for request in REQUESTS if request[0] not in flushes]
     later = [tuple(request.split()) for request in LATER_WRITES.strip().replace("\n", ";").split(";")]
-    settings = {"compatible_with": dialect, "enable_debug_command": "yes"}
+    settings = {"compatible_with": compat_mode, "enable_debug_command": "yes"}
     with ServerHarness(**settings) as first, ServerHarness(**settings) as second, ServerHarness(**settings) as third:
         source, stream, snapshot = Node(first), list[bytes](), list[bytes]()
         writes = SlotWrites(source.server.commands, reraise)

@@ -215,8 +215,8 @@ def test_a_panic_ends_the_process_by_exit_or_by_abort(exits: bool, status: int) 
         ("+monitor master mymaster 10.0.0.1 6379", "+monitor master mymaster 10.0.0.1 6379"),
     ],
 )
-def test_lines_have_the_words_of_the_dialect(tmp_path: Path, line: str, in_valkey: str) -> None:
-    for dialect, expected in {"redis-7.0": line, "redis-8.0": line, "valkey-9.1": in_valkey}.items():
-        Log(Settings(logfile=str(tmp_path / dialect), compatible_with=dialect)).notice(line)
+def test_lines_have_the_words_of_the_compat_mode(tmp_path: Path, line: str, in_valkey: str) -> None:
+    for compat_mode, expected in {"redis-7.0": line, "redis-8.0": line, "valkey-9.1": in_valkey}.items():
+        Log(Settings(logfile=str(tmp_path / compat_mode), compatible_with=compat_mode)).notice(line)
 
-        assert (tmp_path / dialect).read_text().endswith(f" * {expected}\n")
+        assert (tmp_path / compat_mode).read_text().endswith(f" * {expected}\n")

@@ -103,11 +103,11 @@ def use_all_features(master: Server, nodes: list[Server]) -> None:
 
 
 @contextlib.contextmanager
-def cluster_with_all_features(dialect: str) -> Iterator[DurableCluster]:
+def cluster_with_all_features(compat_mode: str) -> Iterator[DurableCluster]:
     cluster = DurableCluster(
         create="none",
         cluster_replicas=2,
-        compatible_with=dialect,
+        compatible_with=compat_mode,
         appendonly="yes",
         cluster_token="a-token-that-is-long-enough-for-the-bus",
         cluster_share_users="yes",
@@ -130,9 +130,9 @@ def cluster_with_all_features(dialect: str) -> Iterator[DurableCluster]:
         yield cluster
 
 
-@pytest.mark.parametrize("dialect", ["redis-7.0", "redis-8.0", "valkey-9.1"])
-def test_the_reports_of_a_cluster_and_of_its_plain_ports(dialect: str) -> None:
-    with cluster_with_all_features(dialect) as cluster:
+@pytest.mark.parametrize("compat_mode", ["redis-7.0", "redis-8.0", "valkey-9.1"])
+def test_the_reports_of_a_cluster_and_of_its_plain_ports(compat_mode: str) -> None:
+    with cluster_with_all_features(compat_mode) as cluster:
         master = cluster.elected()
         assert {"durable_position", "cluster_token", "cluster_members_state"} <= master.cluster_info().keys()
         for node in cluster.nodes:

@@ -102,7 +102,7 @@ def test_a_restart_takes_no_alarm_along() -> None:
         assert node.running
 
 
-def test_a_newer_dialect_logs_its_place_on_request() -> None:
+def test_a_newer_compat_mode_logs_its_place_on_request() -> None:
     with OurNode(compatible_with="redis-8.0") as node:
         eventually(lambda: "Ready to accept connections" in node.log_text())
         os.kill(node.pid, signal.SIGALRM)

@@ -53,9 +53,9 @@ def pretend(patch: pytest.MonkeyPatch, number: int) -> None:
     time.tzset()
 
 
-def shown(dialect: str) -> dict[str, Any]:
+def shown(compat_mode: str) -> dict[str, Any]:
     """Return the reports, the metrics and the files of a node that has done some work. One file is its log."""
-    world = World(1, nodes=1, compatible_with=dialect, logfile="log", metrics_port=9121, appendonly=True)
+    world = World(1, nodes=1, compatible_with=compat_mode, logfile="log", metrics_port=9121, appendonly=True)
     node = world.nodes[0]
     world.run(500)
     node.command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
@@ -75,13 +75,13 @@ def shown(dialect: str) -> dict[str, Any]:
     return reports | node.disk.files(DIR) | {"metrics": metrics.splitlines()}
 
 
-@pytest.mark.parametrize("dialect", IN_ALL)
+@pytest.mark.parametrize("compat_mode", IN_ALL)
 @pytest.mark.slow
-def test_a_seed_gives_the_same_reports_and_files_in_any_process(patch: pytest.MonkeyPatch, dialect: str) -> None:
+def test_a_seed_gives_the_same_reports_and_files_in_any_process(patch: pytest.MonkeyPatch, compat_mode: str) -> None:
     pretend(patch, 1)
-    first = shown(dialect)
+    first = shown(compat_mode)
     pretend(patch, 2)
-    assert shown(dialect) == first
+    assert shown(compat_mode) == first
 
 
 def test_a_node_counts_only_the_values_that_it_has_freed_itself() -> None:

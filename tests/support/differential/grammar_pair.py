@@ -49,7 +49,11 @@ class GrammarPair(Pair):
         """
         if re.search(rb"(?i)sadd \S* .*[^-\d ]", b" ".join(request)):
             return False
-        if self.dialect == REDIS_7_0 and request[0].lower().endswith(b"scan") and b"count" in map(bytes.lower, request):
+        if (
+            self.compat_mode == REDIS_7_0
+            and request[0].lower().endswith(b"scan")
+            and b"count" in map(bytes.lower, request)
+        ):
             return False
         if request[0].lower() not in (b"sort", b"sort_ro") or len(request) < 2:
             return True

@@ -161,8 +161,8 @@ class Side:
 class Pair(BothServers):
     """A node of this package and a real server, with connections to both."""
 
-    def __init__(self, *, cluster: bool = False, followed: bool = True, dialect: str = REDIS_7_0) -> None:
-        super().__init__(cluster=cluster, dialect=dialect, **_SETTINGS)
+    def __init__(self, *, cluster: bool = False, followed: bool = True, compat_mode: str = REDIS_7_0) -> None:
+        super().__init__(cluster=cluster, compat_mode=compat_mode, **_SETTINGS)
         self._followed = followed
         self.sides: list[Side] = []
         self._dirty_before = [0, 0]
@@ -342,14 +342,14 @@ class Pair(BothServers):
         side.observer.ask(b"DEL", _MARKER)
         side.feed.read_until(encode(b"DEL", _MARKER))
         commands = split_stream(stream)
-        if self.dialect == REDIS_7_0:
+        if self.compat_mode == REDIS_7_0:
             first_words = [command.split(b"\r\n")[2:10:2] for command in commands]
             commands = [commands[index] for index in corrections.needed_by_redis_7(first_words)]
         return normalise.stream(commands)
 
     def same(self, what: str, ours: object, theirs: object) -> None:
         """Assert that two values are equal. The failure message lists all requests of the run."""
-        if ours != theirs and self.dialect == REDIS_7_0:
+        if ours != theirs and self.compat_mode == REDIS_7_0:
             assume(not corrections.NEW_REFUSAL.search(repr(ours)))
             ours, theirs = corrections.without_counters(ours), corrections.without_counters(theirs)
         assert ours == theirs, self.story(f"{what} differ:\n  ours:   {ours!r:.2000}\n  theirs: {theirs!r:.2000}")

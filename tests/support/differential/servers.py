@@ -12,9 +12,9 @@ from tests.support.waiting import eventually
 REAL_KIND: dict[str, Kind] = {REDIS_7_0: "real", REDIS_8_0: "redis-8.0", VALKEY_9_1: "valkey-9.1"}
 
 
-def both_servers(dialect: str, **directives: Any) -> list[Server]:
+def both_servers(compat_mode: str, **directives: Any) -> list[Server]:
     """Create a node and the real server that it must answer like, without starting them."""
-    return [OurNode(compatible_with=dialect, **directives), make_server(REAL_KIND[dialect], **directives)]
+    return [OurNode(compatible_with=compat_mode, **directives), make_server(REAL_KIND[compat_mode], **directives)]
 
 
 def release_of(server: Server) -> str:
@@ -29,10 +29,10 @@ class BothServers:
     Active expiry is off. So both delete an expired key at the same step, when a command accesses it.
     """
 
-    def __init__(self, *, cluster: bool = False, dialect: str = REDIS_7_0, **directives: Any) -> None:
+    def __init__(self, *, cluster: bool = False, compat_mode: str = REDIS_7_0, **directives: Any) -> None:
         self.cluster = cluster
-        self.dialect = dialect
-        self.servers = both_servers(dialect, cluster=cluster, **directives)
+        self.compat_mode = compat_mode
+        self.servers = both_servers(compat_mode, cluster=cluster, **directives)
 
     def __enter__(self) -> Self:
         try:

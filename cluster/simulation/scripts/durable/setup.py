@@ -6,7 +6,7 @@ PATIENT: Final = "set cluster-node-timeout 15000"
 """The story ends before any node timeout."""
 IN_MEMORY: Final = "set appendonly no; set save ''"
 VALKEY: Final = "set compatible-with valkey-9.1"
-"""Only this dialect has CLUSTER REPLICATE NO ONE, and can shorten the hearing before a takeover."""
+"""Only this compatibility mode has CLUSTER REPLICATE NO ONE, and can shorten the hearing before a takeover."""
 
 
 def beginning(*settings: str, shards: str = "3:yes") -> str:
