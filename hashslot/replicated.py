@@ -238,7 +238,7 @@ class Sentinel(Replication):
             successors_among([replica])  # The Sentinels may choose any replica.
         sentinel = next(node for node in self.sentinels if node.is_reachable)
         self._order(
-            lambda: self._order_failover(sentinel),
+            lambda: self._request_failover(sentinel),
             lambda: self._master_port(sentinel) != master.port,  # Until then, the failover can still be undone.
             f"a replica to take over from {master!r}",
         )
@@ -259,7 +259,7 @@ class Sentinel(Replication):
     def _agrees_on_roles(self) -> bool:
         return len(self._writable()) < 2 or not any(node.is_reachable for node in self.sentinels)
 
-    def _order_failover(self, sentinel: Server) -> None:
+    def _request_failover(self, sentinel: Server) -> None:
         """Order a failover as soon as the Sentinel has recent news of the replicas: it refuses before."""
 
         def is_accepted() -> bool:
@@ -314,7 +314,7 @@ class Sentinel(Replication):
         if len(sentinels) > self.sentinel_count // 2:
             port = self._master_port(sentinels[0])
             if port in [node.port for node in lost] and any(node not in lost for node in self._reachable()):
-                self._order_failover(sentinels[0])
+                self._request_failover(sentinels[0])
 
     def _is_ok(self) -> bool:
         if not super()._is_ok():

@@ -108,8 +108,8 @@ class Election:
         if ctx.state.manual.accepts_loss and self.takeover.decide():
             self._take_over()
             return
-        is_ordered = ctx.state.manual.can_start
-        if shard.leads or shard.fence_reason or not (is_ordered or self.misses_master()):
+        is_manual = ctx.state.manual.can_start
+        if shard.leads or shard.fence_reason or not (is_manual or self.misses_master()):
             self._asked, self._attempts, self._complain_ms, self._ballot_until_ms = None, 0, 0, 0
             self._content_ms = ctx.now_ms
         elif shard.shard_config.members == (shard.my_id,) and self._is_eligible():
@@ -122,7 +122,7 @@ class Election:
                 self._collect(Kind.PRE_VOTE_RESPONSE)
                 # A node that cannot be elected polls too: a master answers it, and so does a node with a later shard
                 # configuration.
-                shard.tell(shard.peers(), Kind.PRE_VOTE, is_ordered=is_ordered)
+                shard.tell(shard.peers(), Kind.PRE_VOTE, is_manual=is_manual)
             elif self._asked == (Kind.VOTE, shard.term):
                 self._request_votes()
 
@@ -302,14 +302,14 @@ class Election:
     def on_pre_vote(self, sender: Node, note: ShardMessage) -> None:
         """Tell a node whether it would get this node's vote."""
         shard, commits = self._shard, self._commits
-        if sender is self._ctx.state.myself.master and note.term == shard.term and not note.is_ordered:
+        if sender is self._ctx.state.myself.master and note.term == shard.term and not note.is_manual:
             shard.heard_ms = 0  # The master has restarted or resigned.
             self._has_master_stepped_down = True
             if note.position < shard.position:
                 shard.returned_ms = 0  # That master cannot be elected.
         if shard.members_since <= note.position < shard.shard_config.position:
             shard.send([sender], ShardMessage(Kind.MEMBERS, shard.term, shard.shard_config, shard.members_since))
-        if note.is_ordered:
+        if note.is_manual:
             if not shard.leads:  # A master answers with LEAD.
                 shard.tell([sender], Kind.STATUS, has_data=shard.has_data or shard.is_loading)
             is_open = not shard.leads or commits.committed >= commits.needed_index()

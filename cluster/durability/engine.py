@@ -28,7 +28,7 @@ from cluster.durability.identities import KEY_MESSAGE, Identities
 from cluster.durability.invariants import Invariants
 from cluster.durability.lineage import Lineage, is_unused, with_past
 from cluster.durability.members import Members
-from cluster.durability.mode_changes import Orders
+from cluster.durability.mode_changes import ModeChanges
 from cluster.durability.records import Kind, ShardConfig, ShardMessage, decode_shard_message
 from cluster.durability.shard import MODULE_ID, Shard
 from cluster.durability.shard_configs import ShardConfigs
@@ -81,7 +81,7 @@ class Durability:
         self.shard = Shard(ctx, replication)
         self.commits = Commits(self.shard)
         self.identities = Identities(self.shard, self.commits, secret)
-        self.orders = Orders(self.shard, self.commits, self.identities)
+        self.mode_changes = ModeChanges(self.shard, self.commits, self.identities)
         self.files = Files(self.shard, self.commits)
         self._election = Election(self.shard, self.commits)
         self.lineage = Lineage(self.shard, self.commits, self._election.takeover, self._election.misses_master)
@@ -248,7 +248,7 @@ class Durability:
             # Without a replica it begins only to replace the record of an end, which a restart would obey.
             has_reason = state.myself.replicas or (shard.has_ended and state.myself.slot_count)
             is_ready = state.myself.is_master and has_reason and state.health is ClusterHealth.OK
-            if not is_ready or shard.wanted_mode == "no" or self.orders.unready_replica() is not None:
+            if not is_ready or shard.wanted_mode == "no" or self.mode_changes.unready_replica() is not None:
                 return
             shard.log("this master begins durable writes.")
             shard_id = new_node_id(self._ctx.rng)
@@ -276,7 +276,7 @@ class Durability:
         if self.shard.has_ended:
             self.shard.tell([node for node in self._ctx.state.myself.replicas if node.rules.is_durable], Kind.NEWS)
         self._warn_of_ignored_mode()
-        if not self.is_wanted and not self.orders.are_waiting:
+        if not self.is_wanted and not self.mode_changes.are_waiting:
             return
         self._follow_orders()
         self._foreign_id = self.foreign_node_id()

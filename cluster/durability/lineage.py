@@ -210,7 +210,7 @@ class Lineage:
             is_removed=sender is None and header.sender in mine.removed and (shard.is_active or shard.has_ended),
             is_from_parent_or_sibling=common_id not in ("", mine.shard_id),
             is_from_child=common_id == mine.shard_id != asking_id,
-            is_ordered=note.is_ordered,
+            is_manual=note.is_manual,
             leads=shard.leads and shard.position[1] > 0,
             is_shard_config_committed=self._commits.committed >= mine.position[1],
             serves_ended_shard=shard.has_ended and shard.ctx.state.myself.slot_count > 0,

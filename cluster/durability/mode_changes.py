@@ -34,7 +34,7 @@ ON_MEMBER: Final = "A replica of a durable shard has the value of its master. Se
 ON_REPLICA: Final = "A replica cannot make its shard durable. Send this command to the master"
 
 
-class Orders:
+class ModeChanges:
     """The orders that one node gets."""
 
     def __init__(self, shard: Shard, commits: Commits, identities: Identities) -> None:

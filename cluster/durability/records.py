@@ -115,7 +115,7 @@ class ShardMessage(NamedTuple):
     replid: str = ""
 
     @property
-    def is_ordered(self) -> bool:
+    def is_manual(self) -> bool:
         """True in a PRE_VOTE if an operator has ordered the failover."""
         return self.flag and self.kind is Kind.PRE_VOTE
 

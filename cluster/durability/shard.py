@@ -257,13 +257,13 @@ class Shard:
         nodes: Iterable[Node],
         kind: Kind,
         *,
-        is_ordered: bool = False,
+        is_manual: bool = False,
         has_consent: bool = False,
         has_data: bool = False,
     ) -> None:
         """Send a note with this node's state. Each keyword belongs to one kind, as the property of Note does."""
         is_restarted = kind is Kind.LEAD and self.replication.feed.begins_with_own_history()
-        flag, replid = is_ordered or has_consent or has_data or is_restarted, self.replication.state.replid
+        flag, replid = is_manual or has_consent or has_data or is_restarted, self.replication.state.replid
         self.send(nodes, ShardMessage(kind, self.term, self.shard_config, self.position, self.memory, flag, replid))
 
     def send(self, nodes: Iterable[Node], note: ShardMessage) -> None:

@@ -2,7 +2,7 @@
 shards.
 
 Invariants  A new master has the slots of the shard configuration, with their marks for migration and import. So a move
-            goes on after a failover on either side. A shard gives up a slot on an operator's order, or if the slot is
+            goes on after a failover on either side. A shard gives up a slot on an operator's command, or if the slot is
             marked as migrating and has no key left. Any other claim is answered with a greater config epoch.
 Atomic slot migrations Only the ledger (slots/ledger.py) has the grant. A shard configuration spreads on the bus, and
 can outlive an entry

@@ -38,7 +38,7 @@ class _Answer(NamedTuple):
 
 
 class Takeover:
-    """The answers that one node has collected since an operator's order."""
+    """The answers that one node has collected since an operator's command."""
 
     def __init__(self, shard: Shard, later_owners: LaterOwners) -> None:
         self._shard = shard
@@ -129,7 +129,7 @@ class Takeover:
         self._decided_ms = ctx.now_ms
         if ctx.age_ms(self._asked_ms) >= ASK_MS:
             self._asked_ms = ctx.now_ms
-            shard.tell(self._asked_nodes(), Kind.PRE_VOTE, is_ordered=True)
+            shard.tell(self._asked_nodes(), Kind.PRE_VOTE, is_manual=True)
         self.slots.ask()
 
     def _asked_nodes(self) -> list[Node]:

@@ -86,7 +86,7 @@ class PreVote(NamedTuple):
     """True if the asker is unknown, and the receiver's shard configuration names it as a former member."""
     is_from_parent_or_sibling: bool = False
     is_from_child: bool = False
-    is_ordered: bool = False
+    is_manual: bool = False
     leads: bool = False
     """True if the receiver is an elected master, and has sent the first log marker of its term."""
     is_shard_config_committed: bool = False
@@ -106,7 +106,7 @@ def reply_to(pre_vote: PreVote) -> Reply:
     if pre_vote.leads and pre_vote.is_from_child and pre_vote.is_known:
         return Reply.PROVE_MAJORITY
     # A removed node takes the silent receiver for a busy member, and so takes nothing over.
-    return Reply.OWN_STATE if pre_vote.is_ordered and not pre_vote.is_removed else Reply.NONE
+    return Reply.OWN_STATE if pre_vote.is_manual and not pre_vote.is_removed else Reply.NONE
 
 
 # -- the node that gets a note from a related shard -----------------------------------------------------

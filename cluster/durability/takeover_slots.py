@@ -47,7 +47,7 @@ ALL_LEFT: Final = "all slots of this shard belong to other shards now. Stop this
 
 
 class TakeoverSlots:
-    """The claims that a node hears between an operator's order and its takeover."""
+    """The claims that a node hears between an operator's command and its takeover."""
 
     def __init__(self, shard: Shard) -> None:
         self._shard = shard

@@ -1,4 +1,4 @@
-"""The limits on an operator's orders about slots, where a shard is durable.
+"""The limits on an operator's commands about slots, where a shard is durable.
 
 Why         A durable shard answers every foreign claim with a greater epoch, so a second owner would stay for ever.
             And no entry of the source's stream decides a move key by key, so a failover can undo a part of it.

@@ -5,7 +5,7 @@ Invariants  Each request for votes has a new epoch, which is on disk before the 
             votes of masters with slots count, given in exactly that epoch and for this election. Only a majority wins.
             A replica without the complete data set of its shard neither requests votes nor wins. Otherwise nodes that
             return to the shard would copy its incomplete data. Redis nearly achieves this by not running clusterCron()
-            during a load. There are two exceptions: an operator's order, and a cache that has lost all its data.
+            during a load. There are two exceptions: an operator's command, and a cache that has lost all its data.
             A master that serves its slots is not replaced, even if it is marked as FAIL (failure_detector.is_down).
 Delay       Redis waits for 500 to 999 ms, for three reasons. Here a replica waits only while one of them holds.
             * The voters must know that the master is FAIL. So the candidate sends them FAIL just before its request, on

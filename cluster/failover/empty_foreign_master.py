@@ -14,7 +14,7 @@ from typing import Final
 from cluster.causes import Cause
 from cluster.failover import election, manual
 from cluster.gossip import persistence_levels
-from cluster.gossip.effects import LogLevel, OrderByCommand
+from cluster.gossip.effects import LogLevel, SendFailoverCommand
 from cluster.gossip.engine_context import Context
 from cluster.gossip.failure_detection import health
 from cluster.gossip.nodes import ClusterHealth, Node
@@ -75,7 +75,7 @@ class EmptyForeignMaster:
             return
         elif self._has_keys is None:
             self._next_ms = ctx.now_ms + RETRY_MS
-            ctx.emit(OrderByCommand(master.node_id))
+            ctx.emit(SendFailoverCommand(master.node_id))
         elif health.has_heard_majority(ctx):
             self._next_ms = ctx.now_ms + RETRY_MS + ctx.rng.randrange(RETRY_MS)
             election.force(ctx, Cause.EMPTY_MASTER)

@@ -235,7 +235,7 @@ class ClusterEngine:
             links.close_link(self._ctx, node.inbound_link)
 
     def peer_answered(self, peer: Node, has_keys: bool | None, now_ms: int) -> list[LocalEffect]:
-        """Note the outcome of an OrderByCommand. ``has_keys`` is None if the peer refuses the commands."""
+        """Note the outcome of an SendFailoverCommand. ``has_keys`` is None if the peer refuses the commands."""
         self._ctx.now_ms = now_ms
         if peer is self.state.myself.master:
             self._empty_foreign_master.note_answer(has_keys=has_keys)

@@ -1,8 +1,8 @@
 """Config epochs that a master gives itself without a vote.
 
-Role        There are two cases: an operator's order (a resharded slot, a takeover, BUMPEPOCH), and two masters with the
-            same epoch. gossip/ownership/slot_config.py has a third one: an old claim to a slot that was moved to this
-            node.
+Role        There are two cases: an operator's command (a resharded slot, a takeover, BUMPEPOCH), and two masters with
+            the same epoch. gossip/ownership/slot_config.py has a third one: an old claim to a slot that was moved to
+            this node.
 Invariants  A new epoch is greater than every epoch known here, and is on disk before it is sent.
 Spec        Redis Cluster specification, "Configuration epoch"; Redis 7.0.15,
             clusterBumpConfigEpochWithoutConsensus(), clusterHandleConfigEpochCollision().

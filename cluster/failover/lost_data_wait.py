@@ -20,7 +20,7 @@ from typing import Final
 
 from cluster.failover.failback import Files
 from cluster.gossip import outgoing, persistence_levels
-from cluster.gossip.effects import LogLevel, OrderByCommand, RefuseReplicas
+from cluster.gossip.effects import LogLevel, RefuseReplicas, SendFailoverCommand
 from cluster.gossip.engine_context import Context
 from cluster.gossip.failure_detection import health
 from cluster.gossip.nodes import Condition, Node
@@ -81,7 +81,7 @@ class LostDataWait:
         self.advance()
 
     def note_answer(self, replica: Node, *, has_keys: bool | None) -> None:
-        """Note the outcome of an OrderByCommand. ``has_keys`` is None if the replica refuses the commands."""
+        """Note the outcome of an SendFailoverCommand. ``has_keys`` is None if the replica refuses the commands."""
         ctx = self._ctx
         if has_keys is False or (has_keys is None and not replica.repl_offset):
             self._keyless.add(replica)
@@ -174,6 +174,6 @@ class LostDataWait:
             self._tried.append(chosen)
             self._next_order_ms = ctx.now_ms + RETRY_MS + ctx.rng.randrange(RETRY_MS)
             if chosen.persistence_level == persistence_levels.UNKNOWN:
-                ctx.emit(OrderByCommand(chosen.node_id))
+                ctx.emit(SendFailoverCommand(chosen.node_id))
             else:
                 outgoing.send(ctx, (chosen.link,), outgoing.build_header(ctx, MessageType.MFSTART), EMPTY)

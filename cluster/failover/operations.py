@@ -110,7 +110,7 @@ class ClusterOperations:
         """Leave slots without an owner for CLUSTER DELSLOTS and DELSLOTSRANGE. See add_slots about ``ranges``."""
         ctx = self._at(now_ms)
         slots = self._checked_slots(ranges, must_be_assigned=True)
-        stale_keys.delete_before_order(ctx, slots)
+        stale_keys.delete_before_command(ctx, slots)
         for slot in slots:
             ctx.state.set_importing(slot, None)
             ctx.unassign_slot(slot)
@@ -145,7 +145,7 @@ class ClusterOperations:
         if ctx.state.owners[slot] is ctx.state.myself:
             raise CommandError(b"ERR I'm already the owner of hash slot %d" % slot)
         ctx.state.set_importing(slot, self._other_end(node_id))
-        stale_keys.delete_before_order(ctx, [slot])
+        stale_keys.delete_before_command(ctx, [slot])
         ctx.state.import_began_ms = now_ms
         return self._done_with_open_slot()
 
@@ -172,7 +172,7 @@ class ClusterOperations:
         if not has_keys:
             state.set_migrating(slot, None)
         if target is myself:
-            stale_keys.delete_before_order(ctx, [slot])
+            stale_keys.delete_before_command(ctx, [slot])
         ctx.assign_slot(slot, target)
         ctx.todo(Todo.UPDATE_STATE)
         if was_mine and target is not myself and not myself.slot_count:
@@ -401,7 +401,7 @@ class ClusterOperations:
     def _done(self) -> list[LocalEffect]:
         """Request a save with fsync, and return the local effects.
 
-        Redis does not sync here, so that a node can lose an operator's order in a power cut.
+        Redis does not sync here, so that a node can lose an operator's command in a power cut.
         """
         self._ctx.todo(SAVE_UPDATE_FSYNC)
         return self._ctx.take_local()

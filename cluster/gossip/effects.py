@@ -124,7 +124,7 @@ class RefuseReplicas:
 
 
 @attrs.frozen
-class OrderByCommand:
+class SendFailoverCommand:
     """Order to ask this node for DBSIZE, and then to call ``peer_answered``.
 
     If it has keys and is a replica of this node, which lacks them, it gets CLUSTER FAILOVER FORCE in between.
@@ -150,7 +150,7 @@ LocalEffect: TypeAlias = (
     | PublishLocal
     | FinishIteration
     | RefuseReplicas
-    | OrderByCommand
+    | SendFailoverCommand
     | SaveDroppedBackup
 )
 

@@ -127,7 +127,7 @@ class ClusterAdapter(ReplicationFacts):
                     self.durable.wake()
                 case local.RefuseReplicas(everyone, addresses):
                     self.refuse_replicas(everyone, addresses)
-                case local.OrderByCommand(node_id):
+                case local.SendFailoverCommand(node_id):
                     assert server.cluster is not None
                     server.nursery.start_soon(order_if_it_has_keys, server, server.cluster.nodes[node_id])
                 case local.SaveDroppedBackup():

@@ -158,7 +158,7 @@ class Server:
         """The cluster bus: performs the effects of ``engine`` and saves nodes.conf."""
         self.durable: DurableMode | None = None
         """The adapter for durable writes; None while they are off. Only the way of a request tests it."""
-        self.orders: DurableMode | None = None
+        self.mode_changes: DurableMode | None = None
         """The same adapter at all times in cluster mode, for the orders that turn durable writes on."""
         self.shard: ShardHooks = ShardHooks()
         self.migrations: MigrationAdapter | None = None

@@ -37,7 +37,7 @@ def type_refusal(key: bytes, kind: AddedType) -> str:
 
 
 @attrs.frozen
-class SlotOrder:
+class SlotSnapshotRequest:
     """The content of a snapshot."""
 
     slots: int
@@ -47,7 +47,7 @@ class SlotOrder:
     key_save_delay_us: int = 0
 
 
-def write_slots(keyspace: Keyspace, order: SlotOrder, write: Callable[[bytes], object]) -> Iterator[int]:
+def write_slots(keyspace: Keyspace, order: SlotSnapshotRequest, write: Callable[[bytes], object]) -> Iterator[int]:
     """Give whole commands to ``write``. Yield the number of new keys now and then. Raises UnfitValue."""
     slots, selected = bits_to_slots(order.slots), 0
     # The last database comes first, so that a target without it refuses before much is sent.
@@ -64,7 +64,7 @@ def write_slots(keyspace: Keyspace, order: SlotOrder, write: Callable[[bytes], o
 
 
 def _write_rare_types(
-    values: dict[bytes, Any], expiries: dict[bytes, int], order: SlotOrder, write: Callable[[bytes], object]
+    values: dict[bytes, Any], expiries: dict[bytes, int], order: SlotSnapshotRequest, write: Callable[[bytes], object]
 ) -> Iterator[int]:
     """Write and remove the values for which the commands of an append-only file do not suffice."""
     for key, value in list(values.items()):

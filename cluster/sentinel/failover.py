@@ -174,7 +174,9 @@ def _is_data_lost(master: Master) -> bool:
 
 
 def _is_master_gone(ctx: Context, master: Master, *, is_ordered: bool) -> bool:
-    """Return whether to give up the master's data: on an operator's order at once, else after ``failover-timeout``."""
+    """Return whether to give up the master's data: on an operator's command at once, else after
+    ``failover-timeout``.
+    """
     if is_ordered:
         return bool(master.flags & Flag.S_DOWN) or master.link.lost_ms is not None
     return bool(master.flags & Flag.S_DOWN) and ctx.age_ms(master.s_down_since_ms) >= master.failover_timeout_ms

@@ -1,4 +1,4 @@
-"""Durable shards of real processes: the operator's orders, unusual clients, and links that are no member."""
+"""Durable shards of real processes: the operator's commands, unusual clients, and links that are no member."""
 
 from __future__ import annotations
 

@@ -46,7 +46,7 @@ class MemberBench(RuleBench):
         self.takeover = Takeover(self.shard, self.later_owners)
         self.take()
 
-    def order_takeover(self) -> None:
+    def request_takeover(self) -> None:
         manual.start(self.ctx, NO_MOTIVE)
         self.state.manual.accepts_loss = True
 

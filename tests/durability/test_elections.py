@@ -56,7 +56,7 @@ def test_a_shard_commits_nothing_before_all_its_replicas_know_that_it_is_durable
     master, _, absent = world.nodes
     world.partition([absent])
     world.run(away_ms)
-    assert master.durability.orders.unready_replica() is (master.state.nodes[absent.node_id] if away_ms else None)
+    assert master.durability.mode_changes.unready_replica() is (master.state.nodes[absent.node_id] if away_ms else None)
     set_mode(master, "yes")
     world.run(2 * TIMEOUT_MS)
     assert not master.admits_clients() and master.shard.is_active == (not away_ms)

@@ -76,9 +76,9 @@ class Bench(MemberBench):
         return self.lineage.takes(sender.link, sender if is_known else None, header, message)
 
     def replies_to_pre_vote(
-        self, shard_config: ShardConfig, *, is_known: bool = True, is_ordered: bool = False
+        self, shard_config: ShardConfig, *, is_known: bool = True, is_manual: bool = False
     ) -> list[Kind]:
-        self.gets(note(Kind.PRE_VOTE, shard_config, flag=is_ordered), is_known=is_known)
+        self.gets(note(Kind.PRE_VOTE, shard_config, flag=is_manual), is_known=is_known)
         return [reply.kind for _, reply in notes(self.take())]
 
     @property
@@ -179,7 +179,7 @@ def test_an_initiator_does_not_wait_for_a_member_that_has_left_or_leads_a_poorer
     bench = Bench(SHARD_CONFIG._replace(members=(A, ME)))
     bench.state.remove_node(bench.b)
     bench.state.remove_node(bench.e)
-    bench.order_takeover()
+    bench.request_takeover()
     bench.takeover.decide()
 
     bench.gets(message, bench.a)
@@ -229,7 +229,7 @@ def test_a_forgotten_member_hears_of_its_committed_removal(
     shard_config: ShardConfig, facts: str, is_known: bool, replies: list[Kind]
 ) -> None:
     assert (
-        Bench(shard_config, *facts.split()).replies_to_pre_vote(SHARD_CONFIG, is_known=is_known, is_ordered=True)
+        Bench(shard_config, *facts.split()).replies_to_pre_vote(SHARD_CONFIG, is_known=is_known, is_manual=True)
         == replies
     )
 
@@ -270,7 +270,7 @@ def test_a_node_tells_an_initiator_that_it_is_an_outsider_only_if_it_has_none_of
 ) -> None:
     bench = Bench(SHARD_CONFIG, *facts.split())
 
-    assert bench.replies_to_pre_vote(asker, is_ordered=True) == replies
+    assert bench.replies_to_pre_vote(asker, is_manual=True) == replies
     assert bench.replies_to_pre_vote(asker) == [], "only an ordered poll gets this answer"
 
 
@@ -344,7 +344,7 @@ def test_a_call_ends_the_order_to_take_over_unless_the_node_has_the_better_right
     facts: str, origin: Position, keeps_order: bool
 ) -> None:
     bench = Bench(SHARD_CONFIG, *facts.split())
-    bench.order_takeover()
+    bench.request_takeover()
 
     bench.gets(note(Kind.LEAD, child(origin)))
 

@@ -46,7 +46,7 @@ def test_a_damaged_note_is_refused_or_valid(at: int, length: int, text: str) -> 
 
 def test_the_flag_of_a_note_has_one_meaning_for_each_of_four_kinds() -> None:
     names = {
-        Kind.PRE_VOTE: "is_ordered",
+        Kind.PRE_VOTE: "is_manual",
         Kind.REQUEST: "has_consent",
         Kind.LEAD: "is_restarted",
         Kind.STATUS: "has_data",

@@ -22,7 +22,7 @@ class Initiator(MemberBench):
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
-        self.order_takeover()
+        self.request_takeover()
         assert not self.takeover.decide()
 
     def answers(self, letter: str, answer: ShardMessage) -> None:
@@ -88,14 +88,14 @@ def test_the_pre_vote_goes_to_the_members_and_the_other_nodes_of_the_shard_and_i
     assert notes(bench.take()) == []
     bench.wait(1)
     bench.outcome()
-    assert [(letter, pre_vote.is_ordered) for letter, pre_vote in notes(bench.take())] == [(one, True) for one in "abc"]
+    assert [(letter, pre_vote.is_manual) for letter, pre_vote in notes(bench.take())] == [(one, True) for one in "abc"]
 
 
 def test_an_answer_to_an_earlier_order_does_not_count() -> None:
     bench = Initiator()
     bench.answers("a", status(LATER))
 
-    bench.order_takeover()
+    bench.request_takeover()
 
     assert bench.outcome(INQUIRY_MS) == "alone"
 

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.failover.failback import Files
 from cluster.gossip import persistence_levels
-from cluster.gossip.effects import Effect, OrderByCommand, RefuseReplicas
+from cluster.gossip.effects import Effect, RefuseReplicas, SendFailoverCommand
 from cluster.gossip.nodes import ClusterHealth, Condition, Node, NodeFlags
 from cluster.gossip.wire.messages import Fail, MessageFlags, MessageType
 from cluster.shard_rules import DURABLE, ORDINARY
@@ -160,7 +160,7 @@ def test_a_replica_of_redis_is_asked_by_command(has_keys: bool | None) -> None:
     bench.start()
     bench.hear(bench.s, MessageType.PING)
     effects = bench.hear(bench.r, MessageType.PING, persistence_level=persistence_levels.UNKNOWN, repl_offset=50)
-    assert of_kind(effects, OrderByCommand) == [OrderByCommand(bench.r.node_id)]
+    assert of_kind(effects, SendFailoverCommand) == [SendFailoverCommand(bench.r.node_id)]
 
     effects = bench.do(bench.engine.peer_answered(bench.r, has_keys, bench.now_ms))
 
@@ -176,10 +176,10 @@ def test_a_replica_keeps_its_data_and_takes_over_if_a_master_of_redis_restarts_e
     master.persistence_level = persistence_levels.UNKNOWN
     bench.replicate(master)
     bench.data.is_link_up, bench.data.offset, bench.data.slots_with_keys = False, 50, {1}
-    assert not of_kind(bench.answer(master, state=ClusterHealth.FAIL, repl_offset=60), OrderByCommand)
+    assert not of_kind(bench.answer(master, state=ClusterHealth.FAIL, repl_offset=60), SendFailoverCommand)
 
     effects = bench.hear(master, MessageType.PING, state=ClusterHealth.FAIL, repl_offset=0)
-    assert of_kind(effects, OrderByCommand) == [OrderByCommand(master.node_id)]
+    assert of_kind(effects, SendFailoverCommand) == [SendFailoverCommand(master.node_id)]
     assert bench.engine.is_master_unconfirmed()
     effects = bench.do(bench.engine.peer_answered(master, has_keys, bench.now_ms))
 
@@ -199,7 +199,7 @@ def test_a_replica_with_only_the_keys_of_an_import_does_not_doubt_its_master_of_
 
     effects = bench.answer(master, state=ClusterHealth.FAIL, repl_offset=0)
 
-    assert not of_kind(effects, OrderByCommand), "the master's DBSIZE leaves these keys out too"
+    assert not of_kind(effects, SendFailoverCommand), "the master's DBSIZE leaves these keys out too"
     assert not bench.engine.is_master_unconfirmed()
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from cluster.keyspace.keyspace import Keyspace
 from cluster.persistence import slot_parts
-from cluster.persistence.slot_snapshot import SlotOrder, write_slots
+from cluster.persistence.slot_snapshot import SlotSnapshotRequest, write_slots
 from cluster.slots.hashing import key_slot
 from tests.support.sessions import ServerHarness
 from tests.support.wire import encode
@@ -16,7 +16,7 @@ from tests.support.wire import encode
 SLOT_OF_A = 1 << key_slot(b"a")
 
 
-def written(keyspace: Keyspace, order: SlotOrder) -> tuple[int, bytes]:
+def written(keyspace: Keyspace, order: SlotSnapshotRequest) -> tuple[int, bytes]:
     pieces: list[bytes] = []
     return sum(write_slots(keyspace, order, pieces.append)), b"".join(pieces)
 
@@ -27,13 +27,13 @@ def test_the_snapshot_has_the_keys_of_the_slots_in_all_databases() -> None:
         keyspace.databases[index].load(key, b"x", at_ms)
     commands = "SELECT 3; SET a x; SELECT 0; SET {a}2 x; SET a x; PEXPIREAT a 5"
     expected = b"".join(encode(*command.split()) for command in commands.split(";"))
-    assert written(keyspace, SlotOrder(SLOT_OF_A)) == (3, expected)
+    assert written(keyspace, SlotSnapshotRequest(SLOT_OF_A)) == (3, expected)
 
 
 def test_the_commands_end_in_database_0() -> None:
     keyspace = Keyspace(2, has_slots=True)
     keyspace.databases[1].load(b"a", b"x", None)
-    assert written(keyspace, SlotOrder(SLOT_OF_A))[1].endswith(encode("SELECT", 0))
+    assert written(keyspace, SlotSnapshotRequest(SLOT_OF_A))[1].endswith(encode("SELECT", 0))
 
 
 def test_each_key_of_small_and_large_slots_is_written_once_and_without_select(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -43,7 +43,7 @@ def test_each_key_of_small_and_large_slots_is_written_once_and_without_select(mo
     expected = [encode("SET", key, "x") for key in keys] + [encode("PEXPIREAT", key, 9) for key in keys[::3]]
     for number, key in enumerate(keys):
         keyspace.databases[0].load(key, b"x", None if number % 3 else 9)
-    count, commands = written(keyspace, SlotOrder((1 << 16384) - 1))
+    count, commands = written(keyspace, SlotSnapshotRequest((1 << 16384) - 1))
     assert (count, sorted(commands.split(b"*"))) == (len(keys), sorted(b"".join(expected).split(b"*")))
 
 
@@ -57,7 +57,7 @@ def test_pending_entries_stay_pending_although_they_are_deleted(deletion: str) -
         first.ask(*deletion.split())
         keyspace = Keyspace(1, has_slots=True)
         keyspace.databases[0].load(b"a", source.server.keyspace.databases[0].table.peek(b"a"), 1 << 50)
-        keys, commands = written(keyspace, SlotOrder(SLOT_OF_A))
+        keys, commands = written(keyspace, SlotSnapshotRequest(SLOT_OF_A))
         assert keys == 1
         assert b"-ERR" not in second.send(commands)
         original, copy = (

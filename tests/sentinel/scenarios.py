@@ -174,6 +174,6 @@ def record_requests(world: World, server: Node) -> bytearray:
     return sent
 
 
-def order_failover(sentinel: Sentinel, *options: str) -> bool:
+def request_failover(sentinel: Sentinel, *options: str) -> bool:
     """Send SENTINEL FAILOVER. Return False if the Sentinel refuses it."""
     return sentinel.order("SENTINEL", "FAILOVER", MASTER, *options)

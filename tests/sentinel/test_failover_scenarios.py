@@ -26,8 +26,8 @@ from tests.sentinel.scenarios import (
     is_master,
     is_settled,
     names,
-    order_failover,
     refresh,
+    request_failover,
     reset_connections_to_master,
     set_periods,
     settle,
@@ -215,7 +215,7 @@ def test_an_order_to_a_sentinel_in_tilt_is_not_executed_half_a_minute_later() ->
     world.run(2100)
     sentinel.resume()
     world.run_until(lambda: "+tilt" in names(sentinel), LIMIT_MS)
-    assert order_failover(sentinel)
+    assert request_failover(sentinel)
 
     world.run(3500)
 
@@ -244,7 +244,7 @@ def test_a_replica_that_missed_a_command_is_the_last_resort(all_missed: bool) ->
         node.replication.state.failed_command = b"arset"  # Only a master of another kind can cause this.
     refresh(world)
     if all_missed:
-        assert not order_failover(world.sentinels[0])
+        assert not request_failover(world.sentinels[0])
     world.nodes[0].kill()
 
     settle(world)
@@ -256,7 +256,7 @@ def test_a_coordinated_failover_loses_no_write() -> None:
     world = ready(nodes=3, sentinels=2)
     world.network.delay_ms = (20, 40)
     perform(world, "clients log; hurry 1000; wait 100")
-    assert order_failover(world.sentinels[1], "COORDINATED")
+    assert request_failover(world.sentinels[1], "COORDINATED")
     world.run_until(lambda: has_new_master(world), LIMIT_MS)
 
     new = next(filter(is_master, world.nodes[1:]))
@@ -272,7 +272,7 @@ def test_a_coordinated_failover_ends_when_the_master_refuses() -> None:
     (sentinel,) = world.sentinels
     break_link(world, 1)
     world.nodes[0].command("CLIENT", "KILL", "TYPE", "replica")  # The Sentinel does not know this yet.
-    assert order_failover(sentinel, "COORDINATED")
+    assert request_failover(sentinel, "COORDINATED")
 
     world.run(500)
 
@@ -283,7 +283,7 @@ def test_a_coordinated_failover_ends_when_the_master_refuses() -> None:
 
 def test_a_failover_that_an_operator_asks_for_needs_a_replica_and_is_one_at_a_time() -> None:
     world = ready(**SHORT_PERIODS)
-    assert order_failover(world.sentinels[0])
+    assert request_failover(world.sentinels[0])
     with pytest.raises(CommandError, match="INPROG Failover already in progress"):
         world.sentinels[0].command("SENTINEL", "FAILOVER", MASTER)
     world.run_until(lambda: is_settled(world) and not is_master(world.nodes[0]), LIMIT_MS)
@@ -343,7 +343,7 @@ def test_an_operator_takes_a_failover_back_although_no_server_has_keys(restarts:
     world = ready(caches=[0])
     former, sentinel = world.nodes[0], world.sentinels[0]
     former.command("FLUSHALL")
-    assert order_failover(sentinel)
+    assert request_failover(sentinel)
     world.run_until(lambda: "+switch-master" in events(world), LIMIT_MS)
     if restarts:
         former.kill()
@@ -351,7 +351,7 @@ def test_an_operator_takes_a_failover_back_although_no_server_has_keys(restarts:
     world.run(1500)
 
     assert is_master(former)
-    assert order_failover(sentinel) is not restarts
+    assert request_failover(sentinel) is not restarts
 
 
 def test_a_replica_without_data_is_not_promoted_while_another_one_has_data() -> None:
@@ -373,7 +373,7 @@ def test_an_operator_promotes_a_replica_without_data_at_once() -> None:
     world = cache_without_master(down_after_milliseconds=30_000)
     world.run(1300)  # The Sentinel connects to the replica, and does not hold the master for down yet.
 
-    assert order_failover(world.sentinels[0])
+    assert request_failover(world.sentinels[0])
     world.run_until(lambda: has_new_master(world), 1000)
 
 
@@ -386,7 +386,7 @@ def test_no_order_replaces_a_living_master_by_a_replica_without_data() -> None:
     world.run(100)
     world.run_until(lambda: "+reboot" in events(world), LIMIT_MS)
 
-    assert not order_failover(world.sentinels[0])
+    assert not request_failover(world.sentinels[0])
 
 
 def test_replicas_turn_to_the_new_master_one_after_the_other() -> None:
@@ -467,7 +467,7 @@ def test_two_operators_who_replace_a_master_at_once_leave_one_master() -> None:
         cut(world, one, other)
     world.run(2500)
     cut(world, second, world.nodes[0])  # The second Sentinel must not notice the failover.
-    assert order_failover(first) and order_failover(second)
+    assert request_failover(first) and request_failover(second)
     world.run_until(lambda: all("+promoted-slave" in names(each) for each in world.sentinels), LIMIT_MS)
     assert is_master(world.nodes[1]) and is_master(world.nodes[2])
     assert first.watched.config_epoch == second.watched.config_epoch

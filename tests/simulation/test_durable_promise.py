@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.durability.mode_changes import Orders
+from cluster.durability.mode_changes import ModeChanges
 from cluster.simulation.generator import Wishes
 from cluster.simulation.scenarios import SCENARIOS
 from cluster.simulation.story import perform
@@ -73,7 +73,7 @@ def test_keys_that_return_after_flushall_fail() -> None:
 
 def test_an_ok_fails_if_the_shard_does_not_become_durable(monkeypatch: pytest.MonkeyPatch) -> None:
     world = shard("no")
-    monkeypatch.setattr(Orders, "refusal_of_replica", lambda _self, _mode: "")
+    monkeypatch.setattr(ModeChanges, "refusal_of_replica", lambda _self, _mode: "")
     with pytest.raises(AssertionError, match="although an operator has got an OK"):
         perform(world, "switch node1 yes; heal")
 

@@ -112,7 +112,7 @@ def hand_over(
     try:
         work.carry_out()
     except AdminError as error:
-        undoes = isinstance(error, CannotCopy) or not (work.has_ordered_failover or isinstance(error, Aborted))
+        undoes = isinstance(error, CannotCopy) or not (work.has_requested_failover or isinstance(error, Aborted))
         error.hint = "\n".join(filter(None, (error.hint, work.undo() if undoes else work.how_to_go_on())))
         raise
     except KeyboardInterrupt:
@@ -220,7 +220,7 @@ class HandOver:
     newcomers: list[ClusterNode]  # Those that the cluster does not know yet.
     replacements: list[Replacement]
     unused: list[ClusterNode]  # The new nodes that had no role at the start, and that no shard needs yet.
-    has_ordered_failover: bool = False
+    has_requested_failover: bool = False
 
     @property
     def remaining(self) -> list[ClusterNode]:
@@ -255,7 +255,7 @@ class HandOver:
         """Take the unused new nodes out of the cluster again. Return the advice for the operator."""
         staying = [node for node in self.nodes if node not in self.unused]
         is_undone = bool(self.unused) and withdraw(self.context, self.unused, staying)
-        if is_undone and len(self.unused) == len(self.replacements) and not self.has_ordered_failover:
+        if is_undone and len(self.unused) == len(self.replacements) and not self.has_requested_failover:
             return "The cluster is as it was, and the new nodes are empty."
         return self.how_to_go_on()
 
@@ -364,7 +364,7 @@ class HandOver:
         for attempt in range(1, _FAILOVER_ATTEMPTS + 1):
             epoch = _current_epoch(successor)
             _require_no_failure(successor, read_info(successor.link))
-            self.has_ordered_failover = True
+            self.has_requested_failover = True
             call(successor.link, "CLUSTER", "FAILOVER")
             if self.context.wait_until(has_taken_over, _FAILOVER_TIMEOUT_MS, _POLL_MS):
                 return

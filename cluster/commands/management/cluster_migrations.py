@@ -56,7 +56,7 @@ def _ordered(client: Session, migrations: MigrationAdapter) -> bytes | None:
     migrations.wake()
     if client.server.shard.holds_reply(client) or client.in_exec:
         return OK
-    migrations.orders.hold(client)
+    migrations.held_replies.hold(client)
     return None
 
 

@@ -18,7 +18,7 @@ def save(client: Session, argv: list[bytes]) -> bytes:
     if saving.snapshot_is_running():
         raise CommandError(b"ERR Background save already in progress")
     saving.saver.saves += 1
-    client.server.shutdown_snapshot.note_order(client)
+    client.server.shutdown_snapshot.note_save_command(client)
     if not saving.save():
         raise CommandError(b"ERR")
     return OK
@@ -34,7 +34,7 @@ def bgsave(client: Session, argv: list[bytes]) -> bytes:
     saving = client.server.saving
     if saving.snapshot_is_running():
         raise CommandError(b"ERR Background save already in progress")
-    client.server.shutdown_snapshot.note_order(client)
+    client.server.shutdown_snapshot.note_save_command(client)
     if saving.child_is_active() or client.in_exec:
         if not (scheduled or client.in_exec):
             raise CommandError(

@@ -81,8 +81,8 @@ def mark_as_importing(ctx: Context, slot: int, owner: Node) -> None:
     ctx.state.set_importing(slot, owner)
 
 
-def delete_before_order(ctx: Context, slots: Iterable[int]) -> None:
-    """Delete waiting keys now, because an operator's order can bring their slots back to this master."""
+def delete_before_command(ctx: Context, slots: Iterable[int]) -> None:
+    """Delete waiting keys now, because an operator's command can bring their slots back to this master."""
     if ctx.state.recent_migrations.undeleted:
         _delete(ctx, ctx.state.recent_migrations.undeleted & _bits(slots) & _served_elsewhere(ctx, by_my_shard=True))
 

@@ -69,7 +69,7 @@ class DurableMode(ShardHooks):
         if not server.settings.strict_compatibility:
             server.commands.offer_slot_stats()
         server.config.on_change("durable-writes", self._apply_setting)
-        server.orders = self
+        server.mode_changes = self
         if engine.is_wanted:
             server.durable = server.shard = self
 
@@ -100,7 +100,7 @@ class DurableMode(ShardHooks):
         """Apply ``durable-writes``. Raises ConfigError if this shard cannot keep the promise."""
         shard, mode = self.engine.shard, self._server.settings.durable_writes
         state = shard.ctx.state
-        if refusal := self.engine.orders.refusal_of_replica(mode):
+        if refusal := self.engine.mode_changes.refusal_of_replica(mode):
             raise ConfigError(refusal)
         if mode != "no":
             if node_id := self.engine.foreign_node_id():
@@ -135,28 +135,29 @@ class DurableMode(ShardHooks):
         self._has_postponed = True
         return False
 
-    def admit_order(self, client: Session, row: Command, argv: list[bytes]) -> bool:
+    def admit_mode_change(self, client: Session, row: Command, argv: list[bytes]) -> bool:
         """Return whether a request may run now, as far as it changes mode or slots (durability/mode_changes.py).
 
         Raises CommandError.
         """
-        orders, transaction = self.engine.orders, client.transaction
+        mode_changes, transaction = self.engine.mode_changes, client.transaction
         requests = [(row, argv)] if transaction is None else transaction.queue
         modes = [mode for one, words in requests if one.name == b"config|set" for mode in _ordered_modes(words)]
         if not (modes or any(one.name in _SLOT_ORDERS for one, _ in requests)):
             return True
-        for reason in filter(None, map(orders.refusal_of_replica, modes)):  # Also a value that the replica has already.
+        # Also a value that the replica has already.
+        for reason in filter(None, map(mode_changes.refusal_of_replica, modes)):
             raise CommandError(_REFUSED + reason.encode())
         if "no" in modes:
             self.engine.dropped_mode = ""
         now_ms = clock.monotonic_ms()
-        if any(map(orders.needs_all, modes)) and not self.engine.foreign_node_id():
-            obstacle = orders.ask(client.id, now_ms)
+        if any(map(mode_changes.needs_all, modes)) and not self.engine.foreign_node_id():
+            obstacle = mode_changes.ask(client.id, now_ms)
             if obstacle:
                 raise CommandError(_REFUSED + obstacle.encode())
             self._has_unconfirmed_order |= obstacle is None
             return obstacle is not None
-        if not orders.need_majority():
+        if not mode_changes.need_majority():
             return True
         if refusal := self.engine.refusal_of_master(now_ms):
             if not self._is_in_grace(now_ms):
@@ -189,14 +190,17 @@ class DurableMode(ShardHooks):
     def config_was_set(self, client: Session, argv: list[bytes]) -> None:
         """Hold the reply to a CONFIG SET that changes the mode, until all members have stored that."""
         for mode in _ordered_modes(argv):
-            if self.engine.orders.needs_all(mode) or client in self.output.switching:
+            if self.engine.mode_changes.needs_all(mode) or client in self.output.switching:
                 self.output.switching[cast("Client", client)] = mode, clock.monotonic_ms()
 
     def slots_were_set(self) -> None:
-        """Hold the reply to a script that has added or deleted slots. :meth:`admit_order` does not see its commands."""
+        """Hold the reply to a script that has added or deleted slots.
+
+        :meth:`admit_mode_change` does not see its commands.
+        """
         durable_slots.announce(self.engine.shard.ctx)
         run = self._server.scripting.current
-        if run is not None and self.engine.orders.need_majority():
+        if run is not None and self.engine.mode_changes.need_majority():
             run.caller.shows_data = run.caller.is_durable_once = True
 
     def holds_message(self, client: Session, channel: bytes, payload: bytes, *, is_sharded: bool) -> bool:
@@ -318,7 +322,7 @@ class DurableMode(ShardHooks):
         if has_ended:
             self._end(now_ms)
         if self.output.switching:
-            self.output.answer_orders(engine.orders, now_ms)
+            self.output.answer_mode_changes(engine.mode_changes, now_ms)
         self._refresh(now_ms)
         return not engine.is_gathering
 
@@ -361,7 +365,7 @@ class DurableMode(ShardHooks):
         if self._has_postponed and not (self._refusal and self._is_in_grace(now_ms)):
             self._has_postponed = False
             server.pauses.retry_postponed()
-        if self._has_unconfirmed_order and engine.orders.is_one_decided(now_ms):
+        if self._has_unconfirmed_order and engine.mode_changes.is_one_decided(now_ms):
             self._has_unconfirmed_order = False
             server.pauses.retry_postponed()
 

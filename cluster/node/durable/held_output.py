@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from cluster import clock
 from cluster.durability.commits import DROP, WAIT, Commits
 from cluster.durability.held import HeldQueue
-from cluster.durability.mode_changes import Orders
+from cluster.durability.mode_changes import ModeChanges
 from cluster.node.clients.connection import Client
 
 if TYPE_CHECKING:
@@ -33,10 +33,10 @@ class HeldOutput:
         self.switching: dict[Client, tuple[str, int]] = {}
         """The clients whose output waits for a change of ``durable-writes``, with its value and its time."""
 
-    def answer_orders(self, orders: Orders, now_ms: int) -> None:
+    def answer_mode_changes(self, mode_changes: ModeChanges, now_ms: int) -> None:
         """End the waits for changes of ``durable-writes`` that have taken effect, or may never do so."""
         for client, (mode, ran_ms) in list(self.switching.items()):
-            verdict = orders.verdict(mode, ran_ms, now_ms)
+            verdict = mode_changes.verdict(mode, ran_ms, now_ms)
             if verdict != WAIT:
                 del self.switching[client]
                 self._server.reactor.output.schedule_write(client)

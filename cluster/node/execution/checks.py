@@ -187,9 +187,9 @@ class CommandChecks:
         elif row.uses_data and not self._may_use_data(client, row):
             return not client.close_after_reply and self._postpone(client, argv)
         # A change of mode or slots is last, because it may ask the other members. In a transaction, EXEC does that.
-        if server.orders is not None and (row.is_exec or (transaction is None and flags & Flag.ADMIN)):
+        if server.mode_changes is not None and (row.is_exec or (transaction is None and flags & Flag.ADMIN)):
             try:
-                return server.orders.admit_order(client, row, argv) or self._postpone(client, argv)
+                return server.mode_changes.admit_mode_change(client, row, argv) or self._postpone(client, argv)
             except CommandError as refusal:
                 raise self._rejected(row, refusal.message) from None
         return True

@@ -115,7 +115,7 @@ class MigrationAdapter:
         self.exports: ExportLinks = ExportLinks(server)
         self.imports: ImportLinks = ImportLinks(server)
         self.trimming: Trimming = Trimming(server)
-        self.orders: HeldReplies = HeldReplies(server, copies)
+        self.held_replies: HeldReplies = HeldReplies(server, copies)
         self._tick: Timer | None = None
         self._has_acted = False
         self._has_new_role = False
@@ -154,15 +154,15 @@ class MigrationAdapter:
         if self._has_new_role:
             self._has_new_role = False
             self._restrict(self.engine.restriction)
-        if self.orders.waiting:
-            attempt(server.report_exception, self.orders.answer)
+        if self.held_replies.waiting:
+            attempt(server.report_exception, self.held_replies.answer)
 
     def flush(self) -> None:
         """Send the queued bytes of the links, and arrange for the next event-loop iteration."""
         server = self._server
         attempt(server.report_exception, self.exports.flush)
         attempt(server.report_exception, self.imports.flush)
-        is_busy = server.event_loop.has_migrations = self.engine.is_busy or bool(self.orders.waiting)
+        is_busy = server.event_loop.has_migrations = self.engine.is_busy or bool(self.held_replies.waiting)
         assert server.bus is not None
         server.bus.on_input = self.wake if is_busy else None
         if is_busy and (self._tick is None or not self._tick.is_pending):

@@ -32,7 +32,7 @@ from cluster.node.tls.context import encrypt_link
 from cluster.node.tls.socket import text_of
 from cluster.persistence.added_types import AddedType
 from cluster.persistence.child import ChildProcess
-from cluster.persistence.slot_snapshot import SlotOrder, UnfitValue
+from cluster.persistence.slot_snapshot import SlotSnapshotRequest, UnfitValue
 from cluster.replication.unit_encoding import encode_command
 from cluster.resp.replies import INCOMPLETE, LINE_BYTES_MAX, InvalidReply, ReplyReader
 from cluster.slots.migration_effects import ABORT, ACK, REQUEST_PAUSE, SNAPSHOT_EOF, Link
@@ -216,7 +216,7 @@ class _Connection:
             link.is_snapshot_sent = True
             self._wake()  # The libraries leave with SNAPSHOT_EOF.
             return
-        order = SlotOrder(link.slots, self._lacked_types, settings.rdb_key_save_delay)
+        order = SlotSnapshotRequest(link.slots, self._lacked_types, settings.rdb_key_save_delay)
         try:
             self.snapshot = SlotSnapshot(server.keyspace, order)
         except OSError as problem:

@@ -1,4 +1,4 @@
-"""The replies to an operator's orders in an ordinary shard. They wait until the working replicas have their entries.
+"""The replies to an operator's commands in an ordinary shard. They wait until the working replicas have their entries.
 
 Limit       After WAIT_MS the reply is OK all the same, because this master carries the order out.
 Units       Monotonic milliseconds.

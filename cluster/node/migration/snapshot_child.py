@@ -16,7 +16,7 @@ from typing import Final
 from cluster.keyspace.keyspace import Keyspace
 from cluster.machine import MACHINE
 from cluster.persistence.child import ChildKind, ChildReporter, fork_child
-from cluster.persistence.slot_snapshot import SlotOrder, UnfitValue, write_slots
+from cluster.persistence.slot_snapshot import SlotSnapshotRequest, UnfitValue, write_slots
 from cluster.persistence.snapshot import delay_save
 
 FRAME_BYTES: Final = 128 * 1024
@@ -58,7 +58,7 @@ class _FrameWriter:
         self._socket.sendall(_HEADER.pack(kind, len(body), self.keys) + body)
 
 
-def _work(keyspace: Keyspace, order: SlotOrder, sock: socket.socket, reporter: ChildReporter) -> bool:
+def _work(keyspace: Keyspace, order: SlotSnapshotRequest, sock: socket.socket, reporter: ChildReporter) -> bool:
     frames = _FrameWriter(sock)
     try:
         try:
@@ -79,7 +79,7 @@ def _work(keyspace: Keyspace, order: SlotOrder, sock: socket.socket, reporter: C
 class SlotSnapshot:
     """A child that writes a snapshot of slots, as its parent sees it."""
 
-    def __init__(self, keyspace: Keyspace, order: SlotOrder) -> None:
+    def __init__(self, keyspace: Keyspace, order: SlotSnapshotRequest) -> None:
         """Fork the child. Raises OSError."""
         self.socket, other_end = MACHINE.network.socketpair()
         """Readable when :meth:`read` has a result."""

@@ -46,7 +46,7 @@ class ShutdownSnapshot:
             self._has_other_snapshots = MACHINE.files.exists(path)
             remove_quietly(path + _NOTE)
 
-    def note_order(self, client: Session) -> None:
+    def note_save_command(self, client: Session) -> None:
         """Note that ``client`` has sent SAVE or BGSAVE."""
         if client.name == CLUSTER_STOPPER.encode():
             self._is_ordered = True

@@ -58,7 +58,7 @@ class Handover:
             server.engine.graceful_shutdown.order(chosen, now_ms)
             server.bus.before_sleep()
         else:
-            server.nursery.start_soon(self._order_by_command, chosen)
+            server.nursery.start_soon(self._send_failover_command, chosen)
         return True
 
     def log_failure(self) -> None:
@@ -95,7 +95,7 @@ class Handover:
             for client in self._server.sessions.by_id.values()
         )
 
-    async def _order_by_command(self, replica: Node) -> None:
+    async def _send_failover_command(self, replica: Node) -> None:
         assert self._server.cluster is not None
         if not await order_at_stop(self._server, replica, self._server.cluster.myself.persistence_level):
             self._search.rule_out(replica)

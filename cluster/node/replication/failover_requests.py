@@ -31,7 +31,7 @@ async def order_at_stop(server: Server, replica: Node, my_persistence_level: int
 
 
 async def order_if_it_has_keys(server: Server, replica: Node) -> None:
-    """Perform OrderByCommand. A replica gives this order too, with its master in the place of ``replica``."""
+    """Perform SendFailoverCommand. A replica gives this order too, with its master in the place of ``replica``."""
     assert server.engine is not None and server.bus is not None
     reply = await _ask(server, replica, b"DBSIZE")
     has_keys = bool(reply)

@@ -19,10 +19,10 @@ def test_the_reply_is_ok_after_the_acknowledgements_or_the_time_limit(
 ) -> None:
     acknowledgements: list[bool] = []
     copies: Any = SimpleNamespace(ask=lambda _now_ms: lambda _later_ms: bool(acknowledgements))
-    orders, client = HeldReplies(bench.server, copies), bench.connect()
-    orders.hold(client.session)
+    held_replies, client = HeldReplies(bench.server, copies), bench.connect()
+    held_replies.hold(client.session)
     still_time.pass_ms(WAIT_MS - 1)
-    orders.answer()
+    held_replies.answer()
     bench.run()
     assert client.read() == b""
 
@@ -31,6 +31,6 @@ def test_the_reply_is_ok_after_the_acknowledgements_or_the_time_limit(
     else:
         still_time.pass_ms(2)
         bench.server.timers.run_due(clock.monotonic_ms())
-    orders.answer()
+    held_replies.answer()
     bench.run()
-    assert (client.read(), orders.waiting) == (b"+OK\r\n", {})
+    assert (client.read(), held_replies.waiting) == (b"+OK\r\n", {})

@@ -14,7 +14,7 @@ from cluster.node.migration.headroom import room_bytes
 from cluster.node.migration.import_stream import OUT_OF_MEMORY, UNLISTED_WRITES, ImportStream
 from cluster.node.migration.libraries import commands_for
 from cluster.node.migration.slot_writes import SlotWrites
-from cluster.persistence.slot_snapshot import SlotOrder, write_slots
+from cluster.persistence.slot_snapshot import SlotSnapshotRequest, write_slots
 from cluster.resp.replies import ReplyReader
 from cluster.slots.hashing import key_slot
 from cluster.slots.migration_effects import Link
@@ -101,7 +101,7 @@ def test_every_write_and_every_type_arrive_with_the_documented_rights(compat_mod
             if not client.ask(*request):  # It is blocked.
                 client.close()
                 client = first.connect()
-        sum(write_slots(source.server.keyspace, SlotOrder(SLOT), snapshot.append))
+        sum(write_slots(source.server.keyspace, SlotSnapshotRequest(SLOT), snapshot.append))
 
         assert encode("PFCOUNT", "{t}count") in stream
         for target, commands in ((Node(second), stream), (Node(third), snapshot)):
