@@ -33,7 +33,7 @@ from cluster.durability.records import Kind, ShardConfig, ShardMessage, decode_s
 from cluster.durability.shard import MODULE_ID, Shard
 from cluster.durability.shard_configs import ShardConfigs
 from cluster.durability.storage import Storage
-from cluster.durability.stream_watchdog import StreamWatch
+from cluster.durability.stream_watchdog import StreamWatchdog
 from cluster.errors import ConfigError
 from cluster.gossip.effects import FinishIteration
 from cluster.gossip.engine_context import Context
@@ -87,7 +87,7 @@ class Durability:
         self.lineage = Lineage(self.shard, self.commits, self._election.takeover, self._election.misses_master)
         self._invariants = Invariants(self.shard, self.commits)
         self.members = Members(self.shard, self.commits)
-        self.stream_watch = StreamWatch(self.shard)
+        self.stream_watchdog = StreamWatchdog(self.shard)
         self._shard_configs = ShardConfigs(self.shard, self.commits, self.members)
         self._outbid_ms: int | None = None
         """The time since which another node claims slots of this master under a greater epoch."""

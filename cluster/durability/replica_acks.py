@@ -30,7 +30,7 @@ _NOTHING: Final = -1
 """The offset of a replica that has no stream."""
 
 
-class StreamCopies:
+class ReplicaAcks:
     """The implementation of ``Copies`` (cluster.slots.migration_context) for one node."""
 
     def __init__(self, ctx: Context, replication: Replication, durability: Durability | None) -> None:

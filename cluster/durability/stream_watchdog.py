@@ -23,7 +23,7 @@ CONFIRM_MS: Final = 90
 """The signs must last for this long. A process that was busy reads the stream in that time."""
 
 
-class StreamWatch:
+class StreamWatchdog:
     """The observer of one replica's link to its master."""
 
     def __init__(self, shard: Shard) -> None:

@@ -29,7 +29,7 @@ class GrantInference:
     def has_former_master_taken(self) -> bool:
         """Return whether a forced failover has met the grant. The former master follows only when it has no slots."""
         ctx = self._ctx
-        return not ctx.copies.rules().commits_slots and ctx.owners.is_claimed_by_former_master(self._slots)
+        return not ctx.replica_acks.rules().commits_slots and ctx.owners.is_claimed_by_former_master(self._slots)
 
     def is_source_down(self) -> bool:
         """Return whether the source's shard has no working master, so that its claims prove nothing."""

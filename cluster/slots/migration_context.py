@@ -45,7 +45,7 @@ class Master(NamedTuple):
     """True if no master of that shard is known but this node. The other fields then describe a replica."""
 
 
-class Copies(Protocol):
+class ReplicaProgress(Protocol):
     """The copies of this node's stream (cluster.durability.replica_acks)."""
 
     def rules(self) -> ShardRules: ...
@@ -104,7 +104,7 @@ class MigrationContext:
 
     settings: Settings
     owners: SlotOwners
-    copies: Copies
+    replica_acks: ReplicaProgress
     data: DataFacts
     rng: random.Random
     ledger: Ledger = attrs.field(factory=Ledger)
@@ -126,7 +126,7 @@ class MigrationContext:
     def slots_with_moved_keys(self, *, is_move_known: bool) -> int:
         """Return the shard's slots that an import has brought. A durable shard gets slots only with their keys."""
         imported = self.ledger.imported() | self.ledger.slots_in(Phase.COMPLETE)
-        return self.owners.mine() & (-1 if not is_move_known and self.copies.rules().commits_slots else imported)
+        return self.owners.mine() & (-1 if not is_move_known and self.replica_acks.rules().commits_slots else imported)
 
 
 class Job:
@@ -163,12 +163,12 @@ class Job:
         if self._is_copied is None:
             if ctx.effects:
                 return False  # An entry is not in the stream yet. The adapter calls again at once.
-            self._is_copied = ctx.copies.ask(ctx.now_ms, self._patience_ms())
+            self._is_copied = ctx.replica_acks.ask(ctx.now_ms, self._patience_ms())
         return self._is_copied(ctx.now_ms)
 
     def _awaits_majority(self) -> bool:
         """Return whether a durable shard has yet to commit the stream as it was when the present state began."""
-        return self._ctx.copies.rules().is_durable and not self._is_safe()
+        return self._ctx.replica_acks.rules().is_durable and not self._is_safe()
 
     def _patience_ms(self) -> int | None:
         """Return how long the present state waits for a slow replica. None: a time limit ends the attempt instead."""

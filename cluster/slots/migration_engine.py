@@ -22,7 +22,7 @@ from cluster.settings import Settings
 from cluster.slots.exports import CANCELLED, Export
 from cluster.slots.imports import Import
 from cluster.slots.ledger import ENDED_MAX, ENDS, Entry, Ledger, Peer, Phase
-from cluster.slots.migration_context import FLUSHED, Copies, DataFacts, MigrationContext, Size
+from cluster.slots.migration_context import FLUSHED, DataFacts, MigrationContext, ReplicaProgress, Size
 from cluster.slots.migration_effects import Effect, Link, Restrict
 from cluster.slots.migration_requests import Greeting
 from cluster.slots.ranges import lowest_slot
@@ -43,9 +43,9 @@ class MigrationEngine:
     """The atomic slot migrations of one node."""
 
     def __init__(
-        self, settings: Settings, owners: SlotOwners, copies: Copies, data: DataFacts, rng: random.Random
+        self, settings: Settings, owners: SlotOwners, replica_acks: ReplicaProgress, data: DataFacts, rng: random.Random
     ) -> None:
-        self._ctx = MigrationContext(settings, owners, copies, data, rng)
+        self._ctx = MigrationContext(settings, owners, replica_acks, data, rng)
         self.jobs: dict[str, Export | Import] = {}
         """The work of a master, by the name of the move."""
         self.finished: dict[str, Export | Import] = {}
@@ -94,7 +94,7 @@ class MigrationEngine:
         return effects
 
     def _leads(self) -> bool:
-        return self._ctx.owners.is_master() and self._ctx.copies.leads() and not self._ctx.data.is_loading()
+        return self._ctx.owners.is_master() and self._ctx.replica_acks.leads() and not self._ctx.data.is_loading()
 
     def _run(self, job: Export | Import) -> None:
         state = None
@@ -196,7 +196,7 @@ class MigrationEngine:
         ctx.now_ms = now_ms
         if not ctx.owners.is_master():
             raise CommandError(NOT_MASTER)
-        if refusal := ctx.copies.refusal(now_ms):
+        if refusal := ctx.replica_acks.refusal(now_ms):
             raise CommandError(refusal)
         if not self._leads() or not ctx.data.may_write():
             raise CommandError(b"TRYAGAIN Writes are paused")

@@ -7,7 +7,7 @@ from typing import Any, cast
 
 import pytest
 
-from cluster.durability.replica_acks import StreamCopies
+from cluster.durability.replica_acks import ReplicaAcks
 from cluster.replication.replica import Announcement, Replica, ReplicaState
 from cluster.simulation.world import World
 
@@ -26,7 +26,7 @@ class Master:
         self.announced_id, self.replica_id = self.own.announced.node_id, world.nodes[1].state.myself.node_id
         self.now_ms = node.now_ms
         self.offset = node.replication.state.master_repl_offset = self.own.acknowledged_offset + 100
-        self.copies = StreamCopies(node.engine.context, node.replication, None)
+        self.copies = ReplicaAcks(node.engine.context, node.replication, None)
 
     def add_follower(self, offset: int) -> Replica:
         """Add a link from the replica's host that belongs to no node of the cluster."""

@@ -54,7 +54,7 @@ _POLL_MS = 100
 # A copy may take hours. A replica that neither copies nor follows for so long has a reason, which is in its log.
 _IDLE_REPLICA_MS = 30_000
 _SYNC_TIMEOUT_MS = 24 * 3600 * 1000
-_FAILED_COPIES_MAX = 3
+_FAILED_SYNCS_MAX = 3
 # Redis gives a coordinated failover 5 seconds. On a busy machine the replica may need another try.
 _FAILOVER_TIMEOUT_MS = 8_000
 _FAILOVER_ATTEMPTS = 3
@@ -62,7 +62,7 @@ _NODE_TIMEOUT_MS = 15_000  # Where CONFIG is not allowed.
 _AGREEMENT_TIMEOUT_MS = 60_000
 
 
-class CannotCopy(Refused):
+class CannotSync(Refused):
     """The failure of a new node to get all data of its master."""
 
 
@@ -112,7 +112,7 @@ def hand_over(
     try:
         work.carry_out()
     except AdminError as error:
-        undoes = isinstance(error, CannotCopy) or not (work.has_requested_failover or isinstance(error, Aborted))
+        undoes = isinstance(error, CannotSync) or not (work.has_requested_failover or isinstance(error, Aborted))
         error.hint = "\n".join(filter(None, (error.hint, work.undo() if undoes else work.how_to_go_on())))
         raise
     except KeyboardInterrupt:
@@ -308,7 +308,7 @@ class HandOver:
                     if watch.has_given_up or info.get("master_sync_in_progress") != "1":  # A new copy may succeed.
                         _require_no_failure(node, info)
                     if watch.has_given_up:
-                        raise CannotCopy(
+                        raise CannotSync(
                             f"[ERR] {node.address} cannot copy the data of {master.address}.",
                             hint="Its log says why. Do masterauth and requirepass match? Can it read this version?",
                         )
@@ -418,7 +418,7 @@ class SyncWatch:
     wanted_bytes: int | None = None  # The replication offset to reach; None until the master was asked once.
     has_given_up: bool = False
     _was_copying: bool = False
-    _failed_copies: int = 0
+    _failed_syncs: int = 0
     _idle_since_ms: int | None = None
 
     def is_in_sync(self, info: dict[str, str], now_ms: int) -> bool:
@@ -432,16 +432,16 @@ class SyncWatch:
             self._idle_since_ms = None
         elif self._idle_since_ms is None:
             self._idle_since_ms = now_ms
-        self._failed_copies += self._was_copying and not is_copying
+        self._failed_syncs += self._was_copying and not is_copying
         self._was_copying = is_copying
         is_idle = self._idle_since_ms is not None and now_ms - self._idle_since_ms >= _IDLE_REPLICA_MS
-        self.has_given_up = is_idle or self._failed_copies >= _FAILED_COPIES_MAX
+        self.has_given_up = is_idle or self._failed_syncs >= _FAILED_SYNCS_MAX
         return False
 
 
 def _require_no_failure(node: ClusterNode, info: dict[str, str]) -> None:
     if failure := failure_of(info):
-        raise CannotCopy(f"[ERR] {node.address} {failure}.")
+        raise CannotSync(f"[ERR] {node.address} {failure}.")
 
 
 def _current_epoch(node: ClusterNode) -> str | None:

@@ -15,7 +15,7 @@ from cluster.durability.held import HeldMessages, Publication
 from cluster.durability.records import MODES, LogIntegrity, parse_number
 from cluster.errors import CommandError, ConfigError
 from cluster.failover import durable_slots
-from cluster.node.durable.disk_monitor import DiskWatch
+from cluster.node.durable.disk_monitor import DiskMonitor
 from cluster.node.durable.held_output import HeldOutput
 from cluster.node.durable.hooks import ShardHooks
 from cluster.persistence.aof_adapter import AofState
@@ -49,7 +49,7 @@ class DurableMode(ShardHooks):
         self.engine = engine
         self.output = HeldOutput(server, engine.commits)
         self._messages = HeldMessages(engine.commits)
-        self._disk = DiskWatch(server, engine)
+        self._disk = DiskMonitor(server, engine)
         self._is_look_due = False
         self._refusal = b""
         self._has_postponed = False
@@ -114,7 +114,9 @@ class DurableMode(ShardHooks):
         replication = self._server.replication
         is_occupied = self._server.loader.is_loading or self.engine.shard.ctx.state.is_in_command
         if replication.state.is_replica and not is_occupied:
-            self.engine.stream_watch.tend(clock.monotonic_ms(), is_retransmitting=replication.is_link_retransmitting())
+            self.engine.stream_watchdog.tend(
+                clock.monotonic_ms(), is_retransmitting=replication.is_link_retransmitting()
+            )
             replication.perform(replication.engine.take())
 
     # Requests -----------------------------------------------------------------------------------------------

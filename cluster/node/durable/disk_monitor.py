@@ -21,7 +21,7 @@ UNWRITTEN_BYTES_MAX: Final = 1 << 20
 """The most that waits in memory for a file that takes no writes. A replica's stream would fill the memory."""
 
 
-class DiskWatch:
+class DiskMonitor:
     """The observer of one node's files."""
 
     def __init__(self, server: Server, engine: Durability) -> None:

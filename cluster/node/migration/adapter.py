@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, assert_never
 
 from cluster import clock
-from cluster.durability.replica_acks import StreamCopies
+from cluster.durability.replica_acks import ReplicaAcks
 from cluster.failover.slot_owners import SlotOwners
 from cluster.gossip.state import Todo
 from cluster.housekeeping import attempt
@@ -108,14 +108,14 @@ class MigrationAdapter:
     def __init__(self, server: Server, ctx: Context, durability: Durability) -> None:
         self._server = server
         self._owners = SlotOwners(ctx)
-        copies = StreamCopies(ctx, server.replication.engine, durability)
+        replica_acks = ReplicaAcks(ctx, server.replication.engine, durability)
         self.engine: MigrationEngine = MigrationEngine(
-            server.settings, self._owners, copies, ServerData(server), server.rng
+            server.settings, self._owners, replica_acks, ServerData(server), server.rng
         )
         self.exports: ExportLinks = ExportLinks(server)
         self.imports: ImportLinks = ImportLinks(server)
         self.trimming: Trimming = Trimming(server)
-        self.held_replies: HeldReplies = HeldReplies(server, copies)
+        self.held_replies: HeldReplies = HeldReplies(server, replica_acks)
         self._tick: Timer | None = None
         self._has_acted = False
         self._has_new_role = False

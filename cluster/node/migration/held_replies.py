@@ -15,7 +15,7 @@ from cluster.sessions.session import BlockedState, Session
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
-    from cluster.slots.migration_context import Copies
+    from cluster.slots.migration_context import ReplicaProgress
 
 WAIT_MS: Final = 1000
 
@@ -23,9 +23,9 @@ WAIT_MS: Final = 1000
 class HeldReplies:
     """The clients that wait for the reply to an order."""
 
-    def __init__(self, server: Server, copies: Copies) -> None:
+    def __init__(self, server: Server, replica_acks: ReplicaProgress) -> None:
         self._server = server
-        self._copies = copies
+        self._replica_acks = replica_acks
         self.waiting: dict[Session, Callable[[int], bool] | None] = {}
         """Each client with its test for the acknowledgements; None until the entries are in the stream."""
 
@@ -43,7 +43,7 @@ class HeldReplies:
         """Send the replies that are due. Call this when the engine's effects are performed."""
         now_ms = clock.monotonic_ms()
         for client, asked in list(self.waiting.items()):
-            is_copied = self.waiting[client] = asked or self._copies.ask(now_ms)
+            is_copied = self.waiting[client] = asked or self._replica_acks.ask(now_ms)
             if is_copied(now_ms):
                 del self.waiting[client]
                 self._server.sessions.unblock(client, OK)

@@ -35,7 +35,7 @@ from cluster.simulation.application import (
     threads,
 )
 from cluster.simulation.application.garbage import Collector, silence
-from cluster.simulation.application.instance import Copy
+from cluster.simulation.application.instance import AppInstance
 from cluster.simulation.application.names import Replacer
 from cluster.simulation.application.process import ApplicationHost
 from cluster.simulation.application.run import LocalPorts, Run
@@ -56,12 +56,12 @@ class Hosting:
         self._first = sum(isinstance(host, ApplicationHost) for host in world.network.hosts.values())
         self.test = ApplicationHost(run, world.network, "test", self._first)
         """The machine of the calling thread."""
-        self.copies: list[Copy] = []
+        self.copies: list[AppInstance] = []
 
-    def add(self, main: Callable[[], object], name: str = "") -> Copy:
+    def add(self, main: Callable[[], object], name: str = "") -> AppInstance:
         """Add a machine for a function, a coroutine function, or a generator function of either kind. Start nothing."""
         count = len(self.copies)
-        self.copies.append(Copy(self._run, self._network, name or f"app{count}", self._first + 1 + count, main))
+        self.copies.append(AppInstance(self._run, self._network, name or f"app{count}", self._first + 1 + count, main))
         return self.copies[-1]
 
 

@@ -17,7 +17,7 @@ from cluster.simulation.application.threads import join_others
 from cluster.simulation.system.network import Network
 
 
-class Copy(ApplicationHost):
+class AppInstance(ApplicationHost):
     """A machine with the application. After ``main``, its process waits for its other threads, as Python does."""
 
     def __init__(self, run: Run, network: Network, name: str, number: int, main: Callable[[], object]) -> None:

@@ -20,7 +20,7 @@ from cluster.simulation.checkers.owners import Owners
 from cluster.simulation.checkers.reachability import Reach
 from cluster.simulation.checkers.records import Records
 from cluster.simulation.checkers.recovered_state import Trust
-from cluster.simulation.checkers.replica_consistency import Copies
+from cluster.simulation.checkers.replica_consistency import ReplicaConsistency
 from cluster.simulation.checkers.replies import Replies
 from cluster.simulation.checkers.roles import Roles
 from cluster.simulation.checkers.rule import Rule
@@ -49,7 +49,7 @@ class Judge(Rule):
         self.replies = Replies(world)
         self.owners = Owners(world)
         self.stand_ins = StandIns(world)
-        self.copies = Copies(world)
+        self.replica_consistency = ReplicaConsistency(world)
         self.streams = Streams(world)
         self.syncs = Syncs(world)
         self.trust = Trust(world)

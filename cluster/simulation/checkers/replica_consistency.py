@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from cluster.simulation.world import World
 
 
-class Copies(Rule):
+class ReplicaConsistency(Rule):
     """The comparison of each server with the first one that was at its place in the stream."""
 
     def __init__(self, world: World) -> None:

@@ -12,7 +12,7 @@ from random import Random
 from typing import Final
 
 from cluster.simulation import convergence
-from cluster.simulation.application.instance import Copy
+from cluster.simulation.application.instance import AppInstance
 from cluster.simulation.steps.flow import Wait
 from cluster.simulation.story import begin_step, steps_in
 from cluster.simulation.system.scheduler import EPOCH_MS
@@ -30,7 +30,7 @@ _MACHINE: Final = re.compile(r"(node|sentinel|app)\d+")
 class Faults:
     """The faults of a plan, and the account of what they have done."""
 
-    def __init__(self, world: Servers, traffic: Traffic, plan: Sequence[Planned], wanted: list[Copy]) -> None:
+    def __init__(self, world: Servers, traffic: Traffic, plan: Sequence[Planned], wanted: list[AppInstance]) -> None:
         self._world, self._traffic, self._waiting, self._wanted = world, traffic, list(plan), wanted
         self.is_armed = False
         """True while requests count, and faults begin."""

@@ -12,7 +12,7 @@ from types import TracebackType
 from typing import Any, Final, TypeAlias
 
 from cluster.simulation.application.hosting import Hosting, hosting
-from cluster.simulation.application.instance import Copy
+from cluster.simulation.application.instance import AppInstance
 from cluster.simulation.machines.node import PORT
 from cluster.simulation.machines.sentinel import MASTER, SENTINEL_PORT
 from cluster.simulation.system.scheduler import EPOCH_MS
@@ -38,9 +38,9 @@ class Stage:
     def __init__(self, world: Servers, plan: Sequence[Planned], *, is_trial: bool = False) -> None:
         self.world, self._is_trial = world, is_trial
         self.traffic = Traffic(world)
-        self._wanted: list[Copy] = []
+        self._wanted: list[AppInstance] = []
         """The copies of the present ``run``, and the workers."""
-        self._allowed: dict[Copy, Allowed] = {}
+        self._allowed: dict[AppInstance, Allowed] = {}
         self._uncaught: list[BaseException] = []
         """The exceptions of further threads and tasks that the test does not allow."""
         self.faults = Faults(world, self.traffic, plan, self._wanted)
@@ -147,7 +147,7 @@ class Stage:
             if end.peer is not None and end.peer.is_broken and not end.is_broken:
                 end.fail(0)
 
-    def _add(self, main: Callable[[], object], count: int, allowed: Allowed) -> tuple[list[Copy], list[Any]]:
+    def _add(self, main: Callable[[], object], count: int, allowed: Allowed) -> tuple[list[AppInstance], list[Any]]:
         if self._hosting is None or self.world.scheduler.is_running:
             raise RuntimeError("only the test itself can start copies, and only with the world of its present run")
         results: list[Any] = []
@@ -159,11 +159,11 @@ class Stage:
             copy.start()
         return copies, results
 
-    def _note_uncaught(self, copy: Copy, failure: BaseException, part: str) -> None:
+    def _note_uncaught(self, copy: AppInstance, failure: BaseException, part: str) -> None:
         if not _is_allowed(failure, self._allowed[copy]):
             self._uncaught.append(_with_origin(failure, f"{copy}, in its {part}", self.world.now_ms))
 
-    def _failed_copy(self) -> Copy | None:
+    def _failed_copy(self) -> AppInstance | None:
         for copy in self._wanted:
             if copy.failure is not None and not _is_allowed(copy.failure, self._allowed[copy]):
                 return copy
@@ -175,7 +175,7 @@ class Stage:
         self._uncaught.clear()
         return next(iter(failures), None)
 
-    def _take_failure_of(self, copy: Copy) -> BaseException:
+    def _take_failure_of(self, copy: AppInstance) -> BaseException:
         failure, copy.failure = copy.failure, None
         assert failure is not None
         return _with_origin(failure, str(copy), self.world.now_ms if copy.is_running else copy.ended_ms)
@@ -198,7 +198,7 @@ def _with_origin(failure: BaseException, place: str, at_ms: int) -> BaseExceptio
     return failure.with_traceback(_without_simulator(failure.__traceback__))
 
 
-def _copy_of(hosts: Hosting, main: Callable[[], object], results: list[Any]) -> Copy:
+def _copy_of(hosts: Hosting, main: Callable[[], object], results: list[Any]) -> AppInstance:
     """Add a copy. A yielded value is one result, and a returned list has several."""
 
     def add_returned(value: object) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from cluster.sessions.key_positions import keys_of
-from cluster.simulation.application.instance import Copy
+from cluster.simulation.application.instance import AppInstance
 from cluster.simulation.machines.node import BUS_PORT, Node
 from cluster.simulation.recording.resp import Reader, is_command
 from cluster.simulation.recording.texts import Passwords, shortened
@@ -27,7 +27,7 @@ _CHATTER: Final = frozenset(
 class Request(NamedTuple):
     """A command that a copy sends to a server."""
 
-    copy: Copy
+    copy: AppInstance
     node: Node
     end: Endpoint
     """The copy's end of the connection."""
@@ -83,7 +83,7 @@ class Traffic:
         )
         for action in self._awaited.pop(end, ()):
             self._scheduler.after(0, action)
-        if isinstance(source, Copy) and isinstance(target, Node):
+        if isinstance(source, AppInstance) and isinstance(target, Node):
             if end not in self._readers:
                 self._readers[end] = Reader(takes_inline=True)
             for words in filter(is_command, self._readers[end].values(data)):
