@@ -112,7 +112,7 @@ class BootstrapEngine:
             return self._reconciler.record.stage if has_peers or state.myself.slot_count else Stage.REMOVED
         if has_peers:
             return Stage.MEMBER  # An operator has made its cluster.
-        is_empty = len(state.nodes) == 1 and not state.myself.slot_count and self._ctx.facts.is_database_empty()
+        is_empty = len(state.nodes) == 1 and not state.myself.slot_count and self._ctx.local_node.is_database_empty()
         return Stage.EMPTY if is_empty else Stage.OCCUPIED
 
     @property
@@ -164,7 +164,7 @@ class BootstrapEngine:
             settings.availability_zone,
             is_confirming=self._round is not None,
             is_void=self.is_void,
-            has_keys=not ctx.facts.is_database_empty(),
+            has_keys=not ctx.local_node.is_database_empty(),
             has_data=state.myself.is_master or has_data_of_shard(ctx) or shard.is_loading,
             mode=shard.shard_config.mode if shard.is_active else record.mode,
             voters=self.own.voters,
@@ -323,7 +323,7 @@ class BootstrapEngine:
     def _come_back(self, view: DiscoveryView, waited_ms: int) -> None:
         """Turn a node that has started as a removed one into an empty one, if a list has dropped it (rejoin.py)."""
         ctx, state = self._ctx, self._ctx.state
-        is_removed = self.stage is Stage.REMOVED and ctx.facts.is_database_empty()
+        is_removed = self.stage is Stage.REMOVED and ctx.local_node.is_database_empty()
         if is_removed and rejoin.is_dropped(view, self.entry):
             ctx.log(LogLevel.WARNING, "Cluster members: this node was removed, and begins anew as an empty one.")
             state.rename_node(state.myself, new_node_id(ctx.rng))  # The members may still refuse the old id.

@@ -243,7 +243,7 @@ class Reconciler:
         if self.record.mode != "no" or shard.is_active:
             is_done = len(self._own.voters) > len(replicas) or not replicas
         elif myself.is_replica:
-            is_done = ctx.facts.is_in_sync()
+            is_done = ctx.local_node.is_in_sync()
         else:
             needed = sum(not node.is_suspected for node in replicas)
             is_done = sum(link.state is ReplicaState.ONLINE for link in shard.replication.feed.replicas) >= needed
@@ -254,7 +254,7 @@ class Reconciler:
         """True in a bootstrap, while this node has no key and its shard cannot elect a master by itself."""
         myself = self._ctx.state.myself
         is_complete = len(self._own.voters) > len((myself.master or myself).replicas)
-        return self.record.stage is Stage.BOOTSTRAPPING and not is_complete and self._ctx.facts.is_database_empty()
+        return self.record.stage is Stage.BOOTSTRAPPING and not is_complete and self._ctx.local_node.is_database_empty()
 
     def must_begin_anew(self, view: DiscoveryView) -> bool:
         """Return whether a node of the bootstrap is lost, and all others are void."""
@@ -296,7 +296,7 @@ class Reconciler:
         if not self._orphaned_ms:
             self._orphaned_ms = ctx.now_ms
             outgoing.pong_replicas_of_my_shard(ctx)
-        mine = (myself.is_nofailover, -ctx.facts.replication_offset(), myself.node_id)
+        mine = (myself.is_nofailover, -ctx.local_node.replication_offset(), myself.node_id)
         rivals = [node for node in master.replicas if not node.is_myself and table.is_heard(ctx, node)]
         rank = sum((node.is_nofailover, -node.repl_offset, node.node_id) < mine for node in rivals)
         is_due = ctx.age_ms(self._orphaned_ms) >= HEARING_MS + rank * TURN_MS
@@ -329,5 +329,5 @@ class Reconciler:
         heads = [node for node in ctx.state.nodes.values() if node.is_master and node.shard_id == master.shard_id]
         replacement = next((node for node in heads if node.node_id not in self.record.gone), None)
         # A master without slots may be empty. A replica with keys does not copy it.
-        if replacement is not None and (replacement.slot_count or ctx.facts.is_database_empty()):
+        if replacement is not None and (replacement.slot_count or ctx.local_node.is_database_empty()):
             slot_config.follow_successor(ctx, replacement, is_successor=True)

@@ -57,7 +57,7 @@ class EvenZones:
     def reason_to_wait(self) -> str | None:
         """Return why /ready waits, or None."""
         is_late = self._master is not None and self._ctx.age_ms(self._in_sync_ms) >= READY_MS
-        is_due = not self.is_over and not is_late and self._ctx.facts.is_in_sync() and self._would_even()
+        is_due = not self.is_over and not is_late and self._ctx.local_node.is_in_sync() and self._would_even()
         return TAKING_ROLE if is_due and not self._builds_index() else None
 
     def tick(self, stage: Stage) -> None:
@@ -66,7 +66,7 @@ class EvenZones:
             return
         ctx, state = self._ctx, self._ctx.state
         # A node that starts as a master may have been replaced. A replica shows that it has not.
-        has_role = ctx.facts.is_in_sync() or ctx.facts.replicas_heard_since(0) > 0
+        has_role = ctx.local_node.is_in_sync() or ctx.local_node.replicas_heard_since(0) > 0
         if self._master is None and has_role:
             self._master = state.myself.shard_master
             self._in_sync_ms = self._restless_ms = ctx.now_ms
@@ -146,13 +146,17 @@ class EvenZones:
 
     def _may_act(self) -> bool:
         """Return whether a failover now would be quick, and would disturb no stop and no move of slots."""
-        ctx, state, facts, master = self._ctx, self._ctx.state, self._ctx.facts, self._ctx.state.myself.master
+        ctx, state, local_node, master = self._ctx, self._ctx.state, self._ctx.local_node, self._ctx.state.myself.master
         assert master is not None
         if ctx.age_ms(self._tried_ms) < RETRY_MS or ctx.hooks.objection_to_failover(False) or self._builds_index():
             return False
         if state.health is not ClusterHealth.OK or state.importing or state.migrating or state.recent_migrations.moving:
             return False
-        if not facts.is_in_sync() or facts.has_missed_command() or facts.replication_offset() < master.repl_offset:
+        if (
+            not local_node.is_in_sync()
+            or local_node.has_missed_command()
+            or local_node.replication_offset() < master.repl_offset
+        ):
             return False
         heard = [node for node in state.nodes.values() if is_heard(ctx, node)]
         return not any(map(_leaves, heard)) and all(node in heard for node in self._voters())

@@ -337,7 +337,7 @@ class Election:
             return False
         if not is_early or note.position != shard.position or not self._is_eligible():
             return False
-        return (self._ctx.facts.replication_offset(), shard.my_id) > (rival.repl_offset, rival.node_id)
+        return (self._ctx.local_node.replication_offset(), shard.my_id) > (rival.repl_offset, rival.node_id)
 
     def on_request(self, sender: Node, note: ShardMessage) -> None:
         """Vote for a candidate, if the rules allow it."""

@@ -47,7 +47,7 @@ class Files:
         shard, stream = self._shard, self._stream
         if not shard.has_data:
             return ""
-        facts = (
+        local_node = (
             shard.shard_config.shard_id,
             shard.position,
             shard.memory,
@@ -55,8 +55,8 @@ class Files:
             stream.replid,
             stream.last_write,
         )
-        if facts != self._bookmarked:
-            self._saved_position, self._bookmarked = self._format(shard.storage), facts
+        if local_node != self._bookmarked:
+            self._saved_position, self._bookmarked = self._format(shard.storage), local_node
         return self._saved_position
 
     def base_saved_position(self) -> str:

@@ -88,7 +88,7 @@ def _least_position(shard: Shard) -> Position:
 
     Keys count for more than none, and for less than any mark.
     """
-    return NOWHERE if shard.ctx.facts.is_database_empty() or shard.ctx.has_foreign_data() else (0, 1)
+    return NOWHERE if shard.ctx.local_node.is_database_empty() or shard.ctx.has_foreign_data() else (0, 1)
 
 
 def is_unused(shard_config: ShardConfig) -> bool:

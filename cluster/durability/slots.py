@@ -92,7 +92,7 @@ def inherit(shard: Shard) -> None:
 def may_give_up(shard: Shard, slot: int, claimant: Node) -> bool:
     """Return whether this master accepts another node's claim to one of its slots."""
     ctx = shard.ctx
-    is_moved = slot in ctx.state.migrating and not ctx.facts.keys_in_slot(slot)
+    is_moved = slot in ctx.state.migrating and not ctx.local_node.keys_in_slot(slot)
     return shard.leads and is_moved and claimant.node_id not in shard.shard_config.members
 
 

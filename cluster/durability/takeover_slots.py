@@ -238,7 +238,7 @@ class TakeoverSlots:
         moved = (
             slot for slot in bits_to_slots(theirs & ~state.recent_migrations.moving) if slot not in state.importing
         )
-        if state.myself.slot_count and (slots := tuple(filter(ctx.facts.keys_in_slot, moved))):
+        if state.myself.slot_count and (slots := tuple(filter(ctx.local_node.keys_in_slot, moved))):
             state.outdated_slots |= sum(1 << slot for slot in slots)  # For a start from an older snapshot.
             ctx.emit(DeleteKeysInSlots(slots))
 

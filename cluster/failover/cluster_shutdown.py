@@ -66,22 +66,22 @@ class ClusterShutdown:
 
     def note_start(self, loaded: Files) -> None:
         """Drop this replica's proof if it has loaded other files than it left."""
-        self._was_empty = self._ctx.facts.is_database_empty()
+        self._was_empty = self._ctx.local_node.is_database_empty()
         if loaded.content not in self._ctx.state.in_sync_files:
             self._forget_files()
 
     def _has_all_writes(self) -> bool:
         """Return whether this replica is in sync. The tool pauses writes, or the master announces its last offset."""
-        ctx, myself, facts = self._ctx, self._ctx.state.myself, self._ctx.facts
+        ctx, myself, local_node = self._ctx, self._ctx.state.myself, self._ctx.local_node
         master = myself.master
-        if master is None or ctx.state.rules.is_durable or facts.has_missed_command():
+        if master is None or ctx.state.rules.is_durable or local_node.has_missed_command():
             return False
-        if not facts.has_synchronised() or not election.has_data_of_shard(ctx):
+        if not local_node.has_synchronised() or not election.has_data_of_shard(ctx):
             return False
-        has_offset = facts.replication_offset() >= master.repl_offset
+        has_offset = local_node.replication_offset() >= master.repl_offset
         if myself.waits_to_stop:
             return has_offset and master.waits_to_stop and master.is_stopping
-        return has_offset or facts.is_in_sync()
+        return has_offset or local_node.is_in_sync()
 
     def _forget_files(self) -> None:
         state = self._ctx.state
@@ -127,8 +127,8 @@ class ClusterShutdown:
 
     def _has_loaded_data(self) -> bool:
         """Return whether the data set is still that of the files. Without keys, it never counts as complete."""
-        facts = self._ctx.facts
-        return not facts.has_synchronised() and (self._was_empty or facts.has_complete_data(self._ctx.now_ms))
+        local_node = self._ctx.local_node
+        return not local_node.has_synchronised() and (self._was_empty or local_node.has_complete_data(self._ctx.now_ms))
 
 
 def _has_run_with_its_master(node: Node) -> bool:

@@ -28,7 +28,9 @@ def check_opening(ctx: Context, slot: int, other: Node, *, is_import: bool) -> N
     """Raise CommandError if an end of this new move is durable. Keys that are here already may still leave."""
     state = ctx.state
     if ctx.hooks.wanted_rules().commits_slots or other.rules.is_durable:
-        is_open = (slot in state.importing or ctx.facts.keys_in_slot(slot)) if is_import else slot in state.migrating
+        is_open = (
+            (slot in state.importing or ctx.local_node.keys_in_slot(slot)) if is_import else slot in state.migrating
+        )
         if not is_open:
             raise CommandError(KEY_BY_KEY)
 

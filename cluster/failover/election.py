@@ -145,7 +145,7 @@ def replace_my_master(ctx: Context) -> None:
     state, myself, old_master = ctx.state, ctx.state.myself, ctx.state.myself.master
     if myself.is_master or old_master is None:
         return
-    loss = Loss.POSSIBLE if has_data_of_shard(ctx) and not ctx.facts.has_missed_command() else Loss.INCOMPLETE_COPY
+    loss = Loss.POSSIBLE if has_data_of_shard(ctx) and not ctx.local_node.has_missed_command() else Loss.INCOMPLETE_COPY
     voter_ids = [voter.node_id for voter in state.election.voters]
     promotions.keep(ctx, promotions.describe(ctx, promotions.cause_of_failure(ctx, old_master), voter_ids, loss))
     has_foreign_data = ctx.has_foreign_data()
@@ -178,14 +178,14 @@ def drop_foreign_keys(ctx: Context) -> None:
     state = ctx.state
     kept = state.myself.slot_bits | state.recent_migrations.moving
     foreign = (slot for slot in range(SLOT_COUNT) if not kept >> slot & 1 and slot not in state.importing)
-    if slots := tuple(filter(ctx.facts.keys_in_slot, foreign)):
+    if slots := tuple(filter(ctx.local_node.keys_in_slot, foreign)):
         ctx.emit(DeleteKeysInSlots(slots))
 
 
 def has_data_of_shard(ctx: Context) -> bool:
     """Return whether this replica has the complete data set of its master's shard."""
     is_proven = ctx.state.backup is Backup.SURE or ctx.state.is_vouched_for
-    return is_proven or (not ctx.has_foreign_data() and ctx.facts.has_complete_data(ctx.now_ms))
+    return is_proven or (not ctx.has_foreign_data() and ctx.local_node.has_complete_data(ctx.now_ms))
 
 
 def warn_of_loss(ctx: Context) -> None:
@@ -202,7 +202,7 @@ def warn_of_loss(ctx: Context) -> None:
 def my_rank(ctx: Context) -> int:
     """Return the number of electable replicas of the same master that have processed more of its stream."""
     myself = ctx.state.myself
-    my_offset = ctx.facts.replication_offset()
+    my_offset = ctx.local_node.replication_offset()
     siblings = [] if myself.master is None else _siblings(ctx, myself.master)
     rank = sum(node.repl_offset > my_offset for node in siblings)
     if ctx.settings.compat_mode.ranks_replicas_by_id:
@@ -248,7 +248,7 @@ def _is_all_data_lost(ctx: Context, master: Node) -> bool:
     after which an election is tried again.
     """
     state = ctx.state
-    if ctx.settings.appendonly or ctx.settings.save or not ctx.facts.is_database_empty():
+    if ctx.settings.appendonly or ctx.settings.save or not ctx.local_node.is_database_empty():
         return False
     since_ms = max(master.fail_since_ms, state.health_clock.first_evaluated_ms)
     others = [node for node in master.replicas if node is not state.myself and not node.is_fail]
@@ -259,7 +259,7 @@ def _is_data_too_old(ctx: Context) -> bool:
     factor = ctx.settings.cluster_replica_validity_factor
     if not factor or ctx.state.is_vouched_for:
         return False
-    data_age_ms = ctx.facts.master_link_age_ms(ctx.now_ms)
+    data_age_ms = ctx.local_node.master_link_age_ms(ctx.now_ms)
     if data_age_ms > ctx.node_timeout_ms:
         data_age_ms -= ctx.node_timeout_ms  # The link is always down for that long before the master is FAIL.
     return data_age_ms > ctx.settings.repl_ping_replica_period * 1000 + ctx.node_timeout_ms * factor
@@ -283,7 +283,7 @@ def _schedule(ctx: Context) -> None:
     ctx.log(
         LogLevel.WARNING,
         f"Start of election delayed for {election.start_ms - ctx.now_ms} milliseconds "
-        f"(rank #{election.rank}, offset {ctx.facts.replication_offset()}).",
+        f"(rank #{election.rank}, offset {ctx.local_node.replication_offset()}).",
     )
     outgoing.pong_replicas_of_my_shard(ctx)
 
@@ -336,9 +336,9 @@ def _siblings(ctx: Context, master: Node) -> list[Node]:
 def _is_first_replica(ctx: Context, master: Node) -> bool:
     """Return whether this replica surely is the first of its shard: by offset, then working disk, then node id."""
     siblings = _siblings(ctx, master)
-    if siblings and ctx.facts.is_in_sync() and not master.is_unreachable:
+    if siblings and ctx.local_node.is_in_sync() and not master.is_unreachable:
         return False  # The master may still send, so offsets that nodes report at different times say nothing.
-    mine = (-ctx.facts.replication_offset(), bool(ctx.state.failing_files), ctx.state.myself.node_id)
+    mine = (-ctx.local_node.replication_offset(), bool(ctx.state.failing_files), ctx.state.myself.node_id)
     # A sibling that reports the crash has its last offset, also if it does so before this node hears of FAIL.
     return all(
         (node.repl_offset_ms >= max(master.fail_since_ms, 1) or Condition.WAS_IN_SYNC in node.condition)

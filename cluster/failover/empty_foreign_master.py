@@ -62,8 +62,12 @@ class EmptyForeignMaster:
         is_heard = master.repl_offset_ms and master.link is not None and not master.has_hung_up
         if not (is_heard and master.slot_count and ctx.state.rules.can_lose_data and ctx.state.backup is Backup.NONE):
             return None
-        facts = ctx.facts
-        if facts.is_in_sync() or master.repl_offset > facts.replication_offset() or not facts.has_visible_keys():
+        local_node = ctx.local_node
+        if (
+            local_node.is_in_sync()
+            or master.repl_offset > local_node.replication_offset()
+            or not local_node.has_visible_keys()
+        ):
             return None
         return master if election.has_data_of_shard(ctx) else None
 

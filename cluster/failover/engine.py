@@ -30,7 +30,7 @@ from cluster.gossip.effects import Effect, LocalEffect, LogLevel
 from cluster.gossip.engine import GossipEngine
 from cluster.gossip.engine_context import SAVE_FSYNC, Context
 from cluster.gossip.failure_detection import failure_detector, health
-from cluster.gossip.local_node import NodeFacts
+from cluster.gossip.local_node import LocalNode
 from cluster.gossip.nodes import ClusterHealth, Link, Node
 from cluster.gossip.nodes_conf.checkpoint import Checkpoint, Scope
 from cluster.gossip.ownership import stale_keys
@@ -47,7 +47,7 @@ class ClusterEngine:
         self,
         state: ClusterState,
         settings: Settings,
-        facts: NodeFacts,
+        local_node: LocalNode,
         rng: random.Random,
         now_ms: int,
         unix_ms: int,
@@ -56,7 +56,7 @@ class ClusterEngine:
         """Create the engine for a state that was loaded from nodes.conf or made by ``new_state``."""
         self.state = state
         state.unix_offset_ms = unix_ms - now_ms
-        self._ctx = Context(state, settings, facts, rng, now_ms, report_exception=report_exception)
+        self._ctx = Context(state, settings, local_node, rng, now_ms, report_exception=report_exception)
         self._gossip = GossipEngine(self._ctx)
         self.operations = ClusterOperations(self._ctx)
         self.graceful_shutdown = graceful_shutdown.GracefulShutdown(self._ctx)
@@ -271,7 +271,7 @@ class ClusterEngine:
             stale_keys.note_backup(ctx)
             self._gossip.start_replication()
             return ctx.take_local()
-        populated = ctx.facts.populated_slots()
+        populated = ctx.local_node.populated_slots()
         files = self.loaded_files
         stale_keys.note_start(ctx, populated, is_backup=files.is_copy and not files.is_leftover)
         accounted_for = state.recent_migrations.moving | state.recent_migrations.undeleted
@@ -293,7 +293,7 @@ class ClusterEngine:
         nodes.conf says so until the first synchronisation. But the files can be older than that synchronisation. They
         are another shard's if no key is in a slot of the master. Some keys may be elsewhere, because slots can move.
         """
-        master, slots = self.state.myself.master, self._ctx.facts.populated_slots()
+        master, slots = self.state.myself.master, self._ctx.local_node.populated_slots()
         if slots and master is not None and master.slot_count and not any(master.owns(slot) for slot in slots):
             self.state.has_foreign_data = True
 

@@ -94,7 +94,7 @@ class Failback:
         ctx, state, myself = self._ctx, self._ctx.state, self._ctx.state.myself
         stopped, *digests = state.stop_record.split(",")
         is_replaced = bool(digests) and loaded.content not in digests and loaded.stamp not in digests
-        has_keys = not ctx.facts.is_database_empty()
+        has_keys = not ctx.local_node.is_database_empty()
         self._began_ms = ctx.now_ms
         self._has_loaded_copy = loaded.is_copy
         is_failback_master = myself.is_replica and bool(digests) and state.failback_master_id == myself.node_id

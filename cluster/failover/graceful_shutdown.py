@@ -104,7 +104,7 @@ def on_order(ctx: Context, master: Node) -> None:
     )
     if ctx.state.myself.is_stopping or not (lacks_data or (is_safe and not ctx.state.myself.is_nofailover)):
         return
-    if ctx.facts.has_missed_command() and not lacks_data:
+    if ctx.local_node.has_missed_command() and not lacks_data:
         return
     if lacks_data:
         cause, reason = Cause.EMPTY_MASTER, "has started without its data"

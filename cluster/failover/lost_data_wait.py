@@ -65,14 +65,14 @@ class LostDataWait:
         ctx, myself = self._ctx, self._ctx.state.myself
         if loaded.has_writes and not loaded.was_emptied:
             return  # The append-only file has the data, even if no key of it is left.
-        self._loaded_offset, self._has_log = ctx.facts.replication_offset(), loaded.has_writes
+        self._loaded_offset, self._has_log = ctx.local_node.replication_offset(), loaded.has_writes
         self._lacks_later_writes = loaded.lacks_later_writes and not loaded.is_copy
         self._began_ms = ctx.now_ms
         idle = [node for node in ctx.state.nodes.values() if node.is_master and not node.slot_count]
         self._former_masters = [node for node in idle if node.shard_id == myself.shard_id and node is not myself]
         self._failed = {node for node in ctx.state.nodes.values() if node.is_fail}
         # An empty master waits for all replicas. A snapshot without an offset cannot be compared with any.
-        self._rivals = rivals if self._loaded_offset and not ctx.facts.is_database_empty() else []
+        self._rivals = rivals if self._loaded_offset and not ctx.local_node.is_database_empty() else []
         self.advance()  # That ends the wait at once if this node has no reason for it.
 
     def trust(self) -> None:
@@ -149,10 +149,10 @@ class LostDataWait:
 
     def _has_own_data(self) -> bool:
         """Return whether this master has keys without rivals, or clients have changed the data since the start."""
-        facts = self._ctx.facts
+        local_node = self._ctx.local_node
         if not self._rivals:
-            return facts.was_flushed() or not facts.is_database_empty()
-        return facts.was_flushed() or facts.replication_offset() > self._loaded_offset
+            return local_node.was_flushed() or not local_node.is_database_empty()
+        return local_node.was_flushed() or local_node.replication_offset() > self._loaded_offset
 
     def _refuse(self, refusal: RefuseReplicas) -> None:
         if refusal != self._refusal:

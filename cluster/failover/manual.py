@@ -56,11 +56,11 @@ def advance(ctx: Context) -> None:
     Called on the replica. It starts none if a command of the stream has failed, because that write would be lost.
     """
     manual = ctx.state.manual
-    if not manual.end_ms or manual.can_start or manual.master_offset == -1 or ctx.facts.has_missed_command():
+    if not manual.end_ms or manual.can_start or manual.master_offset == -1 or ctx.local_node.has_missed_command():
         return
     # Offsets of different replication histories can be equal by chance, and are if both are 0.
-    ahead = ctx.facts.replication_offset() - manual.master_offset  # A durable master sends marks during its pause.
-    if (ahead == 0 or (ahead > 0 and ctx.state.rules.is_durable)) and ctx.facts.is_in_sync():
+    ahead = ctx.local_node.replication_offset() - manual.master_offset  # A durable master sends marks during its pause.
+    if (ahead == 0 or (ahead > 0 and ctx.state.rules.is_durable)) and ctx.local_node.is_in_sync():
         manual.can_start = True
         ctx.log(LogLevel.WARNING, "All master replication stream processed, manual failover can start.")
         ctx.todo(Todo.HANDLE_FAILOVER)

@@ -67,7 +67,11 @@ class MinorityFailover:
         ctx, state = self._ctx, self._ctx.state
         if state.myself.is_nofailover or state.myself.is_stopping or state.failing_files:
             return False
-        if Condition.LACKS_DATA in master.condition or not ctx.facts.is_in_sync() or ctx.facts.has_missed_command():
+        if (
+            Condition.LACKS_DATA in master.condition
+            or not ctx.local_node.is_in_sync()
+            or ctx.local_node.has_missed_command()
+        ):
             return False
         if state.rules.can_lose_data and not persistence_levels.persists_as_well(
             state.myself.persistence_level, master.persistence_level

@@ -119,7 +119,7 @@ class ClusterOperations:
     def flush_slots(self, now_ms: int) -> list[LocalEffect]:
         """Release all slots of this node for CLUSTER FLUSHSLOTS."""
         ctx = self._at(now_ms)
-        if not ctx.facts.is_database_empty():
+        if not ctx.local_node.is_database_empty():
             raise CommandError(b"ERR DB must be empty to perform CLUSTER FLUSHSLOTS.")
         slot_config.release_slots(ctx, ctx.state.myself)
         return self._done()
@@ -164,7 +164,7 @@ class ClusterOperations:
         state, myself = ctx.state, ctx.state.myself
         target = _require_master(self._node(node_id))
         was_mine = state.owners[slot] is myself
-        has_keys = bool(ctx.facts.keys_in_slot(slot))
+        has_keys = bool(ctx.local_node.keys_in_slot(slot))
         if was_mine and target is not myself and has_keys:
             raise CommandError(
                 b"ERR Can't assign hashslot %d to a different node while I still hold keys for this hash slot." % slot
@@ -266,7 +266,7 @@ class ClusterOperations:
             raise CommandError(b"ERR Can't replicate myself")
         if master.is_replica:
             raise CommandError(b"ERR I can only replicate a master, not a replica.")
-        if myself.is_master and (myself.slot_count or not ctx.facts.is_database_empty()):
+        if myself.is_master and (myself.slot_count or not ctx.local_node.is_database_empty()):
             raise CommandError(b"ERR To set a master the node must be empty and without assigned slots.")
         if master.node_id not in ctx.state.durable_members:
             self._require_dispensable(myself)
@@ -290,7 +290,7 @@ class ClusterOperations:
         """Make a replica the master of a new, empty shard. Return False on a master."""
         ctx = self._ctx
         master = ctx.state.myself.master
-        has_living_master = master is not None and not master.is_suspected and ctx.facts.is_in_sync()
+        has_living_master = master is not None and not master.is_suspected and ctx.local_node.is_in_sync()
         if not ctx.state.turn_into_master(ctx.state.myself):
             return False
         ctx.state.durable_members = ()
@@ -331,7 +331,7 @@ class ClusterOperations:
                 b"ERR My copy of the master's data is not complete. Wait for the synchronization to finish, "
                 b"or use CLUSTER FAILOVER TAKEOVER and lose what is missing"
             )
-        if mode is FailoverMode.NORMAL and ctx.facts.has_missed_command():
+        if mode is FailoverMode.NORMAL and ctx.local_node.has_missed_command():
             raise CommandError(
                 b"ERR I could not run a command of my master, see INFO replication. "
                 b"Use CLUSTER FAILOVER FORCE and lose what is missing"
@@ -358,7 +358,7 @@ class ClusterOperations:
         """Execute CLUSTER RESET [HARD|SOFT]."""
         ctx = self._at(now_ms)
         state, myself = ctx.state, ctx.state.myself
-        if myself.is_master and not ctx.facts.is_database_empty():
+        if myself.is_master and not ctx.local_node.is_database_empty():
             raise CommandError(b"ERR CLUSTER RESET can't be called with master nodes containing keys")
         self._require_dispensable(myself)
         self.leave_cluster()

@@ -34,7 +34,7 @@ def migrate_if_needed(ctx: Context) -> None:
         return
     if state.myself.is_stopping:
         return  # It would not protect the orphan. A master that has lent its role could not return with a backup.
-    if my_master is None or _count_not_failed(my_master) < 2 or not ctx.facts.has_complete_data(ctx.now_ms):
+    if my_master is None or _count_not_failed(my_master) < 2 or not ctx.local_node.has_complete_data(ctx.now_ms):
         return  # A master does not give up its only replica.
     masters = [
         node

@@ -57,7 +57,7 @@ class ShutdownDelay:
         """Tell all nodes that this one waits."""
         self._ctx = ctx
         self._began_ms = ctx.now_ms = now_ms
-        self._offset = ctx.facts.replication_offset()
+        self._offset = ctx.local_node.replication_offset()
         self.reason = LISTENING
         """The cause for which this node serves on; empty when it may stop."""
         self.is_cluster_shutdown = False
@@ -119,14 +119,14 @@ class ShutdownDelay:
 
     def _has_copy(self) -> bool:
         ctx = self._ctx
-        return ctx.state.myself.is_master or ctx.facts.has_complete_data(ctx.now_ms)
+        return ctx.state.myself.is_master or ctx.local_node.has_complete_data(ctx.now_ms)
 
     def _count_copies(self, partners: Sequence[Node]) -> int:
         """Return the number of partners that can carry the shard after this node's stop."""
         ctx = self._ctx
         count = sum(self._stays(node) and self._is_in_sync(node) for node in partners)
         if ctx.state.myself.is_master:
-            return min(count, ctx.facts.replicas_heard_since(ctx.now_ms - ACKNOWLEDGEMENT_MS))
+            return min(count, ctx.local_node.replicas_heard_since(ctx.now_ms - ACKNOWLEDGEMENT_MS))
         return count
 
     def _is_in_sync(self, node: Node) -> bool:
@@ -138,7 +138,7 @@ class ShutdownDelay:
             return False
         if node.is_master:
             return node is ctx.state.myself.master and Condition.LACKS_DATA not in node.condition
-        return not node.has_no_data and node.repl_offset >= min(self._offset, ctx.facts.replication_offset())
+        return not node.has_no_data and node.repl_offset >= min(self._offset, ctx.local_node.replication_offset())
 
     def _runs(self, node: Node) -> bool:
         return node.is_myself or (is_answering(self._ctx, node) and not node.is_pfail)
@@ -152,9 +152,11 @@ class ShutdownDelay:
     def _awaits_last_writes(self) -> bool:
         """Return whether this replica's master can still send it writes."""
         ctx, master = self._ctx, self._ctx.state.myself.master
-        if master is None or ctx.state.rules.is_durable or not ctx.facts.is_in_sync():
+        if master is None or ctx.state.rules.is_durable or not ctx.local_node.is_in_sync():
             return False
-        return self._runs(master) and (not master.is_stopping or ctx.facts.replication_offset() < master.repl_offset)
+        return self._runs(master) and (
+            not master.is_stopping or ctx.local_node.replication_offset() < master.repl_offset
+        )
 
 
 def _costs_majority(voters: int, staying: int) -> bool:

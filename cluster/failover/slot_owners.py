@@ -44,7 +44,7 @@ class SlotOwners:
 
     def slots_under_way(self) -> int:
         """Return the slots from which a MIGRATE is about to delete keys."""
-        return self._ctx.facts.slots_under_way()
+        return self._ctx.local_node.slots_under_way()
 
     def mine(self) -> int:
         """Return the slots of this node's shard."""

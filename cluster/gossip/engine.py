@@ -399,7 +399,7 @@ class GossipEngine:
             or state.probed
             or any(node.persistence_level == persistence_levels.UNKNOWN for node in state.myself.replicas)
             or ctx.settings.cluster_link_sendbuf_limit
-            or (state.myself.is_replica and not ctx.facts.is_replicating())
+            or (state.myself.is_replica and not ctx.local_node.is_replicating())
         ):
             return ctx.now_ms
         master = state.myself.master
@@ -416,7 +416,7 @@ class GossipEngine:
         """Start replication on a replica where it is off: it has just started, or has just got to know its master."""
         ctx, myself = self.ctx, self.ctx.state.myself
         master = myself.master if ctx.state.backup is Backup.NONE else None
-        if myself.is_replica and master is not None and not ctx.facts.is_replicating():
+        if myself.is_replica and master is not None and not ctx.local_node.is_replicating():
             if master.has_address or ctx.settings.cluster_members:  # Only then can it replace an emptied master.
                 ctx.emit(StartReplication(master.ip, master.port))
 

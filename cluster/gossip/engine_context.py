@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import TypeAlias
 
 from cluster.gossip.effects import BusEffect, DropShardChannels, LocalEffect, Log, LogLevel, StartReplication
-from cluster.gossip.local_node import NodeFacts
+from cluster.gossip.local_node import LocalNode
 from cluster.gossip.nodes import Link, Node
 from cluster.gossip.state import FOREVER_MS, ClusterState, Todo
 from cluster.gossip.wire.messages import Header, Message, MessageType
@@ -67,7 +67,7 @@ class Context:
 
     state: ClusterState
     settings: Settings
-    facts: NodeFacts
+    local_node: LocalNode
     rng: random.Random
     now_ms: int
     """The time of the input being processed (monotonic)."""
@@ -162,7 +162,9 @@ class Context:
 
     def _has_synchronised(self) -> bool:
         """Return the fact of this name. Until StartReplication is performed, the fact is about the former master."""
-        return self.facts.has_synchronised() and not any(type(each) is StartReplication for each in self.local_effects)
+        return self.local_node.has_synchronised() and not any(
+            type(each) is StartReplication for each in self.local_effects
+        )
 
     def take_next_epoch(self) -> None:
         """Give this node a config epoch that is greater than every epoch known here."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Protocol
 
 
-class NodeFacts(Protocol):
+class LocalNode(Protocol):
     """The rest of the node as the cluster engine sees it."""
 
     def replication_offset(self) -> int:

@@ -291,7 +291,12 @@ def is_master_unconfirmed(ctx: Context) -> bool:
     Replication knows no node ids, and can connect to such a node before the bus does.
     """
     master = ctx.state.myself.master
-    if master is None or not ctx.state.rules.can_lose_data or ctx.has_foreign_data() or ctx.facts.is_database_empty():
+    if (
+        master is None
+        or not ctx.state.rules.can_lose_data
+        or ctx.has_foreign_data()
+        or ctx.local_node.is_database_empty()
+    ):
         return False
     has_answered = master.link is not None and master.answered_link_created_ms == master.link.created_ms
     call = master.inbound_link

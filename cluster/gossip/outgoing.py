@@ -85,7 +85,7 @@ def my_offset(ctx: Context) -> int:
 
     Peers would otherwise offer this replica to clients, and the other replicas would delay their elections.
     """
-    return 0 if ctx.has_foreign_data() else ctx.facts.replication_offset()
+    return 0 if ctx.has_foreign_data() else ctx.local_node.replication_offset()
 
 
 def short_id(node_id: str) -> int:
@@ -108,7 +108,7 @@ def _my_condition(ctx: Context) -> Condition:
         return condition | Condition.LACKS_DATA if state.lacks_data else condition
     if master.is_absent and state.in_sync_ms == master.crashed_ms:
         condition |= Condition.WAS_IN_SYNC
-    if ctx.facts.is_database_empty() or ctx.has_foreign_data():
+    if ctx.local_node.is_database_empty() or ctx.has_foreign_data():
         return condition
     return condition | Condition.HAS_KEYS if condition else Condition.HAS_KEYS
 
@@ -125,9 +125,11 @@ def build_header(
     state, myself = ctx.state, ctx.state.myself
     slots_owner = myself.master if myself.is_replica and myself.master is not None else myself
     port, plain_port, bus_port = announced_ports(ctx.settings)
-    if myself.is_master and state.manual.end_ms and not ctx.facts.has_unreplicated_writes():
+    if myself.is_master and state.manual.end_ms and not ctx.local_node.has_unreplicated_writes():
         mflags |= MessageFlags.PAUSED
-    elif ctx.has_foreign_data() or (myself.is_replica and not ctx.facts.is_in_sync() and ctx.facts.is_database_empty()):
+    elif ctx.has_foreign_data() or (
+        myself.is_replica and not ctx.local_node.is_in_sync() and ctx.local_node.is_database_empty()
+    ):
         mflags |= MessageFlags.NO_DATA
     if myself.is_stopping:
         mflags |= MessageFlags.STOPPING

@@ -67,11 +67,11 @@ def _outage_began_ms(ctx: Context, master: Node, cause: Cause, *, is_ordered: bo
     if master.refused_since_ms or cause is Cause.CRASH:
         return master.crashed_ms
     if cause is Cause.EMPTY_MASTER:
-        return ctx.facts.master_link_lost_ms() if ctx.facts.has_synchronised() else 0
+        return ctx.local_node.master_link_lost_ms() if ctx.local_node.has_synchronised() else 0
     if manual.can_start and manual.master_offset >= 0:
         return manual.began_ms
     if is_ordered and not master.is_suspected:
         return ctx.now_ms  # It serves until it hears of its successor.
-    streamed_ms = ctx.now_ms - ctx.facts.master_link_age_ms(ctx.now_ms)
+    streamed_ms = ctx.now_ms - ctx.local_node.master_link_age_ms(ctx.now_ms)
     is_unresponsive = ctx.age_ms(master.data_received_ms) >= ctx.node_timeout_ms
     return max(streamed_ms, master.data_received_ms) if is_unresponsive else streamed_ms

@@ -41,7 +41,7 @@ from cluster.node.sharing.start import prepare_sharing
 from cluster.node.tls.context import encrypt_link
 from cluster.recovery.safety_snapshots import Reason
 from cluster.replication.effects import UnblockClients
-from cluster.replication.status import ReplicationFacts
+from cluster.replication.status import ReplicationStatus
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import bits_to_slots
 
@@ -52,8 +52,8 @@ if TYPE_CHECKING:
     from cluster.settings import Settings
 
 
-class ClusterAdapter(ReplicationFacts):
-    """The implementation of NodeActions and NodeFacts for one server."""
+class ClusterAdapter(ReplicationStatus):
+    """The implementation of NodeActions and LocalNode for one server."""
 
     def __init__(self, server: Server) -> None:
         super().__init__(server.replication.engine)

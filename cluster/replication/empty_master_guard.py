@@ -20,7 +20,7 @@ from typing import Final
 from cluster.errors import RESTARTED_EMPTY, YIELDING_MASTER
 from cluster.replication.effects import Effect, Log, RoleChanged, SaveReplacedData
 from cluster.replication.replica import HAS_DATA, TAKES_OVER, Announcement
-from cluster.replication.server_view import ServerFacts
+from cluster.replication.server_view import ServerView
 from cluster.replication.state import ReplicationState
 from cluster.settings import Settings
 
@@ -39,7 +39,7 @@ SENTINELS_MS: Final = 3000
 class EmptyMasterGuard:
     """Both sides of the protection, for one server."""
 
-    def __init__(self, state: ReplicationState, settings: Settings, facts: ServerFacts, effects: list[Effect]) -> None:
+    def __init__(self, state: ReplicationState, settings: Settings, facts: ServerView, effects: list[Effect]) -> None:
         self._state = state
         self._settings = settings
         self._facts = facts

@@ -32,7 +32,7 @@ from cluster.replication.effects import (
 )
 from cluster.replication.replica import Announcement, Replica, ReplicaState
 from cluster.replication.resume_points import WITHOUT_WRITES
-from cluster.replication.server_view import ServerFacts
+from cluster.replication.server_view import ServerView
 from cluster.replication.state import ReplicationState
 from cluster.replication.stream_metadata import StreamMetadata
 from cluster.replication.unit_encoding import (
@@ -72,7 +72,7 @@ _GETACK = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n"
 class ReplicationFeed:
     """The replication stream of a server, and the replicas that read it."""
 
-    def __init__(self, state: ReplicationState, settings: Settings, facts: ServerFacts, effects: list[Effect]) -> None:
+    def __init__(self, state: ReplicationState, settings: Settings, facts: ServerView, effects: list[Effect]) -> None:
         self.state = state
         self.settings = settings
         self._facts = facts

@@ -11,7 +11,7 @@ from cluster.replication.effects import (
 )
 from cluster.replication.feed import OVERCOMING, PING, ReplicationFeed
 from cluster.replication.replica import Replica, ReplicaState
-from cluster.replication.server_view import ServerFacts
+from cluster.replication.server_view import ServerView
 
 SILENCE_MS = 2000
 """After this time without an acknowledgement, the replicas may be out of reach. They acknowledge once a second."""
@@ -21,7 +21,7 @@ class FeedCron:
     """The cron of one feed, which runs once a second."""
 
     def __init__(
-        self, feed: ReplicationFeed, facts: ServerFacts, effects: list[Effect], report_exception: ReportException
+        self, feed: ReplicationFeed, facts: ServerView, effects: list[Effect], report_exception: ReportException
     ) -> None:
         self._feed = feed
         self._facts = facts

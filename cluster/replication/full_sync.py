@@ -29,7 +29,7 @@ from cluster.replication.effects import (
 from cluster.replication.feed import ReplicationFeed
 from cluster.replication.psync import full_resync_reply
 from cluster.replication.replica import Capability, RdbRequirement, Replica, ReplicaState
-from cluster.replication.server_view import SaveInfo, ServerFacts
+from cluster.replication.server_view import SaveInfo, ServerView
 from cluster.replication.state import ReplicationState
 from cluster.replication.unit_encoding import NO_DATABASE
 from cluster.settings import Settings
@@ -43,7 +43,7 @@ class FullSync:
         state: ReplicationState,
         feed: ReplicationFeed,
         settings: Settings,
-        facts: ServerFacts,
+        facts: ServerView,
         effects: list[Effect],
     ) -> None:
         self.state = state

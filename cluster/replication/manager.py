@@ -24,7 +24,7 @@ from cluster.replication.full_sync import FullSync
 from cluster.replication.lost_writes import OwnStream
 from cluster.replication.replica import Replica
 from cluster.replication.role import Role
-from cluster.replication.server_view import ServerFacts
+from cluster.replication.server_view import ServerView
 from cluster.replication.state import FailoverState, ReplicationState
 from cluster.settings import Settings
 
@@ -36,7 +36,7 @@ class Replication:
     """The replication engine of one server. Adapter and commands may read its state; only the engine writes it."""
 
     def __init__(
-        self, settings: Settings, facts: ServerFacts, random: Random, report_exception: ReportException = reraise
+        self, settings: Settings, facts: ServerView, random: Random, report_exception: ReportException = reraise
     ) -> None:
         self.settings = settings
         self.facts = facts

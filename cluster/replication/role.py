@@ -22,7 +22,7 @@ from cluster.replication.effects import (
 )
 from cluster.replication.feed import SUCCESSION_MS, ReplicationFeed
 from cluster.replication.resume_points import ResumePoint
-from cluster.replication.server_view import ServerFacts
+from cluster.replication.server_view import ServerView
 from cluster.replication.state import LinkState, ReplicationState, Transfer
 from cluster.replication.unit_encoding import NO_DATABASE, encode_command
 from cluster.settings import Settings
@@ -36,7 +36,7 @@ class Role:
         state: ReplicationState,
         feed: ReplicationFeed,
         settings: Settings,
-        facts: ServerFacts,
+        facts: ServerView,
         effects: list[Effect],
     ) -> None:
         self.state = state

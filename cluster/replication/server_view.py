@@ -46,7 +46,7 @@ class SaveInfo:
     open_slots_field: bytes = OPEN_SLOTS_FIELD
 
 
-class ServerFacts(Protocol):
+class ServerView(Protocol):
     """The rest of the server as replication sees it."""
 
     def synced_offset(self, applied_offset: int) -> int | None:

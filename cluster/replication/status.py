@@ -7,8 +7,8 @@ from cluster.replication.manager import Replication
 from cluster.replication.replica import ReplicaState
 
 
-class ReplicationFacts:
-    """The part of NodeFacts that replication answers."""
+class ReplicationStatus:
+    """The part of LocalNode that replication answers."""
 
     def __init__(self, replication: Replication) -> None:
         self._replication = replication

@@ -63,7 +63,7 @@ class ReplicaProgress(Protocol):
         """
 
 
-class DataFacts(Protocol):
+class DataView(Protocol):
     """The facts that the adapter knows."""
 
     def is_loading(self) -> bool: ...
@@ -105,7 +105,7 @@ class MigrationContext:
     settings: Settings
     owners: SlotOwners
     replica_acks: ReplicaProgress
-    data: DataFacts
+    data: DataView
     rng: random.Random
     ledger: Ledger = attrs.field(factory=Ledger)
     now_ms: int = 0

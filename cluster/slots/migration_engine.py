@@ -22,7 +22,7 @@ from cluster.settings import Settings
 from cluster.slots.exports import CANCELLED, Export
 from cluster.slots.imports import Import
 from cluster.slots.ledger import ENDED_MAX, ENDS, Entry, Ledger, Peer, Phase
-from cluster.slots.migration_context import FLUSHED, DataFacts, MigrationContext, ReplicaProgress, Size
+from cluster.slots.migration_context import FLUSHED, DataView, MigrationContext, ReplicaProgress, Size
 from cluster.slots.migration_effects import Effect, Link, Restrict
 from cluster.slots.migration_requests import Greeting
 from cluster.slots.ranges import lowest_slot
@@ -43,7 +43,7 @@ class MigrationEngine:
     """The atomic slot migrations of one node."""
 
     def __init__(
-        self, settings: Settings, owners: SlotOwners, replica_acks: ReplicaProgress, data: DataFacts, rng: random.Random
+        self, settings: Settings, owners: SlotOwners, replica_acks: ReplicaProgress, data: DataView, rng: random.Random
     ) -> None:
         self._ctx = MigrationContext(settings, owners, replica_acks, data, rng)
         self.jobs: dict[str, Export | Import] = {}

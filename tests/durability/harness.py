@@ -84,7 +84,7 @@ class _RecordedNode(Node):
 
 def adapter_of(node: Node) -> DurableMode:
     """Return the node's adapter for durable writes, also while they are off."""
-    adapter = cast(ClusterAdapter, node.engine.context.facts).durable
+    adapter = cast(ClusterAdapter, node.engine.context.local_node).durable
     assert adapter is not None
     return adapter
 

@@ -56,11 +56,11 @@ class FakeCommits:
 class Bench(MemberBench):
     """A member that misses its master, and knows the node ``e`` outside its shard."""
 
-    def __init__(self, shard_config: ShardConfig = SHARD_CONFIG, *facts: str) -> None:
+    def __init__(self, shard_config: ShardConfig = SHARD_CONFIG, *local_node: str) -> None:
         super().__init__(shard_config)
         self.e, self.commits, self.misses_master = self.peer("e"), FakeCommits(), True
         self.lineage = Lineage(self.shard, self.commits, self.takeover, lambda: self.misses_master)
-        for fact in facts:
+        for fact in local_node:
             _FACTS[fact](self)
         self.take()
 
@@ -116,11 +116,11 @@ def test_only_a_durable_child_that_has_never_had_a_second_member_is_unused(chang
 
 
 @pytest.mark.parametrize(
-    ("facts", "origin"),
+    ("local_node", "origin"),
     [("", POSITION), ("dropped", (0, 1)), ("dropped empty", NOWHERE), ("dropped foreign", NOWHERE)],
 )
-def test_a_child_names_only_the_position_whose_data_its_founder_has(facts: str, origin: Position) -> None:
-    assert found(Bench(SHARD_CONFIG, *facts.split()).shard, SLOTS).parents == ((PARENT_ID, origin),)
+def test_a_child_names_only_the_position_whose_data_its_founder_has(local_node: str, origin: Position) -> None:
+    assert found(Bench(SHARD_CONFIG, *local_node.split()).shard, SLOTS).parents == ((PARENT_ID, origin),)
 
 
 def test_a_child_that_has_never_served_is_no_parent() -> None:
@@ -150,7 +150,7 @@ def test_a_shard_that_begins_anew_with_the_same_slots_keeps_its_past(
 
 
 @pytest.mark.parametrize(
-    ("facts", "message", "is_known", "is_done"),
+    ("local_node", "message", "is_known", "is_done"),
     [
         pytest.param("", note(Kind.LEAD), True, False, id="of its own shard"),
         pytest.param("", note(Kind.LEAD, UNRELATED), True, False, id="of an unrelated shard"),
@@ -161,9 +161,9 @@ def test_a_shard_that_begins_anew_with_the_same_slots_keeps_its_past(
     ],
 )
 def test_no_election_sees_a_note_of_an_unknown_node_or_a_related_shard_or_on_a_stopped_node(
-    facts: str, message: ShardMessage, is_known: bool, is_done: bool
+    local_node: str, message: ShardMessage, is_known: bool, is_done: bool
 ) -> None:
-    bench = Bench(SHARD_CONFIG, *facts.split())
+    bench = Bench(SHARD_CONFIG, *local_node.split())
 
     assert bench.gets(message, is_known=is_known) is is_done
     assert bench.take() == []
@@ -191,7 +191,7 @@ def test_an_initiator_does_not_wait_for_a_member_that_has_left_or_leads_a_poorer
 
 
 @pytest.mark.parametrize(
-    ("facts", "is_known", "replies"),
+    ("local_node", "is_known", "replies"),
     [
         ("leads", True, [Kind.LEAD]),
         ("leads", False, [Kind.REMOVED]),
@@ -200,14 +200,14 @@ def test_an_initiator_does_not_wait_for_a_member_that_has_left_or_leads_a_poorer
     ],
 )
 def test_only_a_master_with_a_marker_calls_a_node_of_its_parent(
-    facts: str, is_known: bool, replies: list[Kind]
+    local_node: str, is_known: bool, replies: list[Kind]
 ) -> None:
-    assert Bench(my_child(), *facts.split()).replies_to_pre_vote(SHARD_CONFIG, is_known=is_known) == replies
+    assert Bench(my_child(), *local_node.split()).replies_to_pre_vote(SHARD_CONFIG, is_known=is_known) == replies
 
 
-@pytest.mark.parametrize(("facts", "replies"), [("leads left", [Kind.NEWS]), ("left", [])])
-def test_only_the_master_of_an_ended_child_tells_a_node_of_the_parent(facts: str, replies: list[Kind]) -> None:
-    assert Bench(my_child()._replace(mode="no"), *facts.split()).replies_to_pre_vote(SHARD_CONFIG) == replies
+@pytest.mark.parametrize(("local_node", "replies"), [("leads left", [Kind.NEWS]), ("left", [])])
+def test_only_the_master_of_an_ended_child_tells_a_node_of_the_parent(local_node: str, replies: list[Kind]) -> None:
+    assert Bench(my_child()._replace(mode="no"), *local_node.split()).replies_to_pre_vote(SHARD_CONFIG) == replies
 
 
 def test_a_master_that_has_only_left_a_child_does_not_say_that_it_has_ended() -> None:
@@ -215,7 +215,7 @@ def test_a_master_that_has_only_left_a_child_does_not_say_that_it_has_ended() ->
 
 
 @pytest.mark.parametrize(
-    ("shard_config", "facts", "is_known", "replies"),
+    ("shard_config", "local_node", "is_known", "replies"),
     [
         pytest.param(SHARD_CONFIG._replace(removed=(E,)), "leads", False, [Kind.REMOVED], id="removed"),
         pytest.param(ENDED._replace(removed=(E,)), "leads left", False, [Kind.REMOVED], id="removed before the end"),
@@ -226,10 +226,10 @@ def test_a_master_that_has_only_left_a_child_does_not_say_that_it_has_ended() ->
     ],
 )
 def test_a_forgotten_member_hears_of_its_committed_removal(
-    shard_config: ShardConfig, facts: str, is_known: bool, replies: list[Kind]
+    shard_config: ShardConfig, local_node: str, is_known: bool, replies: list[Kind]
 ) -> None:
     assert (
-        Bench(shard_config, *facts.split()).replies_to_pre_vote(SHARD_CONFIG, is_known=is_known, is_manual=True)
+        Bench(shard_config, *local_node.split()).replies_to_pre_vote(SHARD_CONFIG, is_known=is_known, is_manual=True)
         == replies
     )
 
@@ -255,7 +255,7 @@ def test_only_a_child_gets_the_proof_of_a_majority(shard_config: ShardConfig) ->
 
 
 @pytest.mark.parametrize(
-    ("facts", "asker", "replies"),
+    ("local_node", "asker", "replies"),
     [
         pytest.param("superseded", SHARD_CONFIG, [Kind.STATUS], id="stopped"),
         pytest.param("dropped", SHARD_CONFIG, [], id="the election answers"),
@@ -266,9 +266,9 @@ def test_only_a_child_gets_the_proof_of_a_majority(shard_config: ShardConfig) ->
     ],
 )
 def test_a_node_tells_an_initiator_that_it_is_an_outsider_only_if_it_has_none_of_the_shards_data(
-    facts: str, asker: ShardConfig, replies: list[Kind]
+    local_node: str, asker: ShardConfig, replies: list[Kind]
 ) -> None:
-    bench = Bench(SHARD_CONFIG, *facts.split())
+    bench = Bench(SHARD_CONFIG, *local_node.split())
 
     assert bench.replies_to_pre_vote(asker, is_manual=True) == replies
     assert bench.replies_to_pre_vote(asker) == [], "only an ordered poll gets this answer"
@@ -286,7 +286,7 @@ def test_only_a_pre_vote_gets_an_answer() -> None:
 
 
 @pytest.mark.parametrize(
-    ("facts", "message", "resolution"),
+    ("local_node", "message", "resolution"),
     [
         ("", note(Kind.LEAD, child()), "joined"),
         ("", note(Kind.LEAD, child(EARLIER)), "ahead"),
@@ -302,9 +302,9 @@ def test_only_a_pre_vote_gets_an_answer() -> None:
     ],
 )
 def test_a_node_of_the_parent_joins_a_child_only_without_a_master_and_without_more_data(
-    facts: str, message: ShardMessage, resolution: str
+    local_node: str, message: ShardMessage, resolution: str
 ) -> None:
-    bench = Bench(SHARD_CONFIG, *facts.split())
+    bench = Bench(SHARD_CONFIG, *local_node.split())
 
     is_done = bench.gets(message)
 
@@ -338,12 +338,13 @@ def test_a_node_that_joins_an_ended_child_ends_its_durable_writes() -> None:
 
 
 @pytest.mark.parametrize(
-    ("facts", "origin", "keeps_order"), [("led", POSITION, True), ("", EARLIER, True), ("loading", POSITION, False)]
+    ("local_node", "origin", "keeps_order"),
+    [("led", POSITION, True), ("", EARLIER, True), ("loading", POSITION, False)],
 )
 def test_a_call_ends_the_order_to_take_over_unless_the_node_has_the_better_right(
-    facts: str, origin: Position, keeps_order: bool
+    local_node: str, origin: Position, keeps_order: bool
 ) -> None:
-    bench = Bench(SHARD_CONFIG, *facts.split())
+    bench = Bench(SHARD_CONFIG, *local_node.split())
     bench.request_takeover()
 
     bench.gets(note(Kind.LEAD, child(origin)))
@@ -365,7 +366,7 @@ def test_a_node_is_ahead_while_the_poorer_child_calls_and_logs_that_once() -> No
 
 
 @pytest.mark.parametrize(
-    ("founder", "facts", "resolution"),
+    ("founder", "local_node", "resolution"),
     [
         (ME, "empty", "stays"),
         (ME, "empty dropped", "joined"),
@@ -375,9 +376,9 @@ def test_a_node_is_ahead_while_the_poorer_child_calls_and_logs_that_once() -> No
     ],
 )
 def test_a_node_of_the_richer_sibling_stays_as_its_founder_or_with_a_master_and_keeps_its_keys_otherwise(
-    founder: str, facts: str, resolution: str
+    founder: str, local_node: str, resolution: str
 ) -> None:
-    bench = Bench(my_child(LATER, (founder,)), *facts.split())
+    bench = Bench(my_child(LATER, (founder,)), *local_node.split())
 
     bench.gets(note(Kind.LEAD, child()))
 
@@ -421,7 +422,7 @@ def test_an_unused_child_returns_to_its_parent_and_gives_no_second_vote_in_its_l
 
 
 @pytest.mark.parametrize(
-    ("facts", "shard_config", "resolution"),
+    ("local_node", "shard_config", "resolution"),
     [
         pytest.param("led", SHARD_CONFIG._replace(removed=(ME,)), "removed", id="its own shard"),
         pytest.param("", SHARD_CONFIG._replace(removed=(B,)), "stays", id="another member"),
@@ -430,8 +431,8 @@ def test_an_unused_child_returns_to_its_parent_and_gives_no_second_vote_in_its_l
         pytest.param("led", UNRELATED._replace(removed=(ME,), position=LATER), "stays", id="beside a master"),
     ],
 )
-def test_a_node_stops_when_it_hears_of_its_removal(facts: str, shard_config: ShardConfig, resolution: str) -> None:
-    bench = Bench(SHARD_CONFIG, *facts.split())
+def test_a_node_stops_when_it_hears_of_its_removal(local_node: str, shard_config: ShardConfig, resolution: str) -> None:
+    bench = Bench(SHARD_CONFIG, *local_node.split())
 
     assert bench.gets(note(Kind.REMOVED, shard_config))
     assert bench.resolution == resolution
@@ -471,16 +472,16 @@ def test_a_stopped_node_acts_again_only_for_another_reason_or_another_master() -
     assert bench.myself.master is bench.b
 
 
-@pytest.mark.parametrize(("facts", "counts"), [("superseded", [2, 0, 2]), ("", [0, 0, 0])])
-def test_only_a_stopped_node_polls_its_members_at_intervals(facts: str, counts: list[int]) -> None:
-    bench = Bench(SHARD_CONFIG, *facts.split())
+@pytest.mark.parametrize(("local_node", "counts"), [("superseded", [2, 0, 2]), ("", [0, 0, 0])])
+def test_only_a_stopped_node_polls_its_members_at_intervals(local_node: str, counts: list[int]) -> None:
+    bench = Bench(SHARD_CONFIG, *local_node.split())
     bench.ctx.hooks.on_tick.append(bench.lineage.tick)
 
     assert [len(notes(bench.step(after_ms))) for after_ms in (0, POLL_MS - 1, 1)] == counts
 
 
 @pytest.mark.parametrize(
-    ("facts", "is_takeover", "error"),
+    ("local_node", "is_takeover", "error"),
     [
         ("", True, ""),
         ("removed", True, f"ERR {REMEDIES[FenceReason.REMOVED]}"),
@@ -488,8 +489,8 @@ def test_only_a_stopped_node_polls_its_members_at_intervals(facts: str, counts: 
     ],
     ids=["a member", "removed", "superseded"],
 )
-def test_a_stopped_node_refuses_a_failover(facts: str, is_takeover: bool, error: str) -> None:
-    assert Bench(SHARD_CONFIG, *facts.split()).lineage.objection(is_takeover) == error
+def test_a_stopped_node_refuses_a_failover(local_node: str, is_takeover: bool, error: str) -> None:
+    assert Bench(SHARD_CONFIG, *local_node.split()).lineage.objection(is_takeover) == error
 
 
 @pytest.mark.parametrize("other_part", ["calls", "has stopped calling", "has no link", "is forgotten"])

@@ -23,7 +23,7 @@ from cluster.durability.takeover_cases import (
 
 
 @pytest.mark.parametrize(
-    ("facts", "verdict"),
+    ("local_node", "verdict"),
     [
         ("", Verdict.ALONE),
         ("has_master awaits_member has_richer_member", Verdict.ASK_MASTER),
@@ -36,12 +36,12 @@ from cluster.durability.takeover_cases import (
         ("has_busy_member", Verdict.BUSY_MEMBER),
     ],
 )
-def test_the_verdict_of_an_inquiry(facts: str, verdict: Verdict) -> None:
-    assert verdict_of(Inquiry(**dict.fromkeys(facts.split(), True))) is verdict
+def test_the_verdict_of_an_inquiry(local_node: str, verdict: Verdict) -> None:
+    assert verdict_of(Inquiry(**dict.fromkeys(local_node.split(), True))) is verdict
 
 
 @pytest.mark.parametrize(
-    ("facts", "reply"),
+    ("local_node", "reply"),
     [
         ("is_known leads", Reply.NONE),
         ("is_known leads is_from_parent_or_sibling is_manual", Reply.CALL),
@@ -60,8 +60,8 @@ def test_the_verdict_of_an_inquiry(facts: str, verdict: Verdict) -> None:
         ("is_known is_manual", Reply.OWN_STATE),
     ],
 )
-def test_the_reply_to_a_pre_vote(facts: str, reply: Reply) -> None:
-    assert reply_to(PreVote(*(name in facts.split() for name in PreVote._fields))) is reply
+def test_the_reply_to_a_pre_vote(local_node: str, reply: Reply) -> None:
+    assert reply_to(PreVote(*(name in local_node.split() for name in PreVote._fields))) is reply
 
 
 UNUSED = Rank(False, (1, 5), "b")
@@ -86,7 +86,7 @@ def test_the_resolution_of_a_node_of_the_parent(
 
 
 @pytest.mark.parametrize(
-    ("mine", "theirs", "facts", "resolution"),
+    ("mine", "theirs", "local_node", "resolution"),
     [
         (SERVED, RICHER, "is_adrift", Resolution.STAY),
         (RICHER, UNUSED, "is_founder is_adrift", Resolution.STAY),
@@ -99,8 +99,10 @@ def test_the_resolution_of_a_node_of_the_parent(
         (SERVED, SERVED._replace(shard_id="c"), "", Resolution.SUPERSEDED),
     ],
 )
-def test_the_resolution_of_a_node_of_a_sibling(mine: Rank, theirs: Rank, facts: str, resolution: Resolution) -> None:
-    named = {name: name in facts.split() for name in ("is_founder", "has_keys", "is_adrift")}
+def test_the_resolution_of_a_node_of_a_sibling(
+    mine: Rank, theirs: Rank, local_node: str, resolution: Resolution
+) -> None:
+    named = {name: name in local_node.split() for name in ("is_founder", "has_keys", "is_adrift")}
 
     assert resolution_in_sibling(mine, theirs, **named) is resolution
 

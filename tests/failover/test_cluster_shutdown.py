@@ -72,7 +72,7 @@ def test_a_replica_that_was_in_sync_requests_votes_if_most_masters_vouch(witness
 
 
 @pytest.mark.parametrize(
-    ("facts", "offset", "has_proof"),
+    ("local_node", "offset", "has_proof"),
     [
         ({}, 1, True),
         ({"is_link_up": False, "is_synchronised": True}, 0, True),
@@ -82,10 +82,10 @@ def test_a_replica_that_was_in_sync_requests_votes_if_most_masters_vouch(witness
         ({"missed_command": True}, 0, False),
     ],
 )
-def test_only_a_replica_in_sync_has_a_proof(facts: dict[str, Any], offset: int, has_proof: bool) -> None:
+def test_only_a_replica_in_sync_has_a_proof(local_node: dict[str, Any], offset: int, has_proof: bool) -> None:
     bench = Bench()
     bench.find("c").repl_offset = offset
-    for name, value in facts.items():
+    for name, value in local_node.items():
         setattr(bench.data, name, value)
 
     bench.stop()

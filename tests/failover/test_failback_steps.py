@@ -212,8 +212,8 @@ def test_a_failback_window_begins_only_if_the_shards_master_becomes_a_replica_du
     bench.peer("x", slots=[2])
 
     for text in messages:
-        facts = {"stops": "stopping" in text, "is_replica": "replica" in text}
-        bench.says(bench.find(sender), condition=Condition.HOLDS_BACKUP, **facts)
+        local_node = {"stops": "stopping" in text, "is_replica": "replica" in text}
+        bench.says(bench.find(sender), condition=Condition.HOLDS_BACKUP, **local_node)
 
     assert bench.state.failback_master_id == (node_id("a") if lends else "")
 

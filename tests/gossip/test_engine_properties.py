@@ -39,7 +39,7 @@ from cluster.settings import Settings
 from cluster.simulation.checkers.records import inconsistency
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import slots_to_bitmap
-from tests.support.engines import START_MS, TIMEOUT_MS, UNIX_OFFSET_MS, FakeFacts, assert_order, node_id
+from tests.support.engines import START_MS, TIMEOUT_MS, UNIX_OFFSET_MS, FakeLocalNode, assert_order, node_id
 from tests.support.examples import examples
 
 MY_ID = node_id("m")
@@ -126,7 +126,7 @@ class AnyEngine(RuleBasedStateMachine):
         self.settings.cluster_require_full_coverage = full_coverage
         self.settings.cluster_allow_replica_migration = migration
         self.now_ms = START_MS
-        self.data = FakeFacts()
+        self.data = FakeLocalNode()
         self.rng = random.Random(1)
         self.links: list[Link] = []
         state = new_state(MY_ID, self.now_ms)

@@ -66,8 +66,8 @@ class FakeSession:
 
 
 @attrs.define(eq=False)
-class FakeFacts:
-    """The facts about the server (ServerFacts). Tests and the fake shell set them."""
+class FakeServerView:
+    """The facts about the server (ServerView). Tests and the fake shell set them."""
 
     child: str = ""
     """The kind of child: ``disk``, ``stream``, ``other``, or empty without a child."""
@@ -112,7 +112,7 @@ class World:
     """The replication of one server, with fake surroundings and a clock that the test sets."""
 
     settings: Settings = attrs.field(factory=Settings)
-    facts: FakeFacts = attrs.field(factory=FakeFacts)
+    facts: FakeServerView = attrs.field(factory=FakeServerView)
     now_ms: int = 1_000_000
     replication: Replication = attrs.field(init=False)
     effects: list[Effect] = attrs.field(factory=list)

@@ -66,16 +66,16 @@ def test_each_failover_of_a_shard_is_listed_once_with_its_cause_also_without_the
 
     for fault, mend, successor in ((second.stop, second.resume, first), (first.shut_down, first.start, second)):
         cluster.run_until(lambda: not convergence.lag(cluster.world))
-        cluster.run_until(successor.engine.context.facts.is_in_sync)
+        cluster.run_until(successor.engine.context.local_node.is_in_sync)
         fault()
         cluster.run_until(lambda node=successor: node.state.myself.is_master)  # type: ignore[misc]
         cluster.run_until(lambda: not (first.is_awake and second.is_awake))
         mend()
         cluster.wait_for_master(successor)
-    cluster.run_until(first.engine.context.facts.is_in_sync)
+    cluster.run_until(first.engine.context.local_node.is_in_sync)
     first.command("CLUSTER", "FAILOVER", "TAKEOVER")
     cluster.wait_for_master(first)
-    cluster.run_until(second.engine.context.facts.is_in_sync)
+    cluster.run_until(second.engine.context.local_node.is_in_sync)
     first.request([["SHUTDOWN", "NOW"]], lambda _replies: None)
     cluster.run_until(lambda: second.serves(0) and not first.is_running)
     cluster.world.run(200)

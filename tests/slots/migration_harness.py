@@ -167,7 +167,7 @@ class Bench:
         self.acknowledged = None
         self.run()
 
-    # -- Copies and DataFacts ---------------------------------------------------------------------------
+    # -- Copies and DataView ---------------------------------------------------------------------------
 
     def rules(self) -> ShardRules:
         return ORDINARY

@@ -34,8 +34,8 @@ def node_id(letter: str) -> str:
 
 
 @attrs.define(eq=False)
-class FakeFacts:
-    """The answers to the engine's questions about its node (NodeFacts), which a test sets."""
+class FakeLocalNode:
+    """The answers to the engine's questions about its node (LocalNode), which a test sets."""
 
     offset: int = 0
     slots_with_keys: set[int] = attrs.field(factory=set)
@@ -113,7 +113,7 @@ class EngineHarness:
         for name, value in settings.items():
             setattr(self.settings, name, value)
         self.now_ms = START_MS
-        self.data = FakeFacts()
+        self.data = FakeLocalNode()
         self.rng = random.Random(1)
         self.effects: list[Effect] = []
         self._checked_version = -1

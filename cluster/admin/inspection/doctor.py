@@ -17,7 +17,7 @@ from cluster.admin.cli_context import Context
 from cluster.admin.command_table import CERTIFICATE_DAYS, PROGRAM
 from cluster.admin.connection import info_fields
 from cluster.admin.inspection import one_sided
-from cluster.admin.inspection.doctor_diagnostics import Facts, Finding, Severity, gather
+from cluster.admin.inspection.doctor_diagnostics import Diagnostics, Finding, Severity, gather
 from cluster.admin.inspection.doctor_differences import differences
 from cluster.admin.inspection.doctor_notices import index_builds, lost_shards, unconfigured_users
 from cluster.admin.nodes import durable_shards, failing_replicas
@@ -44,7 +44,7 @@ def node_timeout_ms(node: ClusterNode) -> int | None:
 
 
 def examine(
-    facts: Sequence[Facts], unreachable_masters: int = 0, certificate_days: int = CERTIFICATE_DAYS
+    facts: Sequence[Diagnostics], unreachable_masters: int = 0, certificate_days: int = CERTIFICATE_DAYS
 ) -> list[Finding]:
     """Run all examinations, and return their findings with the errors first."""
     findings = _one_sided(facts) + [finding for examination in _EXAMINATIONS for finding in examination(facts)]
@@ -55,7 +55,7 @@ def examine(
     return sorted(findings, key=lambda finding: finding.severity is not Severity.ERROR)
 
 
-def _one_sided(facts: Sequence[Facts]) -> list[Finding]:
+def _one_sided(facts: Sequence[Diagnostics]) -> list[Finding]:
     """Find one-sided membership. Replaced and empty nodes of cluster-members have findings of their own."""
     if any(_is_replaced(fact) or _has_no_place(fact) for fact in facts):
         return []
@@ -63,11 +63,11 @@ def _one_sided(facts: Sequence[Facts]) -> list[Finding]:
     return [Finding(Severity.ERROR, problem, advice) for problem, advice in one_sided.find(tables)]
 
 
-def _is_replaced(fact: Facts) -> bool:
+def _is_replaced(fact: Diagnostics) -> bool:
     return fact.text("cluster_members_state") == "replaced"
 
 
-def _replaced_members(facts: Sequence[Facts]) -> Iterator[Finding]:
+def _replaced_members(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
     for fact in filter(_is_replaced, facts):
         yield Finding(
             Severity.ERROR,
@@ -76,11 +76,11 @@ def _replaced_members(facts: Sequence[Facts]) -> Iterator[Finding]:
         )
 
 
-def _has_no_place(fact: Facts) -> bool:
+def _has_no_place(fact: Diagnostics) -> bool:
     return fact.text("cluster_members_state") == "empty"
 
 
-def _members_without_place(facts: Sequence[Facts]) -> Iterator[Finding]:
+def _members_without_place(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
     for fact in filter(_has_no_place, facts):
         yield Finding(
             Severity.ERROR,
@@ -89,7 +89,7 @@ def _members_without_place(facts: Sequence[Facts]) -> Iterator[Finding]:
         )
 
 
-def _coverage(facts: Sequence[Facts]) -> Iterator[Finding]:
+def _coverage(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
     if facts and all(map(_has_no_place, facts)):
         return  # Such a node knows no owner, although its cluster may have one for each slot.
     missing = ALL_SLOTS - {slot for fact in facts for slot in fact.node.slots | fact.moving}
@@ -98,7 +98,7 @@ def _coverage(facts: Sequence[Facts]) -> Iterator[Finding]:
         yield Finding(Severity.ERROR, f"{len(missing)} slots have no owner: {slots_text(missing)}", advice)
 
 
-def _agreement(facts: Sequence[Facts]) -> Iterator[Finding]:
+def _agreement(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
     if len({ownership(fact.rows) for fact in facts}) > 1:
         yield Finding(
             Severity.ERROR,
@@ -109,13 +109,13 @@ def _agreement(facts: Sequence[Facts]) -> Iterator[Finding]:
         )
 
 
-def _open_slots(facts: Sequence[Facts]) -> Iterator[Finding]:
+def _open_slots(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
     open_slots = {slot for fact in facts for slot in (*fact.node.migrating, *fact.node.importing)}
     if open_slots:
         yield Finding(Severity.ERROR, f"slots are left open by a migration: {slots_text(open_slots)}", "fix")
 
 
-def _state(facts: Sequence[Facts]) -> Iterator[Finding]:
+def _state(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
     for fact in facts:
         if fact.text("cluster_state") != "ok" and not _is_replaced(fact) and not _has_no_place(fact):
             yield Finding(
@@ -125,7 +125,7 @@ def _state(facts: Sequence[Facts]) -> Iterator[Finding]:
             )
 
 
-def _links(facts: Sequence[Facts]) -> Iterator[Finding]:
+def _links(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
     """Find nodes that others report as failed or suspected, or to which they have no link."""
     failed = Counter(_name(row) for fact in facts for row in fact.rows if "fail" in row.flags)
     suspected = Counter(_name(row) for fact in facts for row in fact.rows if "fail?" in row.flags)
@@ -147,7 +147,7 @@ def _links(facts: Sequence[Facts]) -> Iterator[Finding]:
         )
 
 
-def _has_link(fact: Facts, row: NodeRow) -> bool:
+def _has_link(fact: Diagnostics, row: NodeRow) -> bool:
     """Return whether a bus link works. CLUSTER NODES also says ``connected`` while a firewall drops the attempt."""
     timeout = fact.settings.get("cluster-node-timeout", "")
     waited_ms = fact.number("server_time_usec") // 1000 - row.ping_sent_ms if row.ping_sent_ms else 0
@@ -158,7 +158,7 @@ def _name(row: NodeRow) -> str:
     return f"{row.host}:{row.port}" if row.host else row.node_id
 
 
-def _epochs(facts: Sequence[Facts]) -> Iterator[Finding]:
+def _epochs(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
     epochs = Counter(fact.node.config_epoch for fact in facts if fact.node.is_master and fact.node.slots)
     for epoch, count in epochs.items():
         if count > 1:
@@ -167,7 +167,7 @@ def _epochs(facts: Sequence[Facts]) -> Iterator[Finding]:
             )
 
 
-def _missing_replicas(facts: Sequence[Facts]) -> Iterator[Finding]:
+def _missing_replicas(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
     """Find masters with too few working replicas. That is no error in a cluster that has no replicas by intent."""
     wanted = max((fact.wanted_replicas for fact in facts), default=0)
     has_replicas = wanted > 0 or any(row.is_replica for fact in facts for row in fact.rows)
@@ -182,7 +182,7 @@ def _missing_replicas(facts: Sequence[Facts]) -> Iterator[Finding]:
             yield Finding(Severity.ERROR, text, advice)
 
 
-def _zones(facts: Sequence[Facts]) -> Iterator[Finding]:
+def _zones(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
     zones = {fact.text(ZONE_FIELD) for fact in facts}
     if len(zones) < 2:
         return
@@ -209,7 +209,7 @@ def _zones(facts: Sequence[Facts]) -> Iterator[Finding]:
             )
 
 
-def _certificates(facts: Sequence[Facts], days: int) -> Iterator[Finding]:
+def _certificates(facts: Sequence[Diagnostics], days: int) -> Iterator[Finding]:
     for fact in facts:
         if (left_s := fact.certificate_left_s) is not None and left_s <= days * _DAY_S:
             when = f"ends in {left_s / _DAY_S:.1f} days" if left_s > 0 else "has ended"
@@ -217,7 +217,7 @@ def _certificates(facts: Sequence[Facts], days: int) -> Iterator[Finding]:
             yield Finding(Severity.ERROR, f"a certificate of {fact.node.address} {when}", advice)
 
 
-def _replicas(facts: Sequence[Facts]) -> Iterator[Finding]:
+def _replicas(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
     hosts = {fact.node.address.host for fact in facts}
     by_id = {fact.node.node_id: fact.node for fact in facts}
     for fact in facts:
@@ -233,7 +233,7 @@ def _replicas(facts: Sequence[Facts]) -> Iterator[Finding]:
             yield _link_down(fact, facts)
 
 
-def _link_down(replica: Facts, facts: Sequence[Facts]) -> Finding:
+def _link_down(replica: Diagnostics, facts: Sequence[Diagnostics]) -> Finding:
     """Tell a new replica, which only needs time, from one that has lost its master or cannot reach it."""
     address = replica.node.address
     is_new = replica.number("master_link_down_since_seconds") == -1
@@ -258,7 +258,7 @@ def _link_down(replica: Facts, facts: Sequence[Facts]) -> Finding:
     return Finding(Severity.ERROR, f"{address} is not connected to its master", advice)
 
 
-def _is_listed_by_its_master(replica: Facts, facts: Sequence[Facts]) -> bool:
+def _is_listed_by_its_master(replica: Diagnostics, facts: Sequence[Diagnostics]) -> bool:
     """Return whether the master has accepted the replica. It may see another IP address than the cluster does."""
     port = replica.node.address.port
     siblings = [fact.node for fact in facts if fact is not replica and fact.node.master_id == replica.node.master_id]
@@ -271,7 +271,7 @@ def _is_listed_by_its_master(replica: Facts, facts: Sequence[Facts]) -> bool:
     )
 
 
-def _lag(facts: Sequence[Facts]) -> Iterator[Finding]:
+def _lag(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
     by_id = {fact.node.node_id: fact for fact in facts}
     for fact in facts:
         master = by_id.get(fact.node.master_id or "")
@@ -281,7 +281,7 @@ def _lag(facts: Sequence[Facts]) -> Iterator[Finding]:
                 yield Finding(Severity.WARNING, f"{fact.node.address} is {lag_bytes >> 20} MB behind its master")
 
 
-def _unexamined(facts: Sequence[Facts]) -> Iterator[Finding]:
+def _unexamined(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
     """Find replicas that work for the cluster, but do not answer this tool. Such masters are counted elsewhere."""
     examined = {fact.node.node_id for fact in facts}
     for row in facts[0].rows if facts else ():
@@ -289,7 +289,7 @@ def _unexamined(facts: Sequence[Facts]) -> Iterator[Finding]:
             yield Finding(Severity.WARNING, f"{_name(row)} was not examined", "does it run, with the same password?")
 
 
-def _bus(facts: Sequence[Facts]) -> Iterator[Finding]:
+def _bus(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
     ports = sorted({fact.node.bus_port for fact in facts if fact.has_open_bus})
     if not ports:
         return
@@ -308,7 +308,7 @@ def _bus(facts: Sequence[Facts]) -> Iterator[Finding]:
     )
 
 
-def _resources(facts: Sequence[Facts]) -> Iterator[Finding]:
+def _resources(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
     for fact in facts:
         limit_bytes = fact.number("maxmemory")
         if limit_bytes and fact.number("used_memory") > _MEMORY_NEARLY_FULL * limit_bytes:
@@ -321,7 +321,7 @@ def _resources(facts: Sequence[Facts]) -> Iterator[Finding]:
                 )
 
 
-def _erased_keys(facts: Sequence[Facts]) -> Iterator[Finding]:
+def _erased_keys(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
     """Find safety snapshots with keys that the cluster lacks."""
     for fact in facts:
         for file in listed_in(fact.info):
@@ -379,7 +379,7 @@ def examine_installation() -> list[Finding]:
 # Printing
 
 
-def table(facts: Sequence[Facts]) -> list[str]:
+def table(facts: Sequence[Diagnostics]) -> list[str]:
     """Return a line for each node, in columns, with replicas below their masters."""
     masters = [fact for fact in facts if fact.node.is_master]
     ordered = [
@@ -434,7 +434,7 @@ def run_doctor(context: Context, view: ClusterView, certificate_days: int = CERT
     return not errors
 
 
-def _node_as_json(fact: Facts) -> dict[str, object]:
+def _node_as_json(fact: Diagnostics) -> dict[str, object]:
     node, info = fact.node, info_fields(fact.info)
     return {
         "address": str(node.address),

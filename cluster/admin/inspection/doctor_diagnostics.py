@@ -45,7 +45,7 @@ class Finding:
 
 
 @attrs.frozen
-class Facts:
+class Diagnostics:
     """The information that one node gives about itself and about other nodes."""
 
     node: ClusterNode
@@ -73,9 +73,9 @@ class Facts:
         return int(text) if text.lstrip("-").isdecimal() else 0
 
 
-def gather(context: Context, view: ClusterView) -> list[Facts]:
+def gather(context: Context, view: ClusterView) -> list[Diagnostics]:
     """Ask every node for its facts. A node that fails is reported and left out."""
-    facts: list[Facts] = []
+    facts: list[Diagnostics] = []
     with context.console.progress("Asking the nodes", len(view.nodes)) as bar:
         for index, node in enumerate(view.nodes):
             bar.show(index, str(node.address))
@@ -91,7 +91,7 @@ def gather(context: Context, view: ClusterView) -> list[Facts]:
     return facts
 
 
-def _facts_of(view: ClusterView, node: ClusterNode) -> Facts:
+def _facts_of(view: ClusterView, node: ClusterNode) -> Diagnostics:
     info = call_text(node.link, "INFO")
     refusals: dict[str, str] = {}
 
@@ -109,7 +109,7 @@ def _facts_of(view: ClusterView, node: ClusterNode) -> Facts:
         indexes = (read_indexes(node.link) or {}) if node.slots else {}
     except HiddenIndexes as hidden:
         indexes, refusals["indexes"] = {}, hidden.reason
-    return Facts(
+    return Diagnostics(
         node,
         info=info,
         cluster_info=cluster_info,

@@ -14,7 +14,7 @@ import attrs
 
 from cluster.admin.connection import info_fields
 from cluster.admin.inspection.copy_config import copy_command
-from cluster.admin.inspection.doctor_diagnostics import Facts, Finding, Severity
+from cluster.admin.inspection.doctor_diagnostics import Diagnostics, Finding, Severity
 from cluster.admin.nodes.durable_shards import rules_in
 from cluster.admin.nodes.node_config import redis_cli
 from cluster.admin.nodes.user_rules import meaning
@@ -24,14 +24,14 @@ from cluster.admin.printable import printable_name
 
 _NAMED_NODES_MAX: Final = 3
 _SIMILAR_SIZE: Final = 0.9
-Groups: TypeAlias = list[list[Facts]]
+Groups: TypeAlias = list[list[Diagnostics]]
 Variants: TypeAlias = Mapping[ClusterNode, frozenset[tuple[str, Hashable]]]
 """The aspects of a user or a library, with their values, on each node that has it."""
 
 
-def _grouped(facts: Iterable[Facts], key: Callable[[Facts], Hashable]) -> Groups:
+def _grouped(facts: Iterable[Diagnostics], key: Callable[[Diagnostics], Hashable]) -> Groups:
     """Group nodes by a value. The largest group is first, and of equal ones that with most masters."""
-    groups: dict[Hashable, list[Facts]] = {}
+    groups: dict[Hashable, list[Diagnostics]] = {}
     for fact in facts:
         groups.setdefault(key(fact), []).append(fact)
     return sorted(groups.values(), key=lambda group: (-len(group), -sum(fact.node.is_master for fact in group)))
@@ -40,32 +40,32 @@ def _grouped(facts: Iterable[Facts], key: Callable[[Facts], Hashable]) -> Groups
 # The nodes that should agree
 
 
-def _all(facts: Sequence[Facts]) -> Groups:
+def _all(facts: Sequence[Diagnostics]) -> Groups:
     return [list(facts)]
 
 
-def _by_rules(facts: Sequence[Facts]) -> Groups:
+def _by_rules(facts: Sequence[Diagnostics]) -> Groups:
     """Keep durable shards apart from ordinary ones, which rightly save less."""
     return _grouped(facts, lambda fact: rules_in(fact.text))
 
 
-def _with_append_only_file(facts: Sequence[Facts]) -> Groups:
+def _with_append_only_file(facts: Sequence[Diagnostics]) -> Groups:
     return _by_rules([fact for fact in facts if fact.settings.get("appendonly") == "yes"])
 
 
-def _with_plain_port(facts: Sequence[Facts]) -> Groups:
+def _with_plain_port(facts: Sequence[Diagnostics]) -> Groups:
     return [[fact for fact in facts if fact.text(PLAIN_PORT_FIELD)]]
 
 
-def _without_plain_port(facts: Sequence[Facts]) -> Groups:
+def _without_plain_port(facts: Sequence[Diagnostics]) -> Groups:
     return [[fact for fact in facts if not fact.text(PLAIN_PORT_FIELD)]]
 
 
-def _by_size(facts: Sequence[Facts]) -> Groups:
+def _by_size(facts: Sequence[Diagnostics]) -> Groups:
     """Keep shards apart that have clearly different numbers of slots."""
     sizes = {fact.node.node_id: len(fact.node.slots) for fact in facts if fact.node.is_master}
 
-    def size_class(fact: Facts) -> int:
+    def size_class(fact: Diagnostics) -> int:
         own = sizes.get(fact.node.master_id or fact.node.node_id, 0)
         return min((size for size in sizes.values() if size >= _SIMILAR_SIZE * own), default=0)
 
@@ -75,14 +75,14 @@ def _by_size(facts: Sequence[Facts]) -> Groups:
 # The value that the others should get
 
 
-def _usual(_name: str, groups: Groups) -> list[Facts]:
+def _usual(_name: str, groups: Groups) -> list[Diagnostics]:
     return groups[0]
 
 
-def _safest(name: str, groups: Groups) -> list[Facts]:
+def _safest(name: str, groups: Groups) -> list[Diagnostics]:
     """Choose the value that loses least data, however few nodes have it."""
 
-    def risk(group: list[Facts]) -> float:
+    def risk(group: list[Diagnostics]) -> float:
         value = group[0].settings[name]
         seconds = [int(word) for word in value.split()[::2] if word.isdecimal()]
         return {"always": 0, "yes": 0, "everysec": 1}.get(value, min(seconds, default=float("inf")))
@@ -90,21 +90,21 @@ def _safest(name: str, groups: Groups) -> list[Facts]:
     return min(groups, key=risk)
 
 
-def _roomy(name: str, groups: Groups) -> list[Facts]:
+def _roomy(name: str, groups: Groups) -> list[Diagnostics]:
     """Choose the usual limit among those that evict no keys at once."""
     used = max(fact.number("used_memory") for group in groups for fact in group)
 
-    def room(group: list[Facts]) -> int:
+    def room(group: list[Diagnostics]) -> int:
         return min(int(group[0].settings[name]) or used, used)
 
     return max(groups, key=room)
 
 
-def _most(name: str, groups: Groups) -> list[Facts]:
+def _most(name: str, groups: Groups) -> list[Diagnostics]:
     return max(groups, key=lambda group: int(group[0].settings[name]))
 
 
-def _working(_name: str, groups: Groups) -> list[Facts]:
+def _working(_name: str, groups: Groups) -> list[Diagnostics]:
     """Choose the login with which most replicas are connected."""
     return max(groups, key=lambda group: sum(fact.text("master_link_status") == "up" for fact in group))
 
@@ -112,21 +112,21 @@ def _working(_name: str, groups: Groups) -> list[Facts]:
 # The reason why a node cannot take the value yet
 
 
-def _always_ready(_fact: Facts, _value: str) -> str:
+def _always_ready(_fact: Diagnostics, _value: str) -> str:
     return ""
 
 
-def _cannot_save(fact: Facts, _value: str) -> str:
+def _cannot_save(fact: Diagnostics, _value: str) -> str:
     is_failing = fact.text("rdb_last_bgsave_status") == "err"
     return "cannot save, and could refuse writes: let a BGSAVE succeed" if is_failing else ""
 
 
-def _lacks_replicas(fact: Facts, value: str) -> str:
+def _lacks_replicas(fact: Diagnostics, value: str) -> str:
     is_short = fact.node.slots and value.isdecimal() and fact.number("connected_slaves") < int(value)
     return "has too few replicas, and would refuse writes: add replicas" if is_short else ""
 
 
-def _lacks_hostname(fact: Facts, value: str) -> str:
+def _lacks_hostname(fact: Diagnostics, value: str) -> str:
     is_nameless = value == "hostname" and not fact.settings.get("cluster-announce-hostname")
     return "has no name for redirections: set cluster-announce-hostname" if is_nameless else ""
 
@@ -137,9 +137,9 @@ class Setting:
 
     name: str
     harm: str
-    peers: Callable[[Sequence[Facts]], Groups] = _all
-    choose: Callable[[str, Groups], list[Facts]] = _usual
-    obstacle: Callable[[Facts, str], str] = _always_ready
+    peers: Callable[[Sequence[Diagnostics]], Groups] = _all
+    choose: Callable[[str, Groups], list[Diagnostics]] = _usual
+    obstacle: Callable[[Diagnostics, str], str] = _always_ready
     is_secret: bool = False
     needs_restart: bool = False
 
@@ -197,7 +197,7 @@ SETTINGS: Final = (
 _SYNONYMS: Final = {"replica": "slave"}
 
 
-def differences(facts: Sequence[Facts]) -> Iterator[Finding]:
+def differences(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
     """Run all comparisons."""
     for setting in SETTINGS:
         for peers in setting.peers(facts):
@@ -213,7 +213,7 @@ def differences(facts: Sequence[Facts]) -> Iterator[Finding]:
             yield Finding(Severity.WARNING, f"the {subject} of {fact.node.address} are not compared: {reason}")
 
 
-def _setting(setting: Setting, facts: Sequence[Facts]) -> Iterator[Finding]:
+def _setting(setting: Setting, facts: Sequence[Diagnostics]) -> Iterator[Finding]:
     name = setting.name
     groups = _grouped(facts, lambda fact: comparable(name, fact.settings[name]))
     if len(groups) < 2:
@@ -241,7 +241,7 @@ def _setting(setting: Setting, facts: Sequence[Facts]) -> Iterator[Finding]:
     yield _finding(text, others, commands, "; ".join(obstacles))
 
 
-def _durable_writes(facts: Sequence[Facts]) -> Iterator[Finding]:
+def _durable_writes(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
     """Name the nodes whose ``durable-writes`` is not their shard's. An operator may count on it, so this is an error.
 
     A node of 0.2 has no ``durable_ignored_setting``. In a durable shard, each member takes its master's value.
@@ -262,12 +262,12 @@ def _durable_writes(facts: Sequence[Facts]) -> Iterator[Finding]:
             )
 
 
-def _own_durable_writes(fact: Facts) -> str:
+def _own_durable_writes(fact: Diagnostics) -> str:
     mode = fact.text("durable_ignored_setting") or fact.settings.get("durable-writes")
     return mode if mode in ("yes", "on-request") else "no"
 
 
-def _plain_ports(facts: Sequence[Facts]) -> Iterator[Finding]:
+def _plain_ports(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
     """Name the nodes that lack the plain port of their shard. Some servers, such as Redis, have no such directive."""
     for shard in _grouped(facts, lambda fact: fact.node.master_id or fact.node.node_id):
         having = [fact for fact in shard if fact.text(PLAIN_PORT_FIELD)]
@@ -293,7 +293,7 @@ def comparable(name: str, value: str) -> Hashable:
     return forms.get(name, value)
 
 
-def _users(facts: Sequence[Facts]) -> Iterator[Finding]:
+def _users(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
     categories = next((fact.categories for fact in facts if fact.categories), {})
     for name in sorted({name for fact in facts for name in fact.users or ()}):
         rules = {fact.node: fact.users[name] for fact in facts if fact.users and name in fact.users}
@@ -302,14 +302,14 @@ def _users(facts: Sequence[Facts]) -> Iterator[Finding]:
         yield from _named_thing(facts, "user", "--acl-user", name, variants)
 
 
-def _libraries(masters: Sequence[Facts]) -> Iterator[Finding]:
+def _libraries(masters: Sequence[Diagnostics]) -> Iterator[Finding]:
     for name in sorted({name for fact in masters for name in fact.libraries or ()}):
         codes = {fact.node: (fact.libraries or {}).get(name) for fact in masters}
         variants: Variants = {node: frozenset({("code", code)}) for node, code in codes.items() if code is not None}
         yield from _named_thing(masters, "function library", "--library", name, variants)
 
 
-def _indexes(masters: Sequence[Facts]) -> Iterator[Finding]:
+def _indexes(masters: Sequence[Diagnostics]) -> Iterator[Finding]:
     masters = [fact for fact in masters if "indexes" not in fact.refusals]
     for name in sorted({name for fact in masters for name in fact.indexes}):
         usual = next(fact.indexes[name] for fact in masters if name in fact.indexes)
@@ -318,7 +318,9 @@ def _indexes(masters: Sequence[Facts]) -> Iterator[Finding]:
             yield _finding(text, others, advice="its queries fail; upgrade these masters, or mend their cluster bus")
 
 
-def _named_thing(facts: Sequence[Facts], kind: str, option: str, name: str, variants: Variants) -> Iterator[Finding]:
+def _named_thing(
+    facts: Sequence[Diagnostics], kind: str, option: str, name: str, variants: Variants
+) -> Iterator[Finding]:
     """Compare one user or library. The nodes that lack it, or have another variant, should get the usual one."""
     model, *others = _grouped((fact for fact in facts if fact.node in variants), lambda fact: variants[fact.node])
     if lacking := [fact for fact in facts if fact.node not in variants]:
@@ -330,7 +332,7 @@ def _named_thing(facts: Sequence[Facts], kind: str, option: str, name: str, vari
         yield _finding(text, group, [_copy(model[0], group, option, name)])
 
 
-def _versions(facts: Sequence[Facts]) -> Iterator[Finding]:
+def _versions(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
     versions = Counter(version_text(info_fields(fact.info)) for fact in facts)
     if len(versions) > 1:
         listed = ", ".join(f"{version or 'unknown'} on {count}" for version, count in sorted(versions.items()))
@@ -352,14 +354,14 @@ def _versions(facts: Sequence[Facts]) -> Iterator[Finding]:
         yield _finding(f"the nodes run different versions of Hashslot ({listed})", older, advice=advice)
 
 
-def _finding(text: str, nodes: Sequence[Facts], commands: Sequence[str] = (), advice: str = "") -> Finding:
+def _finding(text: str, nodes: Sequence[Diagnostics], commands: Sequence[str] = (), advice: str = "") -> Finding:
     addresses = tuple(fact.node.address for fact in nodes)
     return Finding(Severity.WARNING, printable_name(text), advice, tuple(commands), addresses)
 
 
-def _copy(source: Facts, targets: Sequence[Facts], option: str, name: str) -> str:
+def _copy(source: Diagnostics, targets: Sequence[Diagnostics], option: str, name: str) -> str:
     return copy_command(source.node.address, (fact.node.address for fact in targets), option, [name])
 
 
-def _names(facts: Sequence[Facts]) -> str:
+def _names(facts: Sequence[Diagnostics]) -> str:
     return f"{len(facts)} nodes" if len(facts) > _NAMED_NODES_MAX else ", ".join(str(f.node.address) for f in facts)

@@ -7,13 +7,13 @@ from typing import Final
 
 from cluster.admin.command_table import PROGRAM
 from cluster.admin.connection import info_fields
-from cluster.admin.inspection.doctor_diagnostics import Facts, Finding, Severity
+from cluster.admin.inspection.doctor_diagnostics import Diagnostics, Finding, Severity
 from cluster.admin.nodes.indexes import build_percent
 
 _LOSS_SHOWN_S: Final = 86_400
 
 
-def lost_shards(facts: Sequence[Facts]) -> Iterator[Finding]:
+def lost_shards(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
     """Find the nodes that have taken slots without their keys within the last day."""
     for fact in facts:
         if fact.text("shard_lost_seconds_ago") and (age_s := fact.number("shard_lost_seconds_ago")) < _LOSS_SHOWN_S:
@@ -24,7 +24,7 @@ def lost_shards(facts: Sequence[Facts]) -> Iterator[Finding]:
             )
 
 
-def index_builds(facts: Sequence[Facts]) -> Iterator[Finding]:
+def index_builds(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
     """Find the nodes that build search indexes."""
     for fact in facts:
         if (percent := build_percent(info_fields(fact.info))) is not None:
@@ -37,7 +37,7 @@ def index_builds(facts: Sequence[Facts]) -> Iterator[Finding]:
             )
 
 
-def unconfigured_users(facts: Sequence[Facts]) -> Iterator[Finding]:
+def unconfigured_users(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
     """Find the shared users whose line was removed or changed without effect."""
     for name in sorted({name for fact in facts for name in fact.text("unconfigured_users").split(",") if name}):
         yield Finding(

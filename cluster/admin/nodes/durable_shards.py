@@ -16,7 +16,7 @@ from cluster.admin.nodes.view import ClusterNode, ClusterView
 from cluster.shard_rules import DURABLE, ORDINARY, ShardRules
 
 if TYPE_CHECKING:
-    from cluster.admin.inspection.doctor_diagnostics import Facts, Finding
+    from cluster.admin.inspection.doctor_diagnostics import Diagnostics, Finding
 
 _MEMBERS_TIMEOUT_MS = 60_000
 _REMOVAL_TIMEOUT_MS = 5000
@@ -120,12 +120,12 @@ def check_key_by_key(
     )
 
 
-def has_stopped(fact: Facts) -> bool:
+def has_stopped(fact: Diagnostics) -> bool:
     """Return whether a node waits for an operator, and so does not replicate."""
     return fact.text("durable_stopped") in _STOPS
 
 
-def has_lost_master(replica: Facts, facts: Sequence[Facts]) -> bool:
+def has_lost_master(replica: Diagnostics, facts: Sequence[Diagnostics]) -> bool:
     """Return whether the master of a durable replica is silent, and no node that answers has any of its slots.
 
     With such a node, the shard may have gone on without this replica, and a takeover would oust that node.
@@ -191,7 +191,7 @@ def _stop_advice(node: ClusterNode, stop: _Stop, serving: Sequence[ClusterNode])
     return stop.beside_master if has_master else stop.without_master
 
 
-def findings(facts: Sequence[Facts]) -> Iterator[Finding]:
+def findings(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
     """Examine the durable shards for ``doctor``."""
     from cluster.admin.inspection.doctor_diagnostics import Finding, Severity  # noqa: PLC0415 - Only doctor needs them.
 

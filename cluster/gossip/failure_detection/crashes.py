@@ -110,7 +110,7 @@ def report_for_replicas(ctx: Context) -> None:
     feeds_all = (
         any(node.persistence_level == persistence_levels.UNKNOWN for node in replicas)
         and not ctx.settings.appendonly
-        and ctx.facts.replicas_heard_since(ctx.now_ms - ACKNOWLEDGED_MS) >= len(replicas)
+        and ctx.local_node.replicas_heard_since(ctx.now_ms - ACKNOWLEDGED_MS) >= len(replicas)
     )
     if feeds_all != state.feeds_all:
         state.feeds_all = feeds_all
@@ -132,7 +132,7 @@ def can_be_replaced(master: Node) -> bool:
 
 def _was_in_sync(ctx: Context, master: Node) -> bool:
     """Return whether this replica may replace ``master``, which is absent, before the node timeout."""
-    facts = ctx.facts
+    local_node = ctx.local_node
     if master.is_stopping:
         return False
     if (
@@ -140,11 +140,11 @@ def _was_in_sync(ctx: Context, master: Node) -> bool:
         and ctx.state.rules.can_lose_data
     ):
         return False
-    is_link_open = master.is_unreachable and facts.is_in_sync()  # An unresponsive host closes no connection.
+    is_link_open = master.is_unreachable and local_node.is_in_sync()  # An unresponsive host closes no connection.
     is_old = master.crashed_ms - master.repl_offset_ms >= IN_SYNC_MS
     return (
-        facts.has_synchronised()
-        and facts.has_complete_data(ctx.now_ms)
-        and (is_link_open or facts.master_link_lost_ms() >= max(master.crashed_ms - IN_SYNC_MS, 1))
-        and facts.replication_offset() >= (master.repl_offset if is_old else master.former_offset)
+        local_node.has_synchronised()
+        and local_node.has_complete_data(ctx.now_ms)
+        and (is_link_open or local_node.master_link_lost_ms() >= max(master.crashed_ms - IN_SYNC_MS, 1))
+        and local_node.replication_offset() >= (master.repl_offset if is_old else master.former_offset)
     )

@@ -122,7 +122,7 @@ def _assign_one_by_one(ctx: Context, claimant: Node, config_epoch: int, slots: i
             if is_new_here and claimant.shard_id != myself.shard_id:
                 imported.append(slot)
                 continue
-            if ctx.facts.keys_in_slot(slot):
+            if ctx.local_node.keys_in_slot(slot):
                 with_my_keys.append(slot)
         ctx.assign_slot(slot, claimant)
         open_slots.follow_owner(state, slot, claimant)

@@ -158,7 +158,7 @@ def note_backup(ctx: Context) -> None:
     """Note the slots outside this shard in which a former master has keys, if it has just started with a backup."""
     state, master = ctx.state, ctx.state.myself.master
     if state.backup is Backup.SURE and master is not None:
-        state.recent_migrations.restored = _bits(ctx.facts.populated_slots()) & ~master.slot_bits
+        state.recent_migrations.restored = _bits(ctx.local_node.populated_slots()) & ~master.slot_bits
 
 
 def note_promotion(ctx: Context) -> None:
@@ -172,13 +172,13 @@ def note_promotion(ctx: Context) -> None:
     foreign = ~(state.myself.slot_bits | migrations.moving | _bits(state.importing))
     restored = migrations.restored if state.backup is Backup.SURE else 0
     for slot in bits_to_slots(restored & foreign & ~state.departed):
-        if (owner := state.owners[slot]) is not None and ctx.facts.keys_in_slot(slot):
+        if (owner := state.owners[slot]) is not None and ctx.local_node.keys_in_slot(slot):
             mark_as_importing(ctx, slot, owner)
     departed = migrations.unconfirmed & foreign & ~restored
     had_foreign_master, state.has_foreign_master = state.has_foreign_master, False
-    if not departed or had_foreign_master or ctx.facts.is_database_empty():
+    if not departed or had_foreign_master or ctx.local_node.is_database_empty():
         return
-    if slots := _bits(filter(ctx.facts.keys_in_slot, bits_to_slots(departed))):
+    if slots := _bits(filter(ctx.local_node.keys_in_slot, bits_to_slots(departed))):
         _record(ctx, slots)
         _delete(ctx, slots & _served_elsewhere(ctx, by_my_shard=False))
 
@@ -205,13 +205,13 @@ def _note_report(ctx: Context, header: Header) -> None:
     if migrations.master_report is not None:
         offset, slots = migrations.master_report
         migrations.master_report = (offset, slots | claimed)
-    elif ctx.facts.is_in_sync():  # Otherwise the two offsets can be of different histories.
+    elif ctx.local_node.is_in_sync():  # Otherwise the two offsets can be of different histories.
         migrations.master_report = (header.repl_offset, claimed)
 
 
 def _confirm_report(ctx: Context) -> None:
     migrations = ctx.state.recent_migrations
-    if migrations.master_report is not None and ctx.facts.replication_offset() >= migrations.master_report[0]:
+    if migrations.master_report is not None and ctx.local_node.replication_offset() >= migrations.master_report[0]:
         migrations.unconfirmed, migrations.master_report = migrations.master_report[1], None
 
 

@@ -83,7 +83,7 @@ class Stamp(NamedTuple):
 
 
 @attrs.frozen
-class FileFacts:
+class FileInfo:
     """The facts about a snapshot, or about all files of an AOF."""
 
     digest: str = ""
@@ -102,8 +102,8 @@ class FileFacts:
 class Folder:
     """The facts about the data files of a node."""
 
-    snapshot: FileFacts
-    aof: FileFacts
+    snapshot: FileInfo
+    aof: FileInfo
     aof_end: str = ""
     stamp: Stamp = attrs.field(factory=Stamp)
     note: Note | None = None
@@ -309,7 +309,7 @@ class IgnoredFiles:
     def _folder(self) -> Folder:
         """Collect the facts. The manifest must list a file. Raises OSError."""
         path, aof_paths = self._server.saving.path(), self._aof_paths()
-        head, snapshot = SnapshotHead(), FileFacts(content_digest([]))
+        head, snapshot = SnapshotHead(), FileInfo(content_digest([]))
         if MACHINE.files.exists(path):
             head = read_head(path)
             snapshot = _facts_of([path], head, is_empty=head.is_empty)
@@ -326,10 +326,10 @@ def _stamp_of(head: SnapshotHead) -> Stamp:
     return Stamp(*words) if len(words) == len(Stamp._fields) else Stamp()
 
 
-def _facts_of(paths: list[str], first: SnapshotHead, *, is_empty: bool) -> FileFacts:
+def _facts_of(paths: list[str], first: SnapshotHead, *, is_empty: bool) -> FileInfo:
     states = [MACHINE.files.stat(path) for path in paths]
     begun_s, save_s = first.begun_unix_s, SAVE_S + states[0].st_size / SAVE_BYTES_PER_S
-    return FileFacts(
+    return FileInfo(
         digest=content_digest(paths),
         is_empty=is_empty,
         begun_s=begun_s,

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
 
 class ServerData:
-    """The implementation of ``DataFacts`` for one server."""
+    """The implementation of ``DataView`` for one server."""
 
     def __init__(self, server: Server) -> None:
         self._server = server

@@ -1,6 +1,6 @@
 """The adapter of the replication engine: answers what it asks about the server, and performs its effects.
 
-Role        :class:`ReplicationAdapter` implements ServerFacts (cluster.replication.server_view). It gives each effect
+Role        :class:`ReplicationAdapter` implements ServerView (cluster.replication.server_view). It gives each effect
             to the part of the server that does the work: the reactor, node/persistence/ or master_link.py.
             It decides nothing: decisions are in cluster.replication.
 Usage       Call :meth:`ReplicationAdapter.perform` with the result of every input, directly after the call.

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 
 class ThinNode:
-    """A node without data. It is also the NodeFacts of its engine."""
+    """A node without data. It is also the LocalNode of its engine."""
 
     def __init__(self, world: LargeWorld, state: ClusterState) -> None:
         self._world, self._scheduler = world, world.scheduler

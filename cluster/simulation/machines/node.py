@@ -342,7 +342,7 @@ class Node(Host):
     @property
     def durability(self) -> Durability:
         """The engine for durable writes, also while they are off."""
-        adapter = cast(ClusterAdapter, self.engine.context.facts).durable
+        adapter = cast(ClusterAdapter, self.engine.context.local_node).durable
         assert adapter is not None
         return adapter.engine
 

@@ -11,7 +11,7 @@ import pytest
 
 from cluster.admin.connection import ErrorReply, Reply
 from cluster.admin.inspection.doctor import examine, examine_installation, run_doctor, table
-from cluster.admin.inspection.doctor_diagnostics import Facts, Finding, Severity, gather
+from cluster.admin.inspection.doctor_diagnostics import Diagnostics, Finding, Severity, gather
 from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.view import load_view
 from cluster.recovery.safety_snapshots import Reason, SafetySnapshot, State
@@ -33,12 +33,12 @@ def healthy() -> ModelCluster:
     return cluster
 
 
-def facts_of(cluster: ModelCluster) -> list[Facts]:
+def facts_of(cluster: ModelCluster) -> list[Diagnostics]:
     context = person_at(cluster).context
     return gather(context, load_view(context, cluster.nodes[0].address))
 
 
-def with_info(facts: Facts, *lines: str) -> Facts:
+def with_info(facts: Diagnostics, *lines: str) -> Diagnostics:
     return attrs.evolve(facts, info="\r\n".join([*lines, facts.info]))
 
 

@@ -9,7 +9,7 @@ import attrs
 import pytest
 
 from cluster.admin.inspection.doctor import examine
-from cluster.admin.inspection.doctor_diagnostics import Facts, Finding, Severity
+from cluster.admin.inspection.doctor_diagnostics import Diagnostics, Finding, Severity
 from cluster.admin.inspection.doctor_differences import SETTINGS
 from cluster.admin.nodes.node_config import shell_line
 from cluster.admin.nodes.user_rules import meaning, portable_rules
@@ -21,7 +21,7 @@ HASH = "#" + "ab" * 32
 
 
 @functools.cache
-def _healthy() -> tuple[Facts, ...]:
+def _healthy() -> tuple[Diagnostics, ...]:
     return tuple(facts_of(healthy()))
 
 

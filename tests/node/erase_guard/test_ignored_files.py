@@ -15,7 +15,7 @@ from cluster.node.erase_guard import ignored_files
 from cluster.node.erase_guard.ignored_files import (
     NOTE_SUFFIX,
     Evidence,
-    FileFacts,
+    FileInfo,
     Folder,
     Match,
     Note,
@@ -369,14 +369,14 @@ def test_a_large_snapshot_is_compared_by_a_sample_and_its_size(
 
 
 def test_a_sample_is_enough_only_without_a_note() -> None:
-    aof = FileFacts("aof", False, 10, 20, 20)
-    folder = Folder(FileFacts("snapshot", False, 30, 30, 30), aof)
+    aof = FileInfo("aof", False, 10, 20, 20)
+    folder = Folder(FileInfo("snapshot", False, 30, 30, 30), aof)
     assert evidence_for_snapshot(folder, lambda: Match.SAMPLE) is Evidence.SAME_KEYS
     assert evidence_for_snapshot(attrs.evolve(folder, note=Note("name")), lambda: Match.SAMPLE) is None
 
 
 def test_a_copied_aof_that_has_begun_after_the_snapshot_is_kept() -> None:
-    snapshot = FileFacts("snapshot", False, 30, 90, 90, is_copy=True)
+    snapshot = FileInfo("snapshot", False, 30, 90, 90, is_copy=True)
     assert evidence_for_aof(Folder(snapshot, attrs.evolve(snapshot, begun_s=40))) is None
     assert evidence_for_aof(Folder(snapshot, attrs.evolve(snapshot, begun_s=20))) is Evidence.COPIED_TOGETHER
 

@@ -16,8 +16,8 @@ MUTATIONS = [
     Mutation(
         "foreign-data-elected",
         "cluster/failover/election.py",
-        "(not ctx.has_foreign_data() and ctx.facts.has_complete_data(ctx.now_ms))",
-        "ctx.facts.has_complete_data(ctx.now_ms)",
+        "(not ctx.has_foreign_data() and ctx.local_node.has_complete_data(ctx.now_ms))",
+        "ctx.local_node.has_complete_data(ctx.now_ms)",
         "a replica that has changed its master is elected with the data of its former shard",
         "moved-replica",
     ),
@@ -106,7 +106,7 @@ MUTATIONS = [
     Mutation(
         "empty-replicas-wait-for-ever",
         "cluster/failover/election.py",
-        "    if ctx.settings.appendonly or ctx.settings.save or not ctx.facts.is_database_empty():",
+        "    if ctx.settings.appendonly or ctx.settings.save or not ctx.local_node.is_database_empty():",
         "    if True:",
         "a cache stays without a master after its replicas have come back empty",
         "lost-cache",
@@ -199,7 +199,7 @@ MUTATIONS = [
     Mutation(
         "does-not-wait-for-the-offset",
         "cluster/failover/manual.py",
-        "    if (ahead == 0 or (ahead > 0 and ctx.state.rules.is_durable)) and ctx.facts.is_in_sync():",
+        "    if (ahead == 0 or (ahead > 0 and ctx.state.rules.is_durable)) and ctx.local_node.is_in_sync():",
         "    if True:",
         "a manual failover does not wait for the master's last writes",
         "planned-failovers",
