@@ -27,7 +27,7 @@ class Cause(enum.Enum):
     STEPPED_DOWN = "stepped-down"  # RESTART, NO_MAJORITY or a failing disk. Only the former master knows which.
 
 
-class Motive(NamedTuple):
+class Trigger(NamedTuple):
     """A cause, with the command or the signal behind it."""
 
     cause: Cause = Cause.UNKNOWN
@@ -37,7 +37,7 @@ class Motive(NamedTuple):
     """The address from which the command came."""
 
 
-NO_MOTIVE: Final = Motive()
+NO_TRIGGER: Final = Trigger()
 
 
 class Loss(enum.Enum):
@@ -55,7 +55,7 @@ class Promotion(NamedTuple):
 
     at_ms: int
     """Monotonic."""
-    motive: Motive
+    trigger: Trigger
     former_id: str
     """Empty if the master of a durable shard was elected again."""
     voter_ids: tuple[str, ...]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from cluster.bootstrap.assignments import Assignment
 from cluster.bootstrap.discovery_view import DiscoveryView
 from cluster.bootstrap.node_info import Record, Row
-from cluster.causes import Cause, Loss, Motive, Promotion
+from cluster.causes import Cause, Loss, Promotion, Trigger
 from cluster.gossip import promotions
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
 from cluster.gossip.failure_detection.failure_detector import is_answering
@@ -80,6 +80,6 @@ def enter(ctx: Context, place: Assignment, view: DiscoveryView) -> None:
             state.set_replica_of(node, master)
     state.current_epoch = max(state.max_epoch(), place.epoch)
     if place.lost_master_id:
-        motive = Motive(Cause.EMPTY_MASTER)
-        promotions.keep(ctx, Promotion(ctx.now_ms, motive, place.lost_master_id, (), None, Loss.INCOMPLETE_COPY, 0))
+        trigger = Trigger(Cause.EMPTY_MASTER)
+        promotions.keep(ctx, Promotion(ctx.now_ms, trigger, place.lost_master_id, (), None, Loss.INCOMPLETE_COPY, 0))
     ctx.todo(SAVE_UPDATE_FSYNC)

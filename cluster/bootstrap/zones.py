@@ -19,7 +19,7 @@ from typing import Final
 
 from cluster.bootstrap.node_info import Stage
 from cluster.bootstrap.table import is_heard
-from cluster.causes import Cause, Motive
+from cluster.causes import Cause, Trigger
 from cluster.failover import election, manual
 from cluster.gossip import persistence_levels
 from cluster.gossip.effects import LogLevel
@@ -83,7 +83,7 @@ class EvenZones:
         if state.myself.master is not self._master:
             return True
         if state.manual.end_ms:
-            return state.manual.motive.cause is not Cause.EVEN_ZONES
+            return state.manual.trigger.cause is not Cause.EVEN_ZONES
         masters = self._voters()
         if masters != self._masters or self._would_even() or not all(map(self._is_at_rest, state.nodes.values())):
             self._masters, self._restless_ms = masters, ctx.now_ms
@@ -104,7 +104,7 @@ class EvenZones:
             assert master is not None
             self._attempts, self._tried_ms = self._attempts + 1, ctx.now_ms
             ctx.log(LogLevel.WARNING, f"Cluster members: taking the role of {master.node_id}, to even the zones.")
-            manual.start(ctx, Motive(Cause.EVEN_ZONES))
+            manual.start(ctx, Trigger(Cause.EVEN_ZONES))
             election.abandon(ctx)
             manual.ask_master_to_pause(ctx, master)
 

@@ -169,5 +169,5 @@ class Takeover:
         if master is None:
             manual.reset(ctx)
         else:
-            manual.start(ctx, ctx.state.manual.motive)
+            manual.start(ctx, ctx.state.manual.trigger)
             manual.ask_master_to_pause(ctx, master)

@@ -29,7 +29,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.causes import Cause, Loss, Motive
+from cluster.causes import Cause, Loss, Trigger
 from cluster.failover import manual, vote_denials
 from cluster.gossip import outgoing, promotions
 from cluster.gossip.effects import DeleteKeysInSlots, LogLevel, StartReplication, StopReplication
@@ -134,7 +134,7 @@ def abandon(ctx: Context) -> None:
 
 def force(ctx: Context, cause: Cause) -> None:
     """Start a new election although the master is up, as CLUSTER FAILOVER FORCE does."""
-    manual.start(ctx, Motive(cause))
+    manual.start(ctx, Trigger(cause))
     abandon(ctx)
     ctx.state.manual.can_start = True
     ctx.todo(Todo.HANDLE_FAILOVER)

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.causes import Cause, Motive
+from cluster.causes import Cause, Trigger
 from cluster.failover import election, manual
 from cluster.gossip import outgoing, persistence_levels
 from cluster.gossip.effects import LogLevel
@@ -115,7 +115,7 @@ def on_order(ctx: Context, master: Node) -> None:
     else:
         cause, reason = Cause.GRACEFUL_SHUTDOWN, "is shutting down"
     ctx.log(LogLevel.WARNING, f"Master {master.node_id} {reason} and wants me to replace it.")
-    manual.start(ctx, Motive(cause))
+    manual.start(ctx, Trigger(cause))
     election.abandon(ctx)
     manual.ask_master_to_pause(ctx, master)
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.causes import Motive
+from cluster.causes import Trigger
 from cluster.gossip import outgoing
 from cluster.gossip.effects import LogLevel, PauseClients, UnpauseClients
 from cluster.gossip.engine_context import Context
@@ -24,11 +24,11 @@ PAUSE_FACTOR: Final = 2
 """The master pauses for this many timeouts, so that it does not resume before the replica has given up."""
 
 
-def start(ctx: Context, motive: Motive) -> None:
+def start(ctx: Context, trigger: Trigger) -> None:
     """Begin a manual failover on the replica. It replaces one that is in progress."""
     reset(ctx)
     ctx.state.manual.end_ms = ctx.now_ms + ctx.settings.cluster_manual_failover_timeout
-    ctx.state.manual.motive, ctx.state.manual.began_ms = motive, ctx.now_ms
+    ctx.state.manual.trigger, ctx.state.manual.began_ms = trigger, ctx.now_ms
 
 
 def ask_master_to_pause(ctx: Context, master: Node) -> None:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.causes import Cause, Motive
+from cluster.causes import Cause, Trigger
 from cluster.failover import election, manual
 from cluster.failover.successor_search import ATTEMPT_MS
 from cluster.gossip import persistence_levels
@@ -50,7 +50,7 @@ class MinorityFailover:
         if ctx.now_ms >= max(self._due_ms, self._retry_ms) and not ctx.state.manual.end_ms:
             self._retry_ms = ctx.now_ms + RETRY_MS
             ctx.log(LogLevel.WARNING, f"Master {master.node_id} reaches no majority of masters. Replacing it.")
-            manual.start(ctx, Motive(Cause.SILENCE))
+            manual.start(ctx, Trigger(Cause.SILENCE))
             election.abandon(ctx)
             manual.ask_master_to_pause(ctx, master)
 

@@ -13,7 +13,7 @@ import ipaddress
 from collections.abc import Iterable
 from typing import Final
 
-from cluster.causes import Cause, Motive
+from cluster.causes import Cause, Trigger
 from cluster.errors import CommandError
 from cluster.failover import durable_slots, election, epochs, manual
 from cluster.gossip import membership, outgoing
@@ -30,7 +30,7 @@ _DURABLE_NEIGHBOUR: Final = (
     "ERR Node {} is up, and is in a durable shard that I have not joined. Wait until I am a member. If that node shows "
     "durable_stopped in CLUSTER INFO, shut it down, or drop its data with CLUSTER REPLICATE"
 )
-_BY_COMMAND: Final = Motive(Cause.COMMAND)
+_BY_COMMAND: Final = Trigger(Cause.COMMAND)
 
 
 class FailoverMode(enum.Enum):
@@ -299,7 +299,7 @@ class ClusterOperations:
         ctx.emit(EmptyDatabase(has_living_master))
         return True
 
-    def failover(self, mode: FailoverMode, now_ms: int, motive: Motive = _BY_COMMAND) -> list[LocalEffect]:
+    def failover(self, mode: FailoverMode, now_ms: int, trigger: Trigger = _BY_COMMAND) -> list[LocalEffect]:
         """Execute CLUSTER FAILOVER [FORCE|TAKEOVER].
 
         A replica without complete data is refused while its master is up, except with TAKEOVER. In Redis every form can
@@ -312,7 +312,7 @@ class ClusterOperations:
             raise CommandError(objection.encode())
         if ctx.state.durable_members and mode is FailoverMode.TAKEOVER:
             # The former master may need this too: after a restart it serves only when it is elected.
-            manual.start(ctx, motive)
+            manual.start(ctx, trigger)
             ctx.state.manual.can_start = ctx.state.manual.accepts_loss = True
             ctx.todo(Todo.HANDLE_FAILOVER)
             return ctx.take_local()
@@ -336,7 +336,7 @@ class ClusterOperations:
                 b"ERR I could not run a command of my master, see INFO replication. "
                 b"Use CLUSTER FAILOVER FORCE and lose what is missing"
             )
-        manual.start(ctx, motive)
+        manual.start(ctx, trigger)
         election.abandon(ctx)  # Votes of an earlier attempt do not count.
         if mode is FailoverMode.TAKEOVER:
             ctx.log(LogLevel.WARNING, "Taking over the master (user request).")

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from cluster.causes import Cause, Loss, Motive, Promotion
+from cluster.causes import Cause, Loss, Promotion, Trigger
 from cluster.gossip.engine_context import Context
 from cluster.gossip.nodes import Node
 
@@ -41,16 +41,16 @@ def describe(ctx: Context, cause: Cause, voter_ids: Iterable[str], loss: Loss, t
     manual, master = ctx.state.manual, ctx.state.myself.master
     voters = tuple(sorted(voter_ids))
     is_ordered = manual.can_start or not voters  # Only TAKEOVER needs no votes.
-    motive = manual.motive if is_ordered else Motive(cause)
-    has_whole_stream = manual.can_start and manual.master_offset >= 0 and motive.cause is not Cause.EMPTY_MASTER
-    if motive.cause is Cause.RESTORE:
+    trigger = manual.trigger if is_ordered else Trigger(cause)
+    has_whole_stream = manual.can_start and manual.master_offset >= 0 and trigger.cause is not Cause.EMPTY_MASTER
+    if trigger.cause is Cause.RESTORE:
         loss = Loss.SINCE_BACKUP
     elif has_whole_stream and loss is not Loss.INCOMPLETE_COPY:
         loss = Loss.NONE
-    began_ms = 0 if master is None else _outage_began_ms(ctx, master, motive.cause, is_ordered=is_ordered)
+    began_ms = 0 if master is None else _outage_began_ms(ctx, master, trigger.cause, is_ordered=is_ordered)
     outage_ms = ctx.now_ms - began_ms if began_ms > 0 else None
     former_id = "" if master is None else master.node_id
-    return Promotion(ctx.now_ms, motive, former_id, voters, outage_ms, loss, term)
+    return Promotion(ctx.now_ms, trigger, former_id, voters, outage_ms, loss, term)
 
 
 def keep(ctx: Context, promotion: Promotion) -> None:

@@ -15,7 +15,7 @@ from __future__ import annotations
 import enum
 from typing import Final
 
-from cluster.causes import NO_MOTIVE, Motive, Promotion
+from cluster.causes import NO_TRIGGER, Promotion, Trigger
 from cluster.gossip.nodes import NO_SLOTS, ClusterHealth, Node, NodeFlags
 from cluster.gossip.ownership.recent_migrations import RecentMigrations
 from cluster.gossip.wire.pong_table import PongTable, members_of
@@ -115,7 +115,7 @@ class ManualFailoverState:
     """On the replica: the operator orders it to become master without complete data."""
     can_start: bool = False
     """On the replica: all of the master's stream is processed, and votes may be requested."""
-    motive: Motive = NO_MOTIVE
+    trigger: Trigger = NO_TRIGGER
     """On the replica: the reason for this failover. Only its record uses it (promotions.py)."""
     began_ms: int = 0
 

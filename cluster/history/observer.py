@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import attrs
 
-from cluster.causes import NO_MOTIVE, Cause, Motive, Promotion
+from cluster.causes import NO_TRIGGER, Cause, Promotion, Trigger
 from cluster.gossip.nodes import Condition, Node
 from cluster.gossip.promotions import cause_of_absence
 from cluster.gossip.state import ClusterState
@@ -52,7 +52,7 @@ class Observer:
         self._state = state
         self._journal = journal
         self._shard = shard
-        self.stop_motive = NO_MOTIVE
+        self.stop_trigger = NO_TRIGGER
         """The command or the signal of the latest shutdown."""
         self._members = self._read_members()
         self._owners = {node.node_id: _owner(node, node.slot_bits) for node in state.nodes.values() if node.slot_count}
@@ -82,11 +82,11 @@ class Observer:
         """Note the start of this process, and whether the one before it has ended without a shutdown."""
         kinds = [event.kind for event in self._journal.events() if event.kind in (Kind.STARTED, Kind.STOPPED)]
         cause = Cause.CRASH if kinds[-1:] == [Kind.STARTED] else Cause.UNKNOWN
-        self._note(Kind.STARTED, now_ms, party_of(self._state.myself), Motive(cause))
+        self._note(Kind.STARTED, now_ms, party_of(self._state.myself), Trigger(cause))
 
     def note_stop(self, now_ms: int) -> None:
         """Note the end of a shutdown."""
-        self._note(Kind.STOPPED, now_ms, party_of(self._state.myself), self.stop_motive)
+        self._note(Kind.STOPPED, now_ms, party_of(self._state.myself), self.stop_trigger)
 
     def note_lost_writes(self, count: int, *, has_more: bool) -> None:
         """Add the writes that this node has lost to the failover that has replaced it."""
@@ -99,8 +99,8 @@ class Observer:
         at_ms, myself = self._state.to_unix_ms(now_ms), party_of(self._state.myself)
         self._journal.put(Event(Kind.KEPT, at_ms, myself, file=name, missing_keys=missing_keys))
 
-    def _note(self, kind: Kind, now_ms: int, party: Party, motive: Motive = NO_MOTIVE) -> None:
-        self._journal.put(_with_motive(Event(kind, self._state.to_unix_ms(now_ms), party), motive))
+    def _note(self, kind: Kind, now_ms: int, party: Party, trigger: Trigger = NO_TRIGGER) -> None:
+        self._journal.put(_with_trigger(Event(kind, self._state.to_unix_ms(now_ms), party), trigger))
 
     # -- nodes ----------------------------------------------------------------------------------------
 
@@ -125,7 +125,7 @@ class Observer:
             if not member.party.address:
                 members[node_id] = member = member._replace(party=before.party)
             if member.is_failed and not before.is_failed:
-                self._note(Kind.FAILED, now_ms, member.party, Motive(cause_of_absence(self._state.nodes[node_id])))
+                self._note(Kind.FAILED, now_ms, member.party, Trigger(cause_of_absence(self._state.nodes[node_id])))
             elif before.is_failed and not member.is_failed:
                 self._note(Kind.BACK, now_ms, member.party)
         for node_id, before in self._members.items():
@@ -201,7 +201,7 @@ class Observer:
             outage_ms=promotion.outage_ms,
             loss=promotion.loss,
         )
-        return _with_slots(_with_motive(event, promotion.motive), state.myself.slot_bits)
+        return _with_slots(_with_trigger(event, promotion.trigger), state.myself.slot_bits)
 
     def _witness(self, winner: Node, replaced: _Owner, now_ms: int) -> Event:
         """Note the failover of another node."""
@@ -219,23 +219,23 @@ class Observer:
             voters=(party_of(state.myself),) if has_voted else (),
             outage_ms=now_ms - began_ms if began_ms else None,
         )
-        motive = self._own_motive() if former.is_myself else Motive(_cause_in_view(former))
-        event = _with_slots(_with_motive(event, motive), winner.slot_bits)
+        trigger = self._own_trigger() if former.is_myself else Trigger(_cause_in_view(former))
+        event = _with_slots(_with_trigger(event, trigger), winner.slot_bits)
         self._journal.put(event)
         if former.is_myself:
             self._replacement = event
         return event
 
-    def _own_motive(self) -> Motive:
+    def _own_trigger(self) -> Trigger:
         """Return what this node knows of the cause of its replacement."""
         state, shard = self._state, self._shard
         if state.myself.is_stopping:
-            return self.stop_motive._replace(cause=Cause.GRACEFUL_SHUTDOWN)
+            return self.stop_trigger._replace(cause=Cause.GRACEFUL_SHUTDOWN)
         if self._lacked_data:
-            return Motive(Cause.EMPTY_MASTER)
+            return Trigger(Cause.EMPTY_MASTER)
         if shard is not None and shard.is_active and (shard.has_resigned or not self._has_led):
-            return Motive(Cause.NO_MAJORITY if shard.has_resigned else Cause.RESTART)
-        return NO_MOTIVE
+            return Trigger(Cause.NO_MAJORITY if shard.has_resigned else Cause.RESTART)
+        return NO_TRIGGER
 
 
 def party_of(node: Node) -> Party:
@@ -255,9 +255,9 @@ def _owner(node: Node, bits: int) -> _Owner:
     return _Owner(node, bits, node.config_epoch, node.shard_id)
 
 
-def _with_motive(event: Event, motive: Motive) -> Event:
-    command, user, client = map(shorten, (motive.command, motive.user, motive.client))
-    return attrs.evolve(event, cause=motive.cause, command=command, user=user, client=client)
+def _with_trigger(event: Event, trigger: Trigger) -> Event:
+    command, user, client = map(shorten, (trigger.command, trigger.user, trigger.client))
+    return attrs.evolve(event, cause=trigger.cause, command=command, user=user, client=client)
 
 
 def _with_slots(event: Event, bits: int) -> Event:

@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, Protocol
 
-from cluster.causes import Cause, Motive
+from cluster.causes import Cause, Trigger
 from cluster.keyspace.database import Database
 from cluster.resp.encode import Encoder, encoders_of
 
@@ -338,9 +338,9 @@ class Session:
                 self.redact(argv, *range(position + 1, len(argv)))
                 break
 
-    def motive(self, cause: Cause, command: str) -> Motive:
+    def trigger(self, cause: Cause, command: str) -> Trigger:
         """Return this client's command as the reason for an event."""
-        return Motive(cause, command, self.user.name.decode("utf-8", "surrogateescape"), self.address)
+        return Trigger(cause, command, self.user.name.decode("utf-8", "surrogateescape"), self.address)
 
     def set_durable(self, is_durable: bool) -> None:
         """Apply CLIENT DURABLE. Replies to earlier requests keep their promise."""

@@ -8,7 +8,7 @@ import pytest
 
 from cluster.bootstrap.node_info import Stage
 from cluster.bootstrap.zones import CHANCE_MS, HEARING_MS, READY_MS, REST_MS, RETRY_MS, TAKING_ROLE, EvenZones
-from cluster.causes import Cause, Motive
+from cluster.causes import Cause, Trigger
 from cluster.failover import manual
 from cluster.gossip.nodes import ClusterHealth, NodeFlags
 from cluster.gossip.state import Todo
@@ -159,7 +159,7 @@ def test_a_replica_tries_twice() -> None:
 
 def test_a_failover_of_an_operator_or_a_bootstrap_ends_the_chance() -> None:
     ordered, bootstrap = Bench(), Bench()
-    manual.start(ordered.ctx, Motive(Cause.COMMAND))
+    manual.start(ordered.ctx, Trigger(Cause.COMMAND))
     bootstrap.step(stage=Stage.BOOTSTRAPPING)
 
     assert not ordered.acts() and not ordered.acts(RETRY_MS)

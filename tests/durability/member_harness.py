@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from cluster.causes import NO_MOTIVE
+from cluster.causes import NO_TRIGGER
 from cluster.durability.later_owners import LaterOwners
 from cluster.durability.records import Kind, LogIntegrity, ShardConfig, ShardMessage, Slots, decode_shard_message
 from cluster.durability.shard import Shard
@@ -47,7 +47,7 @@ class MemberBench(RuleBench):
         self.take()
 
     def request_takeover(self) -> None:
-        manual.start(self.ctx, NO_MOTIVE)
+        manual.start(self.ctx, NO_TRIGGER)
         self.state.manual.accepts_loss = True
 
     @property

@@ -15,7 +15,7 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING, Final
 
 from cluster import clock, errors
-from cluster.causes import Cause, Motive
+from cluster.causes import Cause, Trigger
 from cluster.commands.management.cluster_reports import info_lines, links, replicas_of, topology
 from cluster.commands.management.cluster_shared import (
     carry_out,
@@ -356,8 +356,8 @@ def cluster_failover(client: Session, argv: list[bytes]) -> bytes:
         raise CommandError(errors.SYNTAX)
     mode = FailoverMode.TAKEOVER if b"takeover" in words else FailoverMode.FORCE if words else FailoverMode.NORMAL
     name = "CLUSTER FAILOVER" if mode is FailoverMode.NORMAL else f"CLUSTER FAILOVER {mode.name}"
-    motive = Motive(Cause.GRACEFUL_SHUTDOWN) if client.is_master_link else client.motive(Cause.COMMAND, name)
-    return carry_out(client, lambda: operations.failover(mode, clock.monotonic_ms(), motive))
+    trigger = Trigger(Cause.GRACEFUL_SHUTDOWN) if client.is_master_link else client.trigger(Cause.COMMAND, name)
+    return carry_out(client, lambda: operations.failover(mode, clock.monotonic_ms(), trigger))
 
 
 @command("cluster|reset")

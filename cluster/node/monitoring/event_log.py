@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from cluster import clock
-from cluster.causes import Cause, Loss, Motive
+from cluster.causes import Cause, Loss, Trigger
 from cluster.errors import reason_of
 from cluster.history import wording
 from cluster.history.events import Kind
@@ -98,9 +98,9 @@ class EventLog:
         self._observer.note_start(clock.monotonic_ms())
         self.look_soon()
 
-    def note_shutdown(self, motive: Motive) -> None:
+    def note_shutdown(self, trigger: Trigger) -> None:
         """Note the command or the signal with which a shutdown begins."""
-        self._observer.stop_motive = motive
+        self._observer.stop_trigger = trigger
 
     def note_lost_writes(self, count: int, *, has_more: bool) -> None:
         """Note how many of its writes this former master has lost."""

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final
 import attrs
 
 from cluster import clock
-from cluster.causes import CLUSTER_STOPPER, Cause, Motive
+from cluster.causes import CLUSTER_STOPPER, Cause, Trigger
 from cluster.errors import CommandError
 from cluster.failover.shutdown_delay import LISTENING, ShutdownDelay, limit_in_seconds
 from cluster.files.atomic_files import remove_quietly
@@ -117,8 +117,8 @@ class Stopping:
         self._options = options
         server.log.warning("User requested shutdown...")
         if server.events is not None:
-            by_signal = Motive(Cause.SHUTDOWN, self._signal or "")
-            server.events.note_shutdown(by_signal if client is None else client.motive(Cause.SHUTDOWN, "SHUTDOWN"))
+            by_signal = Trigger(Cause.SHUTDOWN, self._signal or "")
+            server.events.note_shutdown(by_signal if client is None else client.trigger(Cause.SHUTDOWN, "SHUTDOWN"))
         server.supervisor.tell("STOPPING=1\n")
         if server.plain is not None:
             server.plain.admission.stop_accepting()
@@ -311,7 +311,7 @@ class Stopping:
         server.watchdog.stop()
         server.reactor.close()
         if server.events is not None:
-            server.events.note_shutdown(Motive(Cause.SHUTDOWN, "DEBUG RESTART"))
+            server.events.note_shutdown(Trigger(Cause.SHUTDOWN, "DEBUG RESTART"))
             server.events.close()
         if server.bus is not None:
             server.bus.close()
