@@ -335,7 +335,7 @@ class BlockingTable:
 
     def _send_away(self, waiter: KeyWaiter, outcome: Refusal | Moved[Node] | Ask[Node]) -> None:
         if waiter.client.is_plain and self._server.plain is not None:
-            self._server.plain.send_away(waiter.client)
+            self._server.plain.disconnect(waiter.client)
             return
         message = redirection_text(waiter.client, outcome)
         self._server.statistics.count_error(message)

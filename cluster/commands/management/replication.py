@@ -242,7 +242,7 @@ def replconf(client: Session, argv: list[bytes]) -> bytes | None:
         if name == b"plain-port" and client.server.plain is not None:
             return integer(client.server.plain.sentinel.addresses.own_port)
         if name == b"passed-on" and client.server.plain is not None and not client.is_master_link:
-            return client.server.plain.take_passed_on(client, value, argv)
+            return client.server.plain.accept_proxied(client, value, argv)
         handler = _REPLCONF_OPTIONS.get(name)
         if handler is None:
             raise CommandError(b"ERR Unrecognized REPLCONF option: " + option.partition(b"\0")[0])

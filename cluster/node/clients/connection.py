@@ -30,7 +30,7 @@ class Client(Session):
         "encryption",
         "fd",
         "held_bytes",
-        "is_passed_on",
+        "is_proxied",
         "is_set_aside",
         "is_unix",
         "large_value_bytes",
@@ -66,7 +66,7 @@ class Client(Session):
         self.sent_bytes = 0
         self.held_bytes = 0
         """The size of the replies that wait for a majority of a durable shard."""
-        self.is_passed_on = False
+        self.is_proxied = False
         """True if another node passes the connection on. The addresses are then those of that node's client."""
         self.passing_node_id = ""
         """The id of that node, if it has named itself."""
@@ -80,12 +80,12 @@ class Client(Session):
         """The time since which the output exceeds the soft limit of client-output-buffer-limit; None if it does not."""
 
     def is_local(self) -> bool:
-        if self.is_passed_on:
+        if self.is_proxied:
             return False
         return self.is_unix or self.address.startswith(("127.", "[::1]"))
 
     def is_shown_replica(self) -> bool:
-        return self.is_passed_on and self.server.settings.cluster_plain_replica_role == "replica"
+        return self.is_proxied and self.server.settings.cluster_plain_replica_role == "replica"
 
     def output_bytes(self) -> int:
         """Return the number of bytes that wait to be sent."""

@@ -567,7 +567,7 @@ class Reactor:
 
         A client that is passed on gets all its replies: its relay closes that side at a graceful shutdown or failover.
         """
-        if client.is_passed_on and not client.held_bytes and (client.out or client.unsent):
+        if client.is_proxied and not client.held_bytes and (client.out or client.unsent):
             self._server.sessions.cancel_wait(client)
             self.output.end_after_output(client)
             if client.unsent:
@@ -595,7 +595,7 @@ class Reactor:
             self.poller.unregister(client.fd)
         except (OSError, KeyError):
             pass  # The descriptor is gone already; so is its registration.
-        if client.is_passed_on and client.unsent:
+        if client.is_proxied and client.unsent:
             with contextlib.suppress(OSError):
                 # Resets the connection. An orderly end would wait behind the bytes that the relay cannot pass on.
                 client.sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _NO_LINGER)

@@ -62,7 +62,7 @@ class BusyRequest:
         caller, plain = self._run.caller, self._server.plain
         if caller.is_plain and plain is not None:
             caller.reply_mode = ReplyMode.OFF
-            plain.send_away(caller)
+            plain.disconnect(caller)
 
     def note_demotion(self) -> None:
         """Disconnect the caller if the new master lacks its writes."""

@@ -308,7 +308,7 @@ class CommandChecks:
                     return False
             except CommandError as refusal:
                 if client.is_plain and self._server.plain is not None:
-                    self._server.plain.send_away(client)
+                    self._server.plain.disconnect(client)
                     return False
                 raise self._rejected(row, refusal.message) from None
         client.shows_data = True
@@ -366,7 +366,7 @@ class CommandChecks:
         assert plain is not None
         if plain.serves() and plain.refusal() is None:
             return True
-        plain.send_away(client)
+        plain.disconnect(client)
         return False
 
     def _redirect(self, client: Client, row: Command, argv: list[bytes], *, is_write: bool) -> None:

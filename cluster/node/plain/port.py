@@ -12,7 +12,7 @@ from cluster.node.monitoring.info import info_text
 from cluster.node.plain.admission import Admission
 from cluster.node.plain.closing import REVIEW_MS, Closing
 from cluster.node.plain.link_ports import LinkPorts
-from cluster.node.plain.proxied import take_passed_on
+from cluster.node.plain.proxied import accept_proxied
 from cluster.node.plain.replies import plain_directives, plain_field, port_of_replica
 from cluster.node.plain.roles import Roles
 from cluster.node.plain.sentinel import SentinelFace
@@ -102,7 +102,7 @@ class PlainPort:
             if self.sentinel.addresses.lacks_port(node):
                 raise CommandError(_ONLY_DATABASE_0 % (encode_text(node.ip), node.port))
 
-    def send_away(self, client: Session) -> None:
+    def disconnect(self, client: Session) -> None:
         """Close the connection of a client that this node cannot serve, after its earlier replies.
 
         Libraries connect again after a close, but know neither MOVED nor CLUSTERDOWN. Only a refusal is told.
@@ -125,7 +125,7 @@ class PlainPort:
             if running is not None and running.caller is client:
                 client.close_after_reply = True  # The reply of its script is still due.
             else:
-                self.send_away(client)
+                self.disconnect(client)
 
     def info(self, client: Session, wanted: set[bytes]) -> bytes:
         """Return the text of INFO for a plain client."""
@@ -142,9 +142,9 @@ class PlainPort:
         shown = plain_directives(client)
         return [(name, shown.get(name.lower(), value)) for name, value in pairs]
 
-    def take_passed_on(self, client: Session, value: bytes, argv: list[bytes]) -> bytes:
+    def accept_proxied(self, client: Session, value: bytes, argv: list[bytes]) -> bytes:
         """Answer REPLCONF PASSED-ON. Raises CommandError."""
-        return take_passed_on(self, self._server.sessions.by_id[client.id], value, argv)
+        return accept_proxied(self, self._server.sessions.by_id[client.id], value, argv)
 
     def on_role_change(self) -> None:
         """Take note that this node has become a master, or follows another master."""

@@ -32,7 +32,7 @@ REFUSED: Final = b"REFUSED"
 _ADDRESS: Final = re.compile(r"(?:([0-9.]+)|\[([0-9a-f:.]+)(?:%[\w.-]{1,32})?\]):[0-9]{1,5}", re.ASCII)
 
 
-def take_passed_on(plain: PlainPort, client: Client, value: bytes, argv: list[bytes]) -> bytes:
+def accept_proxied(plain: PlainPort, client: Client, value: bytes, argv: list[bytes]) -> bytes:
     """Make a session that of another node's client; return the answer. Raises CommandError."""
     server = client.server
     address, _, local_address = value.decode("latin-1").partition(" ")
@@ -51,7 +51,7 @@ def take_passed_on(plain: PlainPort, client: Client, value: bytes, argv: list[by
         server.statistics.rejected_connections += 1
         return simple(REFUSED + b" " + refusal)
     _watch_machine(client)
-    plain.closing.may_have_sessions = client.is_plain = client.is_passed_on = True
+    plain.closing.may_have_sessions = client.is_plain = client.is_proxied = True
     if argv[-2].lower() == NODE_OPTION:
         client.passing_node_id = argv[-1].decode("latin-1")
     client.address, client.local_address = address, local_address

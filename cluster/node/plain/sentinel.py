@@ -99,7 +99,7 @@ class SentinelFace:
         A client that is passed on gets the message from the passing node.
         """
         cluster, held = self._server.cluster, client.subscriptions
-        if cluster is None or held is None or client.is_passed_on:
+        if cluster is None or held is None or client.is_proxied:
             return True
         text = self._switch_text(cluster.myself, client.local_address)
         channels, patterns = held.names[Kind.CHANNEL], held.names[Kind.PATTERN]

@@ -52,11 +52,11 @@ class Awaited:
 class Conversation:
     """Both directions of a client's connection."""
 
-    def __init__(self, recording: Recording, client_end: Endpoint, *, is_passed_on: bool = False) -> None:
+    def __init__(self, recording: Recording, client_end: Endpoint, *, is_proxied: bool = False) -> None:
         assert client_end.peer is not None
         assert isinstance(client_end.peer.host, Node)
         self._recording, self._server_end, self._node = recording, client_end.peer, client_end.peer.host
-        self._client_end, self._is_passed_on = client_end, is_passed_on
+        self._client_end, self._is_passed_on = client_end, is_proxied
         self.incarnation = client_end.host.incarnation
         self.is_of_application = client_end.host is not self._node
         """False for the operator and the world's own clients, which repeat no write."""

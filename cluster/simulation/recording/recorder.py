@@ -153,9 +153,9 @@ class Recording:
         assert end.peer is not None
         caller, called = (end, end.peer) if end.is_outbound else (end.peer, end)
         is_between_servers = isinstance(caller.host, Node) and caller.host is not called.host
-        is_passed_on = is_between_servers and not isinstance(caller.host, Sentinel) and b"\r\npassed-on\r\n" in first
-        if end.port != BUS_PORT and isinstance(called.host, Node) and (is_passed_on or not is_between_servers):
-            conversation = Conversation(self, caller, is_passed_on=is_passed_on)
+        is_proxied = is_between_servers and not isinstance(caller.host, Sentinel) and b"\r\npassed-on\r\n" in first
+        if end.port != BUS_PORT and isinstance(called.host, Node) and (is_proxied or not is_between_servers):
+            conversation = Conversation(self, caller, is_proxied=is_proxied)
             self._open_conversations.append(conversation)
             self._directions[caller] = Direction(conversation.client_sends)
             self._directions[called] = Direction(conversation.server_sends)

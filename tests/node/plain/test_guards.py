@@ -124,6 +124,6 @@ def test_the_master_probes_a_passed_on_connection_within_the_node_timeout(
     stack.enter_context(socket.create_connection(listener.getsockname()))
     client = server.reactor.adopt(listener.accept()[0])
     request = [b"REPLCONF", b"PASSED-ON", b"127.0.0.1:5000 127.0.0.1:6379"]
-    assert server.plain.take_passed_on(client, request[2], request) == b"+ACCEPTED\r\n"
+    assert server.plain.accept_proxied(client, request[2], request) == b"+ACCEPTED\r\n"
     assert client.sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
     assert client.sock.getsockopt(socket.IPPROTO_TCP, getattr(socket, system.KEEPALIVE_IDLE)) == 3

@@ -15,7 +15,7 @@ from tests.support.wire import encode
 
 def passed_on(bench: ServerHarness) -> BenchClient:
     client = bench.connect()
-    client.session.is_passed_on = True
+    client.session.is_proxied = True
     return client
 
 
