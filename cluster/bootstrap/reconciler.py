@@ -314,7 +314,7 @@ class Reconciler:
                 self._follow_replacement(node)
             if node.slot_count or node is myself.master or node is myself:
                 continue  # Slots must keep an owner, and a replica its master, until a successor has taken over.
-            if objection := ctx.hooks.objection_to_removal(node):
+            if objection := ctx.hooks.removal_refusal(node):
                 reason = objection.removeprefix("ERR ")
                 continue
             ctx.log(LogLevel.WARNING, f"Cluster members: forgetting node {node.node_id}, which an empty node replaces.")

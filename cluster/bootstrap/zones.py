@@ -148,7 +148,7 @@ class EvenZones:
         """Return whether a failover now would be quick, and would disturb no stop and no move of slots."""
         ctx, state, local_node, master = self._ctx, self._ctx.state, self._ctx.local_node, self._ctx.state.myself.master
         assert master is not None
-        if ctx.age_ms(self._tried_ms) < RETRY_MS or ctx.hooks.objection_to_failover(False) or self._builds_index():
+        if ctx.age_ms(self._tried_ms) < RETRY_MS or ctx.hooks.failover_refusal(False) or self._builds_index():
             return False
         if state.health is not ClusterHealth.OK or state.importing or state.migrating or state.recent_migrations.moving:
             return False

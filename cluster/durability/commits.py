@@ -6,7 +6,7 @@ Marks       A master runs commands at once, and then appends a log marker to its
 Greetings   A replica with a new process or data set first sends a random greeting. The log marker that repeats the
             greeting is later than all that this replica has acknowledged before. Only then does the replica count
             again.
-Gathering   Where a log marker returns within GATHER_MS, the next one waits for it. So concurrent writes share the work
+Gathering   Where a log marker returns within BATCH_MS, the next one waits for it. So concurrent writes share the work
             of a round. On a slower network, marks overlap, and no write waits for two round trips.
 Tickets     A reply gets a ticket with the next log marker and the time. The reply may leave when that log marker is
             committed, and when no other master can have existed at that time.
@@ -28,7 +28,7 @@ SEND: Final = 1
 DROP: Final = 2
 """The verdict for a reply whose write may be kept or lost. The client is disconnected."""
 
-GATHER_MS: Final = 3
+BATCH_MS: Final = 3
 _MARKER: Final = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$%d\r\n%b\r\n"
 _ACK: Final = b"*5\r\n$8\r\nREPLCONF\r\n$3\r\nACK\r\n$%d\r\n%b\r\n$7\r\nDURABLE\r\n$%d\r\n%b\r\n"
 _GREETING_BYTES_MAX: Final = 40
@@ -149,7 +149,7 @@ class Commits:
     def expects_ack(self, now_ms: int) -> bool:
         """Return whether the last log marker is under way, and will probably be committed in a moment."""
         is_under_way = self.committed < self._shard.position[1]
-        return is_under_way and self._is_majority_near and now_ms - self.marked_ms <= GATHER_MS
+        return is_under_way and self._is_majority_near and now_ms - self.marked_ms <= BATCH_MS
 
     def append_marker(self, now_ms: int) -> None:
         """Append a log marker to the stream.
@@ -203,7 +203,7 @@ class Commits:
         self.committed = max(self.committed, sorted([vote.index for vote in votes])[-quorum])
         lease_until_ms = sorted([vote.marked_ms for vote in votes])[-quorum] + LEASE_MS
         if lease_until_ms != self._lease_until_ms:
-            self._is_majority_near = now_ms + LEASE_MS - lease_until_ms <= GATHER_MS
+            self._is_majority_near = now_ms + LEASE_MS - lease_until_ms <= BATCH_MS
             self._lease_until_ms = lease_until_ms
         self.answered_ms = sorted([vote.received_ms for vote in votes])[-quorum]
         if self._awaited > self._shard.position[1] or self._told_committed < min(self._awaited, self.committed):
@@ -249,7 +249,7 @@ class Commits:
         shard = self._shard
         if not self._owes_ack or self._stream.replid != self._stream.required_replid or shard.is_halted:
             return b""
-        if not shard.is_welcome or not shard.has_data:
+        if not shard.is_confirmed_by_master or not shard.has_data:
             text = self._greeting()
         elif is_stored and shard.position[0] == shard.term:
             term, index = shard.position

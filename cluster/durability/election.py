@@ -229,7 +229,7 @@ class Election:
         shard, master = self._shard, self._ctx.state.myself.master
         if master is not None and (master.is_stopping or master.is_absent):
             return promotions.cause_of_absence(master)
-        if not shard.is_welcome:
+        if not shard.is_confirmed_by_master:
             return Cause.RESTART
         if master is None:
             return Cause.NO_MAJORITY if shard.has_resigned else Cause.STEPPED_DOWN

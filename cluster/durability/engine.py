@@ -9,7 +9,7 @@ Usage       While ``is_wanted``, each event-loop iteration ends with these steps
             3. Append :meth:`Durability.bookmark` to the append-only file if it has changed, and write the file.
             4. :meth:`Durability.after_saving`, then ``before_sleep`` of the replication engine.
             5. Put the new replies into a queue of held.py, and send those that it releases.
-            While ``is_gathering``, steps 3 and 4 may be left to a later pass.
+            While ``is_batching``, steps 3 and 4 may be left to a later pass.
             Ask :meth:`Durability.refusal` before a command uses data.
 Invariants  Without ``durable-writes`` in its shard, this engine sends nothing, saves nothing, and draws no random
             number.
@@ -100,7 +100,7 @@ class Durability:
         """The value that this node had as a replica of an ordinary shard, from its promotion until the next order."""
         self._has_warned = False
         self._ignored_since_ms = 0
-        self.is_gathering = False
+        self.is_batching = False
         """True if the writes of this event-loop iteration wait for the next log marker, and with them all replies that
         show data.
         """
@@ -123,8 +123,8 @@ class Durability:
         ctx.hooks.electors = lambda: [node for node in map(ctx.state.find, ctx.state.durable_members) if node]
         ctx.hooks.keeps_slot = self._keeps_slot
         ctx.hooks.keeps_epoch = self._must_yield
-        ctx.hooks.objection_to_failover = self.lineage.objection
-        ctx.hooks.objection_to_removal = self.members.objection
+        ctx.hooks.failover_refusal = self.lineage.objection
+        ctx.hooks.removal_refusal = self.members.objection
 
     @property
     def is_wanted(self) -> bool:
@@ -164,7 +164,7 @@ class Durability:
         if stream.master_host is not None:
             is_fed = stream.link_up and shard.position[0] == shard.term and now_ms - shard.heard_ms <= timeout_ms
             is_known = is_fed or commits.committed >= commits.needed_index()
-            return b"" if shard.has_data and shard.is_welcome and is_known else NOT_IN_SYNC
+            return b"" if shard.has_data and shard.is_confirmed_by_master and is_known else NOT_IN_SYNC
         if self._foreign_id:
             return b"CLUSTERDOWN " + FOREIGN_NODE.format(self._foreign_id).encode()
         return self.refusal_of_master(now_ms)
@@ -197,7 +197,7 @@ class Durability:
         shard, stream = self.shard, self._replication.state
         self._ctx.now_ms = now_ms
         self._follow_orders()
-        self.is_gathering = False
+        self.is_batching = False
         if shard.leads and stream.master_host is None:
             self.commits.count(now_ms)
         self._invariants.check()
@@ -211,8 +211,8 @@ class Durability:
                     self._ctx.take_next_epoch()
                 shard.end()
             elif self.commits.is_marker_due and (not shard.yields_to_successors or self.commits.is_greeted()):
-                self.is_gathering = shard.shard_config.mode == "yes" and self.commits.expects_ack(now_ms)
-                if not self.is_gathering:
+                self.is_batching = shard.shard_config.mode == "yes" and self.commits.expects_ack(now_ms)
+                if not self.is_batching:
                     self.commits.append_marker(now_ms)
         stream.awaits_election = shard.is_active and not shard.leads and stream.master_host is None
         if not shard.leads:

@@ -162,7 +162,7 @@ class Files:
         if position < shard.position or shard_config.shard_id != shard.shard_config.shard_id:
             return
         shard.ctx.now_ms = now_ms
-        shard.is_welcome = False
+        shard.is_confirmed_by_master = False
         self._commits.forget_markers()
         self._take_position(position)
         shard.adopt(shard_config)

@@ -46,7 +46,7 @@ class LaterOwners:
     def on_gossip(self, sender: Node, header: Header) -> None:
         """Note the claim in a PING or PONG."""
         claimed = int.from_bytes(header.slots, "little") if header.master_id is None else 0
-        self._is_absent &= not self._shard.is_welcome
+        self._is_absent &= not self._shard.is_confirmed_by_master
         if not self._is_absent:
             # An election can precede the first message of a known node. A node that joins later is no later owner.
             claimed &= self._claims.get(sender.node_id, claimed if sender.node_id in self._known_at_start else 0)
@@ -56,7 +56,7 @@ class LaterOwners:
         """Return whether this node has just started, and another shard's node may still answer for the first time."""
         shard, ctx = self._shard, self._shard.ctx
         self._listens_until_ms = self._listens_until_ms or ctx.now_ms + LISTEN_MS
-        if shard.is_welcome or not self._is_absent or ctx.now_ms >= self._listens_until_ms:
+        if shard.is_confirmed_by_master or not self._is_absent or ctx.now_ms >= self._listens_until_ms:
             return False
         awaited = ctx.state.nodes.keys() - self._claims.keys() - {shard.my_id, *shard.shard_config.members}
         return any(not ctx.state.nodes[node_id].refused_since_ms for node_id in awaited)

@@ -334,7 +334,7 @@ class Lineage:
         if shard.fence_reason is fence_reason and shard.ctx.state.myself.master is master:
             return
         shard.log(REMEDIES[fence_reason])
-        shard.fence_reason, shard.leads, shard.is_welcome, shard.heard_ms = fence_reason, False, False, 0
+        shard.fence_reason, shard.leads, shard.is_confirmed_by_master, shard.heard_ms = fence_reason, False, False, 0
         shard.replication.state.required_replid = ""
         self._follow(master, claimed)
 

@@ -71,7 +71,7 @@ class Shard:
         self.memory = LogIntegrity.LOST
         self.data_set = _NO_DATA_SET
         """The number of the data set that ``position`` describes (ReplicationState.data_set_number)."""
-        self.is_welcome = False
+        self.is_confirmed_by_master = False
         """True if a master has confirmed that data set since this process began."""
         self.leads = False
         """True on the elected master of ``term``."""
@@ -143,9 +143,9 @@ class Shard:
         """Note that the present data set has all that this node has ever acknowledged, or that a majority needs."""
         self.data_set = self.replication.state.data_set_number
         self.memory = LogIntegrity.INTACT
-        if not self.is_welcome and not self.leads:
+        if not self.is_confirmed_by_master and not self.leads:
             self.ctx.todo(Todo.ANNOUNCE)  # With this node's offset, other shards list it in CLUSTER SLOTS.
-        self.is_welcome = True
+        self.is_confirmed_by_master = True
 
     def distrust_data(self) -> None:
         """Note that the present data set lacks a write. A winner whose last commands fail does not lead."""
@@ -208,7 +208,7 @@ class Shard:
 
     def _forget_data(self) -> None:
         self.position, self.memory, self.data_set = NOWHERE, LogIntegrity.LOST, _NO_DATA_SET
-        self.leads = self.is_welcome = self.is_new = False
+        self.leads = self.is_confirmed_by_master = self.is_new = False
         self.fence_reason = None
 
     # -- nodes.conf -----------------------------------------------------------------------------------

@@ -86,7 +86,7 @@ class ClusterShutdown:
     def _forget_files(self) -> None:
         state = self._ctx.state
         if state.in_sync_files:
-            state.in_sync_files, state.is_vouched_for = (), False
+            state.in_sync_files, state.is_confirmed_by_quorum = (), False
             self._ctx.todo(SAVE_FSYNC)
 
     def _on_header(self, sender: Node, header: Header) -> None:
@@ -105,7 +105,9 @@ class ClusterShutdown:
     def _advance(self) -> None:
         ctx, state = self._ctx, self._ctx.state
         if state.in_sync_files:
-            state.is_vouched_for = self._is_master_missing() and self._has_witnesses() and self._has_loaded_data()
+            state.is_confirmed_by_quorum = (
+                self._is_master_missing() and self._has_witnesses() and self._has_loaded_data()
+            )
         if state.myself.slot_count and ctx.age_ms(self._sent_ms) >= REPEAT_MS:
             self._sent_ms = ctx.now_ms
             for node in filter(None, map(state.find, state.stopped_replicas)):

@@ -184,7 +184,7 @@ def drop_foreign_keys(ctx: Context) -> None:
 
 def has_data_of_shard(ctx: Context) -> bool:
     """Return whether this replica has the complete data set of its master's shard."""
-    is_proven = ctx.state.backup is Backup.SURE or ctx.state.is_vouched_for
+    is_proven = ctx.state.backup is Backup.SURE or ctx.state.is_confirmed_by_quorum
     return is_proven or (not ctx.has_foreign_data() and ctx.local_node.has_complete_data(ctx.now_ms))
 
 
@@ -257,7 +257,7 @@ def _is_all_data_lost(ctx: Context, master: Node) -> bool:
 
 def _is_data_too_old(ctx: Context) -> bool:
     factor = ctx.settings.cluster_replica_validity_factor
-    if not factor or ctx.state.is_vouched_for:
+    if not factor or ctx.state.is_confirmed_by_quorum:
         return False
     data_age_ms = ctx.local_node.master_link_age_ms(ctx.now_ms)
     if data_age_ms > ctx.node_timeout_ms:

@@ -248,7 +248,7 @@ class ClusterEngine:
         self._ctx.now_ms = now_ms
         self._failback.note_stop(files, was_master=self.graceful_shutdown.was_master)
         self._cluster_shutdown.note_stop(files, is_whole=is_cluster_shutdown)
-        if self.state.has_unsaved_news:
+        if self.state.has_unsaved_gossip:
             self._ctx.todo(SAVE_FSYNC)
 
     def verify_config_with_data(self, now_ms: int) -> list[LocalEffect]:

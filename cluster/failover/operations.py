@@ -176,7 +176,7 @@ class ClusterOperations:
         ctx.assign_slot(slot, target)
         ctx.todo(Todo.UPDATE_STATE)
         if was_mine and target is not myself and not myself.slot_count:
-            slot_config.part_from_last_slot(ctx, target)
+            slot_config.on_last_slot_migrated(ctx, target)
         elif target is myself and slot in state.importing:
             # The slot was moved without a vote. Without a newer epoch the other nodes would keep its former owner. If
             # another master takes the same epoch at this moment, epochs.resolve_collision makes them differ.
@@ -308,7 +308,7 @@ class ClusterOperations:
         ctx = self._at(now_ms)
         myself = ctx.state.myself
         master = myself.master
-        if objection := ctx.hooks.objection_to_failover(mode is FailoverMode.TAKEOVER):
+        if objection := ctx.hooks.failover_refusal(mode is FailoverMode.TAKEOVER):
             raise CommandError(objection.encode())
         if ctx.state.durable_members and mode is FailoverMode.TAKEOVER:
             # The former master may need this too: after a restart it serves only when it is elected.
@@ -391,7 +391,7 @@ class ClusterOperations:
 
     def _require_dispensable(self, node: Node) -> None:
         """Raise CommandError if this node's durable shard cannot remove ``node``."""
-        if objection := self._ctx.hooks.objection_to_removal(node):
+        if objection := self._ctx.hooks.removal_refusal(node):
             raise CommandError(objection.encode())
 
     def _at(self, now_ms: int) -> Context:

@@ -166,4 +166,4 @@ class SlotOwners:
         """Let a master without slots follow the peer, if the settings say so."""
         state, successor = self._ctx.state, self._master(peer)
         if not state.myself.slot_count and not state.importing and successor is not None and successor.is_master:
-            slot_config.part_from_last_slot(self._ctx, successor)
+            slot_config.on_last_slot_migrated(self._ctx, successor)

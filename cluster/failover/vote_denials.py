@@ -55,7 +55,7 @@ def note_request(ctx: Context, request: Header) -> None:
     election = ctx.state.election
     election.repeats = election.repeats + 1 if election.is_requested else 0
     election.claims = (request.config_epoch, request.slots)
-    election.has_asked_for_update = election.is_beaten = False
+    election.has_asked_for_update = election.has_lost_epoch = False
 
 
 def note_rival(ctx: Context, sender: Node, header: Header) -> None:
@@ -65,7 +65,7 @@ def note_rival(ctx: Context, sender: Node, header: Header) -> None:
         election.repeats = 0
     if master is not None and header.master_id is None:  # A promotion. Its epoch need not be the latest.
         election.progress_ms = ctx.now_ms
-        election.is_beaten |= header.config_epoch == election.epoch
+        election.has_lost_epoch |= header.config_epoch == election.epoch
     is_request = header.type is MessageType.FAILOVER_AUTH_REQUEST and header.current_epoch == state.current_epoch
     if is_request and master is not None and master is not state.myself.master:  # A sibling's voters refuse again.
         election.rival_epoch = state.current_epoch
@@ -80,7 +80,7 @@ def is_overdue(ctx: Context) -> bool:
     election = ctx.state.election
     waited_ms = ctx.age_ms(max(election.start_ms, election.vote_ms))
     patience_ms = (PATIENCE_MS << election.repeats) + election.random_delay_ms
-    return election.is_beaten or waited_ms >= patience_ms + extra_time_ms(ctx)
+    return election.has_lost_epoch or waited_ms >= patience_ms + extra_time_ms(ctx)
 
 
 def is_outdated(ctx: Context) -> bool:

@@ -359,9 +359,9 @@ class GossipEngine:
         """Do the periodic work; called every 100 ms."""
         ctx, state = self.ctx, self.ctx.state
         self.refresh_myself()
-        if state.has_unsaved_news and not outgoing.has_pong_table(state):
+        if state.has_unsaved_gossip and not outgoing.has_pong_table(state):
             ctx.todo(SAVE)
-        elif state.has_unsaved_news and ctx.age_ms(self._saved_ms) >= self._news_wait_ms():
+        elif state.has_unsaved_gossip and ctx.age_ms(self._saved_ms) >= self._news_wait_ms():
             ctx.todo(SAVE_FSYNC)
         health.keep_alive(ctx)
         late_ms = ctx.now_ms - state.health_clock.last_tick_ms
@@ -393,7 +393,7 @@ class GossipEngine:
         if (
             (state.health is ClusterHealth.FAIL and not self._lacks_only_slots_of_others())
             or state.todo
-            or (state.has_unsaved_news and not outgoing.has_pong_table(state))
+            or (state.has_unsaved_gossip and not outgoing.has_pong_table(state))
             or state.manual.end_ms
             or state.rules.is_durable
             or state.probed
@@ -443,7 +443,7 @@ class GossipEngine:
         if state.has_unsaved_epoch and (Todo.SAVE_CONFIG in todo or self._sends_unsaved_epoch()):
             todo |= SAVE_FSYNC
         if Todo.SAVE_CONFIG in todo:
-            state.has_unsaved_news, state.has_unsaved_epoch, self._saved_ms = False, False, ctx.now_ms
+            state.has_unsaved_gossip, state.has_unsaved_epoch, self._saved_ms = False, False, ctx.now_ms
             state.former_epoch = 0
             effects.append(SaveConfig(fsync=Todo.FSYNC_CONFIG in todo))
         effects.extend(ctx.take_bus())

@@ -55,9 +55,9 @@ class Hooks:
     """Asked in a durable shard before this master gives up a slot that a node claims under a greater epoch."""
     keeps_epoch: Callable[[Node, Header], bool] = lambda _sender, _header: False
     """Asked before this master takes a greater config epoch because the sender of a header has the same one."""
-    objection_to_failover: Callable[[bool], str] = lambda _is_takeover: ""
+    failover_refusal: Callable[[bool], str] = lambda _is_takeover: ""
     """Asked before CLUSTER FAILOVER. A node that has stopped in its durable shard gives an error."""
-    objection_to_removal: Callable[[Node], str] = lambda _node: ""
+    removal_refusal: Callable[[Node], str] = lambda _node: ""
     """Asked before a node is forgotten, or this node leaves its shard. A durable shard that needs it gives an error."""
 
 

@@ -55,17 +55,17 @@ def process(ctx: Context, sender: Node, header: Header, gossip: Gossip) -> None:
     profile = gossip.profile
     if profile != sender.profile and is_word(profile.client_ipv4 + profile.client_ipv6):
         sender.profile = profile
-        state.has_unsaved_news = True
+        state.has_unsaved_gossip = True
     if header.master_id is None and sender.master is None and gossip.shard_id != sender.shard_id:
         if is_node_id(gossip.shard_id):
             sender.own_shard_id = gossip.shard_id
-            state.has_unsaved_news = True
+            state.has_unsaved_gossip = True
     for node_id, seconds in gossip.forgotten:
         membership.cancel_invitation(ctx, node_id)
         node = state.find(node_id)
         if node is None or node in (sender, state.myself, state.myself.master):
             continue
-        if not ctx.hooks.objection_to_removal(node):
+        if not ctx.hooks.removal_refusal(node):
             membership.forget(ctx, node_id, seconds)
             membership.delete_node(ctx, node)
             ctx.todo(SAVE_UPDATE)

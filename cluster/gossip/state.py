@@ -89,7 +89,7 @@ class ElectionState:
     repeats: int = 0
     """The number of requests that replaced an outdated one."""
     has_asked_for_update: bool = False
-    is_beaten: bool = False
+    has_lost_epoch: bool = False
     """True if a replica of another shard has won ``epoch``."""
     rival_epoch: int = 0
     rival_ms: int = 0
@@ -202,7 +202,7 @@ class ClusterState:
     health: ClusterHealth = ClusterHealth.FAIL
     routing_version: int = 0
     todo: Todo = NOTHING_TO_DO
-    has_unsaved_news: bool = False
+    has_unsaved_gossip: bool = False
     """True after a change that a tick saves. It need not be saved sooner, because peers would report it again."""
     has_unsaved_epoch: bool = False
     """True after a peer has raised ``current_epoch``. It is synced before a message names it."""
@@ -238,7 +238,7 @@ class ClusterState:
     """
     stopped_replicas: tuple[str, ...] = ()
     """The replicas that ran until that stop, and whose masters this node has not heard since. It is saved."""
-    is_vouched_for: bool = False
+    is_confirmed_by_quorum: bool = False
     """True while a majority of masters confirms that these files have all writes of the shard."""
     durable_members: tuple[str, ...] = ()
     """The members of this node's durable shard, which elect its master. Emptying this makes the node leave it."""

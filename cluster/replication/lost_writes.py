@@ -65,7 +65,7 @@ class LostStream:
         return sum(command[0].upper() not in _NO_WRITES for _, command in self.commands)
 
 
-def parting_offset(own: OwnStream, master: Mapping[str, str]) -> int | None:
+def divergence_offset(own: OwnStream, master: Mapping[str, str]) -> int | None:
     """Return the first offset that the new master does not have, or None if its history is another one.
 
     ``master`` is what it says in INFO replication.

@@ -62,7 +62,7 @@ class MasterConnection:
 
     def receive(self, data: bytes, now_ms: int) -> list[Action]:
         """Process bytes that precede the command stream."""
-        self.note_life(now_ms)
+        self.note_activity(now_ms)
         actions = self.handshake.receive(data)
         required = self._replication.state.required_replid
         for action in () if required is None else actions:
@@ -83,7 +83,7 @@ class MasterConnection:
         if not self.is_closed and self.handshake.state.is_handshake:
             self._replication.state.link = self.handshake.state
 
-    def note_life(self, now_ms: int) -> None:
+    def note_activity(self, now_ms: int) -> None:
         """Note that the master has sent something, or that the load of its snapshot makes progress."""
         state = self._replication.state
         state.link_last_io_ms = now_ms

@@ -67,7 +67,7 @@ class RdbRequirement(enum.Flag):
     EXCLUDE_FUNCTIONS = enum.auto()
 
 
-class Enquiry(enum.Enum):
+class ModuleQuery(enum.Enum):
     """The state of the master's question for the modules of a replica."""
 
     NONE = enum.auto()
@@ -98,7 +98,7 @@ class Announcement:
     types: set[bytes] = attrs.field(factory=set)
     lacked_types: set[bytes] = attrs.field(factory=set)
     """The names of the added types that the replica has announced, and of those that it may lack."""
-    enquiry: Enquiry = Enquiry.NONE
+    module_query: ModuleQuery = ModuleQuery.NONE
 
     def note_own_capability(self, name: bytes) -> None:
         """Note a value of REPLCONF capa that only nodes of this project send."""

@@ -92,7 +92,7 @@ def _troubles_of_member(world: World, node: Node) -> dict[str, object]:
     ids = {other.node_id for other in world.present if other.master is node.master}
     return {
         "refuses clients": not node.admits_clients(),
-        "is no full member of its shard": not shard.is_welcome or not shard.has_data,
+        "is no full member of its shard": not shard.is_confirmed_by_master or not shard.has_data,
         "does not know all members of its shard": not ids <= set(shard.shard_config.members),
     }
 

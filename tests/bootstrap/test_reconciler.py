@@ -335,7 +335,7 @@ def test_a_bootstrap_master_waits_for_the_copies_of_its_working_replicas(node: N
         node.heard(letter, of=node.myself).set_flag(NodeFlags.PFAIL, letter in "bd")
     link = SimpleNamespace(state=None)
     node.own.replication.feed.replicas.append(link)
-    node.ctx.hooks.objection_to_removal = lambda _node: "ERR "
+    node.ctx.hooks.removal_refusal = lambda _node: "ERR "
     reconciler = node.reconciler(ME, Stage.BOOTSTRAPPING, gone=[C])
     assert reconciler.advance(view_of(MYSELF)) == FIRST_COPY
     assert reconciler.record.stage is Stage.BOOTSTRAPPING
@@ -496,7 +496,7 @@ def test_a_member_gives_up_its_durable_shard_only_if_all_replicas_are_void(
 
 def test_a_replaced_node_is_forgotten_when_it_has_no_slots_and_its_shard_can_do_without_it(node: NodeHarness) -> None:
     node.peer("a", slots=[0]), node.peer("b"), node.peer("c")
-    node.ctx.hooks.objection_to_removal = lambda peer: "ERR c is a member" * (peer.node_id == C)
+    node.ctx.hooks.removal_refusal = lambda peer: "ERR c is a member" * (peer.node_id == C)
 
     assert node.reconciler(gone=[A, B, C, M]).advance(view_of(MYSELF)) == "c is a member"
     assert list(node.state.nodes) == [M, A, C]

@@ -116,7 +116,7 @@ def test_a_replica_acts_only_if_the_zones_gain(zones: str, onward: str, acts: bo
         ("state.importing", {5: None}, False),
         ("state.migrating", {0: None}, False),
         ("recent_migrations.moving", 1, False),
-        ("hooks.objection_to_failover", lambda _is_takeover: "no member", False),
+        ("hooks.failover_refusal", lambda _is_takeover: "no member", False),
     ],
 )
 def test_obstacles_withdraw_the_claim(path: str, value: Any, is_ready: bool) -> None:

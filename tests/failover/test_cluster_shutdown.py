@@ -52,7 +52,7 @@ class Bench(EngineHarness):
         for letter in letters:
             self.hear(self.find(letter), MessageType.PONG, mflags=MessageFlags.VOUCHES)
         self.tick(1)
-        return self.state.is_vouched_for
+        return self.state.is_confirmed_by_quorum
 
     def vouched(self, after_ms: int = REPEAT_MS) -> set[str]:
         """Return the letters of the nodes for which the next tick vouches."""
@@ -131,7 +131,7 @@ def test_the_proof_outlasts_a_restart_but_not_a_word_of_the_master() -> None:
 
     bench.hear(bench.find("c"), MessageType.PING)
 
-    assert not bench.state.is_vouched_for
+    assert not bench.state.is_confirmed_by_quorum
     assert not bench.vouch()
 
 

@@ -427,7 +427,7 @@ def test_new_replicas_of_other_shards_are_saved_once_a_second() -> None:
     effects += bench.ticks(NEWS_SAVE_MS, answering=peers + newcomers)
 
     assert of_kind(effects, SaveConfig) == [SaveConfig(fsync=True)] * 3
-    assert not bench.state.has_unsaved_news
+    assert not bench.state.has_unsaved_gossip
 
 
 def test_the_failover_of_another_shard_shares_the_save_of_its_epoch() -> None:
@@ -438,7 +438,7 @@ def test_the_failover_of_another_shard_shares_the_save_of_its_epoch() -> None:
 
     assert bench.state.owners[1] is successor
     assert of_kind(bench.hear(peers[30], MessageType.PING), SaveConfig) == [SaveConfig(fsync=True)]
-    assert not bench.state.has_unsaved_news
+    assert not bench.state.has_unsaved_gossip
 
 
 def test_a_failover_and_news_of_the_own_shard_are_saved_at_once() -> None:

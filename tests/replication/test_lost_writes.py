@@ -10,9 +10,9 @@ from cluster.replication.lost_writes import (
     LostStream,
     OwnStream,
     changed_keys,
+    divergence_offset,
     find_lost,
     keys_by_count,
-    parting_offset,
 )
 from cluster.replication.replica import Replica
 from cluster.replication.requests import synchronise
@@ -163,9 +163,9 @@ def own_stream(data: bytes, first_offset: int = 101) -> OwnStream:
 
 def test_the_new_master_knows_where_its_history_begins() -> None:
     own = own_stream(b"")
-    assert parting_offset(own, {"master_replid2": "a" * 40, "second_repl_offset": "120"}) == 120
-    assert parting_offset(own, {"master_replid2": "b" * 40, "second_repl_offset": "120"}) is None
-    assert parting_offset(own, {}) is None
+    assert divergence_offset(own, {"master_replid2": "a" * 40, "second_repl_offset": "120"}) == 120
+    assert divergence_offset(own, {"master_replid2": "b" * 40, "second_repl_offset": "120"}) is None
+    assert divergence_offset(own, {}) is None
 
 
 def test_only_writes_count() -> None:

@@ -30,7 +30,7 @@ _IS_DURABLE: Final = int(Condition.IS_DURABLE)
 def save_news_of(ctx: Context, node: Node, todo: Todo) -> None:
     """Save a change of ``node`` at once. In a large cluster, leave that of another shard to a tick."""
     if _may_save_later(ctx, node):
-        ctx.state.has_unsaved_news = True
+        ctx.state.has_unsaved_gossip = True
     else:
         ctx.todo(todo)
 
@@ -69,12 +69,12 @@ def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots:
     won = claimant.slot_bits & ~held
     # A replica whose nodes.conf has a master without slots would never replace it after a restart.
     if won & of_my_shard or slots_with_my_keys or (won and claimant is my_master and not held):
-        ctx.todo(SAVE_UPDATE_FSYNC if state.has_unsaved_news and has_pong_table(state) else SAVE_UPDATE)
+        ctx.todo(SAVE_UPDATE_FSYNC if state.has_unsaved_gossip and has_pong_table(state) else SAVE_UPDATE)
     elif won:
         # A new epoch is synced by itself (save_news_of). Slots that move under a known epoch, as in a resharding, need
         # no fsync: every ping of their owner names them again. Redis syncs each of them on every node.
         ctx.todo(Todo.UPDATE_STATE)
-        state.has_unsaved_news = True
+        state.has_unsaved_gossip = True
     if won and state.migrating:
         open_slots.follow_claims(ctx, claimant)
     if imported_slots:
@@ -188,7 +188,7 @@ def follow_successor(ctx: Context, master: Node, *, is_successor: bool) -> None:
         reconfigure_as_replica_of(ctx, master, is_successor=is_successor)
 
 
-def part_from_last_slot(ctx: Context, successor: Node) -> None:
+def on_last_slot_migrated(ctx: Context, successor: Node) -> None:
     """Follow the master to which this one has moved its last slot, or stay an empty master."""
     if _may_migrate_to(ctx, successor):
         reconfigure_as_replica_of(ctx, successor, is_successor=False)

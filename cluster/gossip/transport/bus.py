@@ -59,7 +59,7 @@ if TYPE_CHECKING:
     from cluster.node.clients.poller import Poller
 
 TICK_MS: Final = 100
-REST_TICK_MS: Final = 1000
+IDLE_TICK_MS: Final = 1000
 """The time between ticks while the cluster is healthy and nothing changes. It saves an idle node most of its work."""
 LINKS_PER_BATCH: Final = 256
 
@@ -540,7 +540,7 @@ class ClusterBus:
             next_s = next_beat(now_s, TICK_MS)
             rest_ms = 0 if self.saver.has_work else self._engine.next_tick_ms() - clock.monotonic_ms()
             if rest_ms > TICK_MS:
-                next_s = min(next_beat(now_s, REST_TICK_MS), next_s + rest_ms // TICK_MS * TICK_MS / 1000)
+                next_s = min(next_beat(now_s, IDLE_TICK_MS), next_s + rest_ms // TICK_MS * TICK_MS / 1000)
             with trio.CancelScope(deadline=next_s) as self._tick_wait:
                 await trio.sleep_forever()
 

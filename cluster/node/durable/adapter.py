@@ -315,7 +315,7 @@ class DurableMode(ShardHooks):
         if not self._is_loaded:
             return True
         engine, now_ms = self.engine, clock.monotonic_ms()
-        if not engine.is_gathering:
+        if not engine.is_batching:
             self._store(now_ms)
         aof, has_ended = self._server.aof, not engine.is_wanted
         if self._is_look_due or (aof.wants_effects and aof.write_error) or has_ended:
@@ -326,7 +326,7 @@ class DurableMode(ShardHooks):
         if self.output.switching:
             self.output.answer_mode_changes(engine.mode_changes, now_ms)
         self._refresh(now_ms)
-        return not engine.is_gathering
+        return not engine.is_batching
 
     def _store(self, now_ms: int) -> None:
         server, aof = self._server, self._server.aof

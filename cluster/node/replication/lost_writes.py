@@ -42,9 +42,9 @@ from cluster.replication.lost_writes import (
     LostStream,
     OwnStream,
     changed_keys,
+    divergence_offset,
     find_lost,
     keys_by_count,
-    parting_offset,
 )
 from cluster.sessions.key_positions import keys_of
 
@@ -114,7 +114,7 @@ class LostWrites:
                 uses_tls = self._server.settings.tls_replication
                 with await PeerConnection.open(self._server, self._host, self._port, uses_tls=uses_tls) as link:
                     info = await link.fields_of(b"INFO", b"replication")
-                    master.first_lost = parting_offset(own, info)
+                    master.first_lost = divergence_offset(own, info)
                     lost, counts = await in_thread(lambda: self._examine(master.first_lost))
                     if counts and master.first_lost is not None and self._server.settings.save_lost_writes:
                         epoch = int((await link.fields_of(b"CLUSTER", b"INFO")).get("cluster_my_epoch", "0"))

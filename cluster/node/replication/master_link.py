@@ -403,7 +403,7 @@ class ReplicaLink:
     def _keep_link_alive(self) -> None:
         """Send the master a newline once a second while loading, so that it does not time out."""
         now_ms = clock.monotonic_ms()
-        self._connection.note_life(now_ms)
+        self._connection.note_activity(now_ms)
         if now_ms - self._newline_sent_ms >= 1000:
             self._newline_sent_ms = now_ms
             self.send(_STILL_HERE)

@@ -15,7 +15,7 @@ from cluster.errors import CommandError
 from cluster.node.replication.peer_commands import PeerConnection
 from cluster.persistence.added_types import ADDED_TYPES, AddedType, added_type_of, met_types, types_in_info
 from cluster.replication import foreign_commands
-from cluster.replication.replica import Announcement, Enquiry, Replica, peer_ip, replica_name
+from cluster.replication.replica import Announcement, ModuleQuery, Replica, peer_ip, replica_name
 from cluster.sessions.blocking import may_block
 from cluster.sessions.session import BlockedState
 from cluster.settings import encode_text
@@ -49,7 +49,7 @@ class ReplicaTypes:
         """The same for PSYNC, if a key or the backlog has an added type."""
         feed = self._server.replication.feed
         announced = feed.announcement(client.id)
-        if not _is_foreign(announced) or announced.enquiry in (Enquiry.ANSWERED, Enquiry.FAILED):
+        if not _is_foreign(announced) or announced.module_query in (ModuleQuery.ANSWERED, ModuleQuery.FAILED):
             return False
         in_backlog = () if feed.backlog is None else feed.backlog.unreadable_until
         is_needed = any(kind.name in in_backlog or self._has_key_of(kind) for kind in met_types)
@@ -62,8 +62,8 @@ class ReplicaTypes:
         if lacking and not (client.is_master_link and self._server.replication.state.is_replica):
             first = lacking[0]
             text = _refusal(first.name, first.announced, kind)
-            if first.announced.enquiry is Enquiry.FAILED:  # It may have been busy.
-                first.announced.enquiry = Enquiry.NONE
+            if first.announced.module_query is ModuleQuery.FAILED:  # It may have been busy.
+                first.announced.module_query = ModuleQuery.NONE
             else:
                 self._is_asking(first.session.id, first.announced)
             raise CommandError(f"ERR {text}".encode())
@@ -97,7 +97,7 @@ class ReplicaTypes:
     def _lacks(self, announced: Announcement, kind: AddedType) -> bool:
         if kind.name in announced.types or announced.rdb_only or not announced.listening_port:  # A tool has no port.
             return False
-        if announced.reads_any_family or announced.enquiry is Enquiry.ANSWERED:
+        if announced.reads_any_family or announced.module_query is ModuleQuery.ANSWERED:
             return True
         if kind.in_redis_from is not None and not announced.has_version:
             return False
@@ -105,10 +105,10 @@ class ReplicaTypes:
 
     def _is_asking(self, session_id: int, announced: Announcement) -> bool:
         """Ask a replica of Redis or Valkey if that is due. Return True if a request should wait for the answer."""
-        if announced.enquiry is Enquiry.NONE and _is_foreign(announced):
-            announced.enquiry = Enquiry.RUNNING
+        if announced.module_query is ModuleQuery.NONE and _is_foreign(announced):
+            announced.module_query = ModuleQuery.RUNNING
             self.start_enquiry(self._server.sessions.by_id[session_id], announced)
-        return announced.enquiry is Enquiry.RUNNING
+        return announced.module_query is ModuleQuery.RUNNING
 
     def _postpone(self, client: Session) -> bool:
         if client.request is None or not may_block(client):
@@ -125,7 +125,7 @@ class ReplicaTypes:
 
     def end_enquiry(self, announced: Announcement, info: object) -> None:
         """Take a replica's reply to INFO modules, or its failure, and let the waiting requests run."""
-        announced.enquiry = Enquiry.ANSWERED if isinstance(info, bytes) else Enquiry.FAILED
+        announced.module_query = ModuleQuery.ANSWERED if isinstance(info, bytes) else ModuleQuery.FAILED
         if isinstance(info, bytes):
             announced.types.update(kind.name for kind in types_in_info(info))
         waiting, self._waiting = self._waiting, {}
@@ -185,8 +185,8 @@ def _is_foreign(announced: Announcement) -> bool:
 
 def _refusal(replica: str, announced: Announcement, kind: AddedType) -> str:
     what = f"the type {kind.name.decode()} ({kind.noun})"
-    if announced.reads_any_family or announced.enquiry is Enquiry.ANSWERED:
+    if announced.reads_any_family or announced.module_query is ModuleQuery.ANSWERED:
         return f"The replica {replica} lacks {what}. Upgrade it first"
-    if announced.enquiry is Enquiry.FAILED:
+    if announced.module_query is ModuleQuery.FAILED:
         return f"The replica {replica} may lack {what}: it does not answer. If it has it, name it in replica-types"
     return f"The replica {replica} has not yet told whether it has {what}. Try again"

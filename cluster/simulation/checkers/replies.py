@@ -270,7 +270,7 @@ class Replies(Rule):
                     self.end_promise(item)
 
     def after_iteration(self, node: Node) -> None:
-        if node in self._forgetful and node.is_durable and node.shard.is_welcome:
+        if node in self._forgetful and node.is_durable and node.shard.is_confirmed_by_master:
             self._forgetful.remove(node)
 
     def at_rest(self) -> None:

@@ -17,7 +17,7 @@ from cluster.gossip.nodes import Link
 from cluster.gossip.nodes_conf.parser import parse
 from cluster.gossip.nodes_conf.serializer import format_nodes_conf
 from cluster.gossip.state import ClusterState
-from cluster.gossip.transport.bus import REST_TICK_MS, TICK_MS
+from cluster.gossip.transport.bus import IDLE_TICK_MS, TICK_MS
 from cluster.gossip.wire.messages import Message
 from cluster.simulation.system.host import UNIX_OFFSET_MS
 
@@ -88,7 +88,7 @@ class ThinNode:
         if now_ms == self._tick_due_ms:
             self.finish(self.engine.tick(now_ms, now_ms + UNIX_OFFSET_MS))
             rest_ms = (self.engine.next_tick_ms() - now_ms) // TICK_MS * TICK_MS
-            self._plan_tick(max(TICK_MS, min(REST_TICK_MS, rest_ms)) + self._world.rng.randint(0, 10))
+            self._plan_tick(max(TICK_MS, min(IDLE_TICK_MS, rest_ms)) + self._world.rng.randint(0, 10))
 
     def _plan_tick(self, delay_ms: int) -> None:
         self._tick_due_ms = self._scheduler.now_ms + delay_ms
