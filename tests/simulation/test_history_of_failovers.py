@@ -29,12 +29,12 @@ class Observed:
         self.world.run_until(lambda: bool(condition()), 30_000)
 
     def events(self, kind: Kind, *, without: Node | None = None) -> list[Event]:
-        testimonies = [
-            history_merge.Testimony(party_of(node.state.myself), tuple(decode_all(log.journal.lines())))
+        event_reports = [
+            history_merge.EventReport(party_of(node.state.myself), tuple(decode_all(log.journal.lines())))
             for node in self.world.nodes
             if node.is_awake and (log := node.server.events) is not None and node is not without
         ]
-        return [event for event in history_merge.merge(testimonies) if event.kind is kind]
+        return [event for event in history_merge.merge(event_reports) if event.kind is kind]
 
     def causes(self) -> list[Cause]:
         return [event.cause for event in self.events(Kind.FAILOVER)]

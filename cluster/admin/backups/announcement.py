@@ -8,13 +8,13 @@ from collections.abc import Iterator
 
 from cluster.admin.address import Address
 from cluster.admin.backups.plan import MasterState
-from cluster.admin.backups.point_in_time import Moment
+from cluster.admin.backups.point_in_time import PointInTime
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import call
 from cluster.admin.errors import NodeError
 
 
-def announce(context: Context, moment: Moment) -> None:
+def announce(context: Context, moment: PointInTime) -> None:
     """Tell the nodes of each shard whose master has a metrics port. A backup needs no answer."""
     for plan, _ in moment.shards:
         for address in _nodes_of(plan.state) if "hashslot_metrics_port" in plan.state.info else ():

@@ -27,7 +27,7 @@ from cluster.admin.backups.manifest import (
     manifest_text,
 )
 from cluster.admin.backups.plan import ShardPlan
-from cluster.admin.backups.point_in_time import Moment, catch_moment, cause_of
+from cluster.admin.backups.point_in_time import PointInTime, catch_moment, cause_of
 from cluster.admin.backups.series import Series
 from cluster.admin.cli_context import Context
 from cluster.admin.command_table import PROGRAM
@@ -75,7 +75,7 @@ def _save(
     pause_ms: int | None,
     with_users: bool,
     allows_shrinking: bool = False,
-) -> tuple[Moment, Manifest]:
+) -> tuple[PointInTime, Manifest]:
     console = context.console
     with interrupted_by_signals(), NewFolder(path) as folder:
         console.info(f">>> Taking one moment of {contact}")
@@ -99,7 +99,7 @@ def _save(
     return moment, manifest
 
 
-def _report(context: Context, contact: Address, path: str, moment: Moment, manifest: Manifest) -> None:
+def _report(context: Context, contact: Address, path: str, moment: PointInTime, manifest: Manifest) -> None:
     """Tell the nodes and the user of a backup that has its name."""
     announce(context, moment)
     console, shards = context.console, manifest.shards
@@ -181,7 +181,7 @@ def _users_of_masters(context: Context, links: Sequence[Link]) -> dict[bytes, by
     return users
 
 
-def _name_users_of_other_nodes(context: Context, moment: Moment, saved: Mapping[bytes, bytes]) -> None:
+def _name_users_of_other_nodes(context: Context, moment: PointInTime, saved: Mapping[bytes, bytes]) -> None:
     """Report the users that only replicas or masters without slots have. A backup needs no answer of such a node."""
     masters = {plan.node_id for plan, _ in moment.shards}
     for row in moment.shards[0][0].state.rows:
@@ -213,7 +213,7 @@ def _warn(context: Context, text: str) -> None:
 # The snapshots
 
 
-def _transfer(context: Context, moment: Moment, folder: NewFolder) -> list[File]:
+def _transfer(context: Context, moment: PointInTime, folder: NewFolder) -> list[File]:
     """Write all snapshots at the same time. The first failure ends all transfers."""
     received = [0] * len(moment.shards)
     results: dict[int, File | Exception] = {}

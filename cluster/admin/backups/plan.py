@@ -1,6 +1,7 @@
 """The plan of a backup: from the states of the paused masters, the slots whose keys count in each snapshot.
 
-Invariants  Pure functions. A plan has every slot exactly once; otherwise there is a :class:`NoMoment` with the cause.
+Invariants  Pure functions. A plan has every slot exactly once; otherwise there is a :class:`InconsistentState` with the
+            cause.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from cluster.admin.nodes.durable_shards import lacks_majority
 from cluster.admin.nodes.node_table import ALL_SLOTS, NodeRow, slot_ranges, slots_text
 
 
-class NoMoment(AdminError):
+class InconsistentState(AdminError):
     """The cause for which an attempt has not caught one moment of the cluster. Another attempt may succeed."""
 
 
@@ -50,10 +51,10 @@ class ShardPlan:
 
 
 def plan_shards(states: Sequence[MasterState]) -> list[ShardPlan]:
-    """Return the masters whose keys count, in the order of their slots. Raises NoMoment."""
+    """Return the masters whose keys count, in the order of their slots. Raises InconsistentState."""
     for state in states:
         if state.info.get("role") != "master":
-            raise NoMoment(f"{state.address} has become a replica in a failover")
+            raise InconsistentState(f"{state.address} has become a replica in a failover")
     if not states[0].rows:
         return [ShardPlan(states[0], "", tuple(slot_ranges(ALL_SLOTS)))]
     by_id = {state.myself.node_id: state for state in states}
@@ -63,7 +64,9 @@ def plan_shards(states: Sequence[MasterState]) -> list[ShardPlan]:
     for node_id, state in by_id.items():
         for slot, target in state.myself.migrating.items():
             if target not in by_id:
-                raise NoMoment(f"slot {slot} moves from {state.address} to {target}, which is no working master")
+                raise InconsistentState(
+                    f"slot {slot} moves from {state.address} to {target}, which is no working master"
+                )
             if slot in owned[target]:  # A move key by key gives the slot to the target first.
                 owned[node_id].discard(slot)
                 guests[node_id].add(slot)
@@ -72,7 +75,9 @@ def plan_shards(states: Sequence[MasterState]) -> list[ShardPlan]:
     _check_coverage(by_id, owned)
     for state in states:
         if state.myself.slot_ranges and (doubt := _doubt_about_data(state)):
-            raise NoMoment(f"{state.address} may lack the keys of the slots {slots_text(state.myself.slots)}: {doubt}")
+            raise InconsistentState(
+                f"{state.address} may lack the keys of the slots {slots_text(state.myself.slots)}: {doubt}"
+            )
     guests = {node_id: slots - owned[node_id] for node_id, slots in guests.items()}
     open_slots = set[int]().union(*guests.values())
     plans = [
@@ -112,7 +117,7 @@ def _check_masters(by_id: Mapping[str, MasterState]) -> None:
     for state in by_id.values():
         for row in state.rows:
             if row.slot_ranges and row.node_id not in by_id:
-                raise NoMoment(
+                raise InconsistentState(
                     f"{state.address} names {row.host}:{row.port} as the master of slots {slots_text(row.slots)}, "
                     "so a failover is under way"
                 )
@@ -123,7 +128,7 @@ def _check_coverage(by_id: Mapping[str, MasterState], owned: Mapping[str, set[in
     for slots in owned.values():
         if twice := covered & slots:
             names = " and ".join(str(by_id[node_id].address) for node_id in owned if owned[node_id] & twice)
-            raise NoMoment(f"{names} claim the same slots: {slots_text(twice)}")
+            raise InconsistentState(f"{names} claim the same slots: {slots_text(twice)}")
         covered |= slots
     if missing := ALL_SLOTS - covered:
-        raise NoMoment(f"no master has the slots {slots_text(missing)}")
+        raise InconsistentState(f"no master has the slots {slots_text(missing)}")

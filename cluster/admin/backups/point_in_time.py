@@ -17,7 +17,7 @@ import attrs
 
 from cluster import clock
 from cluster.admin.address import Address
-from cluster.admin.backups.plan import NoMoment, ShardPlan, plan_shards
+from cluster.admin.backups.plan import InconsistentState, ShardPlan, plan_shards
 from cluster.admin.backups.sources import ANSWER_TIMEOUT_S, Source, TooSlow, open_source
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import Link, call_text, info_fields
@@ -34,7 +34,7 @@ _PASSING_ERRORS: Final = ("TRYAGAIN", "LOADING", "BUSY", "CLUSTERDOWN", "NOREPLI
 
 
 @attrs.frozen
-class Moment:
+class PointInTime:
     """The snapshots of one moment, ready for their transfer."""
 
     shards: Sequence[tuple[ShardPlan, Source]]
@@ -42,14 +42,14 @@ class Moment:
     pause_ms: int  # The time from the first order to pause until the last master has forked.
 
 
-def catch_moment(context: Context, contact: Address, pause_ms: int | None) -> Moment:
+def catch_moment(context: Context, contact: Address, pause_ms: int | None) -> PointInTime:
     """Try until all masters have a snapshot of one moment. Raises Refused with the last cause."""
     began_ms, slow_attempts = context.now_ms(), 0
     for attempt in itertools.count(1):
         try:
             sources = _open_sources(context, contact)
             return _attempt(context, sources, pause_ms or max(one.wanted_pause_ms(slow_attempts) for one in sources))
-        except (NoMoment, CannotConnect, ConnectionLost, ReplyError) as failure:
+        except (InconsistentState, CannotConnect, ConnectionLost, ReplyError) as failure:
             if isinstance(failure, ReplyError) and not failure.text.startswith(_PASSING_ERRORS):
                 raise
             if isinstance(failure, CannotConnect) and attempt == 1 and failure.address == contact:
@@ -87,7 +87,7 @@ def _open_sources(context: Context, contact: Address) -> list[Source]:
         opened = (_open_master(context, link, row) for row in read_nodes(link) if _may_have_keys(row))
         sources = [source for source in opened if source is not None]
     if not sources:
-        raise NoMoment(f"{contact} knows no master")
+        raise InconsistentState(f"{contact} knows no master")
     for source in sources:
         source.prepare(context)
     return sources
@@ -104,15 +104,17 @@ def _open_master(context: Context, contact: Link, row: NodeRow) -> Source | None
     except (CannotConnect, ConnectionLost) as failure:
         if not row.slot_ranges:
             return None
-        raise NoMoment(f"the shard with the slots {slots_text(row.slots)} is missing: {cause_of(failure)}") from None
+        raise InconsistentState(
+            f"the shard with the slots {slots_text(row.slots)} is missing: {cause_of(failure)}"
+        ) from None
     if source.info.get("role") == "master":
         return source
     if row.slot_ranges:
-        raise NoMoment(f"{source.address} has become a replica in a failover")
+        raise InconsistentState(f"{source.address} has become a replica in a failover")
     return None  # The contact can list a former master as a master until their next ping.
 
 
-def _attempt(context: Context, sources: Sequence[Source], pause_ms: int) -> Moment:
+def _attempt(context: Context, sources: Sequence[Source], pause_ms: int) -> PointInTime:
     began_ms, unix_ms = context.now_ms(), clock.unix_ms()
 
     def is_in_pause() -> bool:
@@ -141,4 +143,4 @@ def _attempt(context: Context, sources: Sequence[Source], pause_ms: int) -> Mome
     shards = [(plan, by_address.pop(plan.state.address)) for plan in plan_shards(states)]
     for unneeded in by_address.values():
         unneeded.interrupt()
-    return Moment(shards, unix_ms, paused_ms)
+    return PointInTime(shards, unix_ms, paused_ms)

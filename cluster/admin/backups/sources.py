@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from cluster.admin.backups.plan import MasterState, NoMoment
+from cluster.admin.backups.plan import InconsistentState, MasterState
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import (
     Argument,
@@ -168,7 +168,7 @@ class SyncSource(Source):
         # A master deletes the keys of slots that it loses. Without a backlog, its offset does not show that.
         if state.rows and state.info.get("repl_backlog_active") != "1":
             if not state.myself.slots <= read_myself(self.link).slots:
-                raise NoMoment(f"{self.address} has given slots away during the pause")
+                raise InconsistentState(f"{self.address} has given slots away during the pause")
 
     def chunks(self) -> Iterator[bytes]:
         header = self._line(SILENCE_TIMEOUT_S)
@@ -207,24 +207,24 @@ class SyncSource(Source):
         self._replica_link.interrupt()
 
 
-class TooSlow(NoMoment):
+class TooSlow(InconsistentState):
     """An attempt that has failed because a pause ended too early."""
 
 
 def check_position(state: MasterState, replid: str, offset: int, *, has_started_in_pause: bool) -> None:
-    """Raise NoMoment unless the snapshot that +FULLRESYNC names has the data set of the pause."""
+    """Raise InconsistentState unless the snapshot that +FULLRESYNC names has the data set of the pause."""
     info = state.info
     counts_writes = info.get("repl_backlog_active") == "1"  # The first replica creates the backlog, with a new id.
     paused_offset = int(info.get("master_repl_offset", "0"))
     if counts_writes and (replid, offset) == (info.get("master_replid"), paused_offset):
         return
     if offset < paused_offset:
-        raise NoMoment(f"{state.address} has offered an earlier snapshot, which it makes for a replica")
+        raise InconsistentState(f"{state.address} has offered an earlier snapshot, which it makes for a replica")
     if not has_started_in_pause:
         raise TooSlow(f"{state.address} has not begun its snapshot within the pause")
     # In a pause, Hashslot's stream still grows by marks and by the deletions of a MIGRATE that the target has run.
     if counts_writes and not (is_hashslot(info) and replid == info.get("master_replid")):
-        raise NoMoment(f"the replication stream of {state.address} has grown in spite of the pause")
+        raise InconsistentState(f"the replication stream of {state.address} has grown in spite of the pause")
 
 
 def open_source(context: Context, link: Link) -> Source:

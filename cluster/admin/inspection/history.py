@@ -17,7 +17,7 @@ from cluster.admin.cli_context import Context
 from cluster.admin.connection import ErrorReply, read_info
 from cluster.admin.console import Console
 from cluster.admin.errors import AdminError
-from cluster.admin.inspection.history_merge import Testimony, merge, parse_testimony
+from cluster.admin.inspection.history_merge import EventReport, merge, parse_event_report
 from cluster.admin.nodes.versions import is_hashslot, is_valkey, version_text
 from cluster.admin.nodes.view import ClusterNode, load_view, read_nodes, report_absent
 from cluster.admin.printable import printable_name
@@ -43,15 +43,15 @@ def show_history(context: Context, contact: Address, *, only_failovers: bool) ->
     answering = {node.node_id for node in nodes}
     absent = [row for row in read_nodes(view.contact.link) if row.node_id not in answering and not row.is_in_handshake]
     answers = [_ask(node) for node in nodes]
-    testimonies = [answer for answer in answers if isinstance(answer, Testimony)]
+    event_reports = [answer for answer in answers if isinstance(answer, EventReport)]
     gaps = [answer for answer in answers if isinstance(answer, Gap)]
     gaps += [Gap(Party(row.node_id, f"{row.host}:{row.port}" if row.port else ""), "does not answer") for row in absent]
-    events = [event for event in merge(testimonies) if event.kind is Kind.FAILOVER or not only_failovers]
+    events = [event for event in merge(event_reports) if event.kind is Kind.FAILOVER or not only_failovers]
     for event in events:
         _show(console, event)
-    if testimonies and not events:
+    if event_reports and not events:
         console.line("No node knows of a failover." if only_failovers else "No node knows of an event.")
-    for remark in _remarks(testimonies, gaps):
+    for remark in _remarks(event_reports, gaps):
         console.warn(printable_name(remark))
     report_absent(context, view, given_up=False)
     for gap in gaps:
@@ -60,20 +60,20 @@ def show_history(context: Context, contact: Address, *, only_failovers: bool) ->
     console.result(
         {
             "events": [_as_json(event) for event in events],
-            "witnesses": [{**_party(one.node), "clock_ahead_ms": one.ahead_ms} for one in testimonies],
+            "witnesses": [{**_party(one.node), "clock_ahead_ms": one.ahead_ms} for one in event_reports],
             "without_events": [{**_party(gap.node), "reason": printable_name(gap.reason)} for gap in gaps],
         }
     )
     return not any(gap.is_refusal for gap in gaps)
 
 
-def _ask(node: ClusterNode) -> Testimony | Gap:
+def _ask(node: ClusterNode) -> EventReport | Gap:
     party, asked_ms = Party(node.node_id, str(node.address)), clock.system_unix_ms()
     try:
         node.link.send("CLUSTER", "EVENTS")
         reply = node.link.receive()
-        if testimony := parse_testimony(party, reply, asked_ms, clock.system_unix_ms()):
-            return testimony
+        if event_report := parse_event_report(party, reply, asked_ms, clock.system_unix_ms()):
+            return event_report
         if isinstance(reply, ErrorReply) and str(reply).startswith("NOPERM"):
             return Gap(party, "refuses its events to a user without CLUSTER NODES and CLIENT LIST", is_refusal=True)
         info = read_info(node.link, "server")
@@ -86,14 +86,14 @@ def _ask(node: ClusterNode) -> Testimony | Gap:
     return Gap(party, f"runs {product} and gives no events. It started {info.get('uptime_in_seconds', '?')} s ago")
 
 
-def _remarks(testimonies: list[Testimony], gaps: list[Gap]) -> Iterator[str]:
-    for one in testimonies:
+def _remarks(event_reports: list[EventReport], gaps: list[Gap]) -> Iterator[str]:
+    for one in event_reports:
         if one.ahead_ms:
             lead = f"{abs(one.ahead_ms) / 1000:.1f} s {'ahead of' if one.ahead_ms > 0 else 'behind'}"
             yield f"The clock of {one.node} is {lead} this machine's. Its times are corrected."
     for gap in gaps:
         yield f"{gap.node} {gap.reason}."
-    if gaps and testimonies:
+    if gaps and event_reports:
         yield "Only the new master knows all voters and a command's user, and only the former master the lost writes."
     elif gaps and not any(gap.is_refusal for gap in gaps):
         yield "Failovers and moves of this cluster are only in the logs of its nodes."

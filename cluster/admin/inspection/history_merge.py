@@ -25,7 +25,7 @@ _OPPOSITES: Final = {Kind.JOINED: Kind.LEFT, Kind.LEFT: Kind.JOINED, Kind.FAILED
 
 
 @attrs.frozen
-class Testimony:
+class EventReport:
     """The events of one node."""
 
     node: Party
@@ -40,19 +40,19 @@ class _Seen(NamedTuple):
     witness_id: str
 
 
-def parse_testimony(node: Party, reply: object, asked_ms: int, answered_ms: int) -> Testimony | None:
+def parse_event_report(node: Party, reply: object, asked_ms: int, answered_ms: int) -> EventReport | None:
     """Read the reply to CLUSTER EVENTS; None for any other reply. The times are this machine's Unix time."""
     match reply:
         case [int(clock_ms), bytes(version), list(lines)] if 0 <= clock_ms < 1 << 45:
             ahead_ms = clock_ms - min(max(clock_ms, asked_ms), answered_ms)
             ahead_ms = ahead_ms if abs(ahead_ms) >= SKEW_MS else 0
-            return Testimony(node, tuple(decode_all(lines)), ahead_ms, version.decode("ascii", "replace"))
+            return EventReport(node, tuple(decode_all(lines)), ahead_ms, version.decode("ascii", "replace"))
     return None
 
 
-def merge(testimonies: Sequence[Testimony]) -> list[Event]:
+def merge(event_reports: Sequence[EventReport]) -> list[Event]:
     """Return one event for each happening, the oldest first."""
-    seen = [_Seen(_located(event, one), one.node.node_id) for one in testimonies for event in one.events]
+    seen = [_Seen(_located(event, one), one.node.node_id) for one in event_reports for event in one.events]
     seen.sort(key=lambda one: one.event.at_ms)
     events = [
         *(one.event for one in seen if one.event.kind in (Kind.STARTED, Kind.STOPPED, Kind.KEPT)),
@@ -63,13 +63,13 @@ def merge(testimonies: Sequence[Testimony]) -> list[Event]:
     return sorted(events, key=lambda event: (event.at_ms, event.kind is Kind.STOPPED))
 
 
-def _located(event: Event, testimony: Testimony) -> Event:
+def _located(event: Event, event_report: EventReport) -> Event:
     """Return an event on this machine's clock, and with the address that its node did not know yet."""
-    if not event.node.address and event.node.node_id == testimony.node.node_id:
-        event = attrs.evolve(event, node=testimony.node)
-    if not testimony.ahead_ms:
+    if not event.node.address and event.node.node_id == event_report.node.node_id:
+        event = attrs.evolve(event, node=event_report.node)
+    if not event_report.ahead_ms:
         return event
-    at_ms, until_ms = (max(each - testimony.ahead_ms, 0) if each else 0 for each in (event.at_ms, event.until_ms))
+    at_ms, until_ms = (max(each - event_report.ahead_ms, 0) if each else 0 for each in (event.at_ms, event.until_ms))
     return attrs.evolve(event, at_ms=at_ms, until_ms=until_ms)
 
 

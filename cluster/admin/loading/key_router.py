@@ -32,7 +32,7 @@ from cluster.admin.connection import (
     info_fields,
 )
 from cluster.admin.errors import CannotConnect, ConnectionLost, NodeError, Refused, ReplyError
-from cluster.admin.loading.stale_masters import NAME_THE_MASTER, Succession
+from cluster.admin.loading.stale_masters import NAME_THE_MASTER, StaleMasterCheck
 from cluster.admin.nodes.node_table import NodeRow
 from cluster.admin.nodes.view import read_nodes
 from cluster.slots.hashing import SLOT_COUNT, key_slot
@@ -63,7 +63,7 @@ class KeyRouter:
         """The number of connections that were lost."""
         self.rows: dict[Address, NodeRow] = {}
         """The nodes of the cluster. A single server has none."""
-        self.succession = Succession(self)
+        self.succession = StaleMasterCheck(self)
         self._credentials = credentials
         self._links: dict[Address, Link] = {}
         self._selected: dict[Address, int] = {}

@@ -46,7 +46,7 @@ def followers(info: Mapping[str, str]) -> list[Address]:
     return [Address(match[1], int(match[2])) for match in matches if match and int(match[2]) < 1 << 16]
 
 
-class Succession:
+class StaleMasterCheck:
     """The replicas that the masters of a target have had during one command."""
 
     def __init__(self, router: KeyRouter) -> None:

@@ -65,7 +65,7 @@ class Cancelled(AdminError):
     """A move that has ended at the user's request. Its slots have stayed."""
 
 
-class OutOfSight(AdminError):
+class OutcomeUnknown(AdminError):
     """A move whose end the tool has not seen. The nodes may go on with it."""
 
 
@@ -137,7 +137,7 @@ class AtomicMigration:
                     context.console.complain(f"{error}\n*** Waiting for the shards, to go on with the move.")
                 self._is_waiting = True
                 if context.now_ms() - well_ms > PATIENCE_MS:
-                    raise OutOfSight(f"[ERR] Gave up after {PATIENCE_MS // 1000} seconds. {error}") from None
+                    raise OutcomeUnknown(f"[ERR] Gave up after {PATIENCE_MS // 1000} seconds. {error}") from None
             context.sleep_s(min(_FIRST_POLL_MS + (context.now_ms() - began_ms) * _POLL_SHARE, _POLL_MS) / 1000)
         for node in self.view.nodes:
             node.slots -= self.slots

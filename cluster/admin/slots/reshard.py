@@ -21,7 +21,7 @@ from cluster.admin.inspection.check import check_cluster
 from cluster.admin.interrupt import StopAtNextStep
 from cluster.admin.nodes.node_table import slot_ranges
 from cluster.admin.nodes.view import ClusterNode, ClusterView, describe_node
-from cluster.admin.slots.atomic_migration import Cancelled, OutOfSight
+from cluster.admin.slots.atomic_migration import Cancelled, OutcomeUnknown
 from cluster.admin.slots.key_migration import KeyMigrator, MigrationOptions
 from cluster.admin.slots.migration_jobs import Job, jobs_of
 from cluster.admin.slots.slot_costs import keys_by_slot
@@ -333,7 +333,7 @@ class _Work:
         except KeyboardInterrupt:
             raise Aborted("*** Interrupted.", hint=self._how_to_go_on(route, is_open=True)) from None
         except AdminError as error:
-            advice = self._how_to_go_on(route, is_open=isinstance(error, OutOfSight))
+            advice = self._how_to_go_on(route, is_open=isinstance(error, OutcomeUnknown))
             error.hint = "\n".join(filter(None, (error.hint, advice)))
             raise
         self._report(route, counts)

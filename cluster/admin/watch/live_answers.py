@@ -8,7 +8,7 @@ import attrs
 
 from cluster.admin.address import Address
 from cluster.admin.connection import info_fields
-from cluster.admin.inspection.history_merge import Testimony
+from cluster.admin.inspection.history_merge import EventReport
 from cluster.admin.nodes.node_table import NodeRow, parse_nodes
 from cluster.admin.slots.migration_jobs import Job
 
@@ -52,7 +52,7 @@ class Answer:
     sentinel_id: str = ""
     monitored: tuple[Monitored, ...] = ()
     jobs: tuple[Job, ...] | None = None  # The atomic slot migrations of a master; None: it was not asked.
-    testimony: Testimony | None = None  # None: the node gives no events.
+    event_report: EventReport | None = None  # None: the node gives no events.
 
     @classmethod
     def parse(cls, texts: Sequence[str], at_ms: int) -> Answer:
@@ -67,7 +67,7 @@ class Answer:
     @property
     def question_count(self) -> int:
         """The number of requests that a master or replica has counted for this answer."""
-        return 3 + (self.jobs is not None) + (self.testimony is not None) if self.rows else 1
+        return 3 + (self.jobs is not None) + (self.event_report is not None) if self.rows else 1
 
     def number(self, field: str) -> int:
         """Return a numeric field of INFO; 0 if it is missing."""

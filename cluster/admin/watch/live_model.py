@@ -18,7 +18,7 @@ from collections.abc import Iterator, Mapping, Sequence
 import attrs
 
 from cluster.admin.address import Address
-from cluster.admin.inspection.history_merge import Testimony, merge
+from cluster.admin.inspection.history_merge import EventReport, merge
 from cluster.admin.nodes.databases import total_keys
 from cluster.admin.nodes.node_table import NodeRow
 from cluster.admin.printable import printable_name
@@ -198,7 +198,8 @@ class LiveModel:
     _colours: dict[str, int] = attrs.field(factory=dict)
     _claims: object = None
     _growing: tuple[str, str, int] | None = None  # The slots moved by the newest event: from, to, number.
-    _testimonies: dict[str, Testimony] = attrs.field(factory=dict)  # By node id. Those of an unresponsive node stay.
+    # By node id. Those of an unresponsive node stay.
+    _event_reports: dict[str, EventReport] = attrs.field(factory=dict)
     _noted: Sequence[Event] = ()  # The merged events of the nodes.
 
     def addresses(self) -> list[Address]:
@@ -209,7 +210,7 @@ class LiveModel:
         """Process the answers of a round, and return the new picture. Nodes missing in ``answers`` did not answer."""
         before = self.picture
         self.picture = self._merge(answers)
-        self._take_testimonies(answers)
+        self._take_event_reports(answers)
         if before.nodes:
             for event in self._differences(before, self.picture, answers, now_ms):
                 self.events.append(event)
@@ -222,11 +223,13 @@ class LiveModel:
         events = sorted((*self._noted, *self.events), key=lambda event: event.at_ms) if self._noted else self.events
         return Report(self.picture, tuple(events)[-EVENTS_KEPT:], tuple(self._history))
 
-    def _take_testimonies(self, answers: Mapping[Address, Answer]) -> None:
-        latest = {one.node.node_id: one for answer in answers.values() if (one := answer.testimony) is not None}
-        kept = {node_id: one for node_id, one in (self._testimonies | latest).items() if node_id in self.picture.nodes}
-        if kept != self._testimonies:
-            self._testimonies = kept
+    def _take_event_reports(self, answers: Mapping[Address, Answer]) -> None:
+        latest = {one.node.node_id: one for answer in answers.values() if (one := answer.event_report) is not None}
+        kept = {
+            node_id: one for node_id, one in (self._event_reports | latest).items() if node_id in self.picture.nodes
+        }
+        if kept != self._event_reports:
+            self._event_reports = kept
             self._noted = [_timeline_event(event) for event in merge(list(kept.values()))]
 
     # Merging
@@ -377,7 +380,7 @@ class LiveModel:
             yield from self._moved_slots(before, after, now_ms)
 
     def _membership(self, before: Picture, after: Picture) -> Iterator[tuple[Severity, str]]:
-        if self._testimonies:
+        if self._event_reports:
             return
         if len(before.nodes) == 1 < len(after.nodes):
             return  # The first round asks only the contact node.
@@ -394,15 +397,15 @@ class LiveModel:
             if then.is_answering and not now.is_answering:
                 yield Severity.BAD, f"{now.address} does not answer"
             if now.is_answering and then.run_id and now.run_id != then.run_id:
-                if node_id not in self._testimonies:
+                if node_id not in self._event_reports:
                     yield Severity.NOTE, f"{now.address} was restarted"
             elif now.is_answering and not then.is_answering and then.run_id:
                 yield Severity.GOOD, f"{now.address} answers again"
             if now.suspected_by and not then.suspected_by and not now.is_failed:
                 yield Severity.BAD, f"{now.address} is suspected to have failed"
-            if now.is_failed and not then.is_failed and not self._testimonies:
+            if now.is_failed and not then.is_failed and not self._event_reports:
                 yield Severity.BAD, f"{now.address} has failed"
-            is_noted = then.is_failed and bool(self._testimonies)
+            is_noted = then.is_failed and bool(self._event_reports)
             if (then.is_failed or then.suspected_by) and not is_noted and now.is_working and not now.suspected_by:
                 yield Severity.GOOD, f"{now.address} works again"
             if now.is_answering and then.is_answering and now.master_id and now.master_id == then.master_id:
@@ -417,7 +420,7 @@ class LiveModel:
             if then is None or then.master_id == now.master_id:
                 continue
             if now.master_id is None:
-                if self._testimonies and now.slot_count:
+                if self._event_reports and now.slot_count:
                     continue
                 old_master = before.nodes.get(then.master_id or "")
                 name = old_master.address if old_master else then.master_id
@@ -456,7 +459,7 @@ class LiveModel:
         lost = sum(old is not None and new is None for old, new in zip(before.owners, after.owners, strict=True))
         if lost:
             yield Event(now_ms, Severity.BAD, f"{_slots(lost)} without owner")
-        for (old, new), count in () if self._testimonies else moves.items():
+        for (old, new), count in () if self._event_reports else moves.items():
             then = before.nodes.get(new)
             if then is not None and then.master_id == old:
                 continue  # A failover, which has an event of its own.

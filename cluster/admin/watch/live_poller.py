@@ -15,7 +15,7 @@ import hiredis
 
 from cluster.admin.address import Address
 from cluster.admin.connection import Credentials, info_fields
-from cluster.admin.inspection.history_merge import Testimony, parse_testimony
+from cluster.admin.inspection.history_merge import EventReport, parse_event_report
 from cluster.admin.nodes.versions import is_hashslot, is_valkey
 from cluster.admin.slots.migration_jobs import parse_jobs
 from cluster.admin.tls import make_context
@@ -53,7 +53,7 @@ class Poller:
     _streams: dict[Address, tuple[asyncio.StreamReader, asyncio.StreamWriter]] = attrs.field(factory=dict)
     _without_jobs: set[Address] = attrs.field(factory=set)
     """The nodes that have refused CLUSTER GETSLOTMIGRATIONS on their present connection."""
-    _testimonies: dict[Address, Testimony | None] = attrs.field(factory=dict)
+    _event_reports: dict[Address, EventReport | None] = attrs.field(factory=dict)
     """The last events of each node. None: it has refused CLUSTER EVENTS on its present connection."""
 
     async def ask(self, addresses: Iterable[Address], timeout_s: float) -> dict[Address, Answer]:
@@ -80,7 +80,7 @@ class Poller:
 
     def _drop(self, address: Address) -> None:
         self._without_jobs.discard(address)
-        self._testimonies.pop(address, None)
+        self._event_reports.pop(address, None)
         if address in self._streams:
             self._streams.pop(address)[1].close()
 
@@ -136,15 +136,15 @@ class Poller:
 
     async def _with_events(self, address: Address, answer: Answer) -> Answer:
         """Add the node's events. The node sends them only if they have changed."""
-        known = self._testimonies.get(address)
-        if not is_hashslot(answer.info) or (known is None and address in self._testimonies):
+        known = self._event_reports.get(address)
+        if not is_hashslot(answer.info) or (known is None and address in self._event_reports):
             return answer
         asked_ms = time.time_ns() // 1_000_000
         (reply,) = await self._call(address, ("CLUSTER", "EVENTS", known.version if known else ""))
         node = Party(answer.myself.node_id, str(address))
-        latest = parse_testimony(node, reply, asked_ms, time.time_ns() // 1_000_000)
-        self._testimonies[address] = known if known and latest and known.version == latest.version else latest
-        return attrs.evolve(answer, testimony=self._testimonies[address])
+        latest = parse_event_report(node, reply, asked_ms, time.time_ns() // 1_000_000)
+        self._event_reports[address] = known if known and latest and known.version == latest.version else latest
+        return attrs.evolve(answer, event_report=self._event_reports[address])
 
     async def _ask_about(self, sentinel: Address, master: dict[str, str]) -> Monitored:
         name = master["name"]

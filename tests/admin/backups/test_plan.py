@@ -10,7 +10,7 @@ import pytest
 from cluster.admin.address import Address
 from cluster.admin.backups import point_in_time as backup_moment
 from cluster.admin.backups.backup import is_same_user
-from cluster.admin.backups.plan import MasterState, NoMoment, plan_shards
+from cluster.admin.backups.plan import InconsistentState, MasterState, plan_shards
 from cluster.admin.backups.sources import Source, check_position
 from cluster.admin.cli_context import Context
 from cluster.admin.errors import Refused
@@ -65,7 +65,7 @@ def test_a_slot_that_its_target_has_taken_belongs_to_the_target() -> None:
     ],
 )
 def test_states_that_are_no_moment_name_the_cause(states: list[MasterState], cause: str) -> None:
-    with pytest.raises(NoMoment, match=cause):
+    with pytest.raises(InconsistentState, match=cause):
         plan_shards(states)
 
 
@@ -86,7 +86,7 @@ def test_a_synchronisation_counts_only_with_the_data_of_the_pause(
     state = master(A, "", repl_backlog_active=backlog, master_replid="same", master_repl_offset="50")
 
     if cause:
-        with pytest.raises(NoMoment, match=cause):
+        with pytest.raises(InconsistentState, match=cause):
             check_position(state, replid, offset, has_started_in_pause=is_in_pause)
     else:
         check_position(state, replid, offset, has_started_in_pause=is_in_pause)
@@ -148,5 +148,5 @@ def test_a_master_that_may_lack_its_data_is_refused(info: dict[str, str], doubt:
     if doubt is None:
         assert planned(state)
     else:
-        with pytest.raises(NoMoment, match=f"h:7000 may lack the keys of the slots .*{doubt}"):
+        with pytest.raises(InconsistentState, match=f"h:7000 may lack the keys of the slots .*{doubt}"):
             planned(state)

@@ -11,7 +11,7 @@ import pytest
 from cluster.admin.address import Address
 from cluster.admin.connection import Credentials
 from cluster.admin.inspection import history_merge
-from cluster.admin.inspection.history_merge import merge, parse_testimony
+from cluster.admin.inspection.history_merge import merge, parse_event_report
 from cluster.admin.watch.live_model import LiveModel
 from cluster.admin.watch.live_poller import Poller
 from cluster.causes import Cause
@@ -25,8 +25,8 @@ A, B, C, D = (Party(letter * 40, f"{letter}:1") for letter in "abcd")
 HOUR_MS = 3_600_000
 
 
-def told(node: Party, *events: Event) -> history_merge.Testimony:
-    return history_merge.Testimony(node, events)
+def told(node: Party, *events: Event) -> history_merge.EventReport:
+    return history_merge.EventReport(node, events)
 
 
 def failover(at_ms: int, winner: Party, former: Party, epoch: int, **fields: Any) -> Event:
@@ -57,8 +57,8 @@ def test_without_an_account_a_node_that_was_away_does_not_name_the_cause() -> No
 
 def test_a_wrong_clock_is_corrected_and_a_slow_reply_is_no_wrong_clock() -> None:
     lines = [encode(Event(Kind.STARTED, HOUR_MS + 500, Party(A.node_id))), b"damaged", 7]
-    wrong = parse_testimony(A, [HOUR_MS + 1000, b"v", lines], 1000, 1000)
-    slow = parse_testimony(A, [5000, b"v", []], 1000, 9000)
+    wrong = parse_event_report(A, [HOUR_MS + 1000, b"v", lines], 1000, 1000)
+    slow = parse_event_report(A, [5000, b"v", []], 1000, 9000)
     assert wrong is not None and slow is not None and slow.ahead_ms == 0
     assert merge([wrong]) == [Event(Kind.STARTED, 500, A)]
 
