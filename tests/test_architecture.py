@@ -254,7 +254,7 @@ def test_only_the_files_of_an_added_type_name_it() -> None:
         "keyspace/vector_sets.py",
         "persistence/added_types.py",
         "persistence/vector_set_layout.py",
-        "simulation/clients/items.py",  # The judge reads each type by itself, and trusts no code that it judges.
+        "simulation/clients/items.py",  # The checker reads each type by itself, and trusts no code that it judges.
     ]
 
 

@@ -15,7 +15,7 @@ _FOREVER_MS = 10**8
 class BareWorld(World):
     """Machines and a network. Nothing restarts a process that has exited."""
 
-    judge_class = Rule  # type: ignore[assignment]  # The base class ignores all events.
+    checker_class = Rule  # type: ignore[assignment]  # The base class ignores all events.
 
     def ask(self, node: Node, *words: Word, timeout_ms: int) -> Reply:
         """Send a command from the node's own machine. Return the reply, or None after the timeout."""

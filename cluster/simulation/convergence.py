@@ -32,7 +32,7 @@ def unrest_of_machines(world: World) -> str:
     views = [_view_of(node) for node in world.present if node.in_cluster]
     if any(view != views[0] for view in views):
         return "the nodes disagree about roles or slots"
-    return world.judge.unrest()
+    return world.checker.unrest()
 
 
 def lag(world: World) -> str:

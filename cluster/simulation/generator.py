@@ -4,7 +4,7 @@ Story       A set-up and some workloads, then *episodes*. An episode is one or t
             and the step ``heal``. Each seed has few rows, so that those act often (swarm testing).
 Leads       Consecutive seeds take the chores in turn, and also the faults. The set-up must fit these two *leads*,
             so that a row with rare needs gets its tries too. Each of the first two episodes has one of them.
-Ending      A wrong file shows only at a start. So all servers crash at the end, and the judge reads their files.
+Ending      A wrong file shows only at a start. So all servers crash at the end, and the checker reads their files.
 Scenarios   ``only`` names rows. From a table in which it names some, a seed draws no others. Named options are on.
 """
 

@@ -93,7 +93,7 @@ class Outcome(NamedTuple):
 def tell(
     story: Story, on_trace: Callable[[str], None] | None = None, on_world: Callable[[World], object] | None = None
 ) -> Outcome:
-    """Run a story in a new world, and heal that at the end. Raises AssertionError if the judge objects.
+    """Run a story in a new world, and heal that at the end. Raises AssertionError if the checker objects.
 
     ``on_world`` gets the world before the first step.
     """
@@ -123,7 +123,7 @@ def tell(
         raise
     finally:
         close_worlds()
-    replies = world.judge.replies
+    replies = world.checker.replies
     return Outcome(world.now_ms - EPOCH_MS, replies.writes, dict(sorted((+replies.lost).items())), tuple(skipped))
 
 

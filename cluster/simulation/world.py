@@ -1,4 +1,4 @@
-"""The world: the machines of one simulation, their network, their clients, the judge, and the passing of time.
+"""The world: the machines of one simulation, their network, their clients, the checker, and the passing of time.
 
 Use         ``story.py`` runs lists of steps in it. A test can also drive it directly::
 
@@ -19,7 +19,7 @@ from random import Random
 from typing import TYPE_CHECKING, Final, NoReturn
 
 from cluster.simulation import convergence
-from cluster.simulation.checkers.invariant_checker import Judge
+from cluster.simulation.checkers.invariant_checker import InvariantChecker
 from cluster.simulation.clients.applications import Applications
 from cluster.simulation.machines import topologies
 from cluster.simulation.machines.bus import Bus
@@ -60,7 +60,7 @@ class World:
     """
 
     node_class: type[Node] = Node
-    judge_class: type[Judge] = Judge
+    checker_class: type[InvariantChecker] = InvariantChecker
 
     def __init__(self, seed: int, nodes: int = 0, **settings: int | bool | str) -> None:
         close_worlds()
@@ -99,7 +99,7 @@ class World:
         """The work of an operator who was called. It precedes the next wait for a calm world."""
         self.bus = Bus(self)
         self.clients = Applications(self)
-        self.judge = self.judge_class(self)
+        self.checker = self.checker_class(self)
         self.tool = Tool(self)
         self._waits: dict[Callable[[], None], Callable[[], object]] = {}
         self._names_of_ids: dict[str, str] = {}
@@ -174,7 +174,7 @@ class World:
 
     def shard_of(self, node: Node) -> list[Node]:
         """Return the nodes that last have replicated the same master as ``node``. Running masters come first."""
-        shard = [other for other in self.nodes if self.judge.roles.are_of_one_shard(node, other)]
+        shard = [other for other in self.nodes if self.checker.roles.are_of_one_shard(node, other)]
         return sorted(shard, key=lambda other: not other.is_master)
 
     # -- time -------------------------------------------------------------------------------------------
@@ -238,7 +238,7 @@ class World:
 
     def mend_network(self) -> None:
         """End all partitions, firewalls, delays and losses."""
-        self.judge.poll()
+        self.checker.poll()
         network = self.network
         for barriers in (network.cut, network.rejected, network.closed_ports):
             barriers.clear()
@@ -276,12 +276,12 @@ class World:
     def check(self) -> None:
         """Require a calm world that shows every item to its client. All windows of loss close then."""
         self.calm_down()
-        self.judge.calmed()
+        self.checker.calmed()
         with self.clients.resting():
             self.run_while(
                 lambda: convergence.unrest(self) or convergence.lag(self) or convergence.pending_deletion(self)
             )
-            self.judge.at_rest()
+            self.checker.at_rest()
 
     def heal(self) -> None:
         """End all faults, and :meth:`check` the world."""

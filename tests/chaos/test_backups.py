@@ -21,7 +21,7 @@ pytestmark = pytest.mark.release  # In CI, the simulator checks this.
 PATIENT = ("--pause", "20000")  # For a busy machine.
 
 
-def test_the_judge_notices_a_later_write_without_an_earlier_one_and_a_lost_key() -> None:
+def test_the_checker_notices_a_later_write_without_an_earlier_one_and_a_lost_key() -> None:
     ring = {tag: b"%d" % number for number, tag in enumerate(TAGS)}
 
     assert not fault_of(ring | {TAGS[0]: b"12"}, [])

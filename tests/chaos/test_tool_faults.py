@@ -103,7 +103,7 @@ def test_only_a_missing_cause_under_the_fast_clock_gets_a_second_run(
     assert (not run(SELECTION[0]).problems) is runs_again
 
 
-def test_the_judge_notices_each_kind_of_loss_and_a_failure_without_a_cause(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_checker_notices_each_kind_of_loss_and_a_failure_without_a_cause(monkeypatch: pytest.MonkeyPatch) -> None:
     def careless(context: Context, arguments: object) -> bool:
         for master in load_view(context, commands.parse_address(arguments.words[0])).masters:
             master.link.send("KEYS", "*")

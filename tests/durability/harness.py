@@ -79,7 +79,7 @@ class _RecordedNode(Node):
             self.notes.append(decode_shard_message(body.payload))
             if (peer := order.links[0].node) is not None:
                 target = self.world.node_at(peer.ip)
-                self.scheduler.guarded(self.world.judge.durable.on_message, self, target, order.message)
+                self.scheduler.guarded(self.world.checker.durable.on_message, self, target, order.message)
 
 
 def adapter_of(node: Node) -> DurableMode:

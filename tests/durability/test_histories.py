@@ -1,4 +1,4 @@
-"""Tests of the judge of checks/durable_histories.py."""
+"""Tests of the checker of checks/durable_histories.py."""
 
 from __future__ import annotations
 

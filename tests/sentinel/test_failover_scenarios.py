@@ -125,7 +125,7 @@ def test_split_votes_cost_a_second_election_and_no_more() -> None:
         world.nodes[0].kill()
         settle(world)
         assert world.now_ms - began_ms < 7000
-        if max(world.judge.sentinels.leaders) > 1:
+        if max(world.checker.sentinels.leaders) > 1:
             return
     pytest.fail("no votes were split")
 

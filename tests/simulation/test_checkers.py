@@ -1,4 +1,4 @@
-"""The judge objects to data that changes behind the clients' backs, and allows a loss only in its window."""
+"""The checker objects to data that changes behind the clients' backs, and allows a loss only in its window."""
 
 from __future__ import annotations
 
@@ -97,8 +97,8 @@ def test_healing_restarts_a_frozen_node_that_ends_by_a_waiting_signal() -> None:
     assert world.nodes[0].is_running
 
 
-def test_the_judge_sees_bus_messages_that_leave_in_pieces() -> None:
-    """No connection has room for a whole packet. The judge would object to a winner whose votes it has missed."""
+def test_the_checker_sees_bus_messages_that_leave_in_pieces() -> None:
+    """No connection has room for a whole packet. The checker would object to a winner whose votes it has missed."""
     world = World(1)
 
     perform(world, "buffers 2000; cluster 2 1 1; kill node0; expect node3 serving 5000")
@@ -111,7 +111,7 @@ INDEXED = "create-indexes node0; check; clients log; hurry 100 20; wait 100"
 
 @pytest.mark.parametrize("beginning", ["servers 1", "cluster 2"])
 def test_an_index_that_vanishes_from_all_nodes_is_found(beginning: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.simulation.checkers.indexes._DROPS", ())  # The judge sees no order.
+    monkeypatch.setattr("cluster.simulation.checkers.indexes._DROPS", ())  # The checker sees no order.
     world = World(1)
     perform(world, f"{beginning}; {INDEXED}")
 
@@ -155,7 +155,7 @@ def test_wait_may_count_a_replica_that_was_just_reset_only_if_it_had_the_write(i
     item = max(world.clients.items, key=lambda item: len(item.history))
 
     with pytest.raises(AssertionError, match="WAIT on node0 counts") if is_partitioned else contextlib.nullcontext():
-        world.judge.confirmed(item, master, 1)
+        world.checker.confirmed(item, master, 1)
 
 
 @pytest.mark.slow
@@ -172,13 +172,13 @@ def test_a_source_with_older_files_may_take_back_a_slot_whose_target_has_lost_ev
 def test_no_slot_may_be_taken_back_from_a_target_whose_replica_must_take_over() -> None:
     world = resting("set appendonly no; set save ''; cluster 3 3")
     slot = world.clients.items[0].slot
-    target = world.judge.owners.of[slot].node
+    target = world.checker.owners.of[slot].node
     source = next(node for node in world.nodes if node.is_master and node is not target)
     perform(world, f"kill {target}; start {target}")
-    world.judge.migrations.older_than_grant[source] = 1 << slot
+    world.checker.migrations.older_than_grant[source] = 1 << slot
 
     assert target.key_count == 0
-    assert window_of_move(world.judge, slot, target, source) is None
+    assert window_of_move(world.checker, slot, target, source) is None
 
 
 @pytest.mark.parametrize("has_expired", [False, True])
@@ -194,7 +194,7 @@ def test_a_deletion_must_count_as_a_change_unless_the_key_has_expired(
     perform(world, "send node0 SAVE; wait 200")
     item.note(None)
     node.command("DEL", "key")
-    world.judge.files.acknowledged(item, node, world.now_ms)
+    world.checker.files.acknowledged(item, node, world.now_ms)
     node.server.keyspace.dirty = 0
 
     with contextlib.nullcontext() if has_expired else pytest.raises(AssertionError, match="counts no change"):

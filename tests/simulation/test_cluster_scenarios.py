@@ -202,7 +202,7 @@ def test_without_a_majority_nobody_is_elected() -> None:
     world.run(5000)
 
     assert all(node.state.myself.is_replica for node in replicas)
-    assert not world.judge.elections.winners
+    assert not world.checker.elections.winners
     world.heal()
 
 
@@ -275,11 +275,11 @@ def test_slots_move_with_their_keys_while_clients_write() -> None:
     world = given_cluster(replicas_each=0)
     write_for_a_while(world)
     target, slots = world.nodes[1], world.slots[:2]
-    writes = world.judge.replies.writes
+    writes = world.checker.replies.writes
 
     perform(world, "hurry 300 10; wait 20; move-keys node1 slot0; wait 20; move-keys node1 slot1; wait 100")
 
-    assert world.judge.replies.writes > writes
+    assert world.checker.replies.writes > writes
     perform(world, "expect-no-loss")
     assert all(node.state.owners[slot] is node.state.nodes[target.node_id] for node in world.nodes for slot in slots)
     assert target.key_count == 4

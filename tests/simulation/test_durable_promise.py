@@ -1,4 +1,4 @@
-"""The judge of the promise of durable shards, and the draw of the scenario ``durable-dense``."""
+"""The checker of the promise of durable shards, and the draw of the scenario ``durable-dense``."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def test_each_episode_of_the_dense_scenario_has_many_faults() -> None:
 def test_the_promise_ends_only_where_the_manual_says(steps: str, appendfsync: str, ends: bool) -> None:
     world = shard(appendfsync=appendfsync)
     perform(world, steps)
-    replies, item = world.judge.replies, world.clients.items[0]
+    replies, item = world.checker.replies, world.clients.items[0]
     replies.open_window(item, "the loss of all writes", None, 0)
     assert (None in replies.possible(item)) == ends
 

@@ -454,7 +454,7 @@ def test_a_new_deployment_stays_out_of_its_neighbours_cluster_in_spite_of_an_out
     world = formed(3, 2)
     first = list(world.nodes)
     second = [world.new_node(**node.directives) for node in first]
-    del world.nodes[3:]  # The judge and the clients know only the first deployment.
+    del world.nodes[3:]  # The checker and the clients know only the first deployment.
     names = {node.name: twin.ip for node, twin in zip(first, second, strict=True)}
     first[2].kill()
     for twin in second:

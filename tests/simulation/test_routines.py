@@ -1,4 +1,4 @@
-"""The judge of restarts: the windows in which an operator's routine may lose writes, and the errors outside them."""
+"""The checker of restarts: the windows in which an operator's routine may lose writes, and the errors outside them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Servers start with what their files have promised, and the judge notices a disk that lacks it."""
+"""Servers start with what their files have promised, and the checker notices a disk that lacks it."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def test_a_file_that_is_cut_at_its_hole_has_all_that_was_synced_before() -> None
     assert node.disk.read(log_paths(node)[-1]) == synced
 
 
-def test_the_judge_notices_a_start_without_a_promised_write() -> None:
+def test_the_checker_notices_a_start_without_a_promised_write() -> None:
     world = world_after("servers 1; clients log; wait 100")
     file = world.nodes[0].disk.find(log_paths(world.nodes[0])[-1])
     size = len(file.data)
@@ -55,7 +55,7 @@ def test_the_judge_notices_a_start_without_a_promised_write() -> None:
         perform(world, "heal")
 
 
-def test_the_judge_notices_a_gap_between_writes() -> None:
+def test_the_checker_notices_a_gap_between_writes() -> None:
     world = world_after("servers 1; clients log; wait 100")
     file = world.nodes[0].disk.find(log_paths(world.nodes[0])[-1])
     begin = len(file.data)
@@ -68,7 +68,7 @@ def test_the_judge_notices_a_gap_between_writes() -> None:
         perform(world, "heal")
 
 
-def test_the_judge_notices_at_once_a_sync_that_saves_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_checker_notices_at_once_a_sync_that_saves_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     world = world_after("servers 1; clients log")
     monkeypatch.setattr(world.nodes[0].disk, "sync", lambda _inode: None)
 

@@ -69,7 +69,7 @@ class DurableElections(Rule):
 
     def _check_lost_slot(self, master: Node, slot: int) -> None:
         items = [item for item in self.world.clients.items if item.slot == slot]
-        has_had_items = any(None not in with_absence(self.world.judge.replies.possible(item)) for item in items)
+        has_had_items = any(None not in with_absence(self.world.checker.replies.possible(item)) for item in items)
         has_keys = has_had_items or master.engine.context.local_node.keys_in_slot(slot) > 0
         is_deleted_by_order = master.state.owners[slot] is None
         is_moved = master.migrations.engine.ledger.slots_in() >> slot & 1

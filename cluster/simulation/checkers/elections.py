@@ -48,7 +48,7 @@ def _is_ordered(request: Header) -> bool:
 
 
 class Elections(Rule):
-    """The judge of requests, votes and winners."""
+    """The checker of requests, votes and winners."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -73,7 +73,7 @@ class Elections(Rule):
 
     def after_iteration(self, node: Node) -> None:
         if node.is_master:
-            self._origins[node] = self.world.judge.roles[node].shard
+            self._origins[node] = self.world.checker.roles[node].shard
         if node.is_master or node.replication.state.link_up:
             self._current_ms[node] = self.world.now_ms
 
@@ -81,7 +81,7 @@ class Elections(Rule):
         if text.startswith(DROPS_DATA):
             self._origins[node] = None
         elif text.startswith((HAS_COPY, CONTINUES)):
-            self._origins[node] = self.world.judge.roles[node].shard
+            self._origins[node] = self.world.checker.roles[node].shard
         elif text.startswith(_ORDERS):
             self._check_order(node)
         elif found := _ELECTION.match(text):
@@ -92,7 +92,7 @@ class Elections(Rule):
             self._check_winner(node, node.state.election.epoch)
 
     def _lacks_data(self, node: Node) -> bool:
-        shard = self.world.judge.roles[node].shard
+        shard = self.world.checker.roles[node].shard
         return self._origins.get(node, shard) is not shard
 
     # -- packets ----------------------------------------------------------------------------------------
@@ -130,7 +130,7 @@ class Elections(Rule):
         if epoch <= (synced := _on_disk(node, "currentEpoch")):
             self.world.fail(f"{node} asks for votes in epoch {epoch}, and has currentEpoch {synced} on its disk")
         if (master := node.state.myself.master) is not None and not node.state.manual.end_ms:
-            self.world.judge.failures.check_candidate(node, master.node_id)
+            self.world.checker.failures.check_candidate(node, master.node_id)
 
     def _check_voter(self, voter: Node, candidate_id: str, epoch: int) -> None:
         fail, state = self.world.fail, voter.state
@@ -156,7 +156,7 @@ class Elections(Rule):
         if myself.slot_count and _slots_of(request) and not myself.slot_bits & _slots_of(request):
             fail(f"{node} replaces a master with the votes to replace another one")
         if not _is_ordered(request):
-            self.world.judge.failures.check_winner(node)
+            self.world.checker.failures.check_winner(node)
             if node.saves_nothing and not node.key_count:
                 return  # A cache that has lost all its copies goes on without data.
             if self._lacks_data(node):

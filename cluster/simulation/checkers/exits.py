@@ -21,7 +21,7 @@ _HOLE: Final = re.compile(r"The append only file (?P<name>\S+) is damaged: .*got
 
 
 class Exits(Rule):
-    """The judge of exits. As a service manager does, it starts a process again that has ended for a reason."""
+    """The checker of exits. As a service manager does, it starts a process again that has ended for a reason."""
 
     def ended(self, node: Node) -> None:
         if node.process.exit_code in (0, -signal.SIGKILL):

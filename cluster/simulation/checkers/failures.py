@@ -25,7 +25,7 @@ _FAST_CLOCK: Final = 1.1
 
 
 class Failures(Rule):
-    """The judge of suspicions, and of the marks FAIL that follow from them."""
+    """The checker of suspicions, and of the marks FAIL that follow from them."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -48,7 +48,7 @@ class Failures(Rule):
             self._masters.add(node)
 
     def ended(self, node: Node) -> None:
-        if node not in self._gone_ms or self.world.now_ms - node.started_ms > self.world.judge.reach.news_ms:
+        if node not in self._gone_ms or self.world.now_ms - node.started_ms > self.world.checker.reach.news_ms:
             self._gone_ms[node] = self.world.now_ms
 
     def on_log(self, node: Node, text: str) -> None:
@@ -69,7 +69,7 @@ class Failures(Rule):
     def _note_early_suspicion(self, reporter: Node, suspect_id: str, reason: str) -> None:
         for node in self.world.nodes:
             if node.in_cluster and node.node_id == suspect_id:
-                if node.is_running and self.world.now_ms - node.started_ms > self.world.judge.reach.news_ms:
+                if node.is_running and self.world.now_ms - node.started_ms > self.world.checker.reach.news_ms:
                     self.suspected_early_ms[node] = self.world.now_ms
                 if reason == _CRASH and not any(map(self._has_lacked_proxy, (node, reporter))):
                     self._check_crash(reporter, node)
@@ -104,17 +104,19 @@ class Failures(Rule):
     def _has_working_master(self, node: Node) -> bool:
         master = node.master
         is_linked = node.is_awake and node.replication.state.link_up and self.world.network.is_reachable(node, master)
-        return is_linked and master.is_awake and master.in_cluster and self.world.judge.reach.talks_to_majority(master)
+        return (
+            is_linked and master.is_awake and master.in_cluster and self.world.checker.reach.talks_to_majority(master)
+        )
 
     def check_candidate(self, node: Node, master_id: str) -> None:
         """Check a replica that asks for votes without an order."""
         self._check_majority(node, master_id)
-        is_quick = self.world.judge.reach.news_ms < node.settings.cluster_node_timeout
+        is_quick = self.world.checker.reach.news_ms < node.settings.cluster_node_timeout
         if self._reported_ms[master_id] < node.started_ms and is_quick and self._has_working_master(node):
             self.world.fail(f"{node} asks for votes, because its master was silent before this start")
 
     def check_winner(self, node: Node) -> None:
         """Check a replica that is elected without an order."""
         content_ms = self.world.now_ms - self._content_ms.get(node, self.world.now_ms)
-        if content_ms > self.world.judge.reach.news_ms:
+        if content_ms > self.world.checker.reach.news_ms:
             self.world.fail(f"{node} replaces a master that has served beside it for {content_ms} ms")

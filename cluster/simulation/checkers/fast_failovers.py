@@ -20,8 +20,8 @@ _ORDER_AT_STOP: Final = "is shutting down and wants me to replace it."
 _WON: Final = "Failover election won"
 
 
-class StandIns(Rule):
-    """The judge of failovers before the node timeout."""
+class FastFailovers(Rule):
+    """The checker of failovers before the node timeout."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -56,7 +56,7 @@ class StandIns(Rule):
                 self.world.fail(f"{node} replaces {node.master} before the node timeout, although its link was down")
 
     def _replaces_crashed_master(self, node: Node) -> bool:
-        roles = self.world.judge.roles
+        roles = self.world.checker.roles
         is_ordered = roles.is_planned(node) or roles.is_forced(node)
         return not is_ordered and self.world.now_ms < self._timeouts_ms.get(node.master, 0)
 

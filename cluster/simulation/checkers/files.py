@@ -1,6 +1,6 @@
 """The rule about files: a server starts with a state that it has had, and with none older than its files have promised.
 
-Floors      A *floor* is the page of the oldest such state in the server's diary. It rises with each promise:
+Floors      A *floor* is the page of the oldest such state in the server's state history. It rises with each promise:
             ``written``   a reply, or the end of a pass whose writes are in the append-only file
             ``synced``    a sync that the server reports, a reply under ``appendfsync always``, WAITAOF, an orderly stop
             ``snapshot``  a saved or received snapshot, FLUSHALL with save points, an orderly stop that saves
@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from cluster.persistence.aof_adapter import AofState
 from cluster.simulation.checkers.roles import DROPS_DATA, HAS_COPY
 from cluster.simulation.checkers.rule import Rule
-from cluster.simulation.checkers.state_history import Diary, Versions
+from cluster.simulation.checkers.state_history import StateHistory, Versions
 from cluster.simulation.checkers.syncs import MANIFEST, has_hole, log_paths, promises_syncs, syncs_each_write
 from cluster.simulation.checkers.texts import short
 from cluster.simulation.clients.connection import Reply
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from cluster.simulation.world import World
 
 NO_PROMISE: Final = -1
-"""The floor of a file whose content the diary lacks."""
+"""The floor of a file whose content the state history lacks."""
 _SAVES: Final = ("Background saving started", "DB saved on disk")
 _FAILS_IN_LOAD: Final = "sending an error to its AOF-loading-client"
 _DROPS_SNAPSHOT: Final = "the data has changed, and saving is off."
@@ -63,8 +63,8 @@ def _data_files(node: Node) -> dict[str, bytes]:
 class LogFloors:
     """The promises of one server's append-only file."""
 
-    def __init__(self, node: Node, diary: Diary) -> None:
-        self._node, self._diary = node, diary
+    def __init__(self, node: Node, state_history: StateHistory) -> None:
+        self._node, self._state_history = node, state_history
         self.written = self.synced = 0
         self._unsynced: deque[tuple[int, int]] = deque()
         """The pages that are written, each behind its position in the file."""
@@ -80,7 +80,7 @@ class LogFloors:
 
     def look(self) -> None:
         """Note what the server has written and synced, between two passes."""
-        aof, page, unsynced = self._node.server.aof, self._diary.last_page, self._unsynced
+        aof, page, unsynced = self._node.server.aof, self._state_history.last_page, self._unsynced
         has_written_all = aof.state is AofState.ON and not aof.buffer_bytes
         if aof.sync_in_progress:
             self._syncing_ms = self._node.world.now_ms
@@ -118,15 +118,15 @@ class LogFloors:
     def ended(self, *, is_orderly: bool) -> None:
         aof = self._node.server.aof
         if is_orderly and aof.state is AofState.ON and aof.last_write_ok:
-            self.promise(self._diary.last_page, is_synced=True)
+            self.promise(self._state_history.last_page, is_synced=True)
         self._unsynced.clear()
 
 
 class SnapshotFloor:
     """The promise of one server's snapshot."""
 
-    def __init__(self, node: Node, diary: Diary) -> None:
-        self._node, self._diary = node, diary
+    def __init__(self, node: Node, state_history: StateHistory) -> None:
+        self._node, self._state_history = node, state_history
         self.page = 0
         self.last_write = NO_PROMISE
         """The page of the latest write that this process has acknowledged."""
@@ -144,9 +144,9 @@ class SnapshotFloor:
     def look(self) -> None:
         """Note the saves that have begun or succeeded."""
         saver = self._node.server.saving.saver
-        self._begun.setdefault(saver.files_begun, self._diary.last_page)
+        self._begun.setdefault(saver.files_begun, self._state_history.last_page)
         if saver.child is not self._saving[0]:
-            self._saving = saver.child, self._diary.last_page
+            self._saving = saver.child, self._state_history.last_page
         if saver.file_on_disk:
             self.promise(self._begun.get(saver.file_on_disk, NO_PROMISE))
             self._begun[saver.file_on_disk] = NO_PROMISE  # The server may remove the file later.
@@ -161,13 +161,13 @@ class SnapshotFloor:
         """Fail if a running save would put flushed items in place of the empty snapshot."""
         node, (child, page) = self._node, self._saving
         if node.server.saving.disk_snapshot_is_running() and node.server.saving.saver.child is child:
-            if self._diary.states[page].values:
+            if self._state_history.states[page].values:
                 node.world.fail(f"{node} answers FLUSHALL, and goes on with a save of the flushed keys")
 
     def check_items(self, versions: Versions) -> None:
         """Fail unless the last snapshot of the running process has these versions, or later ones."""
         for item, version in versions.items() if self.page != NO_PROMISE else ():
-            if self._diary.states[self.page].values.get(item) not in with_absence(item.history[version:]):
+            if self._state_history.states[self.page].values.get(item) not in with_absence(item.history[version:]):
                 self._node.world.fail(f"{self._node} lets the source delete {item} before a snapshot has it")
 
     def look_at_transfer(self) -> None:
@@ -181,10 +181,10 @@ class SnapshotFloor:
     def copy_loaded(self) -> None:
         if self._loads_file:
             self._received.clear()
-            self.page = NO_PROMISE if self._node.settings.rdb_del_sync_files else self._diary.last_page
+            self.page = NO_PROMISE if self._node.settings.rdb_del_sync_files else self._state_history.last_page
 
     def floor_at_start(self) -> int:
-        """Return the floor. A master's file that the server has not loaded has a state that the diary lacks."""
+        """Return the floor. A master's file that the server has not loaded has a state that the state history lacks."""
         is_masters = self._node.disk.find(DIR).names.get(self._node.settings.dbfilename) in self._received
         return NO_PROMISE if is_masters else self.page
 
@@ -193,7 +193,7 @@ class SnapshotFloor:
         if is_orderly and stopping.options is not None:
             saves = bool(node.settings.save) if stopping.options.save is None else stopping.options.save
             if saves and (stopping.has_saved or not node.has_bad_disk):
-                self.promise(self._diary.last_page)
+                self.promise(self._state_history.last_page)
         self._begun.clear()
         self.last_write = NO_PROMISE
 
@@ -203,7 +203,7 @@ class Files(Rule):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self._diaries: dict[Node, Diary] = {}
+        self._state_histories: dict[Node, StateHistory] = {}
         self._logs: dict[Node, LogFloors] = {}
         self._snapshots: dict[Node, SnapshotFloor] = {}
         self._manifests: dict[Node, bool] = {}
@@ -212,11 +212,11 @@ class Files(Rule):
         self._confirmable: dict[Item, int | None] = {}
         """The page of each item's latest acknowledged write."""
 
-    def __getitem__(self, node: Node) -> Diary:
-        if node not in self._diaries:
-            diary = self._diaries[node] = Diary(node)
-            self._logs[node], self._snapshots[node] = LogFloors(node, diary), SnapshotFloor(node, diary)
-        return self._diaries[node]
+    def __getitem__(self, node: Node) -> StateHistory:
+        if node not in self._state_histories:
+            state_history = self._state_histories[node] = StateHistory(node)
+            self._logs[node], self._snapshots[node] = LogFloors(node, state_history), SnapshotFloor(node, state_history)
+        return self._state_histories[node]
 
     def shows_data(self, node: Node) -> bool:
         """Return whether the server's memory has a complete data set."""
@@ -228,48 +228,48 @@ class Files(Rule):
 
     def before_start(self, node: Node) -> None:
         self._manifests[node] = node.disk.read(MANIFEST) is not None
-        diary, log, snapshot = self[node], self._logs[node], self._snapshots[node]
+        state_history, log, snapshot = self[node], self._logs[node], self._snapshots[node]
         edited = set(filter(_is_data, node.disk.edited))
         log.before_start(edited)
         if edited:
-            diary.is_edited, snapshot.page = True, NO_PROMISE
+            state_history.is_edited, snapshot.page = True, NO_PROMISE
             if (copy := self._copies.get(node)) is not None and self._keeps_its_promise(copy, node):
                 log.written = log.synced = copy.written
                 snapshot.page = copy.snapshot
 
     def _keeps_its_promise(self, copy: Copy, node: Node) -> bool:
         """Return whether the operator has put back exactly this copy, and no slot has moved since he made it."""
-        return copy.files == _data_files(node) and copy.grants == self.world.judge.migrations.grant_count
+        return copy.files == _data_files(node) and copy.grants == self.world.checker.migrations.grant_count
 
     def copied(self, node: Node) -> None:
         """Hear that an operator copies the folder of a server."""
         if self.shows_data(node):
             floors = self._logs[node].written, self._snapshots[node].floor_at_start()
-            self._copies[node] = Copy(_data_files(node), *floors, self.world.judge.migrations.grant_count)
+            self._copies[node] = Copy(_data_files(node), *floors, self.world.checker.migrations.grant_count)
 
     def started(self, node: Node) -> None:
-        diary, log, snapshot = self[node], self._logs[node], self._snapshots[node]
+        state_history, log, snapshot = self[node], self._logs[node], self._snapshots[node]
         node.disk.edited.clear()
         if node.server.aof.failed_command:
             return
         loads_log = node.settings.appendonly and self._manifests[node]
         floor = log.written if loads_log else snapshot.floor_at_start()
         # If the last process had no more than its files have promised, the start opens no window.
-        diary.is_whole &= floor != NO_PROMISE and diary.is_unchanged_since(floor)
-        diary.loaded(like=diary.states[self._check_start(node, floor)])
+        state_history.is_whole &= floor != NO_PROMISE and state_history.is_unchanged_since(floor)
+        state_history.loaded(like=state_history.states[self._check_start(node, floor)])
 
     def _check_start(self, node: Node, floor: int) -> int:
         """Check the data with which a server starts, and return its page, or 0 if that is unknown."""
-        diary, values = self[node], {item: item.value_on(node) for item in self.world.clients.items}
+        state_history, values = self[node], {item: item.value_on(node) for item in self.world.clients.items}
         if floor == NO_PROMISE:
             for item, value in values.items():
                 if value not in with_absence(item.history):
                     self.world.fail(f"{node} starts with {item} as {short(value)}, which no client has written")
             return 0
-        if (page := diary.find_loaded(range(floor, len(diary.states)))) is None:
-            is_older = diary.find_loaded(range(floor + 1)) is not None
+        if (page := state_history.find_loaded(range(floor, len(state_history.states)))) is None:
+            is_older = state_history.find_loaded(range(floor + 1)) is not None
             what = "is older than its files have promised" if is_older else "it has never had"
-            promised = diary.states[floor].values
+            promised = state_history.states[floor].values
             changed = [item for item in values if values[item] != promised.get(item)]
             signs = [f"{item} is {short(values[item])}, not {short(promised.get(item))}" for item in changed[:2]]
             self.world.fail(f"{node} starts with a state that {what}: {'; '.join(signs) or 'its functions differ'}")
@@ -278,28 +278,28 @@ class Files(Rule):
     # -- the running server -----------------------------------------------------------------------------
 
     def after_iteration(self, node: Node) -> None:
-        diary, snapshot, is_idle = self[node], self._snapshots[node], node.process.loop.is_idle
+        state_history, snapshot, is_idle = self[node], self._snapshots[node], node.process.loop.is_idle
         snapshot.look_at_transfer()
-        if diary.is_replacing and is_idle and not node.is_loading and not node.server.exit_requested.is_set():
-            diary.loaded(like=diary.states[-1])  # The load has failed, and has left no data.
+        if state_history.is_replacing and is_idle and not node.is_loading and not node.server.exit_requested.is_set():
+            state_history.loaded(like=state_history.states[-1])  # The load has failed, and has left no data.
         if self.shows_data(node):
-            diary.read_memory()
+            state_history.read_memory()
             snapshot.look()
             if is_idle:
                 snapshot.check_changes()
                 self._logs[node].look()
 
     def on_log(self, node: Node, text: str) -> None:
-        diary, snapshot = self[node], self._snapshots[node]
+        state_history, snapshot = self[node], self._snapshots[node]
         if text.startswith(DROPS_DATA):
             snapshot.look_at_transfer()
-            diary.is_replacing = True
+            state_history.is_replacing = True
         elif text == HAS_COPY:
-            diary.loaded(like=diary.states[-1])
-            diary.is_whole, diary.is_edited = True, False
+            state_history.loaded(like=state_history.states[-1])
+            state_history.is_whole, state_history.is_edited = True, False
             snapshot.copy_loaded()
         elif text.startswith(_SAVES) and self.shows_data(node):
-            diary.read_memory()
+            state_history.read_memory()
             snapshot.look()
         elif text.endswith(_DROPS_SNAPSHOT):
             snapshot.page = NO_PROMISE
@@ -307,13 +307,13 @@ class Files(Rule):
             node.expected_errors += 1  # The operator has configured fewer databases than the file uses.
 
     def acknowledged(self, item: Item, node: Node, sent_ms: int) -> None:
-        diary = self[node]
-        diary.is_whole, diary.is_edited = True, False
-        page = diary.page_of_write(item, sent_ms) if node.is_master and self.shows_data(node) else None
+        state_history = self[node]
+        state_history.is_whole, state_history.is_edited = True, False
+        page = state_history.page_of_write(item, sent_ms) if node.is_master and self.shows_data(node) else None
         self._confirmable[item] = page
         if page is not None:
             self._logs[node].acknowledged(page, sent_ms)
-            if not diary.has_expired_at(item, page):  # As in Redis, DEL of an expired key counts as no change.
+            if not state_history.has_expired_at(item, page):  # As in Redis, DEL of an expired key counts as no change.
                 self._snapshots[node].last_write = max(page, self._snapshots[node].last_write)
 
     def confirmed(self, item: Item, node: Node, reply: Reply) -> None:
@@ -330,7 +330,7 @@ class Files(Rule):
     def released(self, target: Node, versions: Versions, *, is_undisturbed: bool) -> None:
         """Hear that the target of an atomic slot migration has let the source delete these items.
 
-        ``is_undisturbed``: its present process has imported them, so the judge has seen the end of each save since.
+        ``is_undisturbed``: its present process has imported them, so the checker has seen the end of each save since.
         """
         settings, page = target.settings, self[target].page_of_arrival(versions)
         if target.server.aof.state is AofState.ON:

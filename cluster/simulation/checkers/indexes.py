@@ -52,7 +52,7 @@ def _drops_on(node: Node) -> int:
 
 
 class Indexes(Rule):
-    """The judge of the indexes in SCHEMAS. It is the only rule that sends requests."""
+    """The checker of the indexes in SCHEMAS. It is the only rule that sends requests."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -82,7 +82,7 @@ class Indexes(Rule):
         if node.in_cluster:
             if len(node.state.nodes) == 1 < len(self.world.nodes):  # CLUSTER RESET drops the indexes of this node.
                 self._keepers.discard(node)
-        elif self.world.judge.files.shows_data(node) and (lost := self._settled.difference(_indexes_of(node))):
+        elif self.world.checker.files.shows_data(node) and (lost := self._settled.difference(_indexes_of(node))):
             if has_later_write(node, self._counts):
                 self.world.fail(f"{node} has lost the index {min(lost)}, although it has later writes")
             if node.is_master:  # Its replicas will copy it.
@@ -140,7 +140,7 @@ class Indexes(Rule):
         """Return the field of each document on its master, and the documents that can expire before the query."""
         numbers, may_expire = {}, set()
         for item in self.world.clients.items:
-            master = self.world.judge.owners.of[item.slot].node
+            master = self.world.checker.owners.of[item.slot].node
             if str(item).endswith(name) and (value := item.value_on(master)) is not None:
                 if type(value) is Expiring:
                     value = value.value

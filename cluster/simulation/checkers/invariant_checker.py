@@ -1,4 +1,4 @@
-"""The judge: the list of the rules. It passes each event of rule.py on to the rules that hear it."""
+"""The checker: the list of the rules. It passes each event of rule.py on to the rules that hear it."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from cluster.simulation.checkers.durable import DurableElections
 from cluster.simulation.checkers.elections import Elections
 from cluster.simulation.checkers.exits import Exits
 from cluster.simulation.checkers.failures import Failures
-from cluster.simulation.checkers.fast_failovers import StandIns
+from cluster.simulation.checkers.fast_failovers import FastFailovers
 from cluster.simulation.checkers.files import Files
 from cluster.simulation.checkers.indexes import Indexes
 from cluster.simulation.checkers.libraries import Libraries
@@ -17,9 +17,9 @@ from cluster.simulation.checkers.majorities import Majorities
 from cluster.simulation.checkers.members import Members
 from cluster.simulation.checkers.migrations import Migrations
 from cluster.simulation.checkers.owners import Owners
-from cluster.simulation.checkers.reachability import Reach
+from cluster.simulation.checkers.reachability import Reachability
 from cluster.simulation.checkers.records import Records
-from cluster.simulation.checkers.recovered_state import Trust
+from cluster.simulation.checkers.recovered_state import RecoveredState
 from cluster.simulation.checkers.replica_consistency import ReplicaConsistency
 from cluster.simulation.checkers.replies import Replies
 from cluster.simulation.checkers.roles import Roles
@@ -39,8 +39,8 @@ POLL_MS: Final = 50
 _EVENTS: Final = [name for name in vars(Rule) if not name.startswith("_") and name != "unrest"]
 
 
-class Judge(Rule):
-    """The judge of one world. The rules hear each event in the order in which they stand here."""
+class InvariantChecker(Rule):
+    """The checker of one world. The rules hear each event in the order in which they stand here."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -48,13 +48,13 @@ class Judge(Rule):
         self.files: Files = Files(world)
         self.replies = Replies(world)
         self.owners = Owners(world)
-        self.stand_ins = StandIns(world)
+        self.fast_failovers = FastFailovers(world)
         self.replica_consistency = ReplicaConsistency(world)
         self.streams = Streams(world)
         self.syncs = Syncs(world)
-        self.trust = Trust(world)
+        self.recovered_state = RecoveredState(world)
         self.exits = Exits(world)
-        self.reach = Reach(world)
+        self.reach = Reachability(world)
         self.service = Service(world)
         self.failures = Failures(world)
         self.elections = Elections(world)

@@ -45,7 +45,7 @@ def _code_on(node: Node, name: bytes) -> bytes | None:
 
 
 class Libraries(Rule):
-    """The judge of the libraries that the steps change."""
+    """The checker of the libraries that the steps change."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -80,7 +80,7 @@ class Libraries(Rule):
                     del self._settled[name]
 
     def _has_later_write(self, node: Node, settled: Settled) -> bool:
-        if node.is_loading or self.world.judge.files[node].is_replacing:
+        if node.is_loading or self.world.checker.files[node].is_replacing:
             return False
         return has_later_write(node, settled.versions)
 

@@ -13,19 +13,19 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from cluster.simulation.machines.node import Node
 
 if TYPE_CHECKING:
-    from cluster.simulation.checkers.invariant_checker import Judge
+    from cluster.simulation.checkers.invariant_checker import InvariantChecker
 
 
 class Succession(NamedTuple):
     """A node that becomes the master in place of another one of its shard."""
 
-    judge: Judge
+    checker: InvariantChecker
     former: Node
     successor: Node
 
     @property
     def has_complete_data(self) -> bool:
-        return self.judge.roles[self.successor].has_complete_data
+        return self.checker.roles[self.successor].has_complete_data
 
     @property
     def is_offered(self) -> bool:
@@ -35,14 +35,14 @@ class Succession(NamedTuple):
     @property
     def was_agreed(self) -> bool:
         """True if the former master has given its role up: in a manual failover, an orderly stop or a yield."""
-        roles, role = self.judge.roles, self.judge.roles[self.successor]
+        roles, role = self.checker.roles, self.checker.roles[self.successor]
         is_planned = roles.is_planned(self.successor) and self.former.started_ms <= role.planned_ms
         return is_planned or self.is_offered or role.left_by == (self.former, self.former.incarnation)
 
 
 def _is_forced(change: Succession) -> bool:
     """Return whether an operator has promoted the heir. The choice of elected Sentinels looks the same in its log."""
-    return change.judge.roles.is_forced(change.successor) and change.successor not in change.judge.sentinels.choices
+    return change.checker.roles.is_forced(change.successor) and change.successor not in change.checker.sentinels.choices
 
 
 def _cannot_compare(change: Succession) -> bool:
@@ -51,15 +51,15 @@ def _cannot_compare(change: Succession) -> bool:
     if former.saves_nothing:  # Its files are leftovers, and prove nothing.
         return True
     # A replica that has loaded an append-only file has no offset. Its keys can be newer than the master's snapshot.
-    has_no_offset = successor.settings.appendonly and not change.judge.roles[successor].was_linked
+    has_no_offset = successor.settings.appendonly and not change.checker.roles[successor].was_linked
     return has_no_offset and not former.server.aof_adapter.has_loaded_aof
 
 
 def _is_yield(change: Succession) -> bool:
     """Return whether a master that has just started gives way to a replica with keys that is not behind it."""
-    former, successor, judge = change.former, change.successor, change.judge
-    loaded = judge.owners.loaded[former]
-    is_fresh = change.is_offered or judge.files[former].versions == loaded
+    former, successor, checker = change.former, change.successor, change.checker
+    loaded = checker.owners.loaded[former]
+    is_fresh = change.is_offered or checker.files[former].versions == loaded
     if not (is_fresh and change.has_complete_data and successor.key_count):
         return False
     if _cannot_compare(change):
@@ -75,16 +75,16 @@ def _is_backup(change: Succession) -> bool:
     """Return whether the heir has started with an operator's keys, so soon after its end that its role is only lent."""
     successor = change.successor
     is_lent = successor.started_ms - successor.ended_ms <= 2 * successor.settings.cluster_node_timeout
-    return change.judge.files[successor].is_edited and is_lent and change.judge.roles[successor].has_loaded_keys
+    return change.checker.files[successor].is_edited and is_lent and change.checker.roles[successor].has_loaded_keys
 
 
 def _is_lost_cache(change: Succession) -> bool:
     """Return whether the heir saves nothing, and reaches no node of its shard that has a complete copy with keys."""
-    world, successor = change.judge.world, change.successor
+    world, successor = change.checker.world, change.successor
     others = [node for node in world.shard_of(successor) if node.is_ready and node.is_awake and node is not successor]
     reached = [node for node in others if world.network.is_reachable(successor, node)]
     return successor.saves_nothing and not any(
-        node.key_count and world.judge.roles[node].has_complete_data for node in reached
+        node.key_count and world.checker.roles[node].has_complete_data for node in reached
     )
 
 
@@ -100,20 +100,20 @@ AT_SUCCESSION: Final[dict[str, Callable[[Succession], bool]]] = {
     # A cache has lost all its copies.
     "lost cache": _is_lost_cache,
     # The Sentinels have waited for ``failover-timeout``, and promote a replica without data.
-    "last resort": lambda change: change.judge.sentinels.choices.get(change.successor) == "last resort",
+    "last resort": lambda change: change.checker.sentinels.choices.get(change.successor) == "last resort",
 }
 """The windows of a new master. The first that applies counts.
 
 All must remain that the new master has had since it last loaded a data set.
 """
 
-AT_START: Final[dict[str, Callable[[Judge, Node], bool]]] = {
+AT_START: Final[dict[str, Callable[[InvariantChecker, Node], bool]]] = {
     # An operator has replaced, deleted or cut off its files.
-    "other files": lambda judge, node: judge.files[node].is_edited,
+    "other files": lambda checker, node: checker.files[node].is_edited,
     # It has no append-only file, and has ended without a snapshot.
-    "unsaved": lambda judge, node: not judge.files[node].is_whole and not node.settings.appendonly,
+    "unsaved": lambda checker, node: not checker.files[node].is_whole and not node.settings.appendonly,
     # The last writes have not reached its append-only file, or were not synced at a power cut.
-    "unsynced": lambda judge, node: not judge.files[node].is_whole,
+    "unsynced": lambda checker, node: not checker.files[node].is_whole,
 }
 """The windows of a master that starts again. All must remain that it has loaded, which files.py has checked."""
 
@@ -123,28 +123,28 @@ def window_of_succession(change: Succession) -> str | None:
     return next((name for name, applies in AT_SUCCESSION.items() if applies(change)), None)
 
 
-def _is_taken_back(judge: Judge, slot: int, target: Node, source: Node) -> bool:
+def _is_taken_back(checker: InvariantChecker, slot: int, target: Node, source: Node) -> bool:
     """Return whether the source of a move has only files from before it, and the target has lost all its items.
 
     A power cut can take the release from the source's nodes.conf. The source then asks the target about its grant.
     """
-    has_lost_all = target in judge.owners.started_in_window and all(
-        item.value_on(target) is None for item in judge.world.clients.items if item.slot == slot
+    has_lost_all = target in checker.owners.started_in_window and all(
+        item.value_on(target) is None for item in checker.world.clients.items if item.slot == slot
     )
-    return has_lost_all and bool(judge.migrations.older_than_grant.get(source, 0) >> slot & 1)
+    return has_lost_all and bool(checker.migrations.older_than_grant.get(source, 0) >> slot & 1)
 
 
-def window_of_move(judge: Judge, slot: int, former: Node, successor: Node) -> str | None:
+def window_of_move(checker: InvariantChecker, slot: int, former: Node, successor: Node) -> str | None:
     """Return the window of a slot that passes to another shard, or None. All must remain that ``heir`` has."""
-    if (grant := judge.migrations.grants.get(slot)) is not None and grant.is_shaken:
+    if (grant := checker.migrations.grants.get(slot)) is not None and grant.is_shaken:
         return "shaken move"  # A master has failed while both shards had the keys, and either copy can win.
-    if _is_taken_back(judge, slot, former, successor):
+    if _is_taken_back(checker, slot, former, successor):
         return "taken back"
     # An operator has given both shards files from before the move.
-    are_restored = (judge.owners.restored.intersection(judge.world.shard_of(node)) for node in (former, successor))
+    are_restored = (checker.owners.restored.intersection(checker.world.shard_of(node)) for node in (former, successor))
     return "other files" if all(are_restored) else None
 
 
-def window_of_start(judge: Judge, node: Node) -> str | None:
+def window_of_start(checker: InvariantChecker, node: Node) -> str | None:
     """Return the window that the start of a master opens, or None if it must have every write."""
-    return next((name for name, applies in AT_START.items() if applies(judge, node)), None)
+    return next((name for name, applies in AT_START.items() if applies(checker, node)), None)

@@ -34,7 +34,7 @@ class Majorities(Rule):
 
     def after_iteration(self, node: Node) -> None:
         if node.is_durable:
-            for item, value in self.world.judge.files[node].values.items():
+            for item, value in self.world.checker.files[node].values.items():
                 if not (had := self._had[node, item]) or value is not had[-1]:
                     had.append(value)
 
@@ -42,8 +42,8 @@ class Majorities(Rule):
         shard_config, position = node.shard.shard_config, node.shard.position
         # Until a shard configuration is committed, a majority of the former members may be the one that has the value.
         is_settled = position >= shard_config.position and node.durability.commits.committed >= shard_config.position[1]
-        owner = self.world.judge.owners.of.get(item.slot)
-        is_own = owner is not None and self.world.judge.roles.are_of_one_shard(owner.node, node)
+        owner = self.world.checker.owners.of.get(item.slot)
+        is_own = owner is not None and self.world.checker.roles.are_of_one_shard(owner.node, node)
         if value is None or not is_settled or not is_own:
             return
         members = [other for other in self.world.nodes if other.in_cluster and other.node_id in shard_config.members]
@@ -79,7 +79,7 @@ class Majorities(Rule):
 
     def acknowledged(self, item: Item, node: Node, sent_ms: int) -> None:
         for promiser, mode in self._promises.items():
-            if self.world.judge.roles.are_of_one_shard(promiser, node):
+            if self.world.checker.roles.are_of_one_shard(promiser, node):
                 self._check_mode(node, mode)
 
     def unrest(self) -> str:

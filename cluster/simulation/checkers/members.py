@@ -22,7 +22,7 @@ _TAKES_SLOTS: Final = "has lost its disk, and no replica has a copy"
 
 
 class Members(Rule):
-    """The judge of the nodes that have a list."""
+    """The checker of the nodes that have a list."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

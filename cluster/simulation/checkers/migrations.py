@@ -126,18 +126,18 @@ class Migrations(Rule):
     # -- the grant --------------------------------------------------------------------------------------
 
     def _note_grant(self, source: Node, entry: Entry) -> None:
-        judge, arrival = self.world.judge, self._arrivals.get(entry.attempt)
+        checker, arrival = self.world.checker, self._arrivals.get(entry.attempt)
         job = arrival.target.migrations.engine.jobs.get(entry.attempt) if arrival else None
-        diary = judge.files[source]
-        diary.read_memory()
+        state_history = checker.files[source]
+        state_history.read_memory()
         # A FLUSHALL that has waited for the grant runs in the same pass.
         is_flushed = source.migrations.engine.jobs[entry.name].failure == FLUSHED
-        granted = diary.states[-2].versions if is_flushed else diary.versions
+        granted = state_history.states[-2].versions if is_flushed else state_history.versions
         for slot in self.world.slots:
             if entry.slots >> slot & 1:
                 items = [item for item in self.world.clients.items if item.slot == slot]
                 versions = {item: granted.get(item, 0) for item in items}
-                is_shaken = job is None or judge.owners.of[slot].node is not source
+                is_shaken = job is None or checker.owners.of[slot].node is not source
                 masters = [source, arrival.target] if arrival else []
                 self.grants[slot] = Grant(entry.attempt, versions, masters, is_shaken)
                 self.grant_count += 1
@@ -178,7 +178,7 @@ class Migrations(Rule):
                 self.world.fail(f"{event}, and {node} has {item} as {short(value)}, which is older than the grant")
 
     def _check_release(self, source: Node, slot: int, grant: Grant) -> None:
-        owner, event = self.world.judge.owners.of[slot].node, f"{source} deletes slot {slot}"
+        owner, event = self.world.checker.owners.of[slot].node, f"{source} deletes slot {slot}"
         if owner is source:
             self.world.fail(f"{event}, which no other master has claimed")
         has_answered = owner.claims(slot) and grant.attempt in owner.migrations.engine.finished
@@ -191,7 +191,7 @@ class Migrations(Rule):
             for replica in arrival.replicas:
                 if _works_for(replica, owner):
                     self._require_items(replica, grant, event)
-        self.world.judge.files.released(owner, grant.versions, is_undisturbed=is_importer and not grant.is_shaken)
+        self.world.checker.files.released(owner, grant.versions, is_undisturbed=is_importer and not grant.is_shaken)
 
     # -- starts -----------------------------------------------------------------------------------------
 

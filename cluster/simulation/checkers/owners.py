@@ -58,20 +58,20 @@ class Owners(Rule):
     # -- starts -----------------------------------------------------------------------------------------
 
     def started(self, node: Node) -> None:
-        judge = self.world.judge
+        checker = self.world.checker
         for item in self.world.clients.items:
-            judge.replies.end_side_line(item, node)
+            checker.replies.end_side_line(item, node)
             if self._may_serve_uninformed(node, item.slot):
-                judge.replies.begin_side_line(item, node)
-        self.loaded[node] = judge.files[node].versions
+                checker.replies.begin_side_line(item, node)
+        self.loaded[node] = checker.files[node].versions
         self._emptied.pop(node, None)
-        if judge.files[node].is_edited:
+        if checker.files[node].is_edited:
             self.restored.add(node)
-        if window := window_of_start(judge, node):
+        if window := window_of_start(checker, node):
             if successors := self._successors_of_emptied(node):
                 self._emptied[node] = window, successors
                 for item in self._items_of(node) if self.world.sentinels else ():
-                    judge.replies.begin_side_line(item, node)  # It answers reads meanwhile.
+                    checker.replies.begin_side_line(item, node)  # It answers reads meanwhile.
             else:
                 self._open_at_start(window, node)
 
@@ -82,13 +82,13 @@ class Owners(Rule):
     def _may_serve_uninformed(self, node: Node, slot: int) -> bool:
         """Return whether a replaced master starts in its old role, and no majority tells it of its successor."""
         is_replaced = slot in self.of and self.of[slot].node is not node
-        return is_replaced and node.claims(slot) and (not node.in_cluster or self.world.judge.replies.had_takeover)
+        return is_replaced and node.claims(slot) and (not node.in_cluster or self.world.checker.replies.had_takeover)
 
     def _successors_of_emptied(self, node: Node) -> list[Node]:
         """Return the replicas that must take over from a master that has started without keys."""
         if node.key_count or not (node.in_cluster or self.world.sentinels):
             return []
-        roles = self.world.judge.roles
+        roles = self.world.checker.roles
         replicas = [other for other in self.world.nodes if other.is_ready and other.master is node is not other]
         successors = [other for other in replicas if roles[other].was_linked and self._is_never_empty_since(other)]
         return [
@@ -99,7 +99,7 @@ class Owners(Rule):
 
     def _is_never_empty_since(self, replica: Node) -> bool:
         """Return whether a replica has a key that no later write has deleted. It is ahead of an empty master."""
-        versions = self.world.judge.files[replica].versions
+        versions = self.world.checker.files[replica].versions
         return any(not item.has_had(None, versions.get(item, 0)) for item in self._items_of(replica.master))
 
     def _can_take_over(self, successor: Node) -> bool:
@@ -119,7 +119,7 @@ class Owners(Rule):
             if not any(map(self._can_take_over, successors)):
                 del self._emptied[node]
                 for item in self._items_of(node):
-                    self.world.judge.replies.adopt_side_line(item, node, window)
+                    self.world.checker.replies.adopt_side_line(item, node, window)
                 self._open_at_start(window, node)
 
     def unrest(self) -> str:
@@ -144,10 +144,10 @@ class Owners(Rule):
             version, frozenset(filter(node.claims, self.world.slots)), rank, node.is_master
         )
         if is_promoted:
-            self.world.judge.migrations.note_promotion(node)
+            self.world.checker.migrations.note_promotion(node)
         for slot in self.world.slots:
             owner = self.of[slot].node if slot in self.of else None
-            has_forgotten = slot not in claim.slots and self.world.judge.files[node].is_edited
+            has_forgotten = slot not in claim.slots and self.world.checker.files[node].is_edited
             if owner is node and (not node.is_master or has_forgotten):
                 self._pass_to_rival(slot)
             elif slot in claim.slots and owner is not node:
@@ -155,13 +155,13 @@ class Owners(Rule):
                     self._pass(slot, node)
                 elif is_promoted:  # It has lost against the owner, but serves until it hears of that.
                     for item in self._items_in(slot):
-                        self.world.judge.replies.begin_side_line(item, node)
+                        self.world.checker.replies.begin_side_line(item, node)
         if is_promoted:
             self._inherit_imports(node)
 
     def _wins(self, node: Node, owner: Node, slot: int, *, is_new: bool) -> bool:
         """Return whether a node's claim beats that of the owner. ``is_new``: it has not claimed the slot before."""
-        theirs, roles = self._claims[owner], self.world.judge.roles
+        theirs, roles = self._claims[owner], self.world.checker.roles
         # The usual case: all nodes will follow the greater rank.
         is_greater = self._claims[node].rank > theirs.rank
         # The owner has given the slot up. An old claim does not count while the owner is a master: it may be outdated.
@@ -179,36 +179,36 @@ class Owners(Rule):
 
     def _pass(self, slot: int, successor: Node) -> None:
         """Make a node the owner of a slot, and open the window that the change allows, if any."""
-        judge, former = self.world.judge, self.of[slot].node if slot in self.of else None
+        checker, former = self.world.checker, self.of[slot].node if slot in self.of else None
         self.of[slot] = Owner(successor, self.world.now_ms)
         if former is None:
             return
-        if is_succession := judge.roles.are_of_one_shard(former, successor):
+        if is_succession := checker.roles.are_of_one_shard(former, successor):
             self._emptied.pop(former, None)
-            window = window_of_succession(Succession(judge, former, successor))
+            window = window_of_succession(Succession(checker, former, successor))
         else:
-            window = window_of_move(judge, slot, former, successor)
+            window = window_of_move(checker, slot, former, successor)
             for node in self.world.shard_of(successor):
                 if node.is_ready and not node.is_loading:
-                    judge.files[node].take_over(self._items_in(slot))
+                    checker.files[node].take_over(self._items_in(slot))
         self.world.trace("judge", f"slot {slot} passes from {former} to {successor}, window: {window or 'none'}")
         for item in self._items_in(slot):
-            judge.replies.end_side_line(item, successor)
+            checker.replies.end_side_line(item, successor)
             if window and slot in self._claims[former].slots:
-                judge.replies.leave_side_line(item, former)
+                checker.replies.leave_side_line(item, former)
             if not is_succession and not successor.is_durable:
-                judge.replies.end_promise(item)
+                checker.replies.end_promise(item)
         if window:
             self._open(window, successor, self._items_in(slot))
-        judge.roles[successor].has_complete_data = True  # A master's data set is what it has.
+        checker.roles[successor].has_complete_data = True  # A master's data set is what it has.
 
     def _inherit_imports(self, successor: Node) -> None:
         """Treat a new master as the successor for imported keys too, although its shard does not own their slot."""
-        judge = self.world.judge
+        checker = self.world.checker
         for slot, former in self._importers.items():
-            if former is not successor and judge.roles.are_of_one_shard(former, successor):
+            if former is not successor and checker.roles.are_of_one_shard(former, successor):
                 self._importers[slot] = successor
-                if window := window_of_succession(Succession(judge, former, successor)):
+                if window := window_of_succession(Succession(checker, former, successor)):
                     self._open(window, successor, self._items_in(slot))
 
     def at_rest(self) -> None:
@@ -220,14 +220,14 @@ class Owners(Rule):
 
     def _open(self, window: str, successor: Node, items: list[Item]) -> None:
         """Let items have the values that ``heir`` has, unless it has had later ones."""
-        diary = self.world.judge.files[successor]
-        diary.read_memory()
+        state_history = self.world.checker.files[successor]
+        state_history.read_memory()
         for item in items:
-            best = diary.best.get(item, 0)
+            best = state_history.best.get(item, 0)
             # No window excuses a value that the heir itself has had and dropped.
-            has_dropped = diary.versions.get(item, 0) < best
+            has_dropped = state_history.versions.get(item, 0) < best
             value = item.history[best] if has_dropped else item.value_on(successor)
-            self.world.judge.replies.open_window(item, window, value, best)
+            self.world.checker.replies.open_window(item, window, value, best)
 
     def _items_in(self, slot: int) -> list[Item]:
         return [item for item in self.world.clients.items if item.slot == slot]

@@ -20,7 +20,7 @@ AFTERMATH_MS: Final = 10_000
 """A delay counts for so long after its end, because what it has held back is still under way."""
 
 
-class Reach(Rule):
+class Reachability(Rule):
     """The reach and the speed of the cluster bus."""
 
     def __init__(self, world: World) -> None:

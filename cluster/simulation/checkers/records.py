@@ -9,7 +9,7 @@ from cluster.slots.ranges import bits_to_ranges
 
 
 class Records(Rule):
-    """The judge of the records of all nodes."""
+    """The checker of the records of all nodes."""
 
     def at_rest(self) -> None:
         for node in self.world.present:

@@ -29,11 +29,11 @@ class Member:
     promised_until_ms: int = 0
     """Each acknowledgement extends the member's promise to vote for no other master."""
     acknowledged_page: int = 0
-    """The last page of its diary that surely precedes an acknowledgement."""
+    """The last page of its state history that surely precedes an acknowledgement."""
 
 
-class Trust(Rule):
-    """The judge of the members' starts."""
+class RecoveredState(Rule):
+    """The checker of the members' starts."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -45,16 +45,16 @@ class Trust(Rule):
             if shard.promised_until_ms > member.promised_until_ms:
                 member.acknowledged_page = member.page
             member.memory, member.promised_until_ms = shard.memory, shard.promised_until_ms
-            member.page = self.world.judge.files[node].last_page
+            member.page = self.world.checker.files[node].last_page
 
     def started(self, node: Node) -> None:
-        member, diary = self._members[node], self.world.judge.files[node]
-        if not node.is_durable or (diary.is_edited and not node.server.aof.was_truncated):
+        member, state_history = self._members[node], self.world.checker.files[node]
+        if not node.is_durable or (state_history.is_edited and not node.server.aof.was_truncated):
             del self._members[node]
             return
         member.promised_until_ms = node.shard.promised_until_ms
         if node.shard.has_data and node.shard.memory > member.memory:
             self.world.fail(f"{node} trusts its data more than before its restart")
         if node.shard.has_data and node.shard.memory is LogIntegrity.INTACT:
-            if diary.find_loaded(range(member.acknowledged_page, diary.last_page)) is None:
+            if state_history.find_loaded(range(member.acknowledged_page, state_history.last_page)) is None:
                 self.world.fail(f"{node} trusts a file that lacks writes which it has acknowledged")

@@ -39,26 +39,26 @@ class ReplicaConsistency(Rule):
             self._mended_errors[node] = node.expected_errors
 
     def after_iteration(self, node: Node) -> None:
-        diary = self.world.judge.files[node]
+        state_history = self.world.checker.files[node]
         lacks_a_command = node.expected_errors > self._mended_errors.get(node, 0)
-        if not node.process.loop.is_idle or node.is_loading or diary.is_replacing or lacks_a_command:
+        if not node.process.loop.is_idle or node.is_loading or state_history.is_replacing or lacks_a_command:
             return
         if (place := place_of(node)) is not None and place != self._places.get(node):
-            first, expected = self._first.setdefault(place, (node, diary.states[-1]))
+            first, expected = self._first.setdefault(place, (node, state_history.states[-1]))
             for item in self.world.clients.items:
-                theirs, own = expected.values.get(item), diary.values.get(item)
+                theirs, own = expected.values.get(item), state_history.values.get(item)
                 if theirs != own and self._has_slot(node, item):
                     both = f"{short(theirs)} and {short(own)}"
                     self.world.fail(f"{first} and {node} have {item} as {both} at the offset {place[1]}")
             is_shared = first.server.sharing is not None or node.server.sharing is not None
-            if expected.libraries != diary.states[-1].libraries and not is_shared:
+            if expected.libraries != state_history.states[-1].libraries and not is_shared:
                 self.world.fail(f"{first} and {node} have different functions at the offset {place[1]}")
         self._places[node] = place
 
     def _has_slot(self, node: Node, item: Item) -> bool:
         """Return whether the item belongs to the node's shard. Each node deletes other keys in its own time."""
-        owner = self.world.judge.owners.of.get(item.slot)
-        return owner is not None and self.world.judge.roles.are_of_one_shard(owner.node, node)
+        owner = self.world.checker.owners.of.get(item.slot)
+        return owner is not None and self.world.checker.roles.are_of_one_shard(owner.node, node)
 
     def confirmed(self, item: Item, node: Node, reply: Reply) -> None:
         if isinstance(reply, int) and node.claims(item.slot) and (value := item.value_on(node)) is not None:
@@ -72,7 +72,7 @@ class ReplicaConsistency(Rule):
 
         The reset empties the replica, while its acknowledgement can be under way.
         """
-        if self.world.judge.files[replica].values.get(item) == value:
+        if self.world.checker.files[replica].values.get(item) == value:
             return True
         if not replica.has_started or not replica.in_cluster or len(replica.state.nodes) > 1:
             return False

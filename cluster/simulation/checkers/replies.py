@@ -46,7 +46,7 @@ class Line:
 
 @attrs.define
 class Record:
-    """The judge's knowledge of one item."""
+    """The checker's knowledge of one item."""
 
     main: Line = attrs.field(factory=Line)
     sides: dict[Node, Line] = attrs.field(factory=dict)
@@ -73,7 +73,7 @@ class Attempt(NamedTuple):
 
 
 class Replies(Rule):
-    """The judge of the replies to all clients."""
+    """The checker of the replies to all clients."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -100,8 +100,8 @@ class Replies(Rule):
 
     def items_of_shard(self, node: Node) -> list[Item]:
         """Return the items whose rightful master is in the shard of this node."""
-        judge = self.world.judge
-        slots = [slot for slot, owner in judge.owners.of.items() if judge.roles.are_of_one_shard(owner.node, node)]
+        checker = self.world.checker
+        slots = [slot for slot, owner in checker.owners.of.items() if checker.roles.are_of_one_shard(owner.node, node)]
         return [item for item in self.world.clients.items if item.slot in slots]
 
     # -- reads ------------------------------------------------------------------------------------------
@@ -156,7 +156,7 @@ class Replies(Rule):
 
     def _report_commit(self, item: Item, node: Node, value: Value, sent_ms: int) -> None:
         if _waits_for_majority(item, node):
-            self.world.judge.committed(item, node, value, sent_ms)
+            self.world.checker.committed(item, node, value, sent_ms)
 
     # -- writes -----------------------------------------------------------------------------------------
 
@@ -192,7 +192,7 @@ class Replies(Rule):
             self._records[item].committed = committed
         else:
             self._report_commit(item, node, value, attempt.sent_ms)
-        self.world.judge.acknowledged(item, node, attempt.sent_ms)
+        self.world.checker.acknowledged(item, node, attempt.sent_ms)
 
     def _may_have_vanished(self, attempt: Attempt) -> bool:
         return attempt.before is not None and None in self._as_seen([attempt.before], attempt.node, attempt.sent_ms)
@@ -261,7 +261,7 @@ class Replies(Rule):
 
     def started(self, node: Node) -> None:
         """End the promises of a shard in which a majority, or a node of an ordinary shard, has lost writes."""
-        if not self.world.judge.files[node].is_whole:
+        if not self.world.checker.files[node].is_whole:
             self._forgetful.add(node)
             shard = self.world.shard_of(node)
             voters = max((len(other.shard.shard_config.members) for other in shard if other.is_durable), default=0)
@@ -279,7 +279,7 @@ class Replies(Rule):
         self._forgetful.clear()
         for item, record in self._records.items():
             record.before_takeover = None
-            if not self.world.judge.owners.of[item.slot].node.is_durable:
+            if not self.world.checker.owners.of[item.slot].node.is_durable:
                 self.end_promise(item)
 
 

@@ -1,4 +1,4 @@
-"""The base class of the judge's rules, with the events that a rule can hear."""
+"""The base class of the checker's rules, with the events that a rule can hear."""
 
 from __future__ import annotations
 

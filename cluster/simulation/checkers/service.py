@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 class Service(Rule):
-    """The judge of the writes that a master accepts although it is cut off or replaced."""
+    """The checker of the writes that a master accepts although it is cut off or replaced."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -38,18 +38,18 @@ class Service(Rule):
 
     def poll(self) -> None:
         for node in self.world.nodes:
-            is_judged = node.is_ready and node.in_cluster and node.state.myself.slot_count and not node.is_durable
-            is_partitioned = is_judged and not self.world.judge.reach.talks_to_majority(node)
-            if not is_partitioned or self.world.judge.reach.hears_majority(node):
+            is_checked = node.is_ready and node.in_cluster and node.state.myself.slot_count and not node.is_durable
+            is_partitioned = is_checked and not self.world.checker.reach.talks_to_majority(node)
+            if not is_partitioned or self.world.checker.reach.hears_majority(node):
                 self._unheard.discard(node)
-            if is_partitioned or (is_judged and self._can_hear_of_successor(node)):
+            if is_partitioned or (is_checked and self._can_hear_of_successor(node)):
                 self._warned_ms.setdefault(node, self.world.now_ms)
             else:
                 self._warned_ms.pop(node, None)
 
     def _can_hear_of_successor(self, node: Node) -> bool:
         world, myself = self.world, node.state.myself
-        lost = [slot for slot, owner in world.judge.owners.of.items() if owner.node is not node and myself.owns(slot)]
+        lost = [slot for slot, owner in world.checker.owners.of.items() if owner.node is not node and myself.owns(slot)]
         if not lost:
             return False
         peers = [other for other in world.nodes if other.is_awake and other.in_cluster]
@@ -72,14 +72,20 @@ class Service(Rule):
         late_ms = max(self.world.bus.late_ms.values(), default=0)
         # A master does not notice that it has stood still for less than a node timeout.
         unnoticed_ms = timeout_ms if node.resumed_ms > self._warned_ms[node] else 0
-        if warned_for_ms > timeout_ms * 3 // 2 + self.world.judge.reach.news_ms + late_ms + unnoticed_ms:
+        if warned_for_ms > timeout_ms * 3 // 2 + self.world.checker.reach.news_ms + late_ms + unnoticed_ms:
             self.world.fail(f"{node} accepts a write {warned_for_ms} ms after it was cut off or replaced")
 
     def _check_early_end(self, node: Node, slot: int, sent_ms: int) -> None:
-        judge = self.world.judge
-        successor, replaced_ms = judge.owners.of[slot]
-        suspected_ms = judge.failures.suspected_early_ms.get(node, 0)
-        was_elected = successor is not node and not judge.replies.had_takeover and not judge.roles.is_forced(successor)
-        if was_elected and self._warned_ms[node] < suspected_ms <= replaced_ms and not judge.reach.hears_majority(node):
-            if (late_ms := sent_ms - max(replaced_ms, node.resumed_ms)) > judge.reach.news_ms:
+        checker = self.world.checker
+        successor, replaced_ms = checker.owners.of[slot]
+        suspected_ms = checker.failures.suspected_early_ms.get(node, 0)
+        was_elected = (
+            successor is not node and not checker.replies.had_takeover and not checker.roles.is_forced(successor)
+        )
+        if (
+            was_elected
+            and self._warned_ms[node] < suspected_ms <= replaced_ms
+            and not checker.reach.hears_majority(node)
+        ):
+            if (late_ms := sent_ms - max(replaced_ms, node.resumed_ms)) > checker.reach.news_ms:
                 self.world.fail(f"{node} was replaced before the node timeout, and accepts a write {late_ms} ms later")

@@ -24,7 +24,7 @@ PASSWORD: Final = b"first"
 
 
 class Sharing(Rule):
-    """The judge of the shared records."""
+    """The checker of the shared records."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

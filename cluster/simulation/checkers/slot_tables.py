@@ -31,7 +31,7 @@ def _carries_out_grant(node: Node, slot: int) -> bool:
 
 
 class SlotTables(Rule):
-    """The judge of changes in the tables, for the slots in use."""
+    """The checker of changes in the tables, for the slots in use."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -75,7 +75,7 @@ class SlotTables(Rule):
 
     def _keeps(self, record: Record, slot: int) -> bool:
         """Return whether this is the rightful master of a slot, and has not given the slot up."""
-        owner = self.world.judge.owners.of.get(slot)
+        owner = self.world.checker.owners.of.get(slot)
         if owner is None or not owner.node.in_cluster or owner.node.node_id != record.node_id:
             return False
         return owner.node.state.myself.owns(slot)

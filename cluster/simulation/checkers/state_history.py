@@ -1,7 +1,7 @@
 """The states that the data of one server has had, over all its processes.
 
-States      The judge looks after each pass, and one pass can run several writes. So the server may also have had a
-            state *on the way* between two that the diary lists. No state lies on the way to a loaded one.
+States      The checker looks after each pass, and one pass can run several writes. So the server may also have had a
+            state *on the way* between two that the state history lists. No state lies on the way to a loaded one.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def has_later_write(node: Node, counts: Versions) -> bool:
     return any(item.value_on(node) not in item.history[: counts.get(item, 1)] for item in node.world.clients.items)
 
 
-class Diary:
+class StateHistory:
     """The states of one server. The index of a state is its *page*."""
 
     def __init__(self, node: Node) -> None:

@@ -87,7 +87,7 @@ class End(NamedTuple):
 
 @attrs.define
 class Watch:
-    """The judge's notes on one process."""
+    """The checker's notes on one process."""
 
     has_old_hole: bool = False
     checked: object = None

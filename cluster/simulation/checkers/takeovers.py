@@ -86,7 +86,7 @@ class Takeovers(Rule):
 
     def _check_loss(self, holder: Node, successor: Node, event: str) -> None:
         """Fail if ``holder`` has a write that was committed before the takeover, and ``heir`` lacks it."""
-        replies = self.world.judge.replies
+        replies = self.world.checker.replies
         for item in replies.items_of_shard(holder):
             held = item.since(item.value_on(holder))
             owed = item.since(replies.committed_before_takeover(item))

@@ -1,4 +1,4 @@
-"""Values as the judge's messages show them."""
+"""Values as the checker's messages show them."""
 
 import reprlib
 from typing import Final

@@ -1,4 +1,4 @@
-"""The client of one item. In each turn it reads, writes on the same connection, and tells the judge every reply.
+"""The client of one item. In each turn it reads, writes on the same connection, and tells the checker every reply.
 
 Nodes       A client follows redirections, and asks Sentinels. Sometimes it goes to any node that takes itself for the
             master, so that it also uses a master that is cut off or was replaced.
@@ -54,7 +54,7 @@ class Client:
     """The only writer of one item."""
 
     def __init__(self, world: World, workload: Workload, item: Item) -> None:
-        self._world, self._judge, self._workload, self.item = world, world.judge.replies, workload, item
+        self._world, self._judge, self._workload, self.item = world, world.checker.replies, workload, item
         self._rng = Random(world.rng.getrandbits(64))
         self.read_ms = 0
         """The time at which the last successful read was sent."""
@@ -149,7 +149,7 @@ class Client:
 
         def on_outcome(outcome: Outcome) -> None:
             if isinstance(outcome, list):
-                self._world.judge.confirmed(self.item, master, outcome[0])
+                self._world.checker.confirmed(self.item, master, outcome[0])
             self._pause()
 
         self._send([list(self._workload.confirmation)], on_outcome, self._connections[self._node, self._port])

@@ -69,5 +69,5 @@ class Connection:
     def _end_pause(self) -> None:
         self._is_pausing = False
         if not self.is_open:
-            self._end.received.clear()  # The judge would take a late reply for one of the node's next process.
+            self._end.received.clear()  # The checker would take a late reply for one of the node's next process.
         self._read()

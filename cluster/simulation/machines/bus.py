@@ -1,4 +1,4 @@
-"""The cluster bus on the simulated network: shows its messages to the judge, and delays or doubles some of them."""
+"""The cluster bus on the simulated network: shows its messages to the checker, and delays or doubles some of them."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ class Bus:
 
     def _show(self, end: Endpoint, data: bytes) -> None:
         if end.port != BUS_PORT:
-            self._world.judge.on_data(end, data)
+            self._world.checker.on_data(end, data)
             if isinstance(end.host, Tool):
                 end.host.sends(end, data)
             return
@@ -88,7 +88,7 @@ class Bus:
             if kind < 0:
                 self._unfinished[end] = packet
             elif end.peer is not None and isinstance(end.host, Node) and isinstance(end.peer.host, Node):
-                end.host.judge.on_packet(end.host, end.peer.host, kind, packet)
+                end.host.checker.on_packet(end.host, end.peer.host, kind, packet)
 
     def _tamper(self, end: Endpoint, data: bytes) -> Iterator[tuple[bytes, int]]:
         if self.damages_snapshot_to and end.peer and end.peer.host.ip in self.damages_snapshot_to and b"-bits" in data:

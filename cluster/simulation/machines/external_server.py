@@ -29,10 +29,10 @@ class Outsider(Node):
         if in_cluster and world.network.shown_source:  # Without a list of members, others would take that address.
             self.directives |= {"cluster_announce_ip": self.ip}
         self.disk.write(f"{DIR}/dump.rdb", snapshot)
-        self._deaf_judge = Rule(world)
+        self._disabled_checker = Rule(world)
         self.start()
         world.run_until(lambda: self.is_ready)
 
     @property
-    def judge(self) -> Rule:
-        return self._deaf_judge
+    def checker(self) -> Rule:
+        return self._disabled_checker

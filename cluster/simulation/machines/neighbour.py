@@ -22,9 +22,9 @@ class Neighbour(Node):
         self.directives = dict(twin.directives)
         self.names = dict.fromkeys((node.name for node in world.nodes), _NOWHERE)
         self.names |= {stale.name: stale.ip, twin.name: self.ip}
-        self._deaf_judge = Rule(world)
+        self._disabled_checker = Rule(world)
         self.start()
 
     @property
-    def judge(self) -> Rule:
-        return self._deaf_judge
+    def checker(self) -> Rule:
+        return self._disabled_checker

@@ -1,7 +1,7 @@
 """A machine that runs the real node, from its command line to its exit.
 
-Role        Writes the node's configuration, sends it commands, and shows its state and its log to the judge.
-Invariants  No step of the node stands here. The judge may read the node's objects at any time, and changes none.
+Role        Writes the node's configuration, sends it commands, and shows its state and its log to the checker.
+Invariants  No step of the node stands here. The checker may read the node's objects at any time, and changes none.
 """
 
 from __future__ import annotations
@@ -91,9 +91,9 @@ class Node(Host):
         self.disk.make_folder(DIR)
 
     @property
-    def judge(self) -> Rule:
-        """The judge that hears of this machine."""
-        return self.world.judge
+    def checker(self) -> Rule:
+        """The checker that hears of this machine."""
+        return self.world.checker
 
     # -- the process ----------------------------------------------------------------------------------
 
@@ -101,7 +101,7 @@ class Node(Host):
         """Start the process."""
         self._write_configuration()
         self.is_starting, self.has_started = True, False
-        self.judge.before_start(self)
+        self.checker.before_start(self)
         self.run(lambda: run_process(["redis-cluster-node", CONFIG_PATH, *self.arguments], self._take_server))
 
     def _write_configuration(self) -> None:
@@ -146,26 +146,26 @@ class Node(Host):
             self.world.trace(self.name, text)
         if text == READY:
             self.is_starting, self.has_started = False, True
-            self.judge.started(self)
-        self.judge.on_log(self, text)
+            self.checker.started(self)
+        self.checker.on_log(self, text)
 
     def process_waits(self) -> None:
         self.show_state()
         if self.server.statistics.internal_errors > self.expected_errors:
             self.world.fail(f"{self} reports an unexpected exception: {self.log[-1]}")
         if not self.is_starting:
-            self.judge.after_iteration(self)
+            self.checker.after_iteration(self)
         self.world.look_at_waits()
 
     def process_ends(self) -> None:
         super().process_ends()
         self.is_starting = self._owes_shutdown = False
         self.show_state()
-        self.judge.ended(self)
+        self.checker.ended(self)
 
     def cut_power(self) -> None:
         super().cut_power()
-        self.judge.lost_power(self)
+        self.checker.lost_power(self)
 
     # -- commands -------------------------------------------------------------------------------------
 

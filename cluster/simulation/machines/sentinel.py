@@ -19,7 +19,7 @@ SENTINEL_PORT: Final = 26379
 
 
 class Sentinel(Node):
-    """A machine with a Sentinel. It has no data, so the judge hears only of its log."""
+    """A machine with a Sentinel. It has no data, so the checker hears only of its log."""
 
     arguments = ("--sentinel",)
 
@@ -78,7 +78,7 @@ class Sentinel(Node):
         if level >= NOTICE:
             self.log.append(f"{self.world.now_ms} {text}")
             self.world.trace(self.name, text)
-        self.world.judge.on_sentinel_log(self, text)
+        self.world.checker.on_sentinel_log(self, text)
 
     def process_waits(self) -> None:
         self.show_state()

@@ -1,6 +1,6 @@
 """An operator who reads what ``check`` and ``doctor`` print, and does what they advise.
 
-Promise     The advice can be followed, and ends in a calm world. The judge checks that it loses nothing unannounced.
+Promise     The advice can be followed, and ends in a calm world. The checker checks that it loses nothing unannounced.
 """
 
 from __future__ import annotations

@@ -115,7 +115,7 @@ class Backup(Job):
 
     def _present_values(self, item: Item) -> list[Value]:
         """Return the item's value on its rightful master, and on others that take themselves for that."""
-        world, files = self.world, self.world.judge.files
+        world, files = self.world, self.world.checker.files
         holders = [owner_of(world, item.slot), *importers_of(world, item.slot)]
         whole = joined(item, [files[node].values.get(item) for node in holders])
         return [whole, *(files[node].values.get(item) for node in world.nodes if node.claims(item.slot))]

@@ -35,7 +35,7 @@ _CHANGES_MAX: Final = 2
 
 def owner_of(world: World, slot: int) -> Node:
     """Return the rightful master of a slot in use, which may be down."""
-    return world.judge.owners.of[slot].node
+    return world.checker.owners.of[slot].node
 
 
 def importers_of(world: World, slot: int) -> list[Node]:

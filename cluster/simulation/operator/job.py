@@ -52,7 +52,7 @@ class Job(abc.ABC):
     def slots_near(self, node: Node) -> list[int]:
         """Return the slots in use whose keys a step at this node can harm."""
         world = self.world
-        own = [slot for slot in world.slots if world.judge.roles.are_of_one_shard(owner_of(world, slot), node)]
+        own = [slot for slot in world.slots if world.checker.roles.are_of_one_shard(owner_of(world, slot), node)]
         return own or world.slots
 
     def watch(self) -> None:  # noqa: B027 - Most jobs need no look.
@@ -66,7 +66,7 @@ class Job(abc.ABC):
         return False
 
     def ended(self, *, has_succeeded: bool) -> None:  # noqa: B027 - Most jobs tell nothing.
-        """Tell the judge what a run has done, and check what it must have left alone."""
+        """Tell the checker what a run has done, and check what it must have left alone."""
 
     def missing(self, nodes: list[Node]) -> str:
         """Return the part of the command's effect that these nodes lack, or nothing."""

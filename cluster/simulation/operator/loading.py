@@ -5,7 +5,7 @@ Success     Each chosen item has exactly the value that the command's rule gives
             master and the linked replicas have that value. Only a window that opens later can take it away.
             A restore and an import wait for the replicas, so each item that they must change has arrived by their end.
 Failure     Each key of a chosen item has its own value or the new one, or is deleted if the command deletes. After
-            "Nothing was changed", it has its own. The judge lets no other item change in any case.
+            "Nothing was changed", it has its own. The checker lets no other item change in any case.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ def content_of(world: World, servers: Iterable[Node]) -> Content:
 
 def changes_in(world: World) -> object:
     """Return something cheap that differs after each change of an item or of an owner."""
-    return [world.judge.files[node].versions for node in world.nodes], dict(world.judge.owners.of)
+    return [world.checker.files[node].versions for node in world.nodes], dict(world.checker.owners.of)
 
 
 def _fed_by(master: Node) -> list[str]:
@@ -91,14 +91,14 @@ class Load(Job):
         """Return the values that the command may give an item."""
         world, rule = self.world, RULES[self.rule]
         pairs = itertools.product(
-            or_vanished(world, world.judge.replies.possible(item)), or_vanished(world, [self.content[item]])[::-1]
+            or_vanished(world, world.checker.replies.possible(item)), or_vanished(world, [self.content[item]])[::-1]
         )
         return _distinct(together(list(map(rule, keys_of(item, own), keys_of(item, new)))) for own, new in pairs)
 
     def _passes(self, item: Item) -> list[Value]:
         """Return the values that an item can have during the command, the final ones last."""
         finals = self._finals(item)
-        ends = [*self.world.judge.replies.possible(item), *[None] * (self.rule == "--replace"), *finals]
+        ends = [*self.world.checker.replies.possible(item), *[None] * (self.rule == "--replace"), *finals]
         choices = zip(*(keys_of(item, value) for value in ends), strict=True)
         mixes = [together(list(keys)) for keys in itertools.product(*map(_distinct, choices))]
         return [value for value in mixes if value not in finals] + finals
@@ -117,7 +117,7 @@ class Load(Job):
 
     def _is_due(self, item: Item) -> bool:
         world, new = self.world, self.content[item]
-        own = or_vanished(world, world.judge.replies.possible(item))
+        own = or_vanished(world, world.checker.replies.possible(item))
         return new is not None and not may_vanish(world, new) and not any(final in own for final in self._finals(item))
 
     def begin(self) -> None:
@@ -148,7 +148,7 @@ class Load(Job):
         if importers_of(world, item.slot):
             return values_in(world, [item])[item] in lasting
         return master.is_master and all(
-            world.judge.files[node].values.get(item) in lasting for node in (master, *linked)
+            world.checker.files[node].values.get(item) in lasting for node in (master, *linked)
         )
 
     def require_arrival(self, items: Iterable[Item], event: str) -> None:
@@ -159,10 +159,10 @@ class Load(Job):
 
     def _expect(self, item: Item) -> None:
         self.arrived.add(item)
-        self.world.judge.replies.expect(item, self._finals(item))
+        self.world.checker.replies.expect(item, self._finals(item))
 
     def ended(self, *, has_succeeded: bool) -> None:
-        world, replies = self.world, self.world.judge.replies
+        world, replies = self.world, self.world.checker.replies
         for item, values in self._on_the_way.items():
             if has_succeeded:
                 if item not in self.arrived:

@@ -181,7 +181,7 @@ class HandOver(Removal):
         return ("hand-over", self.contact(self._old, self._new), pair, *options) if is_begun else self._removal()
 
     def ended(self, *, has_succeeded: bool) -> None:
-        if has_succeeded and not self.world.judge.roles.are_of_one_shard(self._old, self._new):
+        if has_succeeded and not self.world.checker.roles.are_of_one_shard(self._old, self._new):
             self.world.fail(f"hand-over has succeeded, but {self._new} is not in the shard of {self._old}")
         super().ended(has_succeeded=has_succeeded)
 

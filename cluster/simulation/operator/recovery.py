@@ -80,7 +80,7 @@ def replace(world: World, nodes: list[Node]) -> None:
 
 def recover_and_return(world: World, nodes: list[Node], pause_ms: int) -> None:
     """Recover from one survivor. The fullest lost member then returns, and the operator tries to remove it."""
-    files, survivor = world.judge.files, nodes[0]
+    files, survivor = world.checker.files, nodes[0]
     world.run_until(lambda: survivor.is_ready)
     fullest, *others = sorted(world.names["lost"], key=lambda node: node.shard.position, reverse=True)
     known = {item: item.history[: files[survivor].versions.get(item, 0) + 1] for item in world.clients.items}
@@ -88,7 +88,7 @@ def recover_and_return(world: World, nodes: list[Node], pause_ms: int) -> None:
     replace(world, others)
     fullest.start()
     world.run_until(lambda: fullest.is_ready)
-    held = {item: item.value_on(fullest) for item in world.judge.replies.items_of_shard(survivor)}
+    held = {item: item.value_on(fullest) for item in world.checker.replies.items_of_shard(survivor)}
     sole = {item: value for item, value in held.items() if value not in known[item] and not may_vanish(world, value)}
     world.run(pause_ms)
     status = world.tool.call("del-node", contact(master_of(world, survivor)), fullest.node_id)

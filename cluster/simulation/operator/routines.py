@@ -80,7 +80,7 @@ class Shutdown(Job):
 
     def _require_roles(self) -> None:
         """Require the roles from before the run. As at any time, a spare replica may migrate to an orphaned master."""
-        roles, migrated_ms = self._present_roles(), self.world.judge.roles.migrated_ms
+        roles, migrated_ms = self._present_roles(), self.world.checker.roles.migrated_ms
         # A master that had a replica before the run is no orphan, unless the shutdown has made it one.
         had_replicas = {master for node, (master, _) in self._roles.items() if master is not node}
         migrants = [node for node in roles if migrated_ms.get(node, -1) >= self._began_ms and not node.is_master]

@@ -47,7 +47,7 @@ class Reshard(Job):
         return self._slots
 
     def _stayed(self) -> list[int]:
-        roles = self.world.judge.roles
+        roles = self.world.checker.roles
         return [slot for slot in self._slots if not roles.are_of_one_shard(owner_of(self.world, slot), self._target)]
 
     def words(self) -> Words:

@@ -85,7 +85,7 @@ def _opening_of_failure(recording: Recording, suspects: list[Suspect], failure: 
             return _opening_at(recording, suspect)
         last = recording.requests[-1:] or recording.events[-1:] or [None]
         return Opening(last[0], 2400, 600, "This is the end of the run. The recording has found no suspect.")
-    # The judge names its item. A suspect with another key has nothing to do with its finding.
+    # The checker names its item. A suspect with another key has nothing to do with its finding.
     named = [suspect for suspect in suspects if suspect.kind != "stale" and names_key(verdict.text, suspect.key)]
     if named:
         return _opening_at(recording, named[-1])

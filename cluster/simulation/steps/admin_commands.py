@@ -40,7 +40,7 @@ def slow_save(node: Node, duration_ms: int) -> None:
 
 
 def flush(world: World, nodes: list[Node], *options: str) -> None:
-    """Send FLUSHALL to masters while the clients wait. The judge takes it for a write of each item."""
+    """Send FLUSHALL to masters while the clients wait. The checker takes it for a write of each item."""
     with world.clients.stopped():
         for node in nodes:
             if any(map(node.serves, world.slots)):
@@ -48,16 +48,16 @@ def flush(world: World, nodes: list[Node], *options: str) -> None:
 
 
 def _flush(world: World, node: Node, options: tuple[str, ...]) -> None:
-    judge, answers = world.judge, list[Reply]()
-    attempts = [judge.replies.sent(item, node, [None], ()) for item in world.clients.items if node.claims(item.slot)]
+    checker, answers = world.checker, list[Reply]()
+    attempts = [checker.replies.sent(item, node, [None], ()) for item in world.clients.items if node.claims(item.slot)]
 
     def on_replies(replies: list[Reply]) -> None:
         answers.extend(replies)
         if replies[-1] == b"OK":
-            judge.files.flushed(node)
+            checker.files.flushed(node)
             for attempt in attempts:
                 if node.claims(attempt.item.slot):  # FLUSHALL waits for the switch of an atomic slot migration.
-                    judge.replies.acknowledged_write(attempt, None)
+                    checker.replies.acknowledged_write(attempt, None)
 
     connection = Connection(node, node.settings.port)
     connection.send([["CLIENT", "DURABLE", "ON"], ["FLUSHALL", *options]], on_replies)

@@ -35,7 +35,7 @@ def tear_file(node: Node, size_bytes: int) -> None:
 
 def copy_folder(node: Node) -> None:
     """Copy the node's files, as a snapshot of its volume does."""
-    node.world.judge.files.copied(node)
+    node.world.checker.files.copied(node)
     node.disk.make_folder(_COPY)
     node.disk.replace_files(_COPY, {_COPY + path: content for path, content in node.disk.files(DIR).items()})
 

@@ -27,15 +27,15 @@ _OTHER_DIR: Final = "/elsewhere"
 
 
 def switch(node: Node, mode: str) -> None:
-    """Send CONFIG SET durable-writes, and do not wait for the reply. The judge takes an OK as a promise."""
+    """Send CONFIG SET durable-writes, and do not wait for the reply. The checker takes an OK as a promise."""
     world = node.world
 
     def on_replies(replies: list[Reply]) -> None:
         world.trace(node.name, f"answers durable-writes {mode} with {replies[0]}")
-        world.judge.majorities.answered(node, mode, is_ok=replies == [b"OK"])
+        world.checker.majorities.answered(node, mode, is_ok=replies == [b"OK"])
 
     if node.is_ready and node.is_awake:
-        world.judge.majorities.ordered(node, mode)
+        world.checker.majorities.ordered(node, mode)
         node.request([["CONFIG", "SET", "durable-writes", mode]], on_replies)
         node.process.run_now()
 

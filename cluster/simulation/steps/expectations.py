@@ -1,4 +1,4 @@
-"""The checks that a fixed story makes at certain moments, beyond the rules of the judge."""
+"""The checks that a fixed story makes at certain moments, beyond the rules of the checker."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def expect_best_successor(world: World, nodes: list[Node]) -> None:
 def expect_no_loss(world: World, _nodes: list[Node]) -> None:
     """Heal the world, and fail if a write was lost in any window."""
     world.heal()
-    if lost := dict(+world.judge.replies.lost):
+    if lost := dict(+world.checker.replies.lost):
         world.fail(f"writes are lost in the windows {lost}")
 
 

@@ -62,7 +62,9 @@ def come_back(world: World, nodes: list[Node]) -> None:
 
 
 def read_files(world: World, _nodes: list[Node]) -> None:
-    """End a story: start each server alone, so that the judge checks what it loads, and then switch it off for good."""
+    """End a story: start each server alone, so that the checker checks what it loads, and then switch it off for
+    good.
+    """
     world.clients.is_reading = False
     for machine in world.machines:
         machine.kill()
@@ -92,7 +94,7 @@ def _crash_later(node: Node, calls: int, how: str = "") -> None:
 
 
 def _shift_clock(node: Node, shift_ms: int) -> None:
-    node.world.judge.poll()
+    node.world.checker.poll()
     node.unix_offset_ms += shift_ms
 
 

@@ -43,7 +43,7 @@ def follow_latest(world: World, _nodes: list[Node]) -> Iterator[Wait]:
     yield Wait(
         WAIT_MS_MAX, lambda: all(node.replication.state.failover is FailoverState.NONE for node in world.present)
     )
-    master = world.judge.owners.of[world.slots[0]].node
+    master = world.checker.owners.of[world.slots[0]].node
     _insist(master, "REPLICAOF", "NO", "ONE")
     for node in world.present:
         if node is not master:
@@ -70,7 +70,7 @@ def restore_snapshot(world: World, masters: list[Node], pause_ms: int, *options:
         master.start()
         world.calm_down()
         for item, value in values.items():
-            world.judge.replies.expect(item, [value])
+            world.checker.replies.expect(item, [value])
 
 
 def _put_in_place(node: Node, snapshot: bytes) -> None:

@@ -65,7 +65,7 @@ def delete_user(world: World, nodes: list[Node], number: int) -> Iterator[Wait]:
 
     def on_reply(node: Node, reply: Reply) -> None:
         if reply == 1 and node in members and node.settings.shares_users:
-            world.judge.sharing.deleted.add(name)
+            world.checker.sharing.deleted.add(name)
 
     yield _send(nodes, "ACL", "DELUSER", name, on_reply=on_reply)
 
@@ -73,14 +73,14 @@ def delete_user(world: World, nodes: list[Node], number: int) -> Iterator[Wait]:
 def load_library(world: World, nodes: list[Node], number: int) -> Iterator[Wait]:
     """Load or replace a library, with code that it has not had before."""
     code = library(f"library{number}", f"function{number}", world.now_ms).encode()
-    world.judge.libraries.sent(b"library%d" % number, code)
+    world.checker.libraries.sent(b"library%d" % number, code)
     yield _send(nodes, "FUNCTION", "LOAD", "REPLACE", code)
 
 
 def delete_library(world: World, nodes: list[Node], number: int) -> Iterator[Wait]:
     """Delete a library. The number 0 deletes all of them, with FUNCTION FLUSH."""
     for each in [number] if number else range(NAMES):
-        world.judge.libraries.sent(b"library%d" % each, None)
+        world.checker.libraries.sent(b"library%d" % each, None)
     yield _send(nodes, "FUNCTION", *(("DELETE", f"library{number}") if number else ("FLUSH",)))
 
 

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple, NoReturn
 
 from cluster.simulation import convergence
 from cluster.simulation.checkers.exits import Exits
-from cluster.simulation.checkers.invariant_checker import Judge
+from cluster.simulation.checkers.invariant_checker import InvariantChecker
 from cluster.simulation.checkers.roles import Roles
 from cluster.simulation.machines import topologies
 from cluster.simulation.machines.node import PLAIN_PORT, PORT, Configuration, Node
@@ -54,7 +54,7 @@ class RefusedSetup(ValueError):
     """The error for directives with which the servers do not start."""
 
 
-class _Bystander(Judge):
+class _Bystander(InvariantChecker):
     """A judge with only the rules that steps need. The others take time, and know only the world's own clients."""
 
     def __init__(self, world: World) -> None:
@@ -65,7 +65,7 @@ class _Bystander(Judge):
 class Servers(World):
     """The world of one run, without the application."""
 
-    judge_class = _Bystander
+    checker_class = _Bystander
 
     def __init__(self, seed: int, setup: Setup) -> None:
         super().__init__(seed)

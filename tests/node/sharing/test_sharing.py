@@ -56,7 +56,7 @@ def do(node: Node, *words: Word) -> Any:
 
 def until_equal(world: World) -> None:
     """Wait until all nodes have the same users and libraries."""
-    world.run_while(world.judge.sharing.unrest, limit_ms=5000)
+    world.run_while(world.checker.sharing.unrest, limit_ms=5000)
 
 
 def has_user(node: Node, name: bytes) -> bool:
@@ -246,7 +246,7 @@ def test_a_damaged_file_ends_the_start_with_the_remedy() -> None:
     node.kill()
     node.disk.write(USERS_FILE, b"[[")
 
-    world.judge.ended = Mock()  # type: ignore[method-assign]  # The exit is meant.
+    world.checker.ended = Mock()  # type: ignore[method-assign]  # The exit is meant.
 
     until_started(node)
 

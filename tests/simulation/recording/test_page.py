@@ -26,7 +26,7 @@ def test_failure_opens_at_the_suspect_that_it_names(failure: str, text: str, tmp
 
 
 @pytest.mark.parametrize(("verdict", "text"), [("orders differs", "RPUSH orders pear"), ("no calm", "no calm")])
-def test_failure_of_the_judge_opens_at_its_key_or_at_its_line(verdict: str, text: str, tmp_path: Path) -> None:
+def test_failure_of_the_checker_opens_at_its_key_or_at_its_line(verdict: str, text: str, tmp_path: Path) -> None:
     run = lose_two_writes()
     with pytest.raises(AssertionError) as failure:
         run.world.fail(verdict)
