@@ -12,7 +12,7 @@ import subprocess
 from collections import defaultdict
 
 from benchmarks.figures import Progress, Row, Section
-from benchmarks.idle_host import wait_for_calm
+from benchmarks.idle_host import wait_for_idle_host
 from benchmarks.throughput import CLIENTS, cpu_seconds
 from tests.support.servers import OurNode, RealValkey9, Server
 
@@ -63,7 +63,7 @@ def time_us(server: Server, request: list[str], pipeline: int, requests: int) ->
     """Return the server's CPU time for one request."""
     command = ["redis-benchmark", "-h", "127.0.0.1", "-p", str(server.port), "-c", str(CLIENTS), "-r", str(KEYS)]
     command += ["-n", str(requests), "-P", str(pipeline), "-q", *request]
-    wait_for_calm()
+    wait_for_idle_host()
     before = cpu_seconds(server)
     subprocess.run(command, capture_output=True, timeout=600, check=True)
     return (cpu_seconds(server) - before) / requests * 1e6

@@ -19,7 +19,7 @@ _STEAL: Final = 8
 """The place of the stolen time in the first line of /proc/stat."""
 
 
-def wait_for_calm() -> None:
+def wait_for_idle_host() -> None:
     """Return when little of the processor's time is stolen, or after GIVE_UP_S."""
     give_up = time.monotonic() + GIVE_UP_S
     while _stolen_share() > STOLEN_MAX and time.monotonic() < give_up:

@@ -10,7 +10,7 @@ from collections import defaultdict
 from pathlib import Path
 
 from benchmarks.figures import Progress, Row, Section, medians
-from benchmarks.idle_host import wait_for_calm
+from benchmarks.idle_host import wait_for_idle_host
 from tests.support.processes import Process
 from tests.support.servers import KINDS, Kind, Server
 from tests.support.waiting import eventually
@@ -106,7 +106,7 @@ def benchmark_table(server: Server, what: list[str], pipeline: int, requests: in
     """Return the lines of redis-benchmark --csv: test, rps, and latencies in milliseconds."""
     command = ["redis-benchmark", "-h", "127.0.0.1", "-p", str(server.port), "-c", str(CLIENTS)]
     command += ["-r", str(KEYS), "-n", str(requests), "-P", str(pipeline), "--csv", *what]
-    wait_for_calm()
+    wait_for_idle_host()
     done = subprocess.run(command, capture_output=True, text=True, timeout=600, check=True)
     table = done.stdout[done.stdout.index('"test"') :]
     lines = [line for line in csv.DictReader(io.StringIO(table)) if line["rps"]]

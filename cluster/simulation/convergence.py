@@ -1,4 +1,4 @@
-"""A calm world: all present machines run, serve, and agree. Each function returns what is still in the way."""
+"""A converged world: all present machines run, serve, and agree. Each function returns what is still in the way."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from cluster.simulation.world import World
 
 
-def unrest(world: World) -> str:
+def why_not_converged(world: World) -> str:
     """Return why the world is not calm, or nothing."""
     return "steps in the background go on" if world.scripts else unrest_of_machines(world)
 
@@ -32,7 +32,7 @@ def unrest_of_machines(world: World) -> str:
     views = [_view_of(node) for node in world.present if node.in_cluster]
     if any(view != views[0] for view in views):
         return "the nodes disagree about roles or slots"
-    return world.checker.unrest()
+    return world.checker.why_not_converged()
 
 
 def lag(world: World) -> str:

@@ -96,7 +96,7 @@ class World:
         self.scripts = 0
         """The number of lists of steps that run in the background."""
         self.remedy: Callable[[], None] | None = None
-        """The work of an operator who was called. It precedes the next wait for a calm world."""
+        """The work of an operator who was called. It precedes the next wait for a converged world."""
         self.bus = Bus(self)
         self.clients = Applications(self)
         self.checker = self.checker_class(self)
@@ -264,22 +264,24 @@ class World:
 
     def is_calm(self) -> bool:
         """Return whether all present machines run, serve, and agree."""
-        return not convergence.unrest(self)
+        return not convergence.why_not_converged(self)
 
-    def calm_down(self, limit_ms: int | None = None) -> int:
+    def converge(self, limit_ms: int | None = None) -> int:
         """Wait until the world is calm, and return the milliseconds."""
         if remedy := self.remedy:
             self.remedy = None
             remedy()
-        return self.run_while(lambda: convergence.unrest(self), limit_ms=limit_ms)
+        return self.run_while(lambda: convergence.why_not_converged(self), limit_ms=limit_ms)
 
     def check(self) -> None:
-        """Require a calm world that shows every item to its client. All windows of loss close then."""
-        self.calm_down()
+        """Require a converged world that shows every item to its client. All windows of loss close then."""
+        self.converge()
         self.checker.calmed()
         with self.clients.resting():
             self.run_while(
-                lambda: convergence.unrest(self) or convergence.lag(self) or convergence.pending_deletion(self)
+                lambda: (
+                    convergence.why_not_converged(self) or convergence.lag(self) or convergence.pending_deletion(self)
+                )
             )
             self.checker.at_rest()
 

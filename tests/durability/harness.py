@@ -180,7 +180,7 @@ class ShardHarness:
 
     def settle(self) -> None:
         """Advance the clocks until the world is calm, and all nodes know that all of their stream is committed."""
-        self.world.calm_down(30 * TIMEOUT_MS)
+        self.world.converge(30 * TIMEOUT_MS)
         commits = [node.durability.commits for node in self.nodes]
         self.until(lambda: all(one.committed == one.needed_index() for one in commits))
 

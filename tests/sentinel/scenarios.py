@@ -58,7 +58,7 @@ def started(
         replica.directives["replica_priority"] = priority
     for node in world.nodes:
         node.start()
-    world.calm_down()
+    world.converge()
     write(master)
     topologies.start_sentinels(world, sentinels, options, periods)
     return world

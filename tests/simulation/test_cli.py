@@ -164,7 +164,7 @@ def test_a_shutdown_that_makes_a_replica_migrate_to_a_master_that_had_one_is_fou
     shutdown, replica, master = Shutdown(world), world.nodes[3], world.nodes[1]
     replica.command("CLUSTER", "REPLICATE", master.node_id)
     world.checker.roles.migrated_ms[replica] = world.now_ms
-    world.calm_down()
+    world.converge()
 
     with pytest.raises(AssertionError, match="before shutdown, and are"):
         shutdown._require_roles()

@@ -49,7 +49,7 @@ def test_the_operator_chooses_the_next_master_of_a_large_shard(members: str, is_
         successor.command("CLUSTER", "FAILOVER", *["FORCE"] * is_forced)
         perform(world, f"expect-commits {successor} {600 if is_forced else 250}")
         assert successor.shard.term == term + 1
-        world.calm_down(5000)
+        world.converge(5000)
 
 
 def test_a_candidate_with_only_the_vote_of_its_master_asks_again_once_a_tick() -> None:

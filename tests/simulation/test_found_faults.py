@@ -186,7 +186,7 @@ def test_flushed_keys_stay_deleted_if_a_power_cut_follows_the_rewrite(preamble: 
 def test_a_durable_master_syncs_the_saved_position_of_the_pass_in_which_it_shuts_down() -> None:
     """The write gets its mark at the end of the pass, which follows the sync of the shutdown."""
     world = given_cluster(1, 2, durable_writes="yes", appendonly=True, appendfsync="everysec")
-    world.calm_down()
+    world.converge()
     master = world.nodes[0]
 
     master.request([["SET", "key", "value"], ["SHUTDOWN", "NOW"]], lambda _replies: None)
@@ -200,7 +200,7 @@ def test_a_durable_master_syncs_the_saved_position_of_the_pass_in_which_it_shuts
 def test_the_passes_that_send_the_last_replies_append_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     """These passes follow the last sync, and the digest for nodes.conf. Here each pass has another saved position."""
     world = given_cluster(1, 2, durable_writes="yes", appendonly=True, appendfsync="everysec")
-    world.calm_down()
+    world.converge()
     master, numbers = world.nodes[0], itertools.count()
     monkeypatch.setattr(master.server.durable.engine.files, "saved_position", lambda: f"changing{next(numbers)}")
 
@@ -214,7 +214,7 @@ def test_the_passes_that_send_the_last_replies_append_nothing(monkeypatch: pytes
 
 def test_no_save_point_follows_a_shutdown_in_the_same_round_of_the_cron() -> None:
     world = given_cluster(1, 0, save="", shutdown_on_sigterm="nosave now")
-    world.calm_down()
+    world.converge()
     node = world.nodes[0]
     node.command("SET", "key", "value")
     server = node.server

@@ -124,7 +124,7 @@ def test_a_durable_shard_tells_silence_from_a_restart_and_from_a_master_without_
     world = cluster.world
 
     def master() -> Node:
-        world.calm_down()
+        world.converge()
         world.run(1200)  # The account of the last election is in its file by then.
         return next(node for node in world.nodes if node.shard.leads)
 

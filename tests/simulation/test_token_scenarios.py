@@ -76,7 +76,7 @@ def test_rolling_restarts_introduce_or_change_the_token(is_durable: bool, first:
     for value in STEPS[first : first + 2]:
         for node in world.nodes:
             perform(world, f"set {node} cluster-token {value}; stop {node}; start {node}")
-            world.calm_down()
+            world.converge()
             assert node.settings.cluster_token == tuple(value.encode().split())
             world.run(300)
     world.check()

@@ -48,7 +48,7 @@ def create_cluster(world: World, masters: int, replicas_each: int) -> None:
     world.run_until(lambda: all(other.node_id in node.state.nodes for node in nodes for other in nodes))
     for index, node in enumerate(nodes[masters:]):
         node.command("CLUSTER", "REPLICATE", nodes[index % masters].node_id)
-    world.calm_down()
+    world.converge()
 
 
 def replica_of(world: World, master: Node) -> Node:

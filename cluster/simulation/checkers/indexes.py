@@ -108,7 +108,7 @@ class Indexes(Rule):
 
     # -- queries ----------------------------------------------------------------------------------------
 
-    def unrest(self) -> str:
+    def why_not_converged(self) -> str:
         lists = {tuple(_indexes_of(node)) for node in self.world.present}
         return f"the nodes have different indexes: {sorted(lists)}" if len(lists) > 1 else ""
 

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from cluster.simulation.world import World
 
 POLL_MS: Final = 50
-_EVENTS: Final = [name for name in vars(Rule) if not name.startswith("_") and name != "unrest"]
+_EVENTS: Final = [name for name in vars(Rule) if not name.startswith("_") and name != "why_not_converged"]
 
 
 class InvariantChecker(Rule):
@@ -78,8 +78,8 @@ class InvariantChecker(Rule):
         for event in _EVENTS:
             setattr(self, event, _to_all([getattr(rule, event) for rule in self._rules if event in vars(type(rule))]))
 
-    def unrest(self) -> str:
-        return next(filter(None, (rule.unrest() for rule in self._rules)), "")
+    def why_not_converged(self) -> str:
+        return next(filter(None, (rule.why_not_converged() for rule in self._rules)), "")
 
     def _poll_again(self) -> None:
         self.poll()

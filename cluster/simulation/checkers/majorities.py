@@ -82,7 +82,7 @@ class Majorities(Rule):
             if self.world.checker.roles.are_of_one_shard(promiser, node):
                 self._check_mode(node, mode)
 
-    def unrest(self) -> str:
+    def why_not_converged(self) -> str:
         return "CONFIG SET durable-writes has no reply" if self._open_orders else ""
 
     def calmed(self) -> None:

@@ -47,7 +47,7 @@ class Members(Rule):
                 if other.has_started and other.key_count and other.disk.read(NODES_CONF):
                     self.world.fail(f"{node} takes slots without their keys, although {other} has keys")
 
-    def unrest(self) -> str:
+    def why_not_converged(self) -> str:
         return next(filter(None, (self._trouble_of(node) for node in self.world.present if node in self._lists)), "")
 
     def _trouble_of(self, node: Node) -> str:

@@ -122,7 +122,7 @@ class Owners(Rule):
                     self.world.checker.replies.adopt_side_line(item, node, window)
                 self._open_at_start(window, node)
 
-    def unrest(self) -> str:
+    def why_not_converged(self) -> str:
         return next((f"{node} has started without keys, and no replica has taken over" for node in self._emptied), "")
 
     # -- claims -----------------------------------------------------------------------------------------

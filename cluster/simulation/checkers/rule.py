@@ -70,7 +70,7 @@ class Rule:
     def poll(self) -> None:
         """Look at the world: every 50 ms, and before the network is mended."""
 
-    def unrest(self) -> str:
+    def why_not_converged(self) -> str:
         """Return why the world is not calm yet, beyond the reasons of convergence.py."""
         return ""
 

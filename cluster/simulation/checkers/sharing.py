@@ -36,7 +36,7 @@ class Sharing(Rule):
             files = [decode_file(other.disk.read(USERS_FILE) or b"[]") for other in self.world.nodes]
             self.deleted &= {name for file in files for name, record in file.items() if record.version.generation > 1}
 
-    def unrest(self) -> str:
+    def why_not_converged(self) -> str:
         states: dict[str, set[object]] = defaultdict(set)
         for node in self.world.present:
             if not node.is_ready or (sharing := node.server.sharing) is None:

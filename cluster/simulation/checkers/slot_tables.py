@@ -80,7 +80,7 @@ class SlotTables(Rule):
             return False
         return owner.node.state.myself.owns(slot)
 
-    def unrest(self) -> str:
+    def why_not_converged(self) -> str:
         masters = [node for node in self.world.present if node.in_cluster and node.state.myself.slot_count]
         epochs = [node.state.myself.config_epoch for node in masters]
         return f"two of {masters} share a config epoch: {epochs}" if len(set(epochs)) < len(epochs) else ""

@@ -1,4 +1,4 @@
-"""The beginnings of a world: a cluster, a master with replicas, Sentinels. Each function ends in a calm world."""
+"""The beginnings of a world: a cluster, a master with replicas, Sentinels. Each function ends in a converged world."""
 
 from __future__ import annotations
 
@@ -86,4 +86,4 @@ def start_sentinels(world: World, count: int, options: dict[str, int], periods: 
 
 
 def _settle(world: World) -> None:
-    world.run_while(lambda: convergence.unrest(world) or convergence.lag(world), limit_ms=120_000)
+    world.run_while(lambda: convergence.why_not_converged(world) or convergence.lag(world), limit_ms=120_000)

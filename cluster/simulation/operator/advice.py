@@ -1,6 +1,7 @@
 """An operator who reads what ``check`` and ``doctor`` print, and does what they advise.
 
-Promise     The advice can be followed, and ends in a calm world. The checker checks that it loses nothing unannounced.
+Promise     The advice can be followed, and ends in a converged world. The checker checks that it loses nothing
+            unannounced.
 """
 
 from __future__ import annotations
@@ -120,7 +121,7 @@ def follow_advice(world: World) -> bool:
 
 def _calms_down_soon(world: World) -> bool:
     end_ms = world.now_ms + SOON_MS + 2 * int(world.settings["cluster_node_timeout"]) + 2 * world.load_ms
-    while convergence.unrest(world) and world.now_ms < end_ms:
+    while convergence.why_not_converged(world) and world.now_ms < end_ms:
         world.run(POLL_MS)
     return world.is_calm()
 
@@ -142,7 +143,7 @@ def take_advice(world: World, _nodes: list[Node]) -> None:
 
 
 def call_operator(world: World, _nodes: list[Node]) -> None:
-    """Let the next wait for a calm world begin with that advice. A blow can take this step in the background."""
+    """Let the next wait for a converged world begin with that advice. A blow can take this step in the background."""
     world.remedy = lambda: repair(world)
 
 

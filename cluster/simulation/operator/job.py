@@ -62,7 +62,7 @@ class Job(abc.ABC):
         return self.tool.status == 0
 
     def is_rightly_refused(self) -> bool:
-        """Return whether the manual lets the command fail in this calm world."""
+        """Return whether the manual lets the command fail in this converged world."""
         return False
 
     def ended(self, *, has_succeeded: bool) -> None:  # noqa: B027 - Most jobs tell nothing.
@@ -87,7 +87,10 @@ class Job(abc.ABC):
     # -- the course of a job ----------------------------------------------------------------------------
 
     def carry_out(self) -> None:
-        """Run the command, and again if blows have come between. Fail unless its effect is there in a calm world."""
+        """Run the command, and again if blows have come between.
+
+        Fail unless its effect is there in a converged world.
+        """
         world = self.world
         remove_ghosts(world)
         self.is_troubled = world.scripts > 0
@@ -101,7 +104,7 @@ class Job(abc.ABC):
                 has_succeeded = self.run()
         if not has_succeeded and not self.is_rightly_refused():
             world.fail(f"the tool fails without a fault: {self.tool.lines[-3:]}")
-        world.calm_down()
+        world.converge()
         if has_succeeded:
             self._require_effect(world.present)
             self.require_ballast()

@@ -109,7 +109,7 @@ class Load(Job):
             has_succeeded = super().run()
             if self.is_troubled:
                 self.world.end_faults()
-                self.world.calm_down()
+                self.world.converge()
         return has_succeeded
 
     def before_step(self, node: Node, request: bytes) -> None:

@@ -34,7 +34,10 @@ def _knowers(nodes: list[Node], node_id: str) -> list[Node]:
 
 
 class Change(Job):
-    """A job with *guests*: nodes that join or leave. A failed run leaves them halfway, and no calm world needs them."""
+    """A job with *guests*: nodes that join or leave.
+
+    A failed run leaves them halfway, and no converged world needs them.
+    """
 
     def __init__(self, world: World, *guests: Node) -> None:
         super().__init__(world)
@@ -149,10 +152,10 @@ class DelNode(Removal):
         if _has_slots(old) and successors and "--move-slots" not in self._options:
             successors[0].order("CLUSTER", "FAILOVER")
             if self.is_troubled:  # The replica may be down, or the failover may time out. An operator then retries.
-                world.run_while(lambda: convergence.unrest(world))
+                world.run_while(lambda: convergence.why_not_converged(world))
                 if _has_slots(old):
                     successors[0].order("CLUSTER", "FAILOVER")
-            world.run_while(lambda: _has_slots(old) or convergence.unrest(world), f"{old} is no replica")
+            world.run_while(lambda: _has_slots(old) or convergence.why_not_converged(world), f"{old} is no replica")
         return self._removal(*self._options)
 
     def has_succeeded(self) -> bool:
@@ -272,7 +275,7 @@ def create(world: World, _nodes: list[Node], count: int, replicas: int) -> None:
         world.fail(f"create fails: {world.tool.lines[-3:]}")
     if unserved := [slot for slot in world.slots if world.owner_of(slot) is None]:
         world.fail(f"create has succeeded, but no master serves the slots {unserved}")
-    world.run_while(lambda: convergence.unrest(world) or convergence.lag(world))
+    world.run_while(lambda: convergence.why_not_converged(world) or convergence.lag(world))
 
 
 STEPS: Final[Steps] = {

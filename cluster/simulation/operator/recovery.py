@@ -149,7 +149,7 @@ def write_back(world: World, nodes: list[Node], pause_ms: int) -> None:
         successor = owner_of(world, items[0].slot)
         lost, inherited = ({item: item.value_on(node) for item in items} for node in (former, successor))
         world.mend_network()
-        world.calm_down()
+        world.converge()
     world.run(pause_ms)
     for _ in range(2):
         WriteBack(world, former, lost, inherited).carry_out()

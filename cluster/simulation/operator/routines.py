@@ -75,7 +75,7 @@ class Shutdown(Job):
             node.start_when_down()
             world.run(world.rng.choice((0, 100)))
         if not self.is_troubled:
-            world.calm_down()
+            world.converge()
             self._require_roles()
 
     def _require_roles(self) -> None:

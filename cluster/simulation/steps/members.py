@@ -36,7 +36,7 @@ def form(world: World, _nodes: list[Node], count: int, replicas: int) -> None:
     list_members(world, [], count, replicas)
     for node in world.nodes:
         node.start_when_down()
-    world.run_while(lambda: convergence.unrest(world) or convergence.lag(world))
+    world.run_while(lambda: convergence.why_not_converged(world) or convergence.lag(world))
 
 
 def zones(world: World, _nodes: list[Node], count: int) -> None:
@@ -57,7 +57,7 @@ def expect_whole(world: World, _nodes: list[Node], within_ms: int | None = None)
                 return f"{node} is in the shard {shard}, with {len(node.state.durable_members)} durable members"
         return ""
 
-    world.run_while(lambda: convergence.unrest(world) or gap(), limit_ms=within_ms)
+    world.run_while(lambda: convergence.why_not_converged(world) or gap(), limit_ms=within_ms)
 
 
 def new_address(world: World, nodes: list[Node], stale_ms: int = 0) -> None:

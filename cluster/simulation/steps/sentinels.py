@@ -68,7 +68,7 @@ def restore_snapshot(world: World, masters: list[Node], pause_ms: int, *options:
         _put_in_place(master, backup)
         yield Wait(pause_ms)
         master.start()
-        world.calm_down()
+        world.converge()
         for item, value in values.items():
             world.checker.replies.expect(item, [value])
 

@@ -1,4 +1,4 @@
-"""The table of chores: what an operator does. A chore begins in a calm world, and the faults come meanwhile."""
+"""The table of chores: what an operator does. A chore begins in a converged world, and the faults come meanwhile."""
 
 from __future__ import annotations
 

@@ -26,7 +26,7 @@ class Provider:
         self._seen_ms = world.now_ms
         self._look()
 
-    def unrest(self) -> str:
+    def why_not_converged(self) -> str:
         """Return why the last failover is not over, or nothing."""
         is_changing = self._untold or not self.master.is_master or _hands_over(self.master)
         return "the servers have not got their new roles" if is_changing else ""

@@ -15,7 +15,7 @@ from cluster.simulation.machines.sentinel import SENTINEL_PORT
 from cluster.simulation.testing.provider import Provider
 from cluster.simulation.world import World
 
-CALM_MS_MAX: Final = 120_000
+CONVERGENCE_MS_MAX: Final = 120_000
 _CATCH_UP_MS_MAX: Final = 2000
 """The wait for the replicas has a limit, because workers may write all the time."""
 _BLAME: Final = "\nThis is a fault of Hashslot, and not of the application."
@@ -105,7 +105,8 @@ class Servers(World):
         """Let the faults run to their end, and wait until the servers are calm."""
         self.end_faults()
         self.run_while(
-            lambda: convergence.unrest(self) or (self.provider and self.provider.unrest()), limit_ms=CALM_MS_MAX
+            lambda: convergence.why_not_converged(self) or (self.provider and self.provider.why_not_converged()),
+            limit_ms=CONVERGENCE_MS_MAX,
         )
         end_ms = self.now_ms + _CATCH_UP_MS_MAX
         self.run_while(lambda: self.now_ms < end_ms and convergence.lag(self))

@@ -56,7 +56,7 @@ def do(node: Node, *words: Word) -> Any:
 
 def until_equal(world: World) -> None:
     """Wait until all nodes have the same users and libraries."""
-    world.run_while(world.checker.sharing.unrest, limit_ms=5000)
+    world.run_while(world.checker.sharing.why_not_converged, limit_ms=5000)
 
 
 def has_user(node: Node, name: bytes) -> bool:
