@@ -1,8 +1,8 @@
 """The story that a seed draws from the four tables.
 
-Story       A set-up and some workloads, then *episodes*. An episode is one or two chores, the faults that meet them,
-            and the step ``heal``. Each seed has few rows, so that those act often (swarm testing).
-Leads       Consecutive seeds take the chores in turn, and also the faults. The set-up must fit these two *leads*,
+Story       A set-up and some workloads, then *episodes*. An episode is one or two operations, the faults that meet
+            them, and the step ``heal``. Each seed has few rows, so that those act often (swarm testing).
+Leads       Consecutive seeds take the operations in turn, and also the faults. The set-up must fit these two *leads*,
             so that a row with rare needs gets its tries too. Each of the first two episodes has one of them.
 Ending      A wrong file shows only at a start. So all servers crash at the end, and the checker reads their files.
 Scenarios   ``only`` names rows. From a table in which it names some, a seed draws no others. Named options are on.
@@ -20,24 +20,24 @@ from typing import Final, NamedTuple, Protocol
 from cluster.compat.table import REDIS_7_0
 from cluster.simulation.story import steps_in
 from cluster.simulation.tables.faults import FAULTS
-from cluster.simulation.tables.operations import CHORES
-from cluster.simulation.tables.row import ANY_VICTIM, Chore, Fault, is_met
+from cluster.simulation.tables.operations import OPERATIONS
+from cluster.simulation.tables.row import ANY_VICTIM, Fault, Operation, is_met
 from cluster.simulation.tables.setups import FILES, OPTIONS, SHAPES, cluster_of
 from cluster.simulation.tables.workloads import WORKLOADS
 
 FAULTS_AT_ONCE: Final = (0, 1, 1, 1, 1, 1, 2, 2)
 """An episode takes one of these numbers of faults, unless its scenario has others."""
-_CHORES_AT_ONCE: Final = (1, 1, 1, 1, 1, 1, 2)
-"""A second chore meets only the absences, and the traces of the first."""
+_OPERATIONS_AT_ONCE: Final = (1, 1, 1, 1, 1, 1, 2)
+"""A second operation meets only the absences, and the traces of the first."""
 _DURATIONS: Final = "20|20|300|1200|2500"
 """A blow ends before the crash timeout, before the node timeout, or after a failover."""
 _TRIES: Final = 2000
 _SETUP_TRIES: Final = 100
-_CHORE_STRIDE: Final = (math.sqrt(5) - 1) / 2
+_OPERATION_STRIDE: Final = (math.sqrt(5) - 1) / 2
 _FAULT_STRIDE: Final = math.sqrt(2) - 1
 """The shares of a table by which each seed goes on. Their multiples spread evenly, and do not repeat a pair."""
 _BUSY_SHARE: Final = 0.3
-"""The share of chores by hand that begin while servers save or rewrite."""
+"""The share of operations by hand that begin while servers save or rewrite."""
 _NEARBY_SHARE: Final = 0.6
 """The share of further blows that hit the shard of the first one, if their row allows any node."""
 _ENDING: Final = (
@@ -91,7 +91,7 @@ class _Draw:
         ends = list(itertools.accumulate(math.sqrt(table[name].weight or 1) for name in names))
         return names[bisect.bisect_left(ends, place * ends[-1])]
 
-    def setup_for(self, leads: Sequence[Chore | Fault], nodes: int | None) -> list[str]:
+    def setup_for(self, leads: Sequence[Operation | Fault], nodes: int | None) -> list[str]:
         """Return a set-up that suits all leads. If no try finds one, prefer the earlier leads."""
         common, tries = self.given, []
         for _ in range(_SETUP_TRIES):
@@ -108,7 +108,7 @@ class _Draw:
         """Return whether the set-up meets each need of a row, or allows another row that does."""
 
         def can_be_given(need: str) -> bool:
-            rows: list[Chore | Fault] = [*CHORES.values(), *FAULTS.values()]
+            rows: list[Operation | Fault] = [*OPERATIONS.values(), *FAULTS.values()]
             return any(need in other.gives.split() and is_met(other.needs, self.given) for other in rows)
 
         return all(is_met(need, self.given) or can_be_given(need) for need in row.needs.split())
@@ -138,66 +138,68 @@ class _Draw:
             f"clients {' '.join(workloads)}",
         ]
 
-    def episode(self, faults_at_once: Sequence[int], chore: str = "", fault: str = "") -> list[str]:
-        """Return the steps of chores and faults that fit the set-up and each other, or none if no try finds such.
+    def episode(self, faults_at_once: Sequence[int], operation: str = "", fault: str = "") -> list[str]:
+        """Return the steps of operations and faults that fit the set-up and each other, or none if no try finds such.
 
-        The first half of the tries have the named chore and fault.
+        The first half of the tries have the named operation and fault.
         """
-        all_chores, all_faults = (
-            [name for name in self.candidates(table) if self._suits(table[name])] for table in (CHORES, FAULTS)
+        all_operations, all_faults = (
+            [name for name in self.candidates(table) if self._suits(table[name])] for table in (OPERATIONS, FAULTS)
         )
-        for number in range(_TRIES if all_chores else 0):
+        for number in range(_TRIES if all_operations else 0):
             count = self.rng.choice(faults_at_once) if all_faults else 0
-            chores = [self.choose(CHORES, all_chores) for _ in range(self.rng.choice(_CHORES_AT_ONCE))]
+            operations = [self.choose(OPERATIONS, all_operations) for _ in range(self.rng.choice(_OPERATIONS_AT_ONCE))]
             faults = [self.choose(FAULTS, all_faults) for _ in range(count)]
             if number < _TRIES // 2:
-                chores[:1] = [chore] if chore in all_chores else chores[:1]
+                operations[:1] = [operation] if operation in all_operations else operations[:1]
                 faults[:1] = [fault] if fault in all_faults else faults[:1]
-            rows: list[Chore | Fault] = [*map(CHORES.__getitem__, chores), *map(FAULTS.__getitem__, faults)]
-            if self._fit_together([*chores, *faults], rows):
-                return self._steps_of([CHORES[name] for name in chores], [FAULTS[name] for name in faults])
+            rows: list[Operation | Fault] = [*map(OPERATIONS.__getitem__, operations), *map(FAULTS.__getitem__, faults)]
+            if self._fit_together([*operations, *faults], rows):
+                return self._steps_of([OPERATIONS[name] for name in operations], [FAULTS[name] for name in faults])
         return []
 
-    def _fit_together(self, names: list[str], rows: list[Chore | Fault]) -> bool:
+    def _fit_together(self, names: list[str], rows: list[Operation | Fault]) -> bool:
         """Return whether the set-up and the other rows meet the needs of each row. So a row can forbid its double."""
         words = [[name, *row.gives.split()] for name, row in zip(names, rows, strict=True)]
         return all(
             is_met(row.needs, self.given.union(*words[:place], *words[place + 1 :])) for place, row in enumerate(rows)
         )
 
-    def _steps_of(self, chores: list[Chore], faults: list[Fault]) -> list[str]:
-        """Return the steps of an episode. Blows run in the background of the first chore; absences enclose all chores.
+    def _steps_of(self, operations: list[Operation], faults: list[Fault]) -> list[str]:
+        """Return the steps of an episode.
+
+        Blows run in the background of the first operation; absences enclose all operations.
 
         The machine that a row calls ``{x}`` gets the name ``x0`` for the first fault, ``x1`` for the second, and so on.
         """
-        before, blows, after = ["hurry 200; wait 150..300", chores[0].before], [], []
+        before, disruptive_faults, after = ["hurry 200; wait 150..300", operations[0].before], [], []
         mates = [fault for fault in faults if "mate" in fault.gives.split()]
         for number, fault in enumerate(fault for fault in faults if "mate" not in fault.gives.split()):
             name = f"x{number}"
             is_nearby = number > 0 and fault.victim == ANY_VICTIM and self.rng.random() < _NEARBY_SHARE
             naming = f"name {'master-of-x0|replica-of-x0' if is_nearby else fault.victim} ={{x}}"
             if {"blow", "tool-blow"}.intersection(fault.gives.split()):
-                moment = chores[0].moments if self.rng.random() < 0.7 else ""
+                moment = operations[0].moments if self.rng.random() < 0.7 else ""
                 moment = moment or "wait 0..100|0..600; hurry 30 10; wait 2..20"
                 text = f"{moment}; {fault.begin}; wait {_DURATIONS}; {fault.end}".format(x=name)
                 if mates and "blow" in fault.gives.split():
                     text = _beside(mates.pop(), name, text)
-                blows.append(f"meanwhile {naming.format(x=name)}, {', '.join(steps_in(text))}")
+                disruptive_faults.append(f"meanwhile {naming.format(x=name)}, {', '.join(steps_in(text))}")
             else:
                 before.append(f"{naming}; {fault.begin}".format(x=name))
                 after.append(fault.end.format(x=name))
-        if "durable" in self.given and len(faults) + (CHORES["full-copy"] in chores) > 1:
+        if "durable" in self.given and len(faults) + (OPERATIONS["full-copy"] in operations) > 1:
             before.append("call-operator")  # A majority may lose its data. The shard then waits for a TAKEOVER.
-        if "files" in self.given and "tool" not in chores[0].gives.split() and self.rng.random() < _BUSY_SHARE:
+        if "files" in self.given and "tool" not in operations[0].gives.split() and self.rng.random() < _BUSY_SHARE:
             before.append("slow-save masters|nodes 100|400")
-        others = (f"heal; {chore.before}; {chore.steps}" for chore in chores[1:])
-        return [*before, *blows, chores[0].steps, *others, *after, "heal"]
+        others = (f"heal; {operation.before}; {operation.steps}" for operation in operations[1:])
+        return [*before, *disruptive_faults, operations[0].steps, *others, *after, "heal"]
 
 
-def _beside(mate: Fault, victim: str, blow: str) -> str:
+def _beside(mate: Fault, victim: str, disruptive_fault: str) -> str:
     """Return the steps of a blow, inside those of a fault that hits another node of the victim's shard."""
     begin, end = (steps.format(x="mate") for steps in (mate.begin, mate.end))
-    return f"name {mate.victim.format(x=victim)} =mate; {begin}; {blow}; {end}"
+    return f"name {mate.victim.format(x=victim)} =mate; {begin}; {disruptive_fault}; {end}"
 
 
 def draw(
@@ -206,11 +208,14 @@ def draw(
     """Return the steps of a seed."""
     choices = _Draw(seed, only)
     choices.given.add(wishes.compat_mode)
-    chore, fault = choices.in_turn(CHORES, seed * _CHORE_STRIDE % 1), choices.in_turn(FAULTS, seed * _FAULT_STRIDE % 1)
-    leads: list[Chore | Fault] = [CHORES[chore], FAULTS[fault]]
+    operation, fault = (
+        choices.in_turn(OPERATIONS, seed * _OPERATION_STRIDE % 1),
+        choices.in_turn(FAULTS, seed * _FAULT_STRIDE % 1),
+    )
+    leads: list[Operation | Fault] = [OPERATIONS[operation], FAULTS[fault]]
     texts = [_COMMON, *choices.setup_for(leads[::-1] if seed % 2 else leads, wishes.nodes)]
     for number in range(wishes.episodes):
-        texts += choices.episode(faults_at_once, chore if number == 0 else "", fault if number == 1 else "")
+        texts += choices.episode(faults_at_once, operation if number == 0 else "", fault if number == 1 else "")
     if "files" in choices.given:
         texts.append(_ENDING)
     return steps_in("\n".join(texts))

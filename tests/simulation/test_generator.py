@@ -10,13 +10,13 @@ from cluster.simulation.scenarios import SCENARIOS
 from cluster.simulation.steps.table import STEPS
 from cluster.simulation.story import steps_in
 from cluster.simulation.tables.faults import FAULTS
-from cluster.simulation.tables.operations import CHORES
+from cluster.simulation.tables.operations import OPERATIONS
 from cluster.simulation.tables.row import is_met
 from cluster.simulation.tables.setups import FILES, OPTIONS, SHAPES
 from cluster.simulation.tables.words import WORDS
 from cluster.simulation.tables.workloads import WORKLOADS
 
-TABLES = (SHAPES, FILES, OPTIONS, WORKLOADS, CHORES, FAULTS)
+TABLES = (SHAPES, FILES, OPTIONS, WORKLOADS, OPERATIONS, FAULTS)
 ROWS = [(name, row) for table in TABLES for name, row in table.items()]
 
 
@@ -65,7 +65,7 @@ def test_a_scenario_draws_only_its_rows_from_the_tables_that_it_names() -> None:
 @pytest.mark.parametrize("step", ["migrate-from m", "expect-best-heir m", "evict source|target"])
 @pytest.mark.parametrize("first", [0, 5000])
 @pytest.mark.slow
-def test_consecutive_seeds_try_a_chore_whose_set_up_is_rare(step: str, first: int) -> None:
+def test_consecutive_seeds_try_an_operation_whose_set_up_is_rare(step: str, first: int) -> None:
     assert any(step in draw(seed, [], Wishes()) for seed in range(first, first + 60))
 
 
@@ -74,7 +74,7 @@ def test_only_a_story_with_files_ends_by_reading_them() -> None:
     assert draw(1, ["no-files"], Wishes())[-1] == "heal"
 
 
-def test_a_mate_is_down_from_before_a_blow_until_after_it() -> None:
+def test_a_mate_is_down_from_before_a_disruptive_fault_until_after_it() -> None:
     steps = draw(1, ["replication", "no-chore", "freeze", "down-replica"], Wishes(), faults_at_once=(2,))
     parts = next(_parts_of(step) for step in steps if "=mate" in step)
 

@@ -24,7 +24,7 @@ def tool(world: World, _nodes: list[Node], *words: int | str) -> Iterator[Wait]:
 
 
 def colleague(world: World, _nodes: list[Node], *words: int | str) -> Iterator[Wait]:
-    """Do the same as a second operator, so that a chore can use the tool meanwhile."""
+    """Do the same as a second operator, so that an operation can use the tool meanwhile."""
     return _run(world.tool.beside(), words)
 
 

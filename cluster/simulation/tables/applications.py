@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from cluster.simulation.tables.faults import FAULTS
-from cluster.simulation.tables.operations import CHORES
+from cluster.simulation.tables.operations import OPERATIONS
 
 NEW_KEYS: Final = "new-keys"
 _MASTER: Final = "master-of-{x}a"
@@ -27,7 +27,7 @@ class Disturbance(NamedTuple):
     steps: str
     needs: str = ""
     victim: str = _MASTER
-    is_blow: bool = True
+    is_disruptive_fault: bool = True
     """True if it hits the servers. Blows come one after the other, so the servers recover without an operator."""
     weight: int = 1
 
@@ -42,12 +42,12 @@ def _fault(name: str, needs: str = "") -> Disturbance:
     return Disturbance(f"any-moment; {row.begin}; outage; {row.end}", needs, _MOSTLY_MASTER)
 
 
-def _chore(name: str) -> Disturbance:
-    return Disturbance(CHORES[name].steps, CHORES[name].needs)
+def _operation(name: str) -> Disturbance:
+    return Disturbance(OPERATIONS[name].steps, OPERATIONS[name].needs)
 
 
 def _of_copy(steps: str) -> Disturbance:
-    return Disturbance(steps, is_blow=False)
+    return Disturbance(steps, is_disruptive_fault=False)
 
 
 KINDS: Final[dict[str, dict[str, Disturbance]]] = {
@@ -81,7 +81,7 @@ KINDS: Final[dict[str, dict[str, Disturbance]]] = {
     "fail_over": {
         "failover": Disturbance("any-moment; send replica-of-{x} CLUSTER FAILOVER; wait 400", "cluster replicas"),
         "hand-over": Disturbance("any-moment; send {x} FAILOVER TIMEOUT 1000; wait 400", "replication replicas"),
-        "sentinel-failover": _chore("sentinel-failover")._replace(needs="sentinels replicas"),
+        "sentinel-failover": _operation("sentinel-failover")._replace(needs="sentinels replicas"),
     },
     "move_slot": {
         "whole-move": Disturbance("migrate {slot}; until-move end 3000", "shards"),

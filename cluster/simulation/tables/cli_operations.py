@@ -1,10 +1,10 @@
-"""The chores with the real tool, and the routines of the how-to pages. ../operator/ has their steps."""
+"""The operations with the real tool, and the routines of the how-to pages. ../operator/ has their steps."""
 
 from __future__ import annotations
 
 from typing import Final
 
-from cluster.simulation.tables.row import Chore
+from cluster.simulation.tables.row import Operation
 
 _BACKUP: Final = f"ballast {'24|' * 19}1100; backup; ballast 12; hurry 200; wait 200..400"
 _RESTORE: Final = "restore --replace|--replace|--missing|--overwrite all|all|--match|--slots"
@@ -29,20 +29,20 @@ _ALL_PRESENT: Final = "cluster !absence"
 _BY_HAND: Final = "cluster !listed"
 """Nodes with a list of members add and replace each other without the tool."""
 _ALONE: Final = "!blow !tool-blow !absence"
-"""The chore has its own faults."""
+"""The operation has its own faults."""
 _ONE_MORE_DOWN: Final = "!durable|aof-always|!blow"
 """With weaker files, a durable shard needs a takeover after two of its members were down."""
 
 
 def _tool(
     steps: str, needs: str, weight: float, run_ms: int = 150, *, before: str = "ballast 12", after: str = ""
-) -> Chore:
-    """Return a chore whose blows come at a step of a command, or up to ``run_ms`` later; and ``after`` a text."""
+) -> Operation:
+    """Return an operation whose blows come at a step of a command, or up to ``run_ms`` later; and ``after`` a text."""
     moments = f"until-tool '{after}' 4000; until-step 1|1..4|1..12; wait 0..3|0..{run_ms}"
-    return Chore(steps, "tool", needs, weight, moments, before)
+    return Operation(steps, "tool", needs, weight, moments, before)
 
 
-TOOL_CHORES: Final = {
+TOOL_OPERATIONS: Final = {
     # Slots
     "reshard": _tool("reshard", "shards", 1.2, 250, before="ballast 12|12|60"),
     "reshard-key-by-key": _tool(
@@ -67,7 +67,7 @@ TOOL_CHORES: Final = {
         _FIX, _KEY_BY_KEY, 10, 20, before="ballast 12; leave-strays importing|importing|importing|importing|stable"
     ),
     "fix-uncovered-slot": _tool("fix", _KEY_BY_KEY, 2, 20, before="ballast 12; uncover"),
-    "outage": Chore("wait 300", needs="two-ordinary !durable !absence", weight=3, before=f"ballast 12; {_OUTAGE}"),
+    "outage": Operation("wait 300", needs="two-ordinary !durable !absence", weight=3, before=f"ballast 12; {_OUTAGE}"),
     # Nodes
     "add-replica": _tool("name any-node =old; add-node old add-node|meet; del-node old", _BY_HAND, 0.2, 400),
     "remove-replica": _tool(
@@ -89,13 +89,13 @@ TOOL_CHORES: Final = {
         before="name any-spare-node =lost; kill lost; leave lost",
     ),
     # Restarts and settings
-    "restart-in-turn": Chore(
+    "restart-in-turn": Operation(
         "restart-in-turn shard-of-any-master", needs=f"cluster|sentinels !absence {_ONE_MORE_DOWN}", weight=0.2
     ),
     "stop-and-start": _tool("shutdown", "cluster", 0.8, 100),
     "set-timeout": _tool("set-timeout", _ALL_PRESENT, 0.05, 60),
     "copy-config": _tool("copy-config any-node", _ALL_PRESENT, 0.05, 60),
-    "examine": Chore("send any-node CONFIG SET maxmemory-samples 7; examine", needs=_ALL_PRESENT, weight=0.1),
+    "examine": Operation("send any-node CONFIG SET maxmemory-samples 7; examine", needs=_ALL_PRESENT, weight=0.1),
     # Backups
     "backup": _tool("backup", "", 0.2, 40, before="ballast 12|60"),
     "restore": _tool(_RESTORE, "", 0.6, 40, before=f"{_BACKUP}; mistakes 3", after="To restore"),
@@ -134,29 +134,29 @@ TOOL_CHORES: Final = {
         "import 3 --copy| --replace|", "cluster !maxmemory", 0.1, before=_BACKUP, after="Importing"
     ),
     # Recoveries
-    "lose-majority": Chore(
+    "lose-majority": Operation(
         "lose-peers any-member; take-over survivors; replace lost", needs=f"{_BY_HAND} durable {_ALONE}", weight=2
     ),
-    "lose-majority-after-reshard": Chore(
+    "lose-majority-after-reshard": Operation(
         "name any-member =s; stop|kill s; leave s; reshard; lose-peers s; come-back s; take-over s; replace lost",
         needs=f"{_BY_HAND} durable shards files {_ALONE}",
         weight=12,
     ),
-    "lose-fuller-majority": Chore(
+    "lose-fuller-majority": Operation(
         "name any-member =s; stop|kill s; leave s; hurry 300; wait 300; lose-peers s; come-back s;"
         "recover-and-return s 0|300|2500",
         needs=f"{_BY_HAND} durable aof {_ALONE}",
         weight=6,
     ),
-    "lose-masters": Chore(
+    "lose-masters": Operation(
         "lose-masters; take-over survivors; replace lost", needs=f"{_BY_HAND} two-ordinary {_ALONE}", weight=2.5
     ),
-    "write-back": Chore("write-back ordinary-masters 0|400", needs=f"votes !maxmemory {_ALONE}", weight=10),
-    "bring-back": Chore(
+    "write-back": Operation("write-back ordinary-masters 0|400", needs=f"votes !maxmemory {_ALONE}", weight=10),
+    "bring-back": Operation(
         "name any-master =m; copy-folder m; hurry 300; wait 400; kill m; put-back m; start m; wait 300;"
         "bring-back --missing|--overwrite",
         needs=f"replication files {_ALONE}",
         weight=5,
     ),
 }
-"""The chores with the real tool. A row with many needs has a greater weight, because few episodes meet those."""
+"""The operations with the real tool. A row with many needs has a greater weight, because few episodes meet those."""

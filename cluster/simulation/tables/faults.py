@@ -22,7 +22,7 @@ _WEAK: Final = "durable !aof-always"
 
 
 def _absence(begin: str, end: str, *, needs: str = "", weight: float = 1, victim: str = "any-spare-node") -> Fault:
-    """Return a fault that encloses the chores. It meets no blow, which could take a node that the others need."""
+    """Return a fault that encloses the operations. It meets no blow, which could take a node that the others need."""
     return Fault(begin, end, victim, "absence", f"!blow {needs}", weight)
 
 

@@ -1,10 +1,10 @@
-"""The chores in the life of a cluster in containers: updates, stops of all nodes, lost volumes, and other sizes."""
+"""The operations in the life of a cluster in containers: updates, stops of all nodes, lost volumes, and other sizes."""
 
 from __future__ import annotations
 
 from typing import Final
 
-from cluster.simulation.tables.row import Chore
+from cluster.simulation.tables.row import Operation
 
 _IN_AN_UPDATE: Final = "wait 0..600|0..3000"
 _UPDATABLE: Final = "!absence !durable|aof-always|!blow"
@@ -15,19 +15,19 @@ _RESIZABLE: Final = "listed !absence !plain-port !lost-disk !durable|aof-always|
 A new shard has no second copy at first, so it needs a takeover after a lost disk, or after a crash with weaker files.
 """
 
-MEMBER_CHORES: Final = {
-    "rolling-update": Chore("update nodes", needs=f"listed {_UPDATABLE}", weight=0.4, moments=_IN_AN_UPDATE),
+MEMBER_OPERATIONS: Final = {
+    "rolling-update": Operation("update nodes", needs=f"listed {_UPDATABLE}", weight=0.4, moments=_IN_AN_UPDATE),
     # A failover after the update may leave the zones uneven.
-    "update-in-zones": Chore("update nodes; expect-even-zones", needs="zones !blow !absence", weight=0.4),
+    "update-in-zones": Operation("update nodes; expect-even-zones", needs="zones !blow !absence", weight=0.4),
     # Another fault could end the last copy, or the majority for which it waits.
-    "update-beside-missing-partner": Chore(
+    "update-beside-missing-partner": Operation(
         "name master-of-any-replica =last; name replica-of-last =missing; send last CONFIG SET cluster-stop-wait 10;"
         "stop|kill missing; meanwhile update last; hurry 2000 200; wait 2000; expect last serving; start missing",
         needs="listed !blow !absence",
         weight=0.4,
     ),
     # A node that loses its records may be the only witness of the line. The manual then lets the user stay.
-    "removed-user-line": Chore(
+    "removed-user-line": Operation(
         "remove-user-line; update nodes; heal; expect-removed-user",
         needs=f"user-line !lost-disk !lost-records {_UPDATABLE}",
         weight=0.3,
@@ -35,23 +35,23 @@ MEMBER_CHORES: Final = {
     ),
     # The step `leave` demands a successor. After another fault, no replica may have been in sync at the stop.
     # The rows that switch the append-only file on also change the configuration, which the tool cannot see.
-    "stop-of-all-without-master": Chore(
+    "stop-of-all-without-master": Operation(
         "name master-of-any-replica =late; tool shutdown at:late --allow-unsaved; expect-status 0; until nodes exit;"
         "start-others late; until nodes ready; leave late; come-back late",
         needs="votes files !durable !blow !tool-blow !absence",
         weight=0.7,
     ),
     # A durable shard needs a takeover after that, and so does a cluster that loses the disks of two masters.
-    "lost-shard": Chore(
+    "lost-shard": Operation(
         "name shard-of-any-master =lost; name master-of-lost|replica-of-lost =first; kill|cut-power lost; erase lost;"
         "start first; wait 0..400; start lost; heal; expect lost in-shard-with-slots",
         needs="listed !durable !absence !lost-disk",
         weight=0.6,
     ),
-    "grow": Chore(
+    "grow": Operation(
         "grow; heal; reshard master-of-grown; shrink grown", needs=_RESIZABLE, weight=0.2, moments="wait 0..700"
     ),
-    "shrink-and-grow-again": Chore(
+    "shrink-and-grow-again": Operation(
         "shrink grown; heal; grow-again; heal; shrink grown",
         "tool",
         _RESIZABLE,

@@ -1,12 +1,15 @@
-"""The table of chores: what an operator does. A chore begins in a converged world, and the faults come meanwhile."""
+"""The table of operations: what an operator does.
+
+An operation begins in a converged world, and the faults come meanwhile.
+"""
 
 from __future__ import annotations
 
 from typing import Final
 
-from cluster.simulation.tables.cli_operations import TOOL_CHORES
-from cluster.simulation.tables.member_operations import MEMBER_CHORES
-from cluster.simulation.tables.row import FOLLOWED_MASTER, Chore
+from cluster.simulation.tables.cli_operations import TOOL_OPERATIONS
+from cluster.simulation.tables.member_operations import MEMBER_OPERATIONS
+from cluster.simulation.tables.row import FOLLOWED_MASTER, Operation
 
 USUAL_STATES: Final = (
     "export:connecting|export:snapshotting|export:replicating|export:waiting-to-pause|export:paused|"
@@ -23,65 +26,65 @@ _MODE: Final = "yes|yes|on-request"
 _TAKEOVER: Final = "send taker CLUSTER FAILOVER TAKEOVER; until taker leading 2300"
 
 
-def _move(steps: str, needs: str = "", weight: float = 1) -> Chore:
-    """Return a chore with atomic slot migrations, whose faults wait for a state of the first move."""
-    return Chore(steps, "moving", f"shards {needs}", weight, _IN_A_MOVE)
+def _move(steps: str, needs: str = "", weight: float = 1) -> Operation:
+    """Return an operation with atomic slot migrations, whose faults wait for a state of the first move."""
+    return Operation(steps, "moving", f"shards {needs}", weight, _IN_A_MOVE)
 
 
-CHORES: Final = {
-    **TOOL_CHORES,
-    **MEMBER_CHORES,
-    "no-chore": Chore("wait 300..800", weight=3),
+OPERATIONS: Final = {
+    **TOOL_OPERATIONS,
+    **MEMBER_OPERATIONS,
+    "no-chore": Operation("wait 300..800", weight=3),
     "reshard-in-a-state": _move("reshard", weight=3),
-    "failover": Chore(
+    "failover": Operation(
         "hurry 300; wait 20..100; send any-replica CLUSTER FAILOVER; wait 400", needs="cluster", weight=2
     ),
-    "failover-with-lag": Chore(
+    "failover-with-lag": Operation(
         f"name replica-of-{FOLLOWED_MASTER} =heir; stall-links heir data 100..400; delay FAILOVER_AUTH_ACK 0|100;"
         "hurry 600 40; wait 20..100; send heir CLUSTER FAILOVER; until heir master 800",
         needs="cluster ordinary",
     ),
-    "forced-failover": Chore(
+    "forced-failover": Operation(
         f"name replica-of-{FOLLOWED_MASTER} =heir; hurry 300; wait 20..100; send heir CLUSTER FAILOVER FORCE|TAKEOVER;"
         "wait 400",
         needs="cluster ordinary",
     ),
     # Sentinels and replicas learn the offsets within a second. A replica that saves less may have to wait.
-    "uneven-replicas": Chore(
+    "uneven-replicas": Operation(
         "name any-replica =behind; name master-of-behind =m; cut m behind; wait 10; fill-stream m 10; wait 1200;"
         "cut-power m; wait 20; expect-best-heir m",
         needs="siblings !blow !absence !mixed-files !silence-timeout",
         weight=12,
     ),
-    "other-master": Chore(
+    "other-master": Operation(
         "send replica-of-any-ordinary-master CLUSTER REPLICATE id:any-ordinary-master; hurry 200; wait 300",
         needs="two-ordinary",
         weight=0.5,
     ),
     # A spare replica moves to a master that has had no replica for five seconds.
-    "replica-migration": Chore("wait 4000", needs="two-replicas", weight=2),
-    "save": Chore(
+    "replica-migration": Operation("wait 4000", needs="two-replicas", weight=2),
+    "save": Operation(
         "send masters|nodes SAVE|BGSAVE|BGSAVE; hurry 200; wait 300", moments="until {x} child|child-end 300"
     ),
-    "rewrite": Chore(
+    "rewrite": Operation(
         "wait 20; send masters|nodes BGREWRITEAOF; hurry 200; wait 300",
         needs="aof",
         moments="wait 0..25",
         weight=2,
     ),
-    "full-copy": Chore(
+    "full-copy": Operation(
         "new-history masters; hurry 300; wait 500",
         moments="name any-replica =y; until y received|loading|in-step 600; name y|master-of-y ={x}",
         weight=2,
     ),
-    "emptied-master": Chore(
+    "emptied-master": Operation(
         f"name {FOLLOWED_MASTER} =m; name replicas-of-m =stale; lock-out|kill|stop stale; writes off; flush m;"
         "send m PING|BGSAVE|BGREWRITEAOF|BGREWRITEAOF; wait 20; until m no-child; kill|stop|cut-power m; start m;"
         "wait 0|300; start stale; let-in stale; wait 1500; writes on",
         needs="!blow files ordinary",
         weight=5,
     ),
-    "restore-snapshot": Chore(
+    "restore-snapshot": Operation(
         "restore-snapshot any-ordinary-master 0|200",
         # As in Redis, a master that was replaced drops its backup. A Sentinel connects only once a second.
         # The step copies the snapshot at once, so the save must take no time.
@@ -89,27 +92,27 @@ CHORES: Final = {
         weight=4,
     ),
     # Durable shards
-    "isolated-master": Chore(
+    "isolated-master": Operation(
         "name any-leader =old; name replica-of-old =heir; writes off|on; hurry 100; wait 100; partition old;"
         "send heir CLUSTER FAILOVER FORCE; until heir leading 700; writes on; wait 1; look old; hurry 200; wait 200;"
         "mend",
         needs="durable",
         weight=2,
     ),
-    "takeover-beside-members": Chore(
+    "takeover-beside-members": Operation(
         "name any-leader =old; name replica-of-old =taker; cut taker taker|old|replicas-of-old|shard-of-old;"
         f"hurry 300; wait 0..300; {_TAKEOVER}; mend; call-operator",
         needs="durable !absence",
         weight=1.5,
     ),
-    "takeover-before-crash": Chore(
+    "takeover-before-crash": Operation(
         "name any-leader =old; name replica-of-old =taker; partition taker; hurry 300; wait 0..300;"
         f"{_TAKEOVER}; name shard-of-old =all-of-shard; kill all-of-shard; mend; start taker old|taker; wait 0|700;"
         "start all-of-shard; call-operator",
         needs="durable aof !absence",
         weight=0.7,
     ),
-    "pause-durable-writes": Chore(
+    "pause-durable-writes": Operation(
         "name any-leader =m; hurry 500; wait 0..100; switch m|m|replica-of-m no; wait 20..500;"
         f"hurry 400; switch master-of-m|master-of-m|replica-of-m {_MODE}; wait 400; call-operator; heal;"
         f"switch master-of-m {_MODE}; heal; expect master-of-m durable",
@@ -118,7 +121,7 @@ CHORES: Final = {
         moments="until {x} switched-off 150",
     ),
     # A master without a replica would refuse all queries.
-    "try-durable-writes": Chore(
+    "try-durable-writes": Operation(
         f"name master-of-any-replica =m; hurry 600; wait 0..100; switch m|m|replica-of-m {_MODE}; wait 600;"
         "call-operator; heal; switch master-of-m no; heal; expect master-of-m not-durable",
         needs="cluster !durable !absence !created-shards",
@@ -126,41 +129,43 @@ CHORES: Final = {
         moments="until {x} switched-on 500",
     ),
     # Only Valkey's compatibility mode can shorten the minute for which the other nodes ban a forgotten id.
-    "forget-member": Chore(
+    "forget-member": Operation(
         "send all CONFIG SET cluster-blacklist-ttl 1; name any-member =f; hurry 400; wait 0..100;"
         "send master-of-f|shard-of-f CLUSTER FORGET id:f; wait 100..1100; end-faults; introduce f; wait 1000;"
         "introduce f; send all CONFIG SET cluster-blacklist-ttl 60; call-operator",
         needs="durable !absence redis-7.0|valkey-9.1",
         weight=2,
     ),
-    "reset-member": Chore(
+    "reset-member": Operation(
         "name any-leader =m; name replica-of-m =r; hurry 400; wait 0..100; send r CLUSTER RESET SOFT; wait 100..600;"
         "end-faults; introduce r; rejoin r m; hurry 300",
         needs="durable aof-always !absence !loses-files !listed",
         weight=2,
     ),
     # Without cluster mode
-    "promote": Chore(
+    "promote": Operation(
         "hurry 400; wait 20..100; send any-replica REPLICAOF NO ONE; wait 0|300; end-faults; follow-latest",
         needs="replication",
         weight=4,
     ),
-    "hand-over": Chore(
+    "hand-over": Operation(
         "hurry 400; wait 20..100; send masters FAILOVER TIMEOUT 1000; wait 300; end-faults; follow-latest",
         needs="replication",
         weight=4,
     ),
-    "sentinel-failover": Chore(
+    "sentinel-failover": Operation(
         "hurry 400; wait 20..100; send any-sentinel SENTINEL FAILOVER mymaster; wait 400", needs="sentinels", weight=3
     ),
-    "coordinated-failover": Chore(
+    "coordinated-failover": Operation(
         "hurry 400; wait 20..100; send any-sentinel SENTINEL FAILOVER mymaster COORDINATED; wait 400",
         needs="sentinels",
         weight=4,
     ),
-    "shared-changes": Chore("change-shared 300..900", needs="shared", weight=4),
-    "new-library": Chore("load-library|delete-library masters 1..3; hurry 300; wait 400", needs="libraries", weight=2),
-    "new-index": Chore(
+    "shared-changes": Operation("change-shared 300..900", needs="shared", weight=4),
+    "new-library": Operation(
+        "load-library|delete-library masters 1..3; hurry 300; wait 400", needs="libraries", weight=2
+    ),
+    "new-index": Operation(
         "send any-master FT.DROPINDEX indexed-hashes|indexed-json; hurry 500; wait 0..200; create-indexes any-master",
         needs="indexes",
         weight=2,
@@ -197,24 +202,24 @@ CHORES: Final = {
     ),
     # As in Redis, a fault can leave a key at both masters or at none, and older files keep moved keys for `fix`.
     # MIGRATE also makes each expiry time a little later.
-    "move-keys": Chore(
+    "move-keys": Operation(
         "hurry 100 20; move-keys",
         needs="shards !durable aof-always|no-files !blow !away-older-folder !older-folder-at-once !counters !sessions",
     ),
-    "flush": Chore("flush any-master|masters; wait 100", moments="until {x} empty 300; wait 0..3"),
-    "flush-in-a-save": Chore(
+    "flush": Operation("flush any-master|masters; wait 100", moments="until {x} empty 300; wait 0..3"),
+    "flush-in-a-save": Operation(
         "slow-save masters|nodes 200; flush masters; wait 250", needs="files", weight=2, moments="wait 0..300"
     ),
-    "first-file": Chore(
+    "first-file": Operation(
         "set nodes appendonly yes; wait 20; send nodes CONFIG SET appendonly yes; hurry 200; wait 300",
         needs="snapshots",
         moments="wait 0..60",
     ),
     # As in Redis, a master that reloads drops expired keys, and tells neither its replicas nor its file.
-    "reload": Chore(
+    "reload": Operation(
         "hurry 200; wait 50; send masters|nodes DEBUG RELOAD; wait 200",
         needs="!counters !hashes !indexed-hashes",
         weight=0.4,
     ),
-    "follower": Chore("follow any-node; hurry 300; wait 500; heal; unfollow follower", needs="cluster", weight=0.5),
+    "follower": Operation("follow any-node; hurry 300; wait 500; heal; unfollow follower", needs="cluster", weight=0.5),
 }

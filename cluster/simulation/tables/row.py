@@ -31,7 +31,7 @@ class Setup(NamedTuple):
     """Steps that follow the start of the machines."""
 
 
-class Chore(NamedTuple):
+class Operation(NamedTuple):
     """A row in which an operator does something."""
 
     steps: str
@@ -39,9 +39,9 @@ class Chore(NamedTuple):
     needs: str = ""
     weight: float = 1
     moments: str = ""
-    """Steps that wait for a delicate moment of the chore, and name a node for a fault as ``{x}``."""
+    """Steps that wait for a delicate moment of the operation, and name a node for a fault as ``{x}``."""
     before: str = ""
-    """Steps that prepare the chore, and precede its faults."""
+    """Steps that prepare the operation, and precede its faults."""
 
 
 class Fault(NamedTuple):

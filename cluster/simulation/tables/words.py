@@ -27,7 +27,7 @@ WORDS: Final = {
     # Options give these.
     "shared": "The nodes share users and function libraries. Shapes with a list give the word too.",
     "small-buffers": "Connections hold few bytes, so a slow reader makes the sender wait.",
-    # Chores give these.
+    # Operations give these.
     "tool": "The chore runs redis-cluster-cli.",
     "moving": "The chore moves whole slots, and its blows wait for a state of that move.",
     # Faults give these. The first four tell ../generator.py when the fault comes.

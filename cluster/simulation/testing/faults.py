@@ -37,7 +37,7 @@ class Faults:
         self.census = Census()
         self.accounts: dict[Planned, list[str]] = {}
         """The lines of a report for each fault that has begun."""
-        self._has_blow = False
+        self._has_disruptive_fault = False
         traffic.on_request = self._count
 
     def _count(self, request: Request) -> None:
@@ -52,17 +52,19 @@ class Faults:
         for fault in [each for each in self._waiting if each.command == request.name]:
             if ROWS[fault.row].awaits_new_key and not has_new_key:
                 continue
-            if fault.number <= counts[request.name] and (not ROWS[fault.row].is_blow or self._admits_blow()):
+            if fault.number <= counts[request.name] and (
+                not ROWS[fault.row].is_disruptive_fault or self._admits_disruptive_fault()
+            ):
                 self._begin(fault, request)
 
-    def _admits_blow(self) -> bool:
+    def _admits_disruptive_fault(self) -> bool:
         world = self._world
-        return not self._has_blow and not (world.setup.is_durable and convergence.unrest_of_machines(world))
+        return not self._has_disruptive_fault and not (world.setup.is_durable and convergence.unrest_of_machines(world))
 
     def _begin(self, fault: Planned, request: Request) -> None:
-        world, is_blow = self._world, ROWS[fault.row].is_blow
+        world, is_disruptive_fault = self._world, ROWS[fault.row].is_disruptive_fault
         self._waiting.remove(fault)
-        self._has_blow |= is_blow
+        self._has_disruptive_fault |= is_disruptive_fault
         self.accounts[fault] = []
         self._note(fault, str(request))
         rng = Random(f"fault {world.seed} {fault}")
@@ -77,7 +79,7 @@ class Faults:
                 world.rng, world.on_step = usual, lambda _words: None
             if wait is None:
                 world.scripts -= 1
-                self._has_blow &= not is_blow
+                self._has_disruptive_fault &= not is_disruptive_fault
             else:
                 self._after(wait, hit, advance)
 
@@ -116,7 +118,7 @@ def _waits_of(fault: Planned, hit: Hit, name: str) -> Iterator[Wait]:
     """Run the steps of a fault, and yield their waits. ``name`` stands for the victim."""
     world, row = hit.world, ROWS[fault.row]
     world.names |= {f"{name}a": [hit.request.node], "any-machine": [hit.rng.choice(world.machines)]}
-    text = f"name {row.victim} ={{x}}; {row.steps}" if row.is_blow else row.steps
+    text = f"name {row.victim} ={{x}}; {row.steps}" if row.is_disruptive_fault else row.steps
     for step in steps_in(text.format(x=name, slot=key_slot(hit.request.key))):
         first, *words = step.split()
         yield from (STEPS[first](hit, *words) or ()) if first in STEPS else begin_step(world, step)

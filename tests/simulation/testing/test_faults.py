@@ -114,7 +114,7 @@ def test_a_fault_keeps_its_choices_without_the_others() -> None:
     assert last_sentence("clock-of-copy@INCRBY:1,clock-of-copy@INCRBY:5") == last_sentence("clock-of-copy@INCRBY:5")
 
 
-def test_a_blow_waits_for_the_end_of_another() -> None:
+def test_a_disruptive_fault_waits_for_the_end_of_another() -> None:
     first, second = replay(NODE, "freeze@INCRBY:1,freeze@INCRBY:2")[0].accounts.values()
 
     assert float(first[-1].split()[0]) <= float(second[0].split()[0])
