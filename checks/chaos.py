@@ -112,7 +112,7 @@ def _stop(master: Server, _links: CuttableLinks) -> Callable[[], object]:
 
 def _cut_off(master: Server, links: CuttableLinks) -> Callable[[], object]:
     links.isolate(master)
-    return links.mend
+    return links.repair
 
 
 FAULTS: Final = {"kill -9": _kill, "SIGSTOP": _stop, "cut off from the other nodes": _cut_off}

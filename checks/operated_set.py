@@ -62,7 +62,7 @@ class OperatedSet:
         self._empty_since = math.inf
         """The time at which the first master under Sentinels came back empty."""
         self._repaired = 0.0
-        """The last time at which a process was started, or a link was mended."""
+        """The last time at which a process was started, or a link was repaired."""
         self.absences: list[float] = []
         """The times for which the first masters were away."""
 

@@ -2,7 +2,7 @@
 
 Role        operated_set.py performs the steps of a routine on real processes, each after the one before.
 Invariants  A routine begins with a healthy set, whose processes are the masters, their replicas in turn, and the
-            Sentinels. It ends with all processes started and all links mended.
+            Sentinels. It ends with all processes started and all links repaired.
 """
 
 from __future__ import annotations

@@ -52,9 +52,9 @@ def _entries(cursor: Cursor, blob: bytes, complaint: str) -> list[bytes]:
     try:
         return listpack.decode(blob)
     except DeepDamage:
-        mended, is_cut = listpack.mend(blob)
+        repaired, is_cut = listpack.repair(blob)
         cursor.forgive(complaint, LOST_ENTRIES if is_cut else WRONG_LENGTHS)
-        return listpack.decode(mended)
+        return listpack.decode(repaired)
     except RdbError as damage:
         raise cursor.error(complaint) from damage
 

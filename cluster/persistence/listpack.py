@@ -50,7 +50,7 @@ def portions(data: bytes) -> Iterator[list[bytes]]:
         yield entries
 
 
-def mend(data: bytes) -> tuple[bytes, bool]:
+def repair(data: bytes) -> tuple[bytes, bool]:
     """Build a valid listpack from the readable entries of a damaged one. Its header and end mark must be right.
 
     Returns it, and True if entries were lost. Reading stops at the first invalid entry.

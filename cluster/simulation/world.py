@@ -236,14 +236,14 @@ class World:
         """Return the address of each machine of ``side`` with that of each other machine."""
         return [(one.ip, other.ip) for one in side for other in self.machines if other not in side]
 
-    def mend_network(self) -> None:
+    def repair_network(self) -> None:
         """End all partitions, firewalls, delays and losses."""
         self.checker.poll()
         network = self.network
         for barriers in (network.cut, network.rejected, network.closed_ports):
             barriers.clear()
         network.delay_ms, network.lost_percent, network.lookup_ms = USUAL_DELAY_MS, 0, 0
-        self.bus.mend()
+        self.bus.repair()
         for machine in self.machines:
             machine.has_lost_proxy = False
         if self.recording is not None:
@@ -252,7 +252,7 @@ class World:
     def end_faults(self) -> None:
         """Mend the network and the disks, and let every process run that is not away."""
         self.run_while(lambda: self.scripts, "steps in the background go on", 2 * WAIT_MS_MAX)
-        self.mend_network()
+        self.repair_network()
         for machine in self.machines:
             machine.process.calls_until_crash = None
             machine.repair_disk()

@@ -230,7 +230,7 @@ def test_a_successor_holds_its_first_request_for_a_granted_slot(cluster: Cluster
         assert client.reply() == b"OK"
         assert b" flags=b " in successor.call("CLIENT", "LIST")
         assert str(blocked.reply()).startswith("MOVED")
-        relay.mend()
+        relay.repair()
         relay.release()
         assert str(client.reply()) == f"MOVED {move.slot} 127.0.0.1:{relay.port}"
         move.wait_for(b"success", successor)
@@ -260,7 +260,7 @@ def test_the_move_finishes_after_a_change_of_master(
             getattr(victim, event)()
         with cluster.detecting_failures() if event == "kill9" else nullcontext():
             eventually(lambda: cluster.is_master(successor))
-        relay.mend()
+        relay.repair()
         relay.release()
         move.wait_for(b"success", successor if side == "source" else move.source)
     if not victim.running:
@@ -273,7 +273,7 @@ def test_the_move_finishes_if_the_reply_to_its_first_message_is_lost() -> None:
         move = Move(cluster.calm())
         with move.relayed() as relay:
             move.begin_until(relay, b"+OK")
-            relay.mend()
+            relay.repair()
             relay.release()
             move.wait_for(b"success", move.source)
 

@@ -20,7 +20,7 @@ def nodes() -> Iterator[list[OurNode]]:
         server.close()
 
 
-def test_a_cut_connection_keeps_its_data_until_it_is_mended(nodes: list[OurNode]) -> None:
+def test_a_cut_connection_keeps_its_data_until_it_is_repaired(nodes: list[OurNode]) -> None:
     with CuttableLinks(nodes) as links, socket.create_server(("127.0.0.1", nodes[1].port)) as listener:
         caller = socket.create_connection((RELAY_HOST, nodes[1].port), source_address=(address_of(0), 0))
         called, _ = listener.accept()
@@ -33,7 +33,7 @@ def test_a_cut_connection_keeps_its_data_until_it_is_mended(nodes: list[OurNode]
             with pytest.raises(TimeoutError):
                 caller.recv(100)
 
-            links.mend()
+            links.repair()
 
             caller.settimeout(60)
             assert caller.recv(100) == b"PONG"

@@ -253,7 +253,7 @@ def test_a_master_that_sentinels_have_replaced_keeps_an_account() -> None:
         # A busy machine must not cause a second failover, which would elect the old master.
         group.sentinels[0].call("SENTINEL", "SET", NAME, "down-after-milliseconds", 10_000)
         old.call("SET", "key", "lost")
-        group.relays[old].mend()
+        group.relays[old].repair()
 
         eventually(lambda: "The lost writes are in" in old.log_text())
         assert old.info("replication")["lost_writes"] == "1"

@@ -202,7 +202,7 @@ class ShardHarness:
         for node in self.nodes:
             self.cut(node)
 
-    def mend(self) -> None:
+    def repair(self) -> None:
         """Let all data pass again."""
         self.world.network.cut.clear()
 

@@ -60,7 +60,7 @@ def test_a_shard_commits_nothing_before_all_its_replicas_know_that_it_is_durable
     set_mode(master, "yes")
     world.run(2 * TIMEOUT_MS)
     assert not master.admits_clients() and master.shard.is_active == (not away_ms)
-    world.mend_network()
+    world.repair_network()
     world.run_until(lambda: master.admits_clients() and absent.shard.is_active, 10 * TIMEOUT_MS)
 
 
@@ -161,7 +161,7 @@ def test_a_master_outbids_the_config_epoch_of_its_predecessor() -> None:
     shard.hear(former, master, Kind.LEAD)
     shard.run(TIMEOUT_MS)
     assert master.state.myself.config_epoch > 50
-    shard.mend()
+    shard.repair()
     shard.until(lambda: witness.state.owners[0] is witness.state.nodes[master.shard.my_id])
 
 
@@ -174,7 +174,7 @@ def test_the_last_of_two_members_with_data_is_elected_although_it_has_missed_a_c
     shard.world.network.reset(stream_end(master, replica))  # The stream's end never arrives.
     master.cut_power()
     master.start()
-    shard.mend()
+    shard.repair()
     shard.elected([replica])
     assert shard.values(replica) == [1]
 
@@ -222,7 +222,7 @@ def test_a_master_that_begins_durable_writes_before_it_hears_of_its_replacement_
     fail_over(successor, "TAKEOVER")
     set_mode(former, "yes")
     shard.until(lambda: former.shard.leads)
-    shard.mend()
+    shard.repair()
     shard.until(lambda: former.state.myself.is_replica)
     assert successor.state.myself.is_master
 
@@ -240,7 +240,7 @@ def test_a_new_shard_yields_to_a_successor_also_after_a_restart() -> None:
     former.kill()
     former.start()
     shard.until(lambda: former.shard.leads)
-    shard.mend()
+    shard.repair()
     shard.until(lambda: former.state.myself.is_replica)
     assert successor.state.myself.is_master
 

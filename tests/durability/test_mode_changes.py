@@ -103,7 +103,7 @@ def test_no_takes_effect_only_when_all_members_have_stored_it() -> None:
     assert replica.shard.shard_config.mode == "no" and replica.shard.is_active and master.admits_clients()
     shard.cut(replica)
     assert not shard.write(master, 1).has_left
-    shard.mend()
+    shard.repair()
     shard.until(lambda: not any(node.durability.is_wanted for node in shard.nodes))
 
 
@@ -117,7 +117,7 @@ def test_a_successor_completes_the_no_of_a_master_that_has_died() -> None:
     successor = shard.elected([replica, other])
     shard.until(successor.admits_clients)
     assert successor.shard.is_active
-    shard.mend()
+    shard.repair()
     master.start()
     shard.until(lambda: not any(node.durability.is_wanted for node in shard.nodes))
     assert [node for node in shard.nodes if node.state.myself.is_master] == [successor]
@@ -135,7 +135,7 @@ def test_members_that_do_not_hear_of_the_end_elect_a_master_and_leave_one_later(
     master.request([["CONFIG", "SET", "durable-writes", "no"]], answered)
     successor = shard.elected(replicas)
     assert replies == [b"OK"]
-    shard.mend()
+    shard.repair()
     shard.until(lambda: not any(node.durability.is_wanted for node in shard.nodes))
     shard.until(lambda: [node for node in shard.nodes if node.state.myself.is_master] == [successor])
 

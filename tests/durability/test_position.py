@@ -171,7 +171,7 @@ def test_a_former_master_with_an_uncommitted_write_gets_a_copy(is_torn: bool) ->
     if is_torn:
         edit_log(master, with_last_saved_position(lambda _saved_position: None))
     shard.elected(replicas)
-    shard.mend()
+    shard.repair()
     restart(shard)
     assert shard.values(master) == [1]
 

@@ -56,7 +56,7 @@ def test_a_master_that_returns_with_its_majority_does_not_serve_while_others_nam
     harness.cut(master, replica)
     fail_over(initiator, "TAKEOVER")
     harness.until(lambda: initiator.shard.leads and master.state.health is ClusterHealth.FAIL)
-    harness.mend()
+    harness.repair()
     for node in (master, replica):
         harness.cut_between(node, initiator)
 

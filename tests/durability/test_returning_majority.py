@@ -43,7 +43,7 @@ def test_the_old_members_leave_a_slot_that_the_initiator_has_moved() -> None:
 
     story.start(story.master, story.successor)
     story.run(5 * TIMEOUT_MS)
-    story.mend()
+    story.repair()
     story.run(5 * TIMEOUT_MS)
 
     assert_other_serves_its_slot(story)
@@ -59,7 +59,7 @@ def test_a_master_that_was_elected_before_it_heard_the_owner_does_not_outbid_it(
         if node not in (story.master, story.successor, *story.others):
             node.kill()
 
-    story.mend()
+    story.repair()
     story.run(5 * TIMEOUT_MS)
 
     assert story.owners(SLOT, story.others) == {story.other.node_id} and story.values(story.other) == [1]
@@ -129,7 +129,7 @@ def test_the_old_members_leave_the_slots_of_an_initiator_that_has_ended_durable_
     story.start(story.master, story.successor)
     story.elected([story.master, story.successor])
 
-    story.mend()
+    story.repair()
     story.run(5 * TIMEOUT_MS)
 
     assert order(story.initiator, "EXISTS", LATER_KEY) == 1

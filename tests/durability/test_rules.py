@@ -157,7 +157,7 @@ def test_a_pre_vote_changes_no_term() -> None:
     shard.cut_between(replica, master)
     shard.run(2 * TIMEOUT_MS)
     assert Kind.PRE_VOTE in [note.kind for note in shard.notes_of(replica)]
-    shard.mend()
+    shard.repair()
     shard.settle()
     assert master.shard.leads and [node.shard.term for node in shard.nodes] == [term] * 3
 
@@ -177,7 +177,7 @@ def test_a_new_master_serves_no_client_before_an_entry_of_its_term_is_committed(
     shard.run(LEASE_MS)
     assert successor.shard.position[0] == successor.shard.shard_config.position[0] == successor.shard.term
     assert not successor.admits_clients() and not reply.has_left
-    shard.mend()
+    shard.repair()
     shard.until(lambda: successor.admits_clients() and reply.has_left)
     assert shard.values(successor) == [1]
 
@@ -190,7 +190,7 @@ def test_a_former_master_drops_what_was_never_committed_and_never_answers_it() -
     successor = shard.elected(replicas)
     shard.until(successor.admits_clients)
     shard.write(successor, 2)
-    shard.mend()
+    shard.repair()
     shard.settle()
     assert [shard.values(node) for node in shard.nodes] == [[2]] * 3 and not lost.has_left
 
@@ -391,7 +391,7 @@ def test_a_master_that_restarts_serves_only_after_it_is_elected_again() -> None:
     master.start()
     shard.run(LEASE_MS)
     assert not master.shard.leads and not master.admits_clients() and not shard.read(master).has_left
-    shard.mend()
+    shard.repair()
     assert shard.elected([master, *replicas]).shard.term > term
 
 

@@ -82,7 +82,7 @@ def test_a_replica_that_fails_a_command_acknowledges_nothing_until_a_full_synchr
     assert replica.durability.failed_commands.name == "appen_" and not replica.admits_clients()
     shard.until(lambda: reply.has_left or replica.shard.has_data)
     assert shard.values(replica) == [1]
-    shard.mend()
+    shard.repair()
     shard.settle()
     assert not replica.durability.failed_commands.name
 

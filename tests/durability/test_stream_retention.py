@@ -45,7 +45,7 @@ def test_a_successor_continues_the_stream_of_a_lagging_member_and_frees_it_then(
     shard.world.network.cut -= {(successor.ip, slow.ip), (slow.ip, successor.ip)}
     shard.until(lambda: successor.leads and successor.admits_clients(), 20_000)
     assert successor.replication.sync_partial_ok and not successor.replication.full_sync.count
-    shard.mend()
+    shard.repair()
     shard.settle()
     shard.until(lambda: max(map(kept_bytes, shard.nodes)) < USUAL_BYTES, 1000)
 
@@ -71,6 +71,6 @@ def test_a_dead_member_costs_no_more_than_the_limit_and_nothing_beyond_it(
 
 def test_members_in_sync_keep_only_their_backlog_soon_after_a_burst() -> None:
     shard = shard_with_absent_member()
-    shard.mend()
+    shard.repair()
     fill(shard, 300_000)
     shard.until(lambda: max(map(kept_bytes, shard.nodes)) < USUAL_BYTES, 300)

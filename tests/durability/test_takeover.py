@@ -38,7 +38,7 @@ def test_an_initiator_that_stands_still_during_the_inquiry_does_not_go_on_alone(
     shard.run(INQUIRY_MS)
     initiator.resume()
     shard.run(600)
-    shard.mend()
+    shard.repair()
     shard.run(INQUIRY_MS)
     assert not initiator.has_logged("taking over") and shard.values(other) == [1]
 
@@ -71,7 +71,7 @@ def test_takeovers_that_know_nothing_of_each_other_end_with_one_master() -> None
     shard.cut_all()
     take_over_alone(shard, first, second)
     shard.run(100)
-    shard.mend()
+    shard.repair()
     shard.until(lambda: first.shard.leads != second.shard.leads and first.admits_clients())
 
 
@@ -237,7 +237,7 @@ def test_a_member_with_more_data_keeps_it_until_the_operator_gives_it_a_master()
     shard.cut(former)
     shard.run(3 * POLL_MS)
     fail_over(former, "TAKEOVER")
-    shard.mend()
+    shard.repair()
     shard.until(lambda: former.has_logged("no takeover"))
     former.command("CLUSTER", "REPLICATE", initiator.node_id)
     shard.until(lambda: former.node_id in initiator.shard.shard_config.members)
@@ -312,7 +312,7 @@ def test_a_majority_that_was_only_cut_off_goes_on_and_the_initiator_returns(valu
     take_over_alone(shard, initiator)
     for value in values:
         written(shard, master, value)
-    shard.mend()
+    shard.repair()
     shard.settle()
     assert master.shard.leads and master.shard.term == 1 and shard.values(initiator) == values
 
@@ -326,7 +326,7 @@ def test_a_new_shard_that_has_served_stops_beside_a_living_majority_and_keeps_it
     shard.until(initiator.admits_clients)
     written(shard, initiator, 1)
     written(shard, master, 2)
-    shard.mend()
+    shard.repair()
     shard.until(lambda: initiator.shard.fence_reason and helper.shard.fence_reason and master.admits_clients())
     shard.run(TIMEOUT_MS)
     assert [shard.values(node) for node in shard.nodes] == [[2], [2], [2], [1], [1]]
@@ -354,7 +354,7 @@ def test_a_former_master_with_a_greater_epoch_joins_the_initiator() -> None:
     shard.cut(master)
     take_over_alone(shard, initiator)
     take_epoch(master, 50)
-    shard.mend()
+    shard.repair()
     shard.settle()
     assert initiator.shard.leads
 

@@ -197,7 +197,7 @@ def test_an_initiator_that_hears_no_other_shard_waits_for_one() -> None:
     assert f"may have moved to master {story.other.node_id}" in story.take_over(story.initiator)
 
     assert story.values(story.initiator) == [1]
-    story.mend()
+    story.repair()
     story.run(TIMEOUT_MS)
     assert not story.take_over(story.initiator)
     story.assert_slot_has_left(story.initiator)
@@ -234,7 +234,7 @@ def test_an_initiator_that_has_heard_only_an_outdated_node_yields_to_the_owner()
     story.start(witness)
     assert not story.take_over(story.initiator) and story.initiator.state.myself.owns(SLOT)
 
-    story.mend()
+    story.repair()
 
     story.until(lambda: story.initiator.has_logged("I give them up") and witness.replication.state.link_up)
     story.run(TIMEOUT_MS)

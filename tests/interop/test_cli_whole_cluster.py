@@ -26,7 +26,7 @@ def tool(*words: str) -> str:
     return output.getvalue()
 
 
-def mend(command: str) -> None:
+def repair(command: str) -> None:
     program, *words = shlex.split(command)
     if program == "redis-cli":
         assert subprocess.run([program, *words], capture_output=True, text=True, check=True).stdout == "OK\n"
@@ -40,7 +40,7 @@ def differences(cluster: ClusterFixture) -> list[dict[str, list[str]]]:
 
 
 @pytest.mark.slow
-def test_the_advice_mends_the_cluster_and_a_stop_keeps_all() -> None:
+def test_the_advice_repairs_the_cluster_and_a_stop_keeps_all() -> None:
     with ClusterFixture(2, 1, ["ours", "real", "ours", "real"]) as cluster:
         ours, real = cluster.calm().nodes[:2]
         ours.call("CONFIG", "SET", "notify-keyspace-events", "K$")
@@ -50,7 +50,7 @@ def test_the_advice_mends_the_cluster_and_a_stop_keeps_all() -> None:
         assert len(found) == 3
         for finding in found:
             for command in finding["commands"]:
-                mend(command)
+                repair(command)
         assert differences(cluster) == []
         assert ours.call("AUTH", "app$1", "secret") == b"OK"
         assert "user app$1 on" in (ours.directory / "redis.conf").read_text()

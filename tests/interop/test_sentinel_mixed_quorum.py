@@ -31,7 +31,7 @@ Fault = tuple[Callable[[SentinelGroup, Server], None], Callable[[SentinelGroup, 
 FAULTS: dict[str, Fault] = {
     "killed": (lambda _group, node: node.kill9(), lambda _group, node: node.start() and None),
     "frozen": (lambda _group, node: node.pause(), lambda _group, node: node.resume()),
-    "cut off": (lambda group, node: group.relays[node].cut(), lambda group, node: group.relays[node].mend()),
+    "cut off": (lambda group, node: group.relays[node].cut(), lambda group, node: group.relays[node].repair()),
 }
 
 

@@ -55,7 +55,7 @@ def test_a_failed_sync_of_what_a_rewrite_left_open_needs_another_rewrite(tmp_pat
     assert not bench.aof.write_error
 
 
-def test_a_rewrite_that_is_to_mend_the_file_is_tried_again(tmp_path: Path, now: list[int]) -> None:
+def test_a_rewrite_that_is_to_repair_the_file_is_tried_again(tmp_path: Path, now: list[int]) -> None:
     bench = opened(tmp_path)
     bench.slow_down(10_000_000)
     now[0] += 1

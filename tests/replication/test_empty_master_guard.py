@@ -76,7 +76,7 @@ def test_a_replica_that_has_copied_the_empty_master_is_not_promoted() -> None:
     cut(world, master, keeper)
     restart(world, 0, 2)
     world.run_until(lambda: emptied.replication.state.link_up, 15_000)
-    world.mend_network()
+    world.repair_network()
 
     world.run_until(lambda: not is_master(master), 15_000)
 
@@ -90,7 +90,7 @@ def test_a_master_that_has_yielded_is_not_promoted_before_it_has_the_data() -> N
     restart(world, 0)
     master.command("SET", "accepted", "value")
     replica.child_ms = 60_000  # Its snapshot does not arrive.
-    world.mend_network()
+    world.repair_network()
     world.run_until(lambda: not is_master(master), 15_000)
     world.run(1500)
 
@@ -134,7 +134,7 @@ def test_a_master_that_has_yielded_saves_the_keys_that_it_has_accepted() -> None
     world.network.rejected[replica.ip, master.ip] = True
     restart(world, 0)
     master.command("SET", "accepted", "value")
-    world.mend_network()
+    world.repair_network()
     world.run_until(lambda: master.replication.state.is_yielding, 3000)
 
     master.command("REPLICAOF", replica.ip, PORT)
@@ -177,7 +177,7 @@ def test_a_master_that_has_served_clients_for_a_while_keeps_its_role() -> None:
     restart(world, 0)
     write(master)
     let_pass(master, YOUNG_MS)
-    world.mend_network()
+    world.repair_network()
 
     world.run_until(lambda: copies_are_equal(world), 10_000)
 
@@ -196,7 +196,7 @@ def test_the_first_master_of_a_set_serves_its_own_replica_that_has_forgotten_its
     world.network.rejected[replica.ip, master.ip] = True
     world.run(1500)  # The Sentinel connects.
     assert replica.key_count
-    world.mend_network()
+    world.repair_network()
 
     world.run_until(lambda: copies_are_equal(world), 10_000)
 

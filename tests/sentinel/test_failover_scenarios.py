@@ -196,7 +196,7 @@ def test_a_leader_that_stood_still_does_not_go_on_with_old_votes(stall_ms: int) 
     world.run_until(lambda: "+elected-leader" in names(leader), LIMIT_MS)
     assert leader.watched.failover_state is FailoverState.SELECT_SLAVE
     leader.stop()
-    world.mend_network()
+    world.repair_network()
     world.nodes[0].start()
     world.run(stall_ms)
     leader.resume()
@@ -471,7 +471,7 @@ def test_two_operators_who_replace_a_master_at_once_leave_one_master() -> None:
     world.run_until(lambda: all("+promoted-slave" in names(each) for each in world.sentinels), LIMIT_MS)
     assert is_master(world.nodes[1]) and is_master(world.nodes[2])
     assert first.watched.config_epoch == second.watched.config_epoch
-    world.mend_network()
+    world.repair_network()
 
     settle(world)
     assert first.watched.config_epoch == second.watched.config_epoch
@@ -482,7 +482,7 @@ def test_servers_that_follow_one_another_get_a_master_again() -> None:
     master, replica = world.nodes
     break_link(world, 1)
     master.command("REPLICAOF", replica.ip, PORT)
-    world.mend_network()  # No server is in sync with its master, so both refuse PSYNC.
+    world.repair_network()  # No server is in sync with its master, so both refuse PSYNC.
 
     settle(world)
 

@@ -64,13 +64,13 @@ def test_each_failover_of_a_shard_is_listed_once_with_its_cause_also_without_the
         assert event.outage_ms is not None and abs(event.outage_ms - outage_ms) <= 200
     assert [len(cluster.events(kind)) for kind in (Kind.FAILED, Kind.BACK, Kind.SLOTS)] == [1, 1, 0]
 
-    for fault, mend, successor in ((second.stop, second.resume, first), (first.shut_down, first.start, second)):
+    for fault, repair, successor in ((second.stop, second.resume, first), (first.shut_down, first.start, second)):
         cluster.run_until(lambda: not convergence.lag(cluster.world))
         cluster.run_until(successor.engine.context.local_node.is_in_sync)
         fault()
         cluster.run_until(lambda node=successor: node.state.myself.is_master)  # type: ignore[misc]
         cluster.run_until(lambda: not (first.is_awake and second.is_awake))
-        mend()
+        repair()
         cluster.wait_for_master(successor)
     cluster.run_until(first.engine.context.local_node.is_in_sync)
     first.command("CLUSTER", "FAILOVER", "TAKEOVER")
@@ -145,7 +145,7 @@ def test_a_durable_shard_tells_silence_from_a_restart_and_from_a_master_without_
     world.network.closed_ports.add((lonely.ip, PORT))  # The members still hear it on the bus.
     lonely.command("CLIENT", "KILL", "TYPE", "replica")
     wait_for_successor(lonely)
-    world.mend_network()
+    world.repair_network()
     master()
 
     assert cluster.causes() == [Cause.SILENCE, Cause.RESTART, Cause.NO_MAJORITY]

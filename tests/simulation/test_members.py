@@ -130,7 +130,7 @@ def test_a_node_names_the_cause_for_which_no_cluster_forms(step: str, words: str
     assert [field(node, "state") for node in world.nodes] == ["empty"] * 3
 
 
-def test_the_order_of_a_list_is_free_and_config_set_can_mend_it() -> None:
+def test_the_order_of_a_list_is_free_and_config_set_can_repair_it() -> None:
     world = machines(3, 0)
     perform(world, "set node1 cluster-members node1:6379 node2:6379; start nodes")
     await_reason(world.nodes[0], "node1:6379 has other values")

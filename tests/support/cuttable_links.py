@@ -68,7 +68,7 @@ class CuttableLinks:
         """Cut the connections between one server and some others."""
         self._cut = frozenset(frozenset(map(self._servers.index, (server, other))) for other in others)
 
-    def mend(self) -> None:
+    def repair(self) -> None:
         """Let all connections work again. Data that was held back arrives now."""
         self._cut = frozenset()
 
@@ -93,7 +93,7 @@ class CuttableLinks:
         """Connect a server that has called to the one that it wants, and pass on the data of both."""
         host = writer.get_extra_info("peername")[0]
         ends = frozenset((int(host.rpartition(".")[2]) - _FIRST_SOURCE, target))
-        await self._until_mended(ends)
+        await self._until_repaired(ends)
         try:
             there, back = await asyncio.open_connection("127.0.0.1", port)
         except OSError:
@@ -106,14 +106,14 @@ class CuttableLinks:
         try:
             with contextlib.suppress(OSError):
                 while data := await reader.read(_CHUNK_BYTES):
-                    await self._until_mended(ends)
+                    await self._until_repaired(ends)
                     writer.write(data)
                     await writer.drain()
-            await self._until_mended(ends)
+            await self._until_repaired(ends)
         finally:
             writer.close()
 
-    async def _until_mended(self, ends: _Ends) -> None:
+    async def _until_repaired(self, ends: _Ends) -> None:
         while ends in self._cut:
             await asyncio.sleep(_LOOK_SECONDS)
 

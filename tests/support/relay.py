@@ -55,7 +55,7 @@ class Relay:
         self.hold_at(word)
         released.set()
 
-    def mend(self) -> None:
+    def repair(self) -> None:
         """Pass data again, on new connections. Close the old ones."""
         self.stall()  # An old connection has lost data, so it must pass nothing before it is closed.
         self._is_cut = False

@@ -28,19 +28,19 @@ class ReplicaConsistency(Rule):
         super().__init__(world)
         self._first: dict[tuple[str, int], tuple[Node, State]] = {}
         self._places: dict[Node, tuple[str, int] | None] = {}
-        self._mended_errors: dict[Node, int] = {}
+        self._repaired_errors: dict[Node, int] = {}
         """The number of commands that faults had let fail in each process before its last full copy."""
 
     def started(self, node: Node) -> None:
-        self._mended_errors[node] = 0
+        self._repaired_errors[node] = 0
 
     def on_log(self, node: Node, text: str) -> None:
         if text == HAS_COPY:
-            self._mended_errors[node] = node.expected_errors
+            self._repaired_errors[node] = node.expected_errors
 
     def after_iteration(self, node: Node) -> None:
         state_history = self.world.checker.files[node]
-        lacks_a_command = node.expected_errors > self._mended_errors.get(node, 0)
+        lacks_a_command = node.expected_errors > self._repaired_errors.get(node, 0)
         if not node.process.loop.is_idle or node.is_loading or state_history.is_replacing or lacks_a_command:
             return
         if (place := place_of(node)) is not None and place != self._places.get(node):

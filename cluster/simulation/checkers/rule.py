@@ -68,7 +68,7 @@ class Rule:
     # -- time -------------------------------------------------------------------------------------------
 
     def poll(self) -> None:
-        """Look at the world: every 50 ms, and before the network is mended."""
+        """Look at the world: every 50 ms, and before the network is repaired."""
 
     def why_not_converged(self) -> str:
         """Return why the world is not calm yet, beyond the reasons of convergence.py."""

@@ -69,7 +69,7 @@ class Bus:
                 if end.port == BUS_PORT:
                     end.late_ms = self._world.rng.randint(0, late_ms_max)
 
-    def mend(self) -> None:
+    def repair(self) -> None:
         """End all delays, doubles and damages."""
         self.duplicated_percent, self.late_ms = 0, {}
         self.damages_snapshot_to.clear()

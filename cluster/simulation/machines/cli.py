@@ -107,7 +107,7 @@ class Tool(Host):
         return second
 
     def cut_off(self, *servers: Host) -> None:
-        """Drop all packets between this machine and some servers, until the network is mended."""
+        """Drop all packets between this machine and some servers, until the network is repaired."""
         for server in servers:
             self.network.cut |= {(self.ip, server.ip), (server.ip, self.ip)}
 

@@ -148,7 +148,7 @@ def write_back(world: World, nodes: list[Node], pause_ms: int) -> None:
         world.run_until(lambda: owner_of(world, items[0].slot) is not former)
         successor = owner_of(world, items[0].slot)
         lost, inherited = ({item: item.value_on(node) for item in items} for node in (former, successor))
-        world.mend_network()
+        world.repair_network()
         world.converge()
     world.run(pause_ms)
     for _ in range(2):

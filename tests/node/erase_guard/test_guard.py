@@ -115,7 +115,7 @@ def test_a_master_that_is_told_to_follow_a_stranger_keeps_its_keys() -> None:
     scene.world.partition([stranger])
     stranger.start()
     stranger.command("REPLICAOF", "NO", "ONE")
-    scene.world.mend_network()
+    scene.world.repair_network()
 
     master.command("REPLICAOF", stranger.ip, PORT)
 

@@ -135,7 +135,7 @@ def test_a_master_that_was_cut_off_needs_only_its_file_of_lost_writes(writes: in
         scene.fill("lost", writes)
     scene.world.run(2500)
     replica.command("REPLICAOF", "NO", "ONE")
-    scene.world.mend_network()
+    scene.world.repair_network()
 
     master.command("REPLICAOF", replica.ip, PORT)
     scene.settle()
@@ -198,7 +198,7 @@ def test_the_deposed_master_of_a_durable_shard_raises_no_alarm() -> None:
     former.request([["SET", "{b}unacknowledged", "x"]], lambda _replies: None)
     scene.until(lambda: any(server.serves(SLOT) for server in scene.shard if server is not former))
 
-    scene.world.mend_network()
+    scene.world.repair_network()
     scene.settle()
 
     assert logged(former, FULL_SYNC) == copies + 1

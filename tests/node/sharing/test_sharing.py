@@ -122,7 +122,7 @@ def _pause(node: Node) -> Callable[[], None]:
     node.world.run(1500)
 
     def back() -> None:
-        node.world.mend_network()
+        node.world.repair_network()
         node.resume()
 
     return back
@@ -133,7 +133,7 @@ def _partition(node: Node) -> Callable[[], None]:
     node.world.run(2500)
 
     def back() -> None:
-        node.world.mend_network()
+        node.world.repair_network()
         since_ms = node.monotonic_ns() // 1_000_000
         step_until(node.world, lambda: any(peer.data_received_ms >= since_ms for peer in node.state.nodes.values()))
 
@@ -168,7 +168,7 @@ def test_a_change_on_a_node_that_is_cut_off_loses_against_a_deletion() -> None:
     assert do(master, "ACL", "DELUSER", "former") == 1
     assert ask(stale, *[["ACL", "SETUSER", "former", f"~{n}"] for n in range(3)], ["ACL", "SETUSER", "new"]) == b"OK"
 
-    world.mend_network()
+    world.repair_network()
 
     until_equal(world)
     assert (has_user(master, b"former"), has_user(master, b"new")) == (False, True)
@@ -186,7 +186,7 @@ def test_an_emptied_disk_and_a_node_of_another_cluster_bring_no_user_back() -> N
     for words in (["SETUSER", "former"], ["DELUSER", "former"], ["SETUSER", "former"]):
         do(moved, "ACL", *words)
     assert do(moved, "CLUSTER", "RESET", "HARD") == b"OK"
-    world.mend_network()
+    world.repair_network()
 
     join(emptied, master)
     join(moved, master)
