@@ -48,7 +48,7 @@ class Tool(Host):
         self.world = world
         self.lines: list[str] = []
         """The output of the latest command, from both streams."""
-        self.ballast: list[Item] = []
+        self.canary_keys: list[Item] = []
         """The keys that the operator has written; see operator/canary_keys.py."""
         self.undecided: set[Item] = set()
         """The ballast whose last write has no reply."""

@@ -16,7 +16,7 @@ from cluster.simulation.machines.external_server import Outsider
 from cluster.simulation.machines.node import Node
 from cluster.simulation.operator.canary_keys import (
     Content,
-    ballast_in,
+    canary_keys_in,
     differences,
     importers_of,
     joined,
@@ -141,7 +141,9 @@ class Backup(Job):
         if not _exists(world, self._folder):
             world.fail(f"{self._folder} is gone after a power cut")
         if self.is_undisturbed():
-            self._saved = {item: value for item, value in ballast_in(world).items() if item not in self.writer.written}
+            self._saved = {
+                item: value for item, value in canary_keys_in(world).items() if item not in self.writer.written
+            }
 
     def carry_out(self) -> None:
         super().carry_out()
@@ -175,7 +177,7 @@ def backup_of_nothing(world: World, _nodes: list[Node]) -> None:
     if world.tool.last_backup is not None and not any(node.key_count for node in world.present if node.is_master):
         folder, content = world.tool.last_backup
         world.tool.call("backup", contact(owner_of(world, world.slots[0])), SERIES, "--keep", 1)
-        if any(content[item] for item in content if item in world.tool.ballast) and not _exists(world, folder):
+        if any(content[item] for item in content if item in world.tool.canary_keys) and not _exists(world, folder):
             world.fail(f"a backup without keys has displaced {folder}")
 
 
@@ -222,7 +224,7 @@ def restore(world: World, _nodes: list[Node], rule: str = "", part: str = "all")
     if world.tool.last_backup is None:
         return
     folder, saved = world.tool.last_backup
-    content: Content = {item: saved.get(item) for item in (*world.clients.items, *world.tool.ballast)}
+    content: Content = {item: saved.get(item) for item in (*world.clients.items, *world.tool.canary_keys)}
     options: list[str | int] = [rule] if rule else []
     sample = world.rng.choice(world.clients.items)
     if part == "--match":
@@ -276,8 +278,10 @@ class Import(Load):
             self.content |= written
             self._changed |= written.keys()
 
-    def expected_ballast(self, before: Content) -> Content:
-        return {item: value for item, value in super().expected_ballast(before).items() if item not in self._changed}
+    def expected_canary_keys(self, before: Content) -> Content:
+        return {
+            item: value for item, value in super().expected_canary_keys(before).items() if item not in self._changed
+        }
 
     def is_rightly_refused(self) -> bool:
         has_conflict = "--replace" not in self._options and self.tool.has_printed("The target has another value")

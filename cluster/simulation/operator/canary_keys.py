@@ -63,9 +63,9 @@ def values_in(world: World, items: list[Item]) -> Content:
     }
 
 
-def ballast_in(world: World) -> Content:
+def canary_keys_in(world: World) -> Content:
     """Return the ballast without the keys whose write has no reply. MIGRATE makes an expiry time a little later."""
-    values = values_in(world, [item for item in world.tool.ballast if item not in world.tool.undecided])
+    values = values_in(world, [item for item in world.tool.canary_keys if item not in world.tool.undecided])
     return {
         item: Expiring(value.value, About(value.unix_ms)) if type(value) is Expiring else value
         for item, value in values.items()
@@ -80,8 +80,8 @@ def differences(expected: Content, found: Content) -> list[str]:
 
 def new_key(world: World, slot: int) -> Item:
     """Return ballast that no server has yet."""
-    world.tool.ballast.append(Item(slot, (tag_of(slot) + b"ballast%d" % len(world.tool.ballast),)))
-    return world.tool.ballast[-1]
+    world.tool.canary_keys.append(Item(slot, (tag_of(slot) + b"ballast%d" % len(world.tool.canary_keys),)))
+    return world.tool.canary_keys[-1]
 
 
 def _setting(world: World, item: Item) -> tuple[list[Word], Value]:
@@ -103,7 +103,7 @@ class Writer:
         self._steps: Counter[bytes] = Counter()
 
     def _named(self, request: bytes) -> list[Item]:
-        return [self._world.tool.ballast[int(number)] for number in dict.fromkeys(_KEY.findall(request))]
+        return [self._world.tool.canary_keys[int(number)] for number in dict.fromkeys(_KEY.findall(request))]
 
     def _choose(self, items: list[Item]) -> Item | None:
         tool = self._world.tool
@@ -126,7 +126,7 @@ class Writer:
         if self._steps[kind] > _STEPS_MAX or not slots:
             return
         slot = rng.choice(slots)
-        old = self._choose(self._named(request) or [item for item in world.tool.ballast if item.slot == slot])
+        old = self._choose(self._named(request) or [item for item in world.tool.canary_keys if item.slot == slot])
         new = new_key(world, slot)
         self._send(owner_of(world, slot), new, *_setting(world, new))
         if old is not None:
@@ -166,13 +166,13 @@ class Writer:
         return {item: item.value_on(source) for item in items}
 
 
-def ballast(world: World, nodes: list[Node], count: int) -> None:
+def canary_keys(world: World, nodes: list[Node], count: int) -> None:
     """Write about so many further keys into the slots in use. Change two older keys in each, and delete two.
 
     If the step names a master, only its slots get their share.
     """
     for slot in [slot for slot in world.slots if count and (not nodes or nodes[0].claims(slot))]:
-        older = [item for item in world.tool.ballast if item.slot == slot]
+        older = [item for item in world.tool.canary_keys if item.slot == slot]
         older = world.rng.sample(older, min(len(older), 4))
         new = [new_key(world, slot) for _ in range(count // len(world.slots))]
         commands = [_setting(world, item)[0] for item in (*older[:2], *new[:3])]
@@ -184,4 +184,4 @@ def ballast(world: World, nodes: list[Node], count: int) -> None:
     world.run(50)
 
 
-STEPS: Final[Steps] = {"ballast": ballast}
+STEPS: Final[Steps] = {"ballast": canary_keys}

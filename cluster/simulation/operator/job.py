@@ -14,7 +14,7 @@ from typing import Final, TypeAlias
 from cluster.simulation.clients.applications import SHORT_PAUSE_MS_MAX
 from cluster.simulation.machines.cli import RUN_MS_MAX, contact
 from cluster.simulation.machines.node import Node
-from cluster.simulation.operator.canary_keys import Content, Writer, ballast_in, differences, owner_of
+from cluster.simulation.operator.canary_keys import Content, Writer, canary_keys_in, differences, owner_of
 from cluster.simulation.world import World
 
 Words: TypeAlias = Sequence[str | int]
@@ -36,7 +36,7 @@ class Job(abc.ABC):
         """True during a run that can meet a blow."""
         self.writer = Writer(world)
         self._servers: dict[Node, _State] = {}
-        self._ballast: Content | None = None
+        self._canary_keys: Content | None = None
         """The ballast before the writer's writes. None: the next run reads it."""
 
     # -- the parts in which commands differ -------------------------------------------------------------
@@ -76,13 +76,13 @@ class Job(abc.ABC):
         """Bring the cluster into the state in which an operator repeats the command."""
         self.world.heal()
 
-    def expected_ballast(self, before: Content) -> Content:
+    def expected_canary_keys(self, before: Content) -> Content:
         """Return the ballast that must be there after a success, apart from the writer's writes."""
         return before
 
-    def forget_ballast(self) -> None:
+    def forget_canary_keys(self) -> None:
         """Let the next run begin with the ballast that it finds."""
-        self._ballast = None
+        self._canary_keys = None
 
     # -- the course of a job ----------------------------------------------------------------------------
 
@@ -98,7 +98,7 @@ class Job(abc.ABC):
         if self.is_troubled:
             self.recover()
             if not self.is_undisturbed():
-                self.forget_ballast()
+                self.forget_canary_keys()
             self.is_troubled = False
             if not has_succeeded or self.missing(world.present):
                 has_succeeded = self.run()
@@ -107,14 +107,14 @@ class Job(abc.ABC):
         world.converge()
         if has_succeeded:
             self._require_effect(world.present)
-            self.require_ballast()
+            self.require_canary_keys()
 
     def run(self) -> bool:
         """Run the command once. Return whether it has succeeded."""
         if not (words := self.words()):
             return True
-        if self._ballast is None or self._servers != _states(self.world):
-            self._ballast, self.writer = ballast_in(self.world), Writer(self.world)
+        if self._canary_keys is None or self._servers != _states(self.world):
+            self._canary_keys, self.writer = canary_keys_in(self.world), Writer(self.world)
         self._servers = _states(self.world)
         self.world.clients.hurry(self.busy_ms, self.pause_ms_max)
         self.tool.before_step = self.before_step
@@ -126,16 +126,16 @@ class Job(abc.ABC):
         if has_succeeded:
             self._require_effect([node for node in self.world.present if self.has_stayed_up(node)])
         if not self.is_undisturbed():
-            self.forget_ballast()
+            self.forget_canary_keys()
         else:
-            self.require_ballast(is_done=has_succeeded)
+            self.require_canary_keys(is_done=has_succeeded)
         return has_succeeded
 
-    def require_ballast(self, *, is_done: bool = True) -> None:
+    def require_canary_keys(self, *, is_done: bool = True) -> None:
         """Fail unless the writer's writes are there. If the command is done, compare all other ballast too."""
-        if self._ballast is not None:
-            expected = (self.expected_ballast(self._ballast) if is_done else {}) | self.writer.written
-            if wrong := differences(expected, ballast_in(self.world)):
+        if self._canary_keys is not None:
+            expected = (self.expected_canary_keys(self._canary_keys) if is_done else {}) | self.writer.written
+            if wrong := differences(expected, canary_keys_in(self.world)):
                 self.world.fail(f"after the tool's run, {len(wrong)} keys are lost or too many: {wrong[:3]}")
 
     def _wait(self) -> None:

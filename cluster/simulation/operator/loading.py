@@ -55,7 +55,7 @@ def _distinct(values: Iterable[Value]) -> list[Value]:
 
 def content_of(world: World, servers: Iterable[Node]) -> Content:
     """Return the items and the ballast on some masters."""
-    content: Content = dict.fromkeys([*world.clients.items, *world.tool.ballast])
+    content: Content = dict.fromkeys([*world.clients.items, *world.tool.canary_keys])
     for server in servers:
         content |= {item: value for item in content if (value := item.value_on(server)) is not None}
     return content
@@ -104,7 +104,7 @@ class Load(Job):
         return [value for value in mixes if value not in finals] + finals
 
     def run(self) -> bool:
-        self.forget_ballast()
+        self.forget_canary_keys()
         with self.world.clients.stopped():
             has_succeeded = super().run()
             if self.is_troubled:
@@ -175,6 +175,6 @@ class Load(Job):
             elif not self.tool.has_printed(UNCHANGED) and (item not in self.arrived or self.rule == "--replace"):
                 replies.allow(item, values)
 
-    def expected_ballast(self, before: Content) -> Content:
+    def expected_canary_keys(self, before: Content) -> Content:
         rule = RULES[self.rule]
         return {item: rule(own, self.content[item]) if item in self.content else own for item, own in before.items()}

@@ -12,7 +12,7 @@ from typing import Final
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.external_server import Outsider
 from cluster.simulation.machines.node import Node
-from cluster.simulation.operator.canary_keys import ballast_in, differences, importers_of, owner_of
+from cluster.simulation.operator.canary_keys import canary_keys_in, differences, importers_of, owner_of
 from cluster.simulation.operator.job import Words
 from cluster.simulation.steps.flow import Steps
 from cluster.simulation.world import World
@@ -30,7 +30,7 @@ class _Mistakes:
         self._in_cluster = self._owners[0].in_cluster
         self._contact = contact(self._rng.choice(self._running) if self._in_cluster else self._owners[0])
         self._folder = world.tool.last_backup[0] if world.tool.last_backup else ""
-        self._filled = sorted({item.slot for item, value in ballast_in(world).items() if value is not None})
+        self._filled = sorted({item.slot for item, value in canary_keys_in(world).items() if value is not None})
         """The slots with keys that no client deletes."""
 
     def _removals(self, node: Node) -> Iterator[Words]:
@@ -49,7 +49,7 @@ class _Mistakes:
     def ignore_open_slot(self) -> Iterator[Words]:
         for slot in self._world.slots:
             for target in importers_of(self._world, slot):
-                if any(item.value_on(target) for item in self._world.tool.ballast if item.slot == slot):
+                if any(item.value_on(target) for item in self._world.tool.canary_keys if item.slot == slot):
                     source = owner_of(self._world, slot)
                     yield from self._removals(target)
                     yield self._rng.choice(
@@ -65,7 +65,7 @@ class _Mistakes:
             if not master.is_running:
                 yield from self._removals(master)
                 replicas = [node for node in self._running if node.master is master]
-                if len(replicas) == 1 and any(item.value_on(replicas[0]) for item in self._world.tool.ballast):
+                if len(replicas) == 1 and any(item.value_on(replicas[0]) for item in self._world.tool.canary_keys):
                     yield from self._removals(replicas[0])
                 yield "fix", self._contact
                 if self._rng.random() < 0.5:  # The tool tries for some seconds.
@@ -132,13 +132,13 @@ def _acquaintances(world: World) -> set[tuple[Node, Node]]:
 
 def mistakes(world: World, _nodes: list[Node], count: int = 0) -> None:
     """Make all mistakes that an open slot or a missing master allows, and so many kinds of others."""
-    kinds, before = _Mistakes(world), ballast_in(world)
+    kinds, before = _Mistakes(world), canary_keys_in(world)
     for kind in (*_OF_LEFTOVERS, *world.rng.sample(_USUAL, count)):
         for words in kind(kinds):
             known = _acquaintances(world)
             if world.tool.call(*words) == 0:
                 world.fail(f"the tool does not refuse {' '.join(map(str, words))}: {world.tool.lines[-2:]}")
-            if wrong := differences(before, ballast_in(world)):
+            if wrong := differences(before, canary_keys_in(world)):
                 world.fail(f"the tool has refused {words[0]}, but {wrong[0]}")
             if not known <= _acquaintances(world):
                 world.fail(f"the tool has refused {words[0]}, but the cluster has other nodes")

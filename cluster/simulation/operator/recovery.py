@@ -16,7 +16,7 @@ from cluster.simulation.machines.external_server import Outsider
 from cluster.simulation.machines.node import DIR, Node
 from cluster.simulation.operator import advice, membership
 from cluster.simulation.operator.backups import Restore
-from cluster.simulation.operator.canary_keys import Content, ballast, keys_of, owner_of
+from cluster.simulation.operator.canary_keys import Content, canary_keys, keys_of, owner_of
 from cluster.simulation.operator.job import Words, master_of
 from cluster.simulation.operator.loading import Load, content_of, may_vanish
 from cluster.simulation.steps.flow import Steps
@@ -140,8 +140,8 @@ def write_back(world: World, nodes: list[Node], pause_ms: int) -> None:
         return
     former = world.rng.choice(masters)
     world.partition([former])
-    ballast(world, [former], 3 * len(world.slots))
-    items = [item for item in (*clients.items, *world.tool.ballast) if former.claims(item.slot)]
+    canary_keys(world, [former], 3 * len(world.slots))
+    items = [item for item in (*clients.items, *world.tool.canary_keys) if former.claims(item.slot)]
     clients.hurry(300)
     world.run(300)
     with clients.stopped():

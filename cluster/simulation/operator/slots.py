@@ -6,7 +6,7 @@ from typing import Final
 
 from cluster.simulation.machines.node import PORT, Node
 from cluster.simulation.operator import advice
-from cluster.simulation.operator.canary_keys import Content, ballast_in, new_key, owner_of
+from cluster.simulation.operator.canary_keys import Content, canary_keys_in, new_key, owner_of
 from cluster.simulation.operator.job import Job, Words, master_of
 from cluster.simulation.steps.flow import Steps
 from cluster.simulation.world import World
@@ -60,8 +60,8 @@ class Reshard(Job):
     def recover(self) -> None:
         if "--key-by-key" in self._options:
             advice.repair(self.world)
-            self.require_ballast(is_done=self.is_undisturbed())
-            self.forget_ballast()  # The next job writes some.
+            self.require_canary_keys(is_done=self.is_undisturbed())
+            self.forget_canary_keys()  # The next job writes some.
             Fix(self.world, ()).carry_out()
         super().recover()
 
@@ -133,7 +133,7 @@ class Fix(Job):
         has_left_copies = self.tool.status == 1 and self.tool.has_printed("has another value, which clients see")
         return self.tool.status == 0 or (has_left_copies and not self.tool.has_printed("[ERR] Still"))
 
-    def expected_ballast(self, before: Content) -> Content:
+    def expected_canary_keys(self, before: Content) -> Content:
         return before | self._returned
 
     def missing(self, nodes: list[Node]) -> str:
@@ -187,7 +187,7 @@ def abandon_move(world: World, nodes: list[Node], orders: int, copies: str = "")
             _leave_copies(world, slot, source, target)
         if orders > 1:
             _set_slot(source, slot, "MIGRATING", target.node_id)
-        lasting = [item.keys[0] for item, value in ballast_in(world).items() if item.slot == slot and value]
+        lasting = [item.keys[0] for item, value in canary_keys_in(world).items() if item.slot == slot and value]
         listed = source.command("CLUSTER", "GETKEYSINSLOT", slot, orders, wait_ms=_ORDER_MS)
         keys = dict.fromkeys([*lasting[:1], *listed])
         copied = [item.keys[0] for item in world.tool.strays]
