@@ -80,10 +80,10 @@ def _round(source: Server, keys: int, repetitions: int, *, loads: bool) -> Itera
             for _ in range(repetitions):
                 with tempfile.TemporaryDirectory() as folder:
                     if kind == "real":
-                        yield "redis-cli backup", run_tool(*_REDIS_CLI, "backup", contact, folder)
+                        yield "redis-cli backup", run_cli(*_REDIS_CLI, "backup", contact, folder)
                         continue
                     backup = str(Path(folder) / "backup")
-                    yield "backup", run_tool(*OUR_CLI, "backup", contact, backup)
+                    yield "backup", run_cli(*OUR_CLI, "backup", contact, backup)
                     if loads:
                         yield "restore", _load(cluster, keys, *OUR_CLI, "restore", contact, backup)
                         yield "import", _load(cluster, keys, *OUR_CLI, "import", contact, *_copying(source))
@@ -138,12 +138,12 @@ def _snapshot_of(server: Server) -> Path:
 
 def _load(cluster: ClusterFixture, keys: int, *command: str) -> Run:
     cluster.each(lambda node: node.call("FLUSHALL"))
-    run = run_tool(*command)
+    run = run_cli(*command)
     assert sum(cluster.each(lambda node: node.call("DBSIZE"))) == keys
     return run
 
 
-def run_tool(*command: str) -> Run:
+def run_cli(*command: str) -> Run:
     """Run a tool. The peak of its memory is read while it runs, because getrusage counts this process's too."""
     # Our tool has the build of the nodes, and keeps its bytecode as an installed program does.
     environment = os.environ | {

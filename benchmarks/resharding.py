@@ -13,7 +13,7 @@ from pathlib import Path
 
 import attrs
 
-from benchmarks.backup_speed import OUR_CLI, run_tool
+from benchmarks.backup_speed import OUR_CLI, run_cli
 from benchmarks.figures import Progress, Row, Section, medians
 from benchmarks.key_memory import store
 from benchmarks.throughput import TICKS_PER_SECOND
@@ -301,11 +301,11 @@ def _timed(request: Callable[[], object]) -> Iterator[list[float]]:
 
 
 def _by_our_cli(source: Server, giver: str, taker: str, slots: int) -> None:
-    run_tool(*OUR_CLI, "reshard", "--from", giver, "--to", taker, "--slots", str(slots), "--yes", source.address)
+    run_cli(*OUR_CLI, "reshard", "--from", giver, "--to", taker, "--slots", str(slots), "--yes", source.address)
 
 
 def _by_valkey_cli(source: Server, giver: str, taker: str, slots: int) -> None:
-    run_tool(
+    run_cli(
         str(newer_program("valkey-cli")), "--cluster", "reshard", source.address,
         "--cluster-from", giver, "--cluster-to", taker, "--cluster-slots", str(slots), "--cluster-yes",
         "--cluster-use-atomic-slot-migration",

@@ -10,7 +10,7 @@ import attrs
 from checks.tool_faults import contents
 from checks.tool_faults.contents import Contents, Entry, Key, differences, lacking_libraries, lacking_users, read_keys
 from checks.tool_faults.site import CLUSTER, FEW, SLOTS_OF, Site, wait_for_copy
-from checks.tool_faults.tool import run_tool
+from checks.tool_faults.tool import run_cli
 from tests.support.clusters import CALM_NODE_TIMEOUT, SLOTS, key_slot, nodes_seen_by
 from tests.support.servers import Server
 from tests.support.waiting import eventually
@@ -278,7 +278,7 @@ def _backup(site: Site) -> Task:
     contact, folder = _filled(site), site.folder / "backup"
 
     def effect() -> list[str]:
-        ending = run_tool(["restore", site.address("spare"), str(folder), "--replace", "--yes"])
+        ending = run_cli(["restore", site.address("spare"), str(folder), "--replace", "--yes"])
         if ending.status != 0:
             return [f"the backup cannot be restored: {ending.out}{ending.err}"]
         problems = differences("the backup", site.data.keys, _keys(site, "spare", site.data.keys))
@@ -300,7 +300,7 @@ def _restore(*, replaces: bool) -> Callable[[Site], Task]:
         own, folder = site.draw("own"), site.folder / "backup"
         site.fill(own if replaces else attrs.evolve(own, keys={}))
         saved = _fill_source(site)
-        ending = run_tool(["backup", site.address("source"), str(folder)])
+        ending = run_cli(["backup", site.address("source"), str(folder)])
         assert ending.status == 0, ending
         site["source"].kill9()
 

@@ -15,7 +15,7 @@ import attrs
 from checks.tool_faults.faults import EMPTY, FAULTS, NONE, OTHER_VERSION, Trouble
 from checks.tool_faults.jobs import JOBS, Task
 from checks.tool_faults.site import CLUSTER, Site, started
-from checks.tool_faults.tool import Director, Ending, Moment, run_tool
+from checks.tool_faults.tool import Director, Ending, Moment, run_cli
 from cluster.admin.command_line import help_text
 from tests.support.clusters import NOT_YET
 from tests.support.servers import Kind, OurNode, Server
@@ -202,7 +202,7 @@ def _repeat(site: Site, task: Task, words: Sequence[str], patience_s: float) -> 
     def succeeds() -> list[str]:
         fix = [["fix", site.address(CLUSTER[0])]] * (words[0] in ("reshard", "rebalance"))
         again = [*words, *["--users"] * (words[0] == "restore")]  # A node that was down counts as having deleted them.
-        failures = (ending for command in (*fix, again) if (ending := run_tool(command)).status != 0)
+        failures = (ending for command in (*fix, again) if (ending := run_cli(command)).status != 0)
         failure = next(failures, None)
         if task.may_stop_nodes:
             _start_again(site)

@@ -81,7 +81,7 @@ class Director:
             self._strike()
         init = functools.partialmethod(Context.__init__, now_ms=self._now_ms, sleep_s=self._sleep_s)
         with mock.patch.object(Context, "__init__", init), mock.patch("socket.create_connection", self._connect):
-            return run_tool(words)
+            return run_cli(words)
 
     @property
     def has_skipped(self) -> bool:
@@ -175,7 +175,7 @@ class _WatchedSocket(socket.socket):
             raise ConnectionResetError(104, "Connection reset by peer")
 
 
-def run_tool(words: Sequence[str]) -> Ending:
+def run_cli(words: Sequence[str]) -> Ending:
     """Run the tool without a terminal."""
     out, err = io.StringIO(), io.StringIO()
     status: int | None = None

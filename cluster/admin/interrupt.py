@@ -28,7 +28,7 @@ class StopAtNextStep:
             self._previous = signal.signal(signal.SIGINT, self._on_signal)
             self._is_installed = True
         except ValueError:
-            pass  # Not the main thread. The program that runs the tool there handles signals.
+            pass  # Not the main thread. The program that runs the CLI there handles signals.
         return self
 
     def __exit__(self, *_exception: object) -> None:

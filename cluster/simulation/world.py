@@ -23,7 +23,7 @@ from cluster.simulation.checkers.invariant_checker import InvariantChecker
 from cluster.simulation.clients.applications import Applications
 from cluster.simulation.machines import topologies
 from cluster.simulation.machines.bus import Bus
-from cluster.simulation.machines.cli import Tool
+from cluster.simulation.machines.cli import Cli
 from cluster.simulation.machines.node import DIR, NODES_CONF, Configuration, Node
 from cluster.simulation.machines.sentinel import Sentinel
 from cluster.simulation.system.cores import stay_on_one_core
@@ -100,7 +100,7 @@ class World:
         self.bus = Bus(self)
         self.clients = Applications(self)
         self.checker = self.checker_class(self)
-        self.tool = Tool(self)
+        self.cli = Cli(self)
         self._waits: dict[Callable[[], None], Callable[[], object]] = {}
         self._names_of_ids: dict[str, str] = {}
         self._indexes = itertools.count()

@@ -28,7 +28,7 @@ class TypedAnswers(io.StringIO):
 
 @attrs.define
 class Clock:
-    """A clock that advances only while the tool sleeps. The nodes gossip meanwhile."""
+    """A clock that advances only while the CLI sleeps. The nodes gossip meanwhile."""
 
     cluster: ModelCluster
     now: int = 0

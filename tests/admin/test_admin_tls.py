@@ -1,4 +1,4 @@
-"""Encrypted connections of the tool: which nodes it trusts, and options that cannot be used."""
+"""Encrypted connections of the CLI: which nodes it trusts, and options that cannot be used."""
 
 from __future__ import annotations
 

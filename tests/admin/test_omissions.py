@@ -26,15 +26,15 @@ def cluster() -> ModelCluster:
 
 @pytest.fixture
 def run(cluster: ModelCluster, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Run:
-    """Provide the tool with the model as its cluster. It returns the status, the JSON and standard error."""
+    """Provide the CLI with the model as its cluster. It returns the status, the JSON and standard error."""
     monkeypatch.setattr(cli_context, "Context", lambda console, **_: Context(console, open_link=cluster.open_link))
 
-    def run_tool(name: str, *words: str) -> tuple[int, dict[str, Any], str]:
+    def run_cli(name: str, *words: str) -> tuple[int, dict[str, Any], str]:
         status = main([name, "--json", *words])
         out, err = capsys.readouterr()
         return status, json.loads(out), err
 
-    return run_tool
+    return run_cli
 
 
 def stop(cluster: ModelCluster, address: str) -> None:

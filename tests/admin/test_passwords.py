@@ -1,4 +1,4 @@
-"""Passwords in the arguments of the tool and in the commands that it prints."""
+"""Passwords in the arguments of the CLI and in the commands that it prints."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def test_commands_are_printed_without_passwords(command: str, shown: str) -> Non
 
 @pytest.mark.linux
 def test_ps_does_not_show_the_password() -> None:
-    with socket.create_server(("127.0.0.1", 0)) as silent:  # The tool waits for its answer.
+    with socket.create_server(("127.0.0.1", 0)) as silent:  # The CLI waits for its answer.
         address = f"127.0.0.1:{silent.getsockname()[1]}"
         words = [str(REPOSITORY / "tools" / "redis_cluster_cli.py"), "-a", "0pen-sesame", "check", address]
         process = subprocess.Popen([sys.executable, *words], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)

@@ -12,7 +12,7 @@ from checks.tool_faults.faults import FAULTS, NONE, OTHER_VERSION
 from checks.tool_faults.jobs import JOBS, READ_ONLY
 from checks.tool_faults.runs import Case, run
 from checks.tool_faults.site import CLUSTER, started
-from checks.tool_faults.tool import Ending, run_tool
+from checks.tool_faults.tool import Ending, run_cli
 from cluster.admin import commands
 from cluster.admin.cli_context import Context
 from cluster.admin.command_table import COMMANDS
@@ -82,11 +82,11 @@ def test_no_command_deletes_the_only_copy_of_keys() -> None:
         site["new"].call("CLUSTER", "ADDSLOTSRANGE", 0, SLOTS - 1)
         site["new"].call("CLUSTER", "SET-CONFIG-EPOCH", 9)
         for words in (["meet", second, site.address("new")], ["meet", site.address("new"), replica]):
-            ending = run_tool(words)
+            ending = run_cli(words)
             assert ending.status == 1 and "would delete these keys" in ending.err, ending
         site["first"].kill9()
         for words in (["del-node", second, replica], ["replicate", replica, second]):
-            ending = run_tool(words)
+            ending = run_cli(words)
             assert ending.status == 1 and "may have the only copy" in ending.err, ending
 
         assert keys and names_on(site["replica"]) == keys and site["replica"] in site.members("second")

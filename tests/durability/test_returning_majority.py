@@ -25,7 +25,7 @@ def resharded_after_takeover() -> tuple[Story, Node]:
     assert not story.take_over(story.initiator)
     spare, initiator = story.world.add_node(), contact(story.initiator)
     story.until(lambda: spare.has_started)
-    assert story.world.tool.call("add-node", contact(spare), initiator, "--master-id", initiator) == 0
+    assert story.world.cli.call("add-node", contact(spare), initiator, "--master-id", initiator) == 0
     story.move(SLOT, story.initiator, story.other)
     order(story.other, "SET", LATER_KEY, "only copy")
     return story, spare
@@ -89,7 +89,7 @@ def test_the_old_members_go_on_with_their_other_slots_by_the_advice_of_log_and_t
     story.start(story.master, story.successor)
     story.run(12 * TIMEOUT_MS)
     assert story.master.has_logged(f"master {story.other.node_id} has got slot {SLOT}")
-    tool = story.world.tool
+    tool = story.world.cli
     assert tool.call("check", contact(story.master)) == 1
     assert "if it still elects no master" in " ".join(" ".join(tool.lines).split())
 

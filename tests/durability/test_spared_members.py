@@ -27,7 +27,7 @@ def with_superseded_member() -> tuple[ShardHarness, Node, Node]:
 
 def refusal(shard: ShardHarness, *words: str) -> str:
     """Run the tool, which must fail. Return its output as one line."""
-    tool = shard.world.tool
+    tool = shard.world.cli
     assert tool.call(*words) == 1, tool.lines
     shard.run(TIMEOUT_MS)
     return " ".join(" ".join(tool.lines).split())
@@ -59,7 +59,7 @@ def test_del_node_removes_a_superseded_member_after_either_remedy(remedy: str) -
     shard, fuller, initiator = with_superseded_member()
     fuller.kill() if remedy == "stop" else fuller.command("CLUSTER", "RESET")
 
-    shard.world.tool.call("del-node", contact(initiator), fuller.node_id)
+    shard.world.cli.call("del-node", contact(initiator), fuller.node_id)
 
     assert fuller.node_id not in initiator.state.nodes
 

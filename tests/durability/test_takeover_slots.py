@@ -121,7 +121,7 @@ def test_an_initiator_gets_a_slot_that_has_come_and_add_node_brings_the_shard_ba
     assert story.owners(THEIRS, [story.initiator, *story.others]) == {story.initiator.node_id}
     spare, initiator = story.world.add_node(), contact(story.initiator)
     story.until(lambda: spare.has_started)
-    assert story.world.tool.call("add-node", contact(spare), initiator, "--master-id", initiator) == 0
+    assert story.world.cli.call("add-node", contact(spare), initiator, "--master-id", initiator) == 0
     story.until(story.initiator.admits_clients)
 
 
@@ -135,7 +135,7 @@ def test_add_node_and_fix_give_an_initiator_the_slot_of_which_no_node_could_tell
     story.lose_all_but(story.initiator)
     assert not story.take_over(story.initiator) and not story.initiator.state.myself.owns(THEIRS)
 
-    tool, spare, initiator = story.world.tool, story.world.add_node(), contact(story.initiator)
+    tool, spare, initiator = story.world.cli, story.world.add_node(), contact(story.initiator)
     fix = ("fix", initiator, "--fix-with-unreachable-masters")
     assert tool.call(*fix) == 1 and "Add a replica first" in tool.lines[-1]
     assert tool.call("add-node", contact(spare), initiator, "--master-id", initiator) == 0
@@ -162,7 +162,7 @@ def test_an_initiator_that_has_missed_the_end_of_an_atomic_migration_follows_its
 
     spare, name = story.world.add_node(), contact(initiator)
     story.until(lambda: spare.has_started)
-    assert story.world.tool.call("add-node", contact(spare), name, "--master-id", name) == 0
+    assert story.world.cli.call("add-node", contact(spare), name, "--master-id", name) == 0
     story.until(lambda: initiator.admits_clients() and not initiator.migrations.engine.ledger.open)
     if is_export:
         story.assert_slot_has_left(initiator)
@@ -319,7 +319,7 @@ def gone_on_without_durable_writes() -> tuple[Story, Node]:
     story.world.settings["durable_writes"] = "no"
     successor = story.world.add_node()
     story.until(lambda: successor.has_started)
-    tool, initiator = story.world.tool, contact(story.initiator)
+    tool, initiator = story.world.cli, contact(story.initiator)
     assert tool.call("add-node", contact(successor), initiator, "--master-id", initiator) == 0
     story.run(TIMEOUT_MS)
     story.initiator.kill()
@@ -377,7 +377,7 @@ def test_the_tool_advises_against_the_return_of_a_majority_whose_slots_another_m
     story.start(story.master)
     meet(story.master, successor)
     story.run(TIMEOUT_MS)
-    tool = story.world.tool
+    tool = story.world.cli
 
     for command in ("check", "doctor"):
         assert tool.call(command, contact(story.master)) == 1

@@ -292,8 +292,8 @@ def test_a_load_of_another_master_gives_loading_and_blocks_no_other_index(
     refusal = f"LOADING The index i is being built on master {second.ip}:{PORT}: 0% done"
     assert shards.ask(second, shards.SEARCH) == refusal
     assert list(map(str, replies)) == [refusal] * 10
-    world.tool.call("doctor", f"{first.ip}:{PORT}")
-    assert any(f"{second.ip}:{PORT} builds search indexes: 0% done" in line for line in world.tool.lines)
+    world.cli.call("doctor", f"{first.ip}:{PORT}")
+    assert any(f"{second.ip}:{PORT} builds search indexes: 0% done" in line for line in world.cli.lines)
     Connection(first, PORT).send([shards.SEARCH], replies.extend)
     world.run(200)
     held.clear()
@@ -404,7 +404,7 @@ def test_a_hand_over_passes_the_role_only_after_the_build(monkeypatch: pytest.Mo
 
     hold_while(monkeypatch, is_held)
 
-    assert world.tool.call("hand-over", f"{old.ip}:{PORT}", f"{new.ip}:{PORT}", "--yes") == 0, world.tool.lines
+    assert world.cli.call("hand-over", f"{old.ip}:{PORT}", f"{new.ip}:{PORT}", "--yes") == 0, world.cli.lines
 
     assert len(roles) >= 3000 and not any(roles)
     assert shards.ask(new, shards.SEARCH) == shards.FOUND

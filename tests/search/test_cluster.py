@@ -356,7 +356,7 @@ def test_dd_spares_a_foreign_index_that_has_taken_the_name_meanwhile() -> None:
 def test_a_restore_brings_the_indexes_of_a_backup_back() -> None:
     world = start(2)
     first, second = world.nodes
-    tool, address = world.tool, f"{first.ip}:{PORT}"
+    tool, address = world.cli, f"{first.ip}:{PORT}"
     ask(first, CREATE, ["FT.ALIASADD", "a", "i"])
     assert tool.call("backup", address, "/backup") == 0, tool.lines
     ask(first, ["FT.DROPINDEX", "i", "DD"], ["FT.CREATE", "younger", "SCHEMA", "t", "TAG"])
@@ -369,7 +369,7 @@ def test_a_restore_brings_the_indexes_of_a_backup_back() -> None:
 
 def test_the_cli_overlooks_no_index_that_its_user_may_not_read() -> None:
     world = start(1)
-    first, tool = world.nodes[0], world.tool
+    first, tool = world.nodes[0], world.cli
     address = f"{first.ip}:{PORT}"
     assert tool.call("backup", address, "/backup") == 0, tool.lines
     ask(first, CREATE, ["ACL", "SETUSER", "default", "resetkeys", "%W~*", "~shop:*"])

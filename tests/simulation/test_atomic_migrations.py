@@ -180,7 +180,7 @@ def test_reshard_follows_two_masters_that_return_with_swapped_addresses() -> Non
         world, "meanwhile until-move export:snapshotting, swap-addresses node0 node1 0, wait 300, start node0 node1"
     )
 
-    status = world.tool.call("reshard", contact(witness), "--to", target.node_id, "--ranges", slot)
+    status = world.cli.call("reshard", contact(witness), "--to", target.node_id, "--ranges", slot)
 
     assert status == 0 and target.claims(slot)
 

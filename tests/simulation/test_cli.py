@@ -23,7 +23,7 @@ ONE_SERVER = "set appendonly no; servers 1; clients log; hurry 200; wait 200"
 
 
 def statuses(text: str) -> list[int]:
-    """Tell a story, and return the exit status of each run of the tool."""
+    """Tell a story, and return the exit status of each run of the CLI."""
     lines: list[str] = []
     tell(Story(1, steps_in(text)), lines.append)
     return [int(line.split()[-1]) for line in lines if " exit status " in line]
@@ -147,7 +147,7 @@ def test_a_removal_that_erases_the_only_copy_of_writes_is_found(monkeypatch: pyt
 
 
 def test_del_node_waits_for_the_load_of_the_master_that_it_has_drained(monkeypatch: pytest.MonkeyPatch) -> None:
-    """That master has become a replica. The tool is slow here, so that its copy arrives before the reset."""
+    """That master has become a replica. The CLI is slow here, so that its copy arrives before the reset."""
     monkeypatch.setattr(removal, "remove_member", lambda context, *_: context.sleep_s(0.4))
 
     assert statuses(f"{TWO_MASTERS}; load-time node1 1500; del-node node1 --move-slots") == [0]

@@ -29,8 +29,8 @@ def after(story: str) -> World:
 def test_restore_fails_if_sentinels_replace_its_target(fault: str) -> None:
     world = after(f"{WATCHED}; meanwhile until-tool 'To restore', {fault}; {RESTORE}")
 
-    assert world.tool.status == 1
-    assert world.tool.has_printed(f"{contact(world.nodes[1])} was a replica of the target")
+    assert world.cli.status == 1
+    assert world.cli.has_printed(f"{contact(world.nodes[1])} was a replica of the target")
 
 
 @pytest.mark.parametrize("fault", [FROZEN, CUT_OFF])
@@ -41,26 +41,26 @@ def test_import_keeps_the_keys_at_the_source_if_sentinels_replace_its_target(fau
 
     perform(world, f"meanwhile until-tool '*** Importing', {fault}; tool import at:node0 --from {contact(source)}")
 
-    assert (world.tool.status, source.command("GET", "b")) == (1, b"2")
-    assert world.tool.has_printed("is a master now")
+    assert (world.cli.status, source.command("GET", "b")) == (1, b"2")
+    assert world.cli.has_printed("is a master now")
 
 
 def test_restore_fails_if_sentinels_have_replaced_its_target_already() -> None:
     world = after(f"{WATCHED}; freeze node0; expect node1 master 8000; wait 200; thaw node0; wait 300; {RESTORE}")
 
-    assert world.tool.status == 1
-    assert world.tool.has_printed(f"name {contact(world.nodes[1])} as the master")
+    assert world.cli.status == 1
+    assert world.cli.has_printed(f"name {contact(world.nodes[1])} as the master")
 
 
 def test_a_master_without_replicas_is_a_target_if_its_sentinels_name_it() -> None:
-    assert after(f"{WATCHED}; kill node1; wait 100; {RESTORE}").tool.status == 0
+    assert after(f"{WATCHED}; kill node1; wait 100; {RESTORE}").cli.status == 0
 
 
 def test_restore_names_a_replica_that_vanishes_from_a_single_master() -> None:
     world = after(f"servers 2; {BACKUP}; meanwhile until-tool 'To restore', kill node1; {RESTORE}")
 
-    assert world.tool.status == 1
-    assert world.tool.has_printed(f"may replace its master: {contact(world.nodes[1])}")
+    assert world.cli.status == 1
+    assert world.cli.has_printed(f"may replace its master: {contact(world.nodes[1])}")
 
 
 def test_restore_begins_again_if_a_cluster_replaces_a_partitioned_master() -> None:
@@ -68,14 +68,14 @@ def test_restore_begins_again_if_a_cluster_replaces_a_partitioned_master() -> No
 
     world = after(f"cluster 2 1 1; {BACKUP}; {fault}; {RESTORE}; expect node3 master 8000; wait 500")
 
-    assert (world.tool.status, world.nodes[3].command("GET", "b")) == (0, b"1")
+    assert (world.cli.status, world.nodes[3].command("GET", "b")) == (0, b"1")
 
 
 @pytest.mark.parametrize("shards", ["2 1 1", "3:yes"])
 def test_restore_succeeds_without_a_replica_that_its_cluster_gives_up(shards: str) -> None:
     world = after(f"cluster {shards}; {BACKUP}; meanwhile until-tool 'To restore', kill replica0; {RESTORE}")
 
-    assert world.tool.status == 0
+    assert world.cli.status == 0
 
 
 @pytest.mark.parametrize(
@@ -89,8 +89,8 @@ def test_a_command_waits_for_a_node_that_loads(words: str) -> None:
 def test_a_command_that_only_reports_does_not_wait_for_a_node_that_loads(words: str) -> None:
     world = after(f"{LOADING}; tool {words}")
 
-    assert world.tool.has_printed("LOADING")
-    assert not world.tool.has_printed("Waiting up to")
+    assert world.cli.has_printed("LOADING")
+    assert not world.cli.has_printed("Waiting up to")
 
 
 def test_add_node_waits_for_a_node_that_begins_to_load_during_the_join() -> None:
@@ -98,5 +98,5 @@ def test_add_node_waits_for_a_node_that_begins_to_load_during_the_join() -> None
 
     world = after(f"cluster 2 1; load-time node2 1500; delay PONG 300; {load}; add-node node0")
 
-    assert world.tool.has_printed("is loading its data. Waiting")
-    assert world.tool.has_printed("[OK] New node added correctly.")
+    assert world.cli.has_printed("is loading its data. Waiting")
+    assert world.cli.has_printed("[OK] New node added correctly.")

@@ -162,7 +162,7 @@ def test_a_full_disk_gets_the_name_of_a_nodes_conf_that_is_written_in_place() ->
 
 
 def test_import_does_not_trust_a_durable_master_that_has_marked_its_successor_as_failed() -> None:
-    """The master takes a batch in a partition. Afterwards it answers the tool before it hears of the next term."""
+    """The master takes a batch in a partition. Afterwards it answers the CLI before it hears of the next term."""
     steps = """
         set appendonly no; set save "3 1"; cluster 3:on-request; clients strings groups; hurry 200; wait 200
         ballast 24; backup; ballast 12; hurry 200; wait 300; name any-leader =m
@@ -249,9 +249,9 @@ def test_no_advice_adds_a_replica_to_an_empty_taker_beside_a_node_with_the_data(
     world.run_until(lambda: b"durable_stopped:ahead" in replica.command("CLUSTER", "INFO"))
 
     for command in ("check", "doctor"):
-        world.tool.call(command, contact(replica))
-        assert world.tool.has_printed(f"TAKEOVER to {contact(replica)}, which has more data")
-        assert not world.tool.has_printed("add a replica")
+        world.cli.call(command, contact(replica))
+        assert world.cli.has_printed(f"TAKEOVER to {contact(replica)}, which has more data")
+        assert not world.cli.has_printed("add a replica")
 
 
 def test_the_advice_helps_a_master_that_has_restarted_as_the_only_member_without_its_data() -> None:
@@ -260,11 +260,11 @@ def test_the_advice_helps_a_master_that_has_restarted_as_the_only_member_without
     keys = replica.command("DBSIZE")
     assert keys and not master.command("DBSIZE")
 
-    world.tool.call("check", contact(replica))
-    assert world.tool.has_printed("TAKEOVER to its replica with the most keys")
+    world.cli.call("check", contact(replica))
+    assert world.cli.has_printed("TAKEOVER to its replica with the most keys")
     world.nodes[1].command("CLUSTER", "DELSLOTS", 6000)
-    world.tool.call("fix", contact(world.nodes[1]))
-    assert world.tool.has_printed("has no majority. Nothing") and not world.tool.has_printed("Add a replica first")
+    world.cli.call("fix", contact(world.nodes[1]))
+    assert world.cli.has_printed("has no majority. Nothing") and not world.cli.has_printed("Add a replica first")
     world.nodes[1].command("CLUSTER", "ADDSLOTS", 6000)
     perform(world, "take-advice")
 

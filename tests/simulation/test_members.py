@@ -167,8 +167,8 @@ def test_a_master_without_a_copy_takes_its_slots_again_and_its_former_self_keeps
     _add_shard(page, node.server, node.state)
     assert f"hashslot_shard_lost_timestamp_seconds {node.server.events.shard_lost_unix_s()}\n" in page.text()
     assert 'hashslot_shard_keys{first_slot="5461",slots="5462"} 0\n' in page.text()
-    world.tool.call("doctor", contact(node))
-    assert [line for line in world.tool.lines if "keys are lost" in line and contact(node) in line]
+    world.cli.call("doctor", contact(node))
+    assert [line for line in world.cli.lines if "keys are lost" in line and contact(node) in line]
 
     former = world.new_node(**node.directives)
     world.nodes.remove(former)  # No client knows this machine.
@@ -202,9 +202,9 @@ def test_a_replaced_node_at_the_address_of_its_successor_keeps_its_keys_and_leav
     assert data_of(node) == data != data_of(master)
     assert b"cmdstat_psync:%b," % attempts in master.command("INFO", "commandstats")
     assert not master.replication.feed.replicas
-    world.tool.call("doctor", contact(node))
-    assert "has been replaced by an empty node" in world.tool.lines[-1]
-    assert not any("masterauth" in line for line in world.tool.lines)
+    world.cli.call("doctor", contact(node))
+    assert "has been replaced by an empty node" in world.cli.lines[-1]
+    assert not any("masterauth" in line for line in world.cli.lines)
     perform(world, f"take-advice; {WHOLE}")
 
 

@@ -39,8 +39,8 @@ def test_doctor_warns_of_a_link_that_brings_no_answers() -> None:
 
     def warns(waited_ms: int) -> bool:
         seen.ping_sent_ms = master.state.health_clock.last_tick_ms - waited_ms
-        world.tool.call("doctor", contact(master))
-        return any(f"no bus link to {peer.ip}" in line for line in world.tool.lines)
+        world.cli.call("doctor", contact(master))
+        return any(f"no bus link to {peer.ip}" in line for line in world.cli.lines)
 
     assert not warns(1000)
     assert warns(16_000)

@@ -1,4 +1,4 @@
-"""Stories of ``shrink``, with the real tool."""
+"""Stories of ``shrink``, with the real CLI."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ def test_two_masters_leave_after_a_plan_and_a_mistake_that_change_nothing() -> N
     one, other, *_ = [node for node in world.nodes if node.is_master]
     roles = [node.master for node in world.nodes]
 
-    assert world.tool.call("shrink", contact(one), one.name, "node9") == 1
-    assert world.tool.has_printed("No such member: node9")
-    assert world.tool.call("shrink", contact(one), one.name, other.name, "--simulate") == 0
-    assert world.tool.has_printed("takes over from") and world.tool.has_printed("slots to")
+    assert world.cli.call("shrink", contact(one), one.name, "node9") == 1
+    assert world.cli.has_printed("No such member: node9")
+    assert world.cli.call("shrink", contact(one), one.name, other.name, "--simulate") == 0
+    assert world.cli.has_printed("takes over from") and world.cli.has_printed("slots to")
     assert [node.master for node in world.nodes] == roles
 
     perform(world, f"shrink {one} {other}; {WHOLE}")
@@ -51,7 +51,7 @@ def test_a_second_run_finds_a_node_that_is_reset_and_half_forgotten() -> None:
     first = next(other for other in world.nodes if other is not node)
     perform(world, f"send {node} CLUSTER RESET; wait 100; send {first} CLUSTER FORGET id:{node}; wait 100")
 
-    assert [world.tool.call("shrink", contact(first), node.name) for _ in range(2)] == [0, 0]
+    assert [world.cli.call("shrink", contact(first), node.name) for _ in range(2)] == [0, 0]
 
     assert [len(other.state.nodes) for other in world.nodes if other is not node] == [3] * 3
 

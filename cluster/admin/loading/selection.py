@@ -57,7 +57,7 @@ def short_slots_text(slots: Set[int]) -> str:
 
 
 def parse_slots(text: str) -> frozenset[int]:
-    """Parse a text such as ``0-99,120``. The brackets in which the tool prints slots are allowed."""
+    """Parse a text such as ``0-99,120``. The brackets in which the CLI prints slots are allowed."""
     try:
         return frozenset(expand(parse_range(piece.strip("[]")) for piece in text.split(",")))
     except SlotRangeError as error:

@@ -5,7 +5,7 @@ Vanished replica  A master does not wait for a replica that has left it, and tha
 No majority       A durable master that is cut off marks its replicas as failed, while they elect a successor. So its
                   word about them counts only while it serves.
 Promoted replica  A replica that continues the master's history as a master has replaced it.
-Lone master       A master without replicas may have been replaced before the tool began. Its Sentinels must name it.
+Lone master       A master without replicas may have been replaced before the CLI began. Its Sentinels must name it.
                   Behind a port forward they name another address than the user, so the master is asked for its own.
 """
 

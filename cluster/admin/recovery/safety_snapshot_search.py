@@ -57,7 +57,7 @@ def list_safety_snapshots(links: Sequence[Link]) -> list[Listing]:
 def find_here(listings: Sequence[Listing]) -> tuple[list[str], list[Listing]]:
     """Return the paths of the files on this machine, and the files that are or may be elsewhere.
 
-    Nodes on several machines often have the same folder and port, and can keep files in the same millisecond. The tool
+    Nodes on several machines often have the same folder and port, and can keep files in the same millisecond. The CLI
     cannot tell which of these files is here.
     """
     here = Counter(listing.path for listing in listings if listing.fits(listing.path))

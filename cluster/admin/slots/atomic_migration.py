@@ -1,8 +1,8 @@
-"""Atomic slot migrations: the source copies slots to the target by itself, and the tool starts and follows that job.
+"""Atomic slot migrations: the source copies slots to the target by itself, and the CLI starts and follows that job.
 
-Invariants  A job belongs to two shards, and the tool looks for their present masters. It starts a job again only if the
+Invariants  A job belongs to two shards, and the CLI looks for their present masters. It starts a job again only if the
             source's master has the slots and lists no open job for them.
-Valkey      A failover of either side ends Valkey's job. The tool then starts another one.
+Valkey      A failover of either side ends Valkey's job. The CLI then starts another one.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _POLL_SHARE = 0.03
 _SEARCH_EVERY_MS = 1000
 _STARTS_MAX = 3
 _SAVE_MS = 2000
-"""The time after the grant from which the tool asks whether the masters can save."""
+"""The time after the grant from which the CLI asks whether the masters can save."""
 _OWNERS_STATUS = "cluster_config_save_status"
 
 
@@ -66,7 +66,7 @@ class Cancelled(AdminError):
 
 
 class OutcomeUnknown(AdminError):
-    """A move whose end the tool has not seen. The nodes may go on with it."""
+    """A move whose end the CLI has not seen. The nodes may go on with it."""
 
 
 @attrs.define(eq=False)

@@ -3,7 +3,7 @@
 Role        The step that ``reshard``, ``rebalance`` and ``fix`` repeat. Between nodes of this project, which take
             several slots in one command, ``reshard`` and ``rebalance`` move many slots in each step.
 Invariants  Because of the order of the steps, clients reach every key at any time through redirections. The slot also
-            has an owner if the tool or a node dies between two steps:
+            has an owner if the CLI or a node dies between two steps:
 
             1. Target: SETSLOT IMPORTING. It accepts clients that send ASKING.
             2. Source: SETSLOT MIGRATING. It answers ASK for keys that it does not have.
@@ -425,7 +425,7 @@ def migrate_command(
     credentials: Credentials,
     database: int = 0,
 ) -> list[Argument]:
-    """Return a MIGRATE command with KEYS. The source logs in at the target with the tool's credentials."""
+    """Return a MIGRATE command with KEYS. The source logs in at the target with the CLI's credentials."""
     command: list[Argument] = ["MIGRATE", target.address.host, target.address.port, "", database, timeout_ms]
     if replace:
         command.append("REPLACE")

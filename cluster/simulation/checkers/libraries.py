@@ -17,7 +17,7 @@ from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.checkers.state_history import has_later_write
 from cluster.simulation.checkers.texts import short
 from cluster.simulation.clients.items import Item
-from cluster.simulation.machines.cli import Tool
+from cluster.simulation.machines.cli import Cli
 from cluster.simulation.machines.node import NODES_CONF, Node
 
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ class Libraries(Rule):
             self._settled[name].codes.append(code)
 
     def on_data(self, end: Endpoint, data: bytes) -> None:
-        if self._settled and isinstance(end.host, Tool) and _CHANGE.search(data):
+        if self._settled and isinstance(end.host, Cli) and _CHANGE.search(data):
             self._settled.clear()  # The operator brings the libraries of a backup, or of another server.
 
     def before_start(self, node: Node) -> None:

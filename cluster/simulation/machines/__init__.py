@@ -1,1 +1,1 @@
-"""The machines of a simulation: nodes, Sentinels, the tool, and the bus between the nodes."""
+"""The machines of a simulation: nodes, Sentinels, the CLI, and the bus between the nodes."""

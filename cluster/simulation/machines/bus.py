@@ -9,7 +9,7 @@ from cluster.gossip.transport.message_auth import LENGTH, MAC_BYTES
 from cluster.gossip.transport.token_handshake import GREETING_BYTES, MAGIC, PROOFS_BYTES
 from cluster.gossip.wire.codec import FRAME_HEAD, FRAME_TYPE, HEADER_BYTES, SIGNATURE
 from cluster.gossip.wire.messages import MessageType
-from cluster.simulation.machines.cli import Tool
+from cluster.simulation.machines.cli import Cli
 from cluster.simulation.machines.node import BUS_PORT, Node
 from cluster.simulation.system.network import Endpoint
 
@@ -79,7 +79,7 @@ class Bus:
     def _show(self, end: Endpoint, data: bytes) -> None:
         if end.port != BUS_PORT:
             self._world.checker.on_data(end, data)
-            if isinstance(end.host, Tool):
+            if isinstance(end.host, Cli):
                 end.host.sends(end, data)
             return
         if end in self._records or data.startswith(MAGIC):

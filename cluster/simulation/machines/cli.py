@@ -1,10 +1,10 @@
 """The real ``redis-cluster-cli`` as a simulated process, on a machine of its own.
 
-Use         ``world.tool.call("fix", contact(node))`` returns the exit status. Or
+Use         ``world.cli.call("fix", contact(node))`` returns the exit status. Or
             ``tool.start(…)`` and later ``tool.wait()``. ``kill``, ``crash_later`` and the disk work as elsewhere.
 Steps       A *step* is a request that changes something, or that reads keys. Gaps between steps are where races are.
-Limits      Partitions of a simulation leave this machine out; :meth:`Tool.cut_off` cuts its links. It gets no Ctrl-C.
-            No story may name a kept ``.aof`` folder to a command, because the tool reads that with a real server.
+Limits      Partitions of a simulation leave this machine out; :meth:`Cli.cut_off` cuts its links. It gets no Ctrl-C.
+            No story may name a kept ``.aof`` folder to a command, because the CLI reads that with a real server.
 """
 
 from __future__ import annotations
@@ -36,11 +36,11 @@ _QUESTION: Final = re.compile(
 
 
 def contact(server: Host) -> str:
-    """Return the address of a server as the tool takes it."""
+    """Return the address of a server as the CLI takes it."""
     return f"{server.ip}:{PORT}"
 
 
-class Tool(Host):
+class Cli(Host):
     """An operator's machine, which runs one command at a time. Its user answers every question with ``yes``."""
 
     def __init__(self, world: World, name: str = "tool") -> None:
@@ -100,9 +100,9 @@ class Tool(Host):
     def has_printed(self, text: str) -> bool:
         return text in "\n".join(self.lines)
 
-    def beside(self, machine: Host | None = None) -> Tool:
+    def beside(self, machine: Host | None = None) -> Cli:
         """Return a second tool that works with the files of this machine, or of another one."""
-        second = Tool(self.world, f"{(machine or self).name}+")
+        second = Cli(self.world, f"{(machine or self).name}+")
         second.disk = (machine or self).disk
         return second
 
@@ -129,18 +129,18 @@ class Tool(Host):
 class _Terminal(io.TextIOBase):
     """The standard streams of one command. Complete lines go into the trace."""
 
-    def __init__(self, tool: Tool) -> None:
-        self._tool = tool
-        self._incarnation = tool.incarnation + 1
+    def __init__(self, cli: Cli) -> None:
+        self._cli = cli
+        self._incarnation = cli.incarnation + 1
         self._rest = ""
 
     def write(self, text: str) -> int:
-        tool = self._tool
+        cli = self._cli
         *lines, self._rest = (self._rest + text).split("\n")
-        if tool.is_running and tool.incarnation == self._incarnation:
+        if cli.is_running and cli.incarnation == self._incarnation:
             for line in filter(None, lines):
-                tool.lines.append(line)
-                tool.world.trace(tool.name, line)
+                cli.lines.append(line)
+                cli.world.trace(cli.name, line)
         return len(text)
 
     def readline(self, _size: int = -1, /) -> str:  # type: ignore[override]

@@ -1,1 +1,1 @@
-"""The steps in which an operator uses the real tool, and follows the manual."""
+"""The steps in which an operator uses the real CLI, and follows the manual."""

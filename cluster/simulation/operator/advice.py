@@ -40,7 +40,7 @@ def _node(world: World, address: str) -> Node:
 
 
 def _run(world: World, words: str) -> None:
-    world.tool.call(*shlex.split(words))
+    world.cli.call(*shlex.split(words))
 
 
 def _take_over_in_shard(world: World, address: str) -> None:
@@ -72,7 +72,7 @@ def _add_again(world: World, address: str) -> None:
     node = _node(world, address)
     master = world.shard_of(node)[0]
     node.order("CLUSTER", "RESET")
-    world.tool.call("add-node", address, contact(master), "--master-id", master.node_id)
+    world.cli.call("add-node", address, contact(master), "--master-id", master.node_id)
 
 
 def _forget(world: World, node_id: str) -> None:
@@ -109,8 +109,8 @@ def follow_advice(world: World) -> bool:
     """Run ``check`` and ``doctor`` on any node, and follow the first kind of advice. Return False if there is none."""
     nodes, lines = [node for node in world.present if node.is_ready and node.in_cluster], []
     for name in ("check", "doctor") if nodes else ():
-        world.tool.call(name, contact(world.rng.choice(nodes)))
-        lines += world.tool.lines
+        world.cli.call(name, contact(world.rng.choice(nodes)))
+        lines += world.cli.lines
     for pattern, react in _ADVICE.items():
         if subjects := dict.fromkeys(re.findall(pattern, "\n".join(lines))):
             for subject in subjects:
@@ -151,9 +151,9 @@ def examine(world: World, _nodes: list[Node]) -> None:
     """Heal the world, and follow all advice although the world is calm. ``check`` must then find no error."""
     take_advice(world, [])
     if all(follow_advice(world) for _ in range(ROUNDS)):
-        world.fail(f"the advice does not help: {world.tool.lines[-3:]}")
-    if world.tool.call("check", contact(world.rng.choice(world.present))):
-        world.fail(f"check fails in a calm cluster: {world.tool.lines[-3:]}")
+        world.fail(f"the advice does not help: {world.cli.lines[-3:]}")
+    if world.cli.call("check", contact(world.rng.choice(world.present))):
+        world.fail(f"check fails in a calm cluster: {world.cli.lines[-3:]}")
 
 
 STEPS: Final[Steps] = {"take-advice": take_advice, "call-operator": call_operator, "examine": examine}

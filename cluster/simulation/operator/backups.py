@@ -11,7 +11,7 @@ from cluster.admin.backups.manifest import USERS_NAME
 from cluster.admin.loading.restore_plan import UNCHANGED
 from cluster.simulation.checkers.texts import short
 from cluster.simulation.clients.items import Item, Value
-from cluster.simulation.machines.cli import RUN_MS_MAX, Tool, contact
+from cluster.simulation.machines.cli import RUN_MS_MAX, Cli, contact
 from cluster.simulation.machines.external_server import Outsider
 from cluster.simulation.machines.node import Node
 from cluster.simulation.operator.canary_keys import (
@@ -40,29 +40,29 @@ SERIES: Final = "/backups"
 
 
 def _exists(world: World, folder: str) -> bool:
-    return world.tool.disk.read(f"{folder}/manifest.json") is not None
+    return world.cli.disk.read(f"{folder}/manifest.json") is not None
 
 
 def _series(world: World) -> list[str]:
     """Return the folders of the complete backups of ``backup --keep``, the oldest first."""
-    names = world.tool.disk.make_folder(SERIES).names
+    names = world.cli.disk.make_folder(SERIES).names
     return sorted(f"{SERIES}/{name}" for name in names if name.endswith("Z") and _exists(world, f"{SERIES}/{name}"))
 
 
-def _has_restored(tool: Tool) -> bool:
+def _has_restored(cli: Cli) -> bool:
     """Return whether a restore has only left out the check of absent nodes, or rival versions of a library."""
-    harmless = ("The files have several versions of it", *(f"node {contact(node)}:" for node in tool.world.away))
-    left_out = [line for line in tool.lines if "Left out:" in line]
-    return tool.has_printed("[ERR] Restored") and all(any(text in line for text in harmless) for line in left_out)
+    harmless = ("The files have several versions of it", *(f"node {contact(node)}:" for node in cli.world.away))
+    left_out = [line for line in cli.lines if "Left out:" in line]
+    return cli.has_printed("[ERR] Restored") and all(any(text in line for text in harmless) for line in left_out)
 
 
 def _servers_with(world: World, folder: str, count: int) -> list[Outsider]:
     """Restore a backup into a new single server, or into a new cluster of ``count`` masters."""
-    servers, tool = [Outsider(world, in_cluster=count > 1) for _ in range(count)], world.tool.beside()
-    if count > 1 and tool.call("create", *map(contact, servers)):
-        world.fail(f"create fails: {tool.lines[-3:]}")
-    if tool.call("restore", contact(servers[0]), folder) and not _has_restored(tool):
-        world.fail(f"the backup {folder} cannot be restored: {tool.lines[-3:]}")
+    servers, cli = [Outsider(world, in_cluster=count > 1) for _ in range(count)], world.cli.beside()
+    if count > 1 and cli.call("create", *map(contact, servers)):
+        world.fail(f"create fails: {cli.lines[-3:]}")
+    if cli.call("restore", contact(servers[0]), folder) and not _has_restored(cli):
+        world.fail(f"the backup {folder} cannot be restored: {cli.lines[-3:]}")
     return servers
 
 
@@ -122,16 +122,16 @@ class Backup(Job):
 
     def has_succeeded(self) -> bool:
         """Count a backup that has only spared fuller ones."""
-        return self.tool.status == 0 or (self.tool.status == 1 and self.tool.has_printed("The new backup is saved"))
+        return self.cli.status == 0 or (self.cli.status == 1 and self.cli.has_printed("The new backup is saved"))
 
     def ended(self, *, has_succeeded: bool) -> None:
-        world, disk = self.world, self.tool.disk
-        may_prune = "--keep" in self._options and (has_succeeded or self.tool.status != 1)
+        world, disk = self.world, self.cli.disk
+        may_prune = "--keep" in self._options and (has_succeeded or self.cli.status != 1)
         keep = int(self._options[-1]) if may_prune else len(self._earlier) + 1
         if gone := [folder for folder in self._earlier[::-1][: keep - 1] if not _exists(world, folder)]:
             world.fail(f"backup has deleted {gone}, which too few newer backups replace")
         if not has_succeeded:
-            if self.tool.status == 1 and _exists(world, self._folder) and not self.tool.has_printed("not all users"):
+            if self.cli.status == 1 and _exists(world, self._folder) and not self.cli.has_printed("not all users"):
                 world.fail(f"backup has failed, and has left {self._folder}")
             return
         self._seen = self._seen + self._look_at_definitions() if self.is_undisturbed() else []
@@ -149,13 +149,13 @@ class Backup(Job):
         super().carry_out()
         (server,) = _servers_with(self.world, self._folder, 1)
         content = content_of(self.world, [server])
-        self._check_definitions(_definitions(server, self.tool.disk.read(f"{self._folder}/{USERS_NAME}") or b""))
+        self._check_definitions(_definitions(server, self.cli.disk.read(f"{self._folder}/{USERS_NAME}") or b""))
         server.kill()
         if misfit := min((self._misfits(content, moment) for moment in self._moments), key=len):
             self.world.fail(f"the backup holds no moment of its run. At the nearest one, {misfit[0]}")
         if wrong := differences(self._saved, content):
             self.world.fail(f"the backup has other ballast than the masters: {wrong[:3]}")
-        self.tool.last_backup = self._folder, content
+        self.cli.last_backup = self._folder, content
 
     def _check_definitions(self, saved: set[bytes]) -> None:
         if masters := [found for is_master, found in self._seen if is_master]:
@@ -174,10 +174,10 @@ class Backup(Job):
 
 def backup_of_nothing(world: World, _nodes: list[Node]) -> None:
     """Let cron run ``backup --keep 1`` while the masters are empty. The last backup has keys, and must stay."""
-    if world.tool.last_backup is not None and not any(node.key_count for node in world.present if node.is_master):
-        folder, content = world.tool.last_backup
-        world.tool.call("backup", contact(owner_of(world, world.slots[0])), SERIES, "--keep", 1)
-        if any(content[item] for item in content if item in world.tool.canary_keys) and not _exists(world, folder):
+    if world.cli.last_backup is not None and not any(node.key_count for node in world.present if node.is_master):
+        folder, content = world.cli.last_backup
+        world.cli.call("backup", contact(owner_of(world, world.slots[0])), SERIES, "--keep", 1)
+        if any(content[item] for item in content if item in world.cli.canary_keys) and not _exists(world, folder):
             world.fail(f"a backup without keys has displaced {folder}")
 
 
@@ -210,21 +210,21 @@ class Restore(Load):
         super().ended(has_succeeded=has_succeeded)
 
     def has_succeeded(self) -> bool:
-        return self.tool.status == 0 or _has_restored(self.tool)
+        return self.cli.status == 0 or _has_restored(self.cli)
 
     def is_rightly_refused(self) -> bool:
         is_empty = all(value is None or may_vanish(self.world, value) for value in self.content.values())
-        has_conflict = self._has_other_keys or self.tool.has_printed("has other code in the function library")
-        has_reason = (has_conflict and not self._options) or is_empty or self.tool.has_printed("maxmemory")
-        return has_reason and self.tool.has_printed(UNCHANGED)
+        has_conflict = self._has_other_keys or self.cli.has_printed("has other code in the function library")
+        has_reason = (has_conflict and not self._options) or is_empty or self.cli.has_printed("maxmemory")
+        return has_reason and self.cli.has_printed(UNCHANGED)
 
 
 def restore(world: World, _nodes: list[Node], rule: str = "", part: str = "all") -> None:
     """Restore ``all`` keys of the last backup, those that ``--match`` a pattern, or those of some ``--slots``."""
-    if world.tool.last_backup is None:
+    if world.cli.last_backup is None:
         return
-    folder, saved = world.tool.last_backup
-    content: Content = {item: saved.get(item) for item in (*world.clients.items, *world.tool.canary_keys)}
+    folder, saved = world.cli.last_backup
+    content: Content = {item: saved.get(item) for item in (*world.clients.items, *world.cli.canary_keys)}
     options: list[str | int] = [rule] if rule else []
     sample = world.rng.choice(world.clients.items)
     if part == "--match":
@@ -240,16 +240,16 @@ def restore(world: World, _nodes: list[Node], rule: str = "", part: str = "all")
 
 def cron_backup(world: World, _nodes: list[Node], text: str) -> Iterator[Wait]:
     """Let a restore stand still after it has printed a text, while cron runs ``backup --keep 1`` on its machine."""
-    tool = world.tool
-    yield Wait(PATIENCE_MS, lambda: tool.is_running and tool.has_printed("Keys: ") and tool.has_printed(text))
-    if tool.is_running and tool.has_printed("Keys: ") and tool.last_backup is not None:
-        tool.stop()
-        cron = tool.beside()
+    cli = world.cli
+    yield Wait(PATIENCE_MS, lambda: cli.is_running and cli.has_printed("Keys: ") and cli.has_printed(text))
+    if cli.is_running and cli.has_printed("Keys: ") and cli.last_backup is not None:
+        cli.stop()
+        cron = cli.beside()
         cron.start("backup", contact(owner_of(world, world.slots[0])), SERIES, "--keep", 1)
         yield Wait(RUN_MS_MAX, lambda: not cron.is_running)
-        tool.resume()
-        if not _exists(world, tool.last_backup[0]):
-            world.fail(f"backup --keep has deleted {tool.last_backup[0]}, which a restore is using")
+        cli.resume()
+        if not _exists(world, cli.last_backup[0]):
+            world.fail(f"backup --keep has deleted {cli.last_backup[0]}, which a restore is using")
 
 
 class Import(Load):
@@ -284,8 +284,8 @@ class Import(Load):
         }
 
     def is_rightly_refused(self) -> bool:
-        has_conflict = "--replace" not in self._options and self.tool.has_printed("The target has another value")
-        return has_conflict or (self._has_created and self.tool.has_printed("Keys that are still at the source"))
+        has_conflict = "--replace" not in self._options and self.cli.has_printed("The target has another value")
+        return has_conflict or (self._has_created and self.cli.has_printed("Keys that are still at the source"))
 
     def ended(self, *, has_succeeded: bool) -> None:
         left = content_of(self.world, self._sources)
@@ -300,7 +300,7 @@ class Import(Load):
         world, copies = self.world, "--copy" in self._options
         if left != before and copies:
             world.fail(f"import --copy has changed {item} at the source")
-        if left is not None and not copies and self.tool.status == 0:
+        if left is not None and not copies and self.cli.status == 0:
             world.fail(f"import has succeeded, but {item} is still at the source")
         if left != before and self.is_undisturbed():
             there = keys_of(item, values_in(world, [item])[item])
@@ -311,8 +311,8 @@ class Import(Load):
 
 def import_backup(world: World, _nodes: list[Node], count: int, *options: str) -> None:
     """Import the data of the last backup from a single server, or from a cluster of ``count`` masters."""
-    if world.tool.last_backup is not None:
-        sources = _servers_with(world, world.tool.last_backup[0], count)
+    if world.cli.last_backup is not None:
+        sources = _servers_with(world, world.cli.last_backup[0], count)
         Import(world, sources, [option for option in options if option]).carry_out()
         for server in sources:
             server.kill()

@@ -1,6 +1,6 @@
-"""Ballast: keys beside the clients' items, which show every key that a command of the tool loses or revives.
+"""Ballast: keys beside the clients' items, which show every key that a command of the CLI loses or revives.
 
-Writer      A client acts just before each step of the tool (machines/cli.py). It creates a key, and changes or deletes
+Writer      A client acts just before each step of the CLI (machines/cli.py). It creates a key, and changes or deletes
             another, at best one that the request names. So each gap between two steps gets writes.
 Judge       No rule of ../checkers/ knows ballast. A job compares it, unless a fault has ended a server or changed a
             role.
@@ -65,7 +65,7 @@ def values_in(world: World, items: list[Item]) -> Content:
 
 def canary_keys_in(world: World) -> Content:
     """Return the ballast without the keys whose write has no reply. MIGRATE makes an expiry time a little later."""
-    values = values_in(world, [item for item in world.tool.canary_keys if item not in world.tool.undecided])
+    values = values_in(world, [item for item in world.cli.canary_keys if item not in world.cli.undecided])
     return {
         item: Expiring(value.value, About(value.unix_ms)) if type(value) is Expiring else value
         for item, value in values.items()
@@ -80,8 +80,8 @@ def differences(expected: Content, found: Content) -> list[str]:
 
 def new_key(world: World, slot: int) -> Item:
     """Return ballast that no server has yet."""
-    world.tool.canary_keys.append(Item(slot, (tag_of(slot) + b"ballast%d" % len(world.tool.canary_keys),)))
-    return world.tool.canary_keys[-1]
+    world.cli.canary_keys.append(Item(slot, (tag_of(slot) + b"ballast%d" % len(world.cli.canary_keys),)))
+    return world.cli.canary_keys[-1]
 
 
 def _setting(world: World, item: Item) -> tuple[list[Word], Value]:
@@ -93,7 +93,7 @@ def _setting(world: World, item: Item) -> tuple[list[Word], Value]:
 
 
 class Writer:
-    """The client of the ballast during one run of the tool."""
+    """The client of the ballast during one run of the CLI."""
 
     def __init__(self, world: World) -> None:
         self._world = world
@@ -103,11 +103,11 @@ class Writer:
         self._steps: Counter[bytes] = Counter()
 
     def _named(self, request: bytes) -> list[Item]:
-        return [self._world.tool.canary_keys[int(number)] for number in dict.fromkeys(_KEY.findall(request))]
+        return [self._world.cli.canary_keys[int(number)] for number in dict.fromkeys(_KEY.findall(request))]
 
     def _choose(self, items: list[Item]) -> Item | None:
-        tool = self._world.tool
-        free = [item for item in items if item not in tool.undecided and item not in tool.strays]
+        cli = self._world.cli
+        free = [item for item in items if item not in cli.undecided and item not in cli.strays]
         if not (free := [item for item in free if self._changed.count(item) < _CHANGES_MAX]):
             return None
         self._changed.append(self._world.rng.choice(free))
@@ -126,7 +126,7 @@ class Writer:
         if self._steps[kind] > _STEPS_MAX or not slots:
             return
         slot = rng.choice(slots)
-        old = self._choose(self._named(request) or [item for item in world.tool.canary_keys if item.slot == slot])
+        old = self._choose(self._named(request) or [item for item in world.cli.canary_keys if item.slot == slot])
         new = new_key(world, slot)
         self._send(owner_of(world, slot), new, *_setting(world, new))
         if old is not None:
@@ -143,11 +143,11 @@ class Writer:
             if kind == "ASK" and not is_asking and (target := world.node_at(words[-1].partition(":")[0])):
                 world.scheduler.after(0, lambda: self._send(target, item, command, value, is_asking=True))
             elif not kind or kind in REFUSALS:
-                world.tool.undecided.discard(item)
+                world.cli.undecided.discard(item)
                 self.written |= {} if kind else {item: value}
 
         if node.is_ready:
-            world.tool.undecided.add(item)
+            world.cli.undecided.add(item)
             asking: list[list[Word]] = [["ASKING"]] * is_asking
             node.request([*asking, command], on_replies)
             node.process.run_now()
@@ -172,15 +172,15 @@ def canary_keys(world: World, nodes: list[Node], count: int) -> None:
     If the step names a master, only its slots get their share.
     """
     for slot in [slot for slot in world.slots if count and (not nodes or nodes[0].claims(slot))]:
-        older = [item for item in world.tool.canary_keys if item.slot == slot]
+        older = [item for item in world.cli.canary_keys if item.slot == slot]
         older = world.rng.sample(older, min(len(older), 4))
         new = [new_key(world, slot) for _ in range(count // len(world.slots))]
         commands = [_setting(world, item)[0] for item in (*older[:2], *new[:3])]
         commands += [["DEL", item.keys[0]] for item in older[2:]]
         commands += [["MSET", *(word for item in new[3:] for word in (item.keys[0], b"1"))]] if new[3:] else []
         owner, items = owner_of(world, slot), {*older, *new}
-        world.tool.undecided |= items
-        owner.request(commands, lambda _replies, items=items: world.tool.undecided.difference_update(items))  # type: ignore[misc]
+        world.cli.undecided |= items
+        owner.request(commands, lambda _replies, items=items: world.cli.undecided.difference_update(items))  # type: ignore[misc]
     world.run(50)
 
 

@@ -1,4 +1,4 @@
-"""A job: one command of the real tool, from its first run to its success.
+"""A job: one command of the real CLI, from its first run to its success.
 
 Promises    After exit status 0, the command's effect is there at once. Only a fault lets a command fail, or undoes its
             effect. A second run in the calm cluster then succeeds.
@@ -21,7 +21,7 @@ Words: TypeAlias = Sequence[str | int]
 _State: TypeAlias = tuple[int, bool, str]
 """The number of a server's start, whether it is a master, and the replication id of a master."""
 KEEPALIVE_MS: Final = 1500
-"""After this time, the tool notices a machine without power. Its real timeouts would cost much to simulate."""
+"""After this time, the CLI notices a machine without power. Its real timeouts would cost much to simulate."""
 
 
 class Job(abc.ABC):
@@ -31,7 +31,7 @@ class Job(abc.ABC):
     """The time from the start of a run in which the clients hurry, and their longest pause then."""
 
     def __init__(self, world: World) -> None:
-        self.world, self.tool = world, world.tool
+        self.world, self.cli = world, world.cli
         self.is_troubled = False
         """True during a run that can meet a blow."""
         self.writer = Writer(world)
@@ -46,7 +46,7 @@ class Job(abc.ABC):
         """Prepare a run, and return its command line; or nothing, if no work is left."""
 
     def before_step(self, node: Node, request: bytes) -> None:
-        """Let clients act just before a step of the tool reaches a node."""
+        """Let clients act just before a step of the CLI reaches a node."""
         self.writer.write_in(self.slots_near(node), request)
 
     def slots_near(self, node: Node) -> list[int]:
@@ -59,7 +59,7 @@ class Job(abc.ABC):
         """Look at the world after each event of a run."""
 
     def has_succeeded(self) -> bool:
-        return self.tool.status == 0
+        return self.cli.status == 0
 
     def is_rightly_refused(self) -> bool:
         """Return whether the manual lets the command fail in this converged world."""
@@ -103,7 +103,7 @@ class Job(abc.ABC):
             if not has_succeeded or self.missing(world.present):
                 has_succeeded = self.run()
         if not has_succeeded and not self.is_rightly_refused():
-            world.fail(f"the tool fails without a fault: {self.tool.lines[-3:]}")
+            world.fail(f"the tool fails without a fault: {self.cli.lines[-3:]}")
         world.converge()
         if has_succeeded:
             self._require_effect(world.present)
@@ -117,10 +117,10 @@ class Job(abc.ABC):
             self._canary_keys, self.writer = canary_keys_in(self.world), Writer(self.world)
         self._servers = _states(self.world)
         self.world.clients.hurry(self.busy_ms, self.pause_ms_max)
-        self.tool.before_step = self.before_step
-        self.tool.start(*words)
+        self.cli.before_step = self.before_step
+        self.cli.start(*words)
         self._wait()
-        self.tool.before_step = None
+        self.cli.before_step = None
         has_succeeded = self.has_succeeded()
         self.ended(has_succeeded=has_succeeded)
         if has_succeeded:
@@ -139,23 +139,23 @@ class Job(abc.ABC):
                 self.world.fail(f"after the tool's run, {len(wrong)} keys are lost or too many: {wrong[:3]}")
 
     def _wait(self) -> None:
-        world, tool = self.world, self.tool
+        world, cli = self.world, self.cli
 
         def has_ended() -> bool:
             self.watch()
-            return not tool.is_running
+            return not cli.is_running
 
         for _ in range(RUN_MS_MAX // KEEPALIVE_MS):
             power_cuts = {node: node.power_cuts for node in world.nodes}
             world.scheduler.run_until(world.now_ms + KEEPALIVE_MS, has_ended)
             if has_ended():
                 return
-            tool.reset(*(node for node, count in power_cuts.items() if node.power_cuts != count))
-        world.fail(f"{tool} still runs: {tool.lines[-3:]}")
+            cli.reset(*(node for node, count in power_cuts.items() if node.power_cuts != count))
+        world.fail(f"{cli} still runs: {cli.lines[-3:]}")
 
     def _require_effect(self, nodes: list[Node]) -> None:
         if missing := self.missing(nodes):
-            self.world.fail(f"the tool has succeeded, but {missing}: {self.tool.lines[-2:]}")
+            self.world.fail(f"the tool has succeeded, but {missing}: {self.cli.lines[-2:]}")
 
     # -- facts ------------------------------------------------------------------------------------------
 
@@ -184,7 +184,7 @@ def remove_ghosts(world: World) -> None:
     for node in world.present:
         if node.is_ready and node.in_cluster:
             for ghost in sorted(node.state.nodes.keys() - ids):
-                world.tool.call("del-node", contact(node), ghost)
+                world.cli.call("del-node", contact(node), ghost)
 
 
 def master_of(world: World, node: Node) -> Node:

@@ -55,7 +55,7 @@ def _distinct(values: Iterable[Value]) -> list[Value]:
 
 def content_of(world: World, servers: Iterable[Node]) -> Content:
     """Return the items and the ballast on some masters."""
-    content: Content = dict.fromkeys([*world.clients.items, *world.tool.canary_keys])
+    content: Content = dict.fromkeys([*world.clients.items, *world.cli.canary_keys])
     for server in servers:
         content |= {item: value for item in content if (value := item.value_on(server)) is not None}
     return content
@@ -130,8 +130,8 @@ class Load(Job):
                 item.note(value)
 
     def watch(self) -> None:
-        changes = changes_in(self.world), len(self.tool.lines), [_fed_by(node) for node in self.world.nodes]
-        if changes != self._changes and self.tool.has_printed(self.first_write):
+        changes = changes_in(self.world), len(self.cli.lines), [_fed_by(node) for node in self.world.nodes]
+        if changes != self._changes and self.cli.has_printed(self.first_write):
             self._changes = changes
             for item in self._on_the_way:
                 if item not in self.arrived and self._has_arrived(item):
@@ -172,7 +172,7 @@ class Load(Job):
                 if self.has_stayed_up(master) and master.claims(item.slot) and value not in wanted:
                     found = short(value)
                     world.fail(f"the tool has succeeded, but {master} has {item} as {found}, not in {short(wanted)}")
-            elif not self.tool.has_printed(UNCHANGED) and (item not in self.arrived or self.rule == "--replace"):
+            elif not self.cli.has_printed(UNCHANGED) and (item not in self.arrived or self.rule == "--replace"):
                 replies.allow(item, values)
 
     def expected_canary_keys(self, before: Content) -> Content:

@@ -126,8 +126,8 @@ class Removal(Change):
             self.world.retire(self._old)
 
     def missing(self, nodes: list[Node]) -> str:
-        """Name the nodes that know the old one. The tool may warn that it has not told a failed node."""
-        told = [node for node in nodes if not self.tool.has_printed(f"Node {contact(node)} has failed")]
+        """Name the nodes that know the old one. The CLI may warn that it has not told a failed node."""
+        told = [node for node in nodes if not self.cli.has_printed(f"Node {contact(node)} has failed")]
         knowers = _knowers(told if self.is_troubled else nodes, self._old_id)
         return f"{knowers} still know {self._old}" if knowers else ""
 
@@ -160,9 +160,9 @@ class DelNode(Removal):
 
     def has_succeeded(self) -> bool:
         """Accept the status 1 if it names only lost nodes. As in Redis, a sole master may never mark those as FAIL."""
-        errors = [line for line in self.tool.lines if line.startswith("[ERR]")]
+        errors = [line for line in self.cli.lines if line.startswith("[ERR]")]
         lost = tuple(f"[ERR] Left out: node {contact(node)}:" for node in self.world.away)
-        return self.tool.status == 0 or (bool(errors) and all(line.startswith(lost) for line in errors))
+        return self.cli.status == 0 or (bool(errors) and all(line.startswith(lost) for line in errors))
 
 
 class HandOver(Removal):
@@ -216,7 +216,7 @@ class Shrink(Change):
 
 
 def shrink(world: World, nodes: list[Node]) -> None:
-    """Remove members with the tool, switch them off, and shorten the list. ``grow-again`` brings them back."""
+    """Remove members with the CLI, switch them off, and shorten the list. ``grow-again`` brings them back."""
     leaving = list(nodes)
     Shrink(world, leaving).carry_out()
     for node in leaving:
@@ -271,8 +271,8 @@ def create(world: World, _nodes: list[Node], count: int, replicas: int) -> None:
     masters = master_count(count, replicas)
     world.slots = [number * SLOT_COUNT // masters + offset for number in range(masters) for offset in (2, 100)]
     nodes = [_start_empty(world) for _ in range(count)]
-    if world.tool.call("create", *map(contact, nodes), "--replicas", replicas):
-        world.fail(f"create fails: {world.tool.lines[-3:]}")
+    if world.cli.call("create", *map(contact, nodes), "--replicas", replicas):
+        world.fail(f"create fails: {world.cli.lines[-3:]}")
     if unserved := [slot for slot in world.slots if world.owner_of(slot) is None]:
         world.fail(f"create has succeeded, but no master serves the slots {unserved}")
     world.run_while(lambda: convergence.why_not_converged(world) or convergence.lag(world))

@@ -1,6 +1,6 @@
 """An operator's mistakes: commands that would lose data in the present state of the world.
 
-Promise     The tool refuses each with a status other than 0, and changes no key. No node forgets another.
+Promise     The CLI refuses each with a status other than 0, and changes no key. No node forgets another.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class _Mistakes:
         self._owners = list(dict.fromkeys(owner_of(world, slot) for slot in world.slots))
         self._in_cluster = self._owners[0].in_cluster
         self._contact = contact(self._rng.choice(self._running) if self._in_cluster else self._owners[0])
-        self._folder = world.tool.last_backup[0] if world.tool.last_backup else ""
+        self._folder = world.cli.last_backup[0] if world.cli.last_backup else ""
         self._filled = sorted({item.slot for item, value in canary_keys_in(world).items() if value is not None})
         """The slots with keys that no client deletes."""
 
@@ -49,7 +49,7 @@ class _Mistakes:
     def ignore_open_slot(self) -> Iterator[Words]:
         for slot in self._world.slots:
             for target in importers_of(self._world, slot):
-                if any(item.value_on(target) for item in self._world.tool.canary_keys if item.slot == slot):
+                if any(item.value_on(target) for item in self._world.cli.canary_keys if item.slot == slot):
                     source = owner_of(self._world, slot)
                     yield from self._removals(target)
                     yield self._rng.choice(
@@ -65,10 +65,10 @@ class _Mistakes:
             if not master.is_running:
                 yield from self._removals(master)
                 replicas = [node for node in self._running if node.master is master]
-                if len(replicas) == 1 and any(item.value_on(replicas[0]) for item in self._world.tool.canary_keys):
+                if len(replicas) == 1 and any(item.value_on(replicas[0]) for item in self._world.cli.canary_keys):
                     yield from self._removals(replicas[0])
                 yield "fix", self._contact
-                if self._rng.random() < 0.5:  # The tool tries for some seconds.
+                if self._rng.random() < 0.5:  # The CLI tries for some seconds.
                     yield "backup", self._contact, f"/partial-{self._world.now_ms}"
 
     def import_from_itself(self) -> Iterator[Words]:
@@ -80,7 +80,7 @@ class _Mistakes:
 
     def restore_damaged_backup(self) -> Iterator[Words]:
         if self._folder:
-            disk, copy = self._world.tool.disk, f"/damaged-{self._world.now_ms}"
+            disk, copy = self._world.cli.disk, f"/damaged-{self._world.now_ms}"
             files = {path.replace(self._folder, copy): data for path, data in disk.files(self._folder).items()}
             path = self._rng.choice([path for path in files if path.endswith(".rdb")])
             data, middle = files[path], len(files[path]) * 3 // 4
@@ -109,7 +109,7 @@ class _Mistakes:
             stranger.kill()
 
     def _read(self, name: str) -> bytes:
-        return self._world.tool.disk.read(f"{self._folder}/{name}") or b""
+        return self._world.cli.disk.read(f"{self._folder}/{name}") or b""
 
 
 _OF_LEFTOVERS: Final = (_Mistakes.ignore_open_slot, _Mistakes.ignore_outage)
@@ -136,8 +136,8 @@ def mistakes(world: World, _nodes: list[Node], count: int = 0) -> None:
     for kind in (*_OF_LEFTOVERS, *world.rng.sample(_USUAL, count)):
         for words in kind(kinds):
             known = _acquaintances(world)
-            if world.tool.call(*words) == 0:
-                world.fail(f"the tool does not refuse {' '.join(map(str, words))}: {world.tool.lines[-2:]}")
+            if world.cli.call(*words) == 0:
+                world.fail(f"the tool does not refuse {' '.join(map(str, words))}: {world.cli.lines[-2:]}")
             if wrong := differences(before, canary_keys_in(world)):
                 world.fail(f"the tool has refused {words[0]}, but {wrong[0]}")
             if not known <= _acquaintances(world):

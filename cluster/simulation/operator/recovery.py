@@ -91,7 +91,7 @@ def recover_and_return(world: World, nodes: list[Node], pause_ms: int) -> None:
     held = {item: item.value_on(fullest) for item in world.checker.replies.items_of_shard(survivor)}
     sole = {item: value for item, value in held.items() if value not in known[item] and not may_vanish(world, value)}
     world.run(pause_ms)
-    status = world.tool.call("del-node", contact(master_of(world, survivor)), fullest.node_id)
+    status = world.cli.call("del-node", contact(master_of(world, survivor)), fullest.node_id)
     if erased := [str(item) for item, value in sole.items() if item.value_on(fullest) != value]:
         world.fail(f"{fullest} had the only copy of {erased}, and has erased it without an order to do so")
     if status == 0:
@@ -110,7 +110,7 @@ class WriteBack(Load):
 
     def __init__(self, world: World, former: Node, lost: Content, inherited: Content) -> None:
         super().__init__(world, {}, "--replace")
-        self.tool, self._lost, self._inherited = world.tool.beside(former), lost, inherited
+        self.cli, self._lost, self._inherited = world.cli.beside(former), lost, inherited
         self._is_raced = world.rng.random() < 0.5
         """True if a client writes keys just before the command does. The command then leaves these out."""
 
@@ -129,7 +129,7 @@ class WriteBack(Load):
         return has_old_key or may_vanish(self.world, then)
 
     def is_rightly_refused(self) -> bool:
-        return self.tool.has_printed("cannot be written back")
+        return self.cli.has_printed("cannot be written back")
 
 
 def write_back(world: World, nodes: list[Node], pause_ms: int) -> None:
@@ -141,7 +141,7 @@ def write_back(world: World, nodes: list[Node], pause_ms: int) -> None:
     former = world.rng.choice(masters)
     world.partition([former])
     canary_keys(world, [former], 3 * len(world.slots))
-    items = [item for item in (*clients.items, *world.tool.canary_keys) if former.claims(item.slot)]
+    items = [item for item in (*clients.items, *world.cli.canary_keys) if former.claims(item.slot)]
     clients.hurry(300)
     world.run(300)
     with clients.stopped():
@@ -170,20 +170,20 @@ def bring_back(world: World, _nodes: list[Node], rule: str) -> None:
 
 
 def _bring_back(world: World, node: Node, path: str, rule: str) -> None:
-    tool, reader = world.tool.beside(node), Outsider(world, snapshot=node.disk.read(path))
+    cli, reader = world.cli.beside(node), Outsider(world, snapshot=node.disk.read(path))
     content = content_of(world, [reader])
     reader.kill()
     with world.clients.stopped():
         lasting = [item for item, value in content.items() if value is not None and not may_vanish(world, value)]
         lacking = [str(item) for item in lasting if item.value_on(owner_of(world, item.slot)) is None]
-        if tool.call("lost-writes", contact(node), path):
-            world.fail(f"lost-writes cannot compare {path}: {tool.lines[-3:]}")
-    commands = [shlex.split(line)[1:] for line in tool.lines if line.endswith(" --missing")]
+        if cli.call("lost-writes", contact(node), path):
+            world.fail(f"lost-writes cannot compare {path}: {cli.lines[-3:]}")
+    commands = [shlex.split(line)[1:] for line in cli.lines if line.endswith(" --missing")]
     if lacking and not any(words[0] == "restore" and path in words for words in commands):
         world.fail(f"the cluster lacks {lacking[:3]}, and lost-writes does not say how to restore them")
     if lasting:
         job = Restore(world, path, content, [rule])
-        job.tool = tool
+        job.cli = cli
         job.carry_out()
     node.disk.write(path, None)
     node.disk.edited.discard(path)  # No start reads this file.

@@ -59,7 +59,7 @@ class Shutdown(Job):
         return {node: (node.master, node.state.myself.slot_count) for node in self.world.present if node.is_ready}
 
     def is_rightly_refused(self) -> bool:
-        return bool(self.world.away) and self.tool.has_printed("No node was stopped")
+        return bool(self.world.away) and self.cli.has_printed("No node was stopped")
 
     def ended(self, *, has_succeeded: bool) -> None:
         world = self.world
@@ -67,9 +67,9 @@ class Shutdown(Job):
         running = [node for node in world.present if self.has_stayed_up(node)]
         if has_succeeded and running:
             world.fail(f"shutdown has succeeded, but {running} still run")
-        if not self.is_troubled and self.tool.has_printed("No node was stopped") and running != world.present:
+        if not self.is_troubled and self.cli.has_printed("No node was stopped") and running != world.present:
             world.fail(f"shutdown has refused, but only {running} still run")
-        for node in running if self.tool.status != 1 else ():
+        for node in running if self.cli.status != 1 else ():
             node.order("CLIENT", "UNPAUSE")  # The pause of a killed tool would last for 30 seconds.
         for node in world.rng.sample(world.present, len(world.present)):
             node.start_when_down()

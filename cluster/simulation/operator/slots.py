@@ -115,14 +115,14 @@ class Fix(Job):
     def __init__(self, world: World, options: Words) -> None:
         super().__init__(world)
         self._options = options
-        strays = self.tool.strays
+        strays = self.cli.strays
         lacking = [item for item in strays if item.value_on(owner_of(world, item.slot)) is None]
         self._returned = {item: value for item in lacking if (value := item.value_on(strays[item])) is not None}
         self._opened = [slot for node in _masters(world) for slot in (*node.state.migrating, *node.state.importing)]
         self._slots = [*self._opened, *(item.slot for item in strays)]
 
     def words(self) -> Words:
-        is_hidden = any(item.slot not in self._opened for item in self.tool.strays)  # The search costs some seconds.
+        is_hidden = any(item.slot not in self._opened for item in self.cli.strays)  # The search costs some seconds.
         return "fix", self.contact(), *self._options, *["--search-multiple-owners"] * is_hidden
 
     def slots_near(self, node: Node) -> list[int]:
@@ -130,8 +130,8 @@ class Fix(Job):
 
     def has_succeeded(self) -> bool:
         """Count a run that has only left copies with other values."""
-        has_left_copies = self.tool.status == 1 and self.tool.has_printed("has another value, which clients see")
-        return self.tool.status == 0 or (has_left_copies and not self.tool.has_printed("[ERR] Still"))
+        has_left_copies = self.cli.status == 1 and self.cli.has_printed("has another value, which clients see")
+        return self.cli.status == 0 or (has_left_copies and not self.cli.has_printed("[ERR] Still"))
 
     def expected_canary_keys(self, before: Content) -> Content:
         return before | self._returned
@@ -172,7 +172,7 @@ def _leave_copies(world: World, slot: int, source: Node, target: Node) -> None:
         source.command("SET", item.keys[0], "old", wait_ms=_ORDER_MS)
         _migrate(source, target, item.keys[0], "COPY")
     source.command("SET", items[0].keys[0], "new", wait_ms=_ORDER_MS)
-    world.tool.strays |= dict.fromkeys(items, target)
+    world.cli.strays |= dict.fromkeys(items, target)
 
 
 def abandon_move(world: World, nodes: list[Node], orders: int, copies: str = "") -> None:
@@ -190,7 +190,7 @@ def abandon_move(world: World, nodes: list[Node], orders: int, copies: str = "")
         lasting = [item.keys[0] for item, value in canary_keys_in(world).items() if item.slot == slot and value]
         listed = source.command("CLUSTER", "GETKEYSINSLOT", slot, orders, wait_ms=_ORDER_MS)
         keys = dict.fromkeys([*lasting[:1], *listed])
-        copied = [item.keys[0] for item in world.tool.strays]
+        copied = [item.keys[0] for item in world.cli.strays]
         for key in [key for key in keys if key not in copied][: max(orders - 2, 0)]:
             _migrate(source, target, key)
 
@@ -207,20 +207,20 @@ def leave_strays(world: World, _nodes: list[Node], state: str) -> None:
         item = new_key(world, slot)
         source.command("SET", item.keys[0], "moved", wait_ms=_ORDER_MS)
         _migrate(source, target, item.keys[0])
-        world.tool.strays[item] = target
+        world.cli.strays[item] = target
         if state == "stable":
             _set_slot(target, slot, "STABLE")
 
 
 def _delete_strays(world: World) -> None:
     """Delete the copies that ``fix`` has left, by hand. They would be in the way of a later move."""
-    for item, holder in world.tool.strays.items():
+    for item, holder in world.cli.strays.items():
         if not holder.claims(item.slot) and item.value_on(holder) is not None:
             _set_slot(holder, item.slot, "IMPORTING", owner_of(world, item.slot).node_id)
             holder.request([["ASKING"], ["DEL", item.keys[0]]], lambda _replies: None)
             world.run_until(lambda: item.value_on(holder) is None)  # noqa: B023
             _set_slot(holder, item.slot, "STABLE")
-    world.tool.strays.clear()
+    world.cli.strays.clear()
 
 
 def uncover(world: World, _nodes: list[Node]) -> None:

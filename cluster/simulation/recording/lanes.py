@@ -7,7 +7,7 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from cluster.gossip.nodes import ClusterHealth
-from cluster.simulation.machines.cli import Tool
+from cluster.simulation.machines.cli import Cli
 from cluster.simulation.machines.node import Node
 from cluster.simulation.machines.sentinel import Sentinel
 from cluster.simulation.recording.events import Event, Kind
@@ -55,7 +55,7 @@ class Lanes:
         if is_new := not bands or bands[-1][1] != state:
             now_ms = max(now_ms, bands[-1][0]) if bands else now_ms
             bands.append((now_ms, state))
-            if isinstance(host, Node) or (len(bands) > 1 and not isinstance(host, Tool)):
+            if isinstance(host, Node) or (len(bands) > 1 and not isinstance(host, Cli)):
                 self._events.append(Event(Kind.CHANGE, now_ms, name, str(state)))
         if isinstance(host, Node) and state.role in ("master", "replica"):
             if (self._roles.get(name), state.role) == ("replica", "master"):

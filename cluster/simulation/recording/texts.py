@@ -17,7 +17,7 @@ _WORDS_BEHIND: Final = {
     b"MIGRATE": {b"AUTH": 1, b"AUTH2": 2},
     b"$": dict.fromkeys((b"-A", b"-U", b"--PASS", b"--PASSWORD", b"--FROM-PASS", b"--SENTINEL-PASSWORD"), 1),
 }
-"""For each command, the options with a password, and its distance from them. ``$`` begins a command of the tool."""
+"""For each command, the options with a password, and its distance from them. ``$`` begins a command of the CLI."""
 _SECRET_REPLIES: Final = ([b"ACL", b"GENPASS"], [b"ACL", b"GETUSER"], [b"ACL", b"LIST"])
 _PASSWORD_RULES: Final = (b">", b"<", b"#", b"!")
 _VALUE_OF_OPTION: Final = re.compile(r"( --[\w-]+)=")
@@ -111,7 +111,7 @@ class Passwords:
         return reply_text(value)
 
     def note_line(self, text: str) -> None:
-        """Note the passwords in a step, or in a command line of the tool."""
+        """Note the passwords in a step, or in a command line of the CLI."""
         words = _VALUE_OF_OPTION.sub(r"\1 ", text).encode(errors="backslashreplace").split()
         if words[:2] == [b"STEP", b"set"]:
             for at in range(2, len(words)):  # Machines can precede the directive.

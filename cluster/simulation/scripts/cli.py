@@ -3,7 +3,7 @@
 from typing import Final
 
 from cluster.simulation.scenario import Scenario
-from cluster.simulation.tables.cli_operations import TOOL_OPERATIONS
+from cluster.simulation.tables.cli_operations import CLI_OPERATIONS
 
 _CACHE: Final = """
     # A cache puts the snapshot of a shutdown aside, within a second of its start.
@@ -21,7 +21,7 @@ _FAR_BACKUP: Final = """
 SCENARIOS: Final = {
     "tool": Scenario(
         "an operator uses the real redis-cluster-cli during faults, and follows the how-to pages",
-        only=" ".join(TOOL_OPERATIONS),
+        only=" ".join(CLI_OPERATIONS),
     ),
     "tool-cache": Scenario(
         "a cache keeps its data over shutdown, and a later crash of a shard brings no old data back", (_CACHE,)

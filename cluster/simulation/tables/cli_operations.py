@@ -1,4 +1,4 @@
-"""The operations with the real tool, and the routines of the how-to pages. ../operator/ has their steps."""
+"""The operations with the real CLI, and the routines of the how-to pages. ../operator/ has their steps."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _LOST_ORDERS: Final = (
     "meanwhile until-tool '{}' 4000, hold-back masters stream 300, until-step 1..10, wait 0|10..60, "
     "name master-of-any-replica =m, lose-stream m killed|replaced, wait 20|20|1200, start m"
 )
-"""After the tool has printed a text, a master acknowledges its writes, and fails before a replica has them."""
+"""After the CLI has printed a text, a master acknowledges its writes, and fails before a replica has them."""
 _OUTAGE: Final = (
     "name master-of-any-replica|any-ordinary-master =m; kill m; send nodes CONFIG SET cluster-replica-no-failover yes;"
     "wait 50; mistakes; send nodes CONFIG SET cluster-replica-no-failover no; start m; heal"
@@ -27,14 +27,14 @@ makes each expiry time a little later.
 """
 _ALL_PRESENT: Final = "cluster !absence"
 _BY_HAND: Final = "cluster !listed"
-"""Nodes with a list of members add and replace each other without the tool."""
+"""Nodes with a list of members add and replace each other without the CLI."""
 _ALONE: Final = "!blow !tool-blow !absence"
 """The operation has its own faults."""
 _ONE_MORE_DOWN: Final = "!durable|aof-always|!blow"
 """With weaker files, a durable shard needs a takeover after two of its members were down."""
 
 
-def _tool(
+def _cli(
     steps: str, needs: str, weight: float, run_ms: int = 150, *, before: str = "ballast 12", after: str = ""
 ) -> Operation:
     """Return an operation whose blows come at a step of a command, or up to ``run_ms`` later; and ``after`` a text."""
@@ -42,46 +42,44 @@ def _tool(
     return Operation(steps, "tool", needs, weight, moments, before)
 
 
-TOOL_OPERATIONS: Final = {
+CLI_OPERATIONS: Final = {
     # Slots
-    "reshard": _tool("reshard", "shards", 1.2, 250, before="ballast 12|12|60"),
-    "reshard-key-by-key": _tool(
-        "reshard --key-by-key --pipeline 1|3|10", _KEY_BY_KEY, 14, 20, before="ballast 0|12|80"
-    ),
-    "rebalance": _tool("rebalance any-master 98|102", "shards", 0.4, 250),
+    "reshard": _cli("reshard", "shards", 1.2, 250, before="ballast 12|12|60"),
+    "reshard-key-by-key": _cli("reshard --key-by-key --pipeline 1|3|10", _KEY_BY_KEY, 14, 20, before="ballast 0|12|80"),
+    "rebalance": _cli("rebalance any-master 98|102", "shards", 0.4, 250),
     # Leftovers. The operator makes mistakes and runs other commands before the repair.
-    "fix-open-slot": _tool(
+    "fix-open-slot": _cli(
         _FIX, _KEY_BY_KEY, 5, 20, before="ballast 12|80; abandon-move 1|2|3|5 copies|none; hurry 200; wait 200"
     ),
-    "restore-into-open-slot": _tool(
+    "restore-into-open-slot": _cli(
         _FIX, _KEY_BY_KEY, 6, 20, before=f"ballast 24; abandon-move 3|5 copies; {_IN_AN_OPEN_SLOT}; {_RESTORE}"
     ),
-    "first-slot-of-new-master": _tool(
+    "first-slot-of-new-master": _cli(
         f"{_FIX}; del-node newcomer --move-slots",
         f"{_KEY_BY_KEY} !listed",
         10,
         20,
         before=f"ballast 24; add-node; abandon-move newcomer 3|5 copies|none; {_IN_AN_OPEN_SLOT}",
     ),
-    "fix-stray-keys": _tool(
+    "fix-stray-keys": _cli(
         _FIX, _KEY_BY_KEY, 10, 20, before="ballast 12; leave-strays importing|importing|importing|importing|stable"
     ),
-    "fix-uncovered-slot": _tool("fix", _KEY_BY_KEY, 2, 20, before="ballast 12; uncover"),
+    "fix-uncovered-slot": _cli("fix", _KEY_BY_KEY, 2, 20, before="ballast 12; uncover"),
     "outage": Operation("wait 300", needs="two-ordinary !durable !absence", weight=3, before=f"ballast 12; {_OUTAGE}"),
     # Nodes
-    "add-replica": _tool("name any-node =old; add-node old add-node|meet; del-node old", _BY_HAND, 0.2, 400),
-    "remove-replica": _tool(
+    "add-replica": _cli("name any-node =old; add-node old add-node|meet; del-node old", _BY_HAND, 0.2, 400),
+    "remove-replica": _cli(
         "del-node old", _BY_HAND, 0.2, 100, before="name any-node =old; add-node old add-node|add-node|meet"
     ),
-    "add-shard": _tool(f"{_NEW_SHARD}; del-node newcomer --move-slots", f"{_BY_HAND} shards", 0.1, 400),
-    "remove-shard": _tool("del-node newcomer --move-slots", f"{_BY_HAND} shards", 0.4, 400, before=_NEW_SHARD),
-    "move-replica": _tool(
+    "add-shard": _cli(f"{_NEW_SHARD}; del-node newcomer --move-slots", f"{_BY_HAND} shards", 0.1, 400),
+    "remove-shard": _cli("del-node newcomer --move-slots", f"{_BY_HAND} shards", 0.4, 400, before=_NEW_SHARD),
+    "move-replica": _cli(
         "name any-replica =r; name master-of-r =home; replicate r any-master; replicate r home",
         f"{_BY_HAND} two-ordinary !durable !absence",
         0.5,
     ),
-    "hand-over-node": _tool("hand-over any-master|any-node", f"{_BY_HAND} !absence", 0.7, 900),
-    "replace-machine": _tool(
+    "hand-over-node": _cli("hand-over any-master|any-node", f"{_BY_HAND} !absence", 0.7, 900),
+    "replace-machine": _cli(
         "replace lost",
         f"{_BY_HAND} {_ONE_MORE_DOWN}",
         0.3,
@@ -92,14 +90,14 @@ TOOL_OPERATIONS: Final = {
     "restart-in-turn": Operation(
         "restart-in-turn shard-of-any-master", needs=f"cluster|sentinels !absence {_ONE_MORE_DOWN}", weight=0.2
     ),
-    "stop-and-start": _tool("shutdown", "cluster", 0.8, 100),
-    "set-timeout": _tool("set-timeout", _ALL_PRESENT, 0.05, 60),
-    "copy-config": _tool("copy-config any-node", _ALL_PRESENT, 0.05, 60),
+    "stop-and-start": _cli("shutdown", "cluster", 0.8, 100),
+    "set-timeout": _cli("set-timeout", _ALL_PRESENT, 0.05, 60),
+    "copy-config": _cli("copy-config any-node", _ALL_PRESENT, 0.05, 60),
     "examine": Operation("send any-node CONFIG SET maxmemory-samples 7; examine", needs=_ALL_PRESENT, weight=0.1),
     # Backups
-    "backup": _tool("backup", "", 0.2, 40, before="ballast 12|60"),
-    "restore": _tool(_RESTORE, "", 0.6, 40, before=f"{_BACKUP}; mistakes 3", after="To restore"),
-    "restore-after-lost-import": _tool(
+    "backup": _cli("backup", "", 0.2, 40, before="ballast 12|60"),
+    "restore": _cli(_RESTORE, "", 0.6, 40, before=f"{_BACKUP}; mistakes 3", after="To restore"),
+    "restore-after-lost-import": _cli(
         _RESTORE,
         "!absence !maxmemory",
         0.7,
@@ -107,7 +105,7 @@ TOOL_OPERATIONS: Final = {
         before=f"{_BACKUP}; {_LOST_ORDERS.format('*** Importing')}; {_IMPORT}; ballast 12",
         after="To restore",
     ),
-    "import-after-lost-restore": _tool(
+    "import-after-lost-restore": _cli(
         _IMPORT,
         "!absence !maxmemory",
         0.8,
@@ -115,24 +113,22 @@ TOOL_OPERATIONS: Final = {
         before=f"{_BACKUP}; {_LOST_ORDERS.format('To restore')}; {_RESTORE}; ballast 12",
         after="*** Importing",
     ),
-    "restore-after-reshard": _tool("restore --replace", "shards", 0.2, before=f"{_BACKUP}; reshard"),
-    "restore-without-option": _tool(
+    "restore-after-reshard": _cli("restore --replace", "shards", 0.2, before=f"{_BACKUP}; reshard"),
+    "restore-without-option": _cli(
         "restore",
         "",
         0.3,
         before="ballast 24; backup --keep 2; ballast 12; restore; writes off; flush masters; backup-of-nothing;"
         "writes on",
     ),
-    "restore-beside-cron": _tool(
+    "restore-beside-cron": _cli(
         "meanwhile cron-backup Keys|Deleting|Restoring; restore --replace",
         "",
         0.2,
         before="ballast 12; backup --keep 1|2; wait 300",
     ),
-    "import": _tool(_IMPORT, "!maxmemory", 0.5, 40, before=f"{_BACKUP}; mistakes 3", after="*** Importing"),
-    "import-cluster": _tool(
-        "import 3 --copy| --replace|", "cluster !maxmemory", 0.1, before=_BACKUP, after="Importing"
-    ),
+    "import": _cli(_IMPORT, "!maxmemory", 0.5, 40, before=f"{_BACKUP}; mistakes 3", after="*** Importing"),
+    "import-cluster": _cli("import 3 --copy| --replace|", "cluster !maxmemory", 0.1, before=_BACKUP, after="Importing"),
     # Recoveries
     "lose-majority": Operation(
         "lose-peers any-member; take-over survivors; replace lost", needs=f"{_BY_HAND} durable {_ALONE}", weight=2
@@ -159,4 +155,4 @@ TOOL_OPERATIONS: Final = {
         weight=5,
     ),
 }
-"""The operations with the real tool. A row with many needs has a greater weight, because few episodes meet those."""
+"""The operations with the real CLI. A row with many needs has a greater weight, because few episodes meet those."""

@@ -237,7 +237,7 @@ FAULTS: Final = {
     "cut-tool": Fault("cut-tool {x}", "mend", gives="tool-blow", needs="tool", weight=1.5),
     "broken-tool-link": Fault("reset-tool {x}", "wait 0", gives="tool-blow", needs="tool", weight=2.5),
     "lagging-replicas": Fault("hold-back masters stream 300|900", "wait 0", needs="tool", weight=8),
-    # The master has acknowledged the tool's orders, and its replicas never get them.
+    # The master has acknowledged the CLI's orders, and its replicas never get them.
     "unreplicated-orders": Fault(
         "hold-back {x} stream 900; wait 5..40; lose-stream {x} killed|killed|replaced",
         "start {x}",

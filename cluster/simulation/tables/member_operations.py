@@ -34,7 +34,7 @@ MEMBER_OPERATIONS: Final = {
         moments=_IN_AN_UPDATE,
     ),
     # The step `leave` demands a successor. After another fault, no replica may have been in sync at the stop.
-    # The rows that switch the append-only file on also change the configuration, which the tool cannot see.
+    # The rows that switch the append-only file on also change the configuration, which the CLI cannot see.
     "stop-of-all-without-master": Operation(
         "name master-of-any-replica =late; tool shutdown at:late --allow-unsaved; expect-status 0; until nodes exit;"
         "start-others late; until nodes ready; leave late; come-back late",

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.simulation.tables.cli_operations import TOOL_OPERATIONS
+from cluster.simulation.tables.cli_operations import CLI_OPERATIONS
 from cluster.simulation.tables.member_operations import MEMBER_OPERATIONS
 from cluster.simulation.tables.row import FOLLOWED_MASTER, Operation
 
@@ -32,7 +32,7 @@ def _move(steps: str, needs: str = "", weight: float = 1) -> Operation:
 
 
 OPERATIONS: Final = {
-    **TOOL_OPERATIONS,
+    **CLI_OPERATIONS,
     **MEMBER_OPERATIONS,
     "no-chore": Operation("wait 300..800", weight=3),
     "reshard-in-a-state": _move("reshard", weight=3),

@@ -1,4 +1,4 @@
-"""A master without replicas, whose Sentinels name an address that the tool cannot reach, as behind a port forward."""
+"""A master without replicas, whose Sentinels name an address that the CLI cannot reach, as behind a port forward."""
 
 from __future__ import annotations
 

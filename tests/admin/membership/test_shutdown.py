@@ -200,7 +200,7 @@ def test_ctrl_c_ends_the_pause(nodes: Stoppable) -> None:
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
 def test_a_signal_during_the_trial_restores_the_setting(nodes: Stoppable, number: signal.Signals) -> None:
     def interrupt(value: str) -> None:
-        if value == "no":  # The tool has not read the reply yet.
+        if value == "no":  # The CLI has not read the reply yet.
             signal.raise_signal(number)
 
     nodes.on_setting = interrupt

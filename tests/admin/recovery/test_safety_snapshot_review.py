@@ -55,7 +55,7 @@ def cli(capsys: pytest.CaptureFixture[str]) -> Cli:
 
 
 def follow(output: str) -> None:
-    """Run the commands that the tool has printed."""
+    """Run the commands that the CLI has printed."""
     for line in output.splitlines():
         if line.startswith("  redis-cluster-cli "):
             tool(*shlex.split(line)[1:])

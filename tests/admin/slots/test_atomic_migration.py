@@ -206,7 +206,7 @@ def test_a_durable_shard_opens_no_slot(cause: str) -> None:
 
 
 @pytest.mark.parametrize(("victim", "keeps_job", "starts"), [(0, True, 1), (0, False, 2), (1, False, 2)])
-def test_the_tool_follows_a_failover(victim: int, keeps_job: bool, starts: int) -> None:
+def test_the_cli_follows_a_failover(victim: int, keeps_job: bool, starts: int) -> None:
     scene = Scene.make(5)
     master, successor = scene.nodes[victim], scene.nodes[victim + 3]
 
@@ -222,7 +222,7 @@ def test_the_tool_follows_a_failover(victim: int, keeps_job: bool, starts: int) 
 
 
 @pytest.mark.parametrize("losses", [1, 3])
-def test_the_tool_orders_a_lost_move_again_or_says_why(monkeypatch: pytest.MonkeyPatch, losses: int) -> None:
+def test_the_cli_orders_a_lost_move_again_or_says_why(monkeypatch: pytest.MonkeyPatch, losses: int) -> None:
     scene, order = Scene.make(), MovingNode.do_cluster_migrateslots
     replies: list[Reply] = [b"OK"] * losses + [ErrorReply("UNBLOCKED force unblock from blocking operation")]
     monkeypatch.setattr(
@@ -250,7 +250,7 @@ def test_a_later_source_may_fail_over_during_the_first_job() -> None:
     assert f"Moving slot 48 from {A2} to {C}: \n" in scene.person.seen
 
 
-def test_the_tool_gives_up_on_a_shard_without_a_master() -> None:
+def test_the_cli_gives_up_on_a_shard_without_a_master() -> None:
     scene = Scene.make()
     scene.during_job(scene.nodes[0], lambda: setattr(scene.nodes[0], "is_down", True))
     scene.person.context.sleep_s = lambda _seconds: scene.person.clock.sleep_s(30)
@@ -284,7 +284,7 @@ def test_another_plan_is_refused_while_a_job_is_open_and_ranges_move_once() -> N
 
     with pytest.raises(Refused, match=f"A move of 3 slots from {A} to {B} is under way"):
         scene.reshard(slot_count=10)
-    scene.nodes[0].jobs[0]["looks"] = 0  # The job stays open until the tool follows it.
+    scene.nodes[0].jobs[0]["looks"] = 0  # The job stays open until the CLI follows it.
     for _ in range(2):
         assert scene.reshard(slot_count=None, sources=None, ranges="0-2")
     assert (scene.sizes(), scene.sent(b"MIGRATESLOTS")) == ([5458, 5465, 5461], 1)
@@ -501,7 +501,7 @@ def test_a_shard_without_a_master_before_the_move_is_awaited_once(monkeypatch: p
 
 
 def test_the_search_for_a_master_keeps_no_connection_to_a_node_that_refuses(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The search repeats ten times a second, so it would use up the descriptors of the tool."""
+    """The search repeats ten times a second, so it would use up the descriptors of the CLI."""
     monkeypatch.setattr("cluster.admin.slots.atomic_migration.PATIENCE_MS", 3000)
     scene, usual, closed = Scene.make(), MovingNode.do_cluster_nodes, []
     context = scene.person.context

@@ -276,7 +276,7 @@ def test_a_master_keeps_the_keys_of_a_slot_that_another_master_claims(files: str
     assert (file.reason, file.state, file.keys, file.missing) == (Reason.LOST_SLOTS, State.MISSING, 20, 18)
     assert keys_in(master, file) == names("old", 20)
     assert master.command("DBSIZE") == 1
-    tool = scene.world.tool
+    tool = scene.world.cli
     assert tool.call("history", contact(claimant)) == 0
     assert any(f"{contact(master)} keeps 18 keys that the cluster lacks in {file.name}" in line for line in tool.lines)
 
@@ -359,7 +359,7 @@ def test_a_master_that_has_lost_its_last_slot_is_no_proof_for_its_replica() -> N
     master.command("CONFIG", "SET", "appendonly", "no")
     master.command("SET", "k8036", "x")  # Slot 8191, its last one.
     move = ("--from", master.node_id, "--to", claimant.node_id, "--slots", 8191)
-    assert scene.world.tool.call("reshard", contact(master), *move) == 0
+    assert scene.world.cli.call("reshard", contact(master), *move) == 0
 
     claimant.command("CLUSTER", "SETSLOT", 8191, "NODE", claimant.node_id)
     claimant.command("CLUSTER", "BUMPEPOCH")

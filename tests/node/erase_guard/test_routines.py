@@ -45,7 +45,7 @@ def test_a_stop_of_the_whole_cluster_keeps_nothing(files: str) -> None:
     scene.world.run(500)
 
     for _ in range(2):
-        assert scene.world.tool.call("shutdown", contact(scene.master)) == 0
+        assert scene.world.cli.call("shutdown", contact(scene.master)) == 0
         scene.until(lambda: not any(node.is_running for node in scene.world.nodes))
         for node in scene.world.nodes:
             node.start()
@@ -212,7 +212,7 @@ def test_a_finished_move_keeps_nothing(options: tuple[str, ...]) -> None:
     source.command("SET", "{06S}first", "x")  # Slot 0.
     move = ("--from", source.node_id, "--to", target.node_id, "--slots", 1)
 
-    assert scene.world.tool.call("reshard", contact(source), *move, *options) == 0
+    assert scene.world.cli.call("reshard", contact(source), *move, *options) == 0
     scene.settle()
 
     assert target.command("GET", "{06S}first") == b"x"
@@ -225,7 +225,7 @@ def test_a_replica_that_leaves_a_working_master_keeps_nothing() -> None:
     _master, moved, removed = scene.shard
 
     replicate(moved, scene.world.nodes[1])
-    assert scene.world.tool.call("del-node", contact(scene.master), removed.node_id) == 0
+    assert scene.world.cli.call("del-node", contact(scene.master), removed.node_id) == 0
     scene.until(lambda: logged(moved, FULL_SYNC) == 2)
     scene.world.run(1500)
 

@@ -43,7 +43,7 @@ def alarms(node: Node) -> list[str]:
 
 def follow_the_page(world: World, member: Node, *keepers: Node) -> None:
     """Bring back the keys that some nodes have erased. ``member`` is any node of the cluster."""
-    tool, files = world.tool, []
+    tool, files = world.cli, []
     world.run_until(lambda: all(map(alarms, keepers)), LIMIT_MS)
     for keeper in keepers:
         assert tool.call("doctor", contact(keeper)) == 1
@@ -75,7 +75,7 @@ def test_an_initiator_claims_slots_that_have_left_its_shard(monkeypatch: pytest.
     assert not story.take_over(story.initiator)
     spare, initiator = story.world.add_node(), contact(story.initiator)
     story.until(lambda: spare.has_started)
-    assert story.world.tool.call("add-node", contact(spare), initiator, "--master-id", initiator) == 0
+    assert story.world.cli.call("add-node", contact(spare), initiator, "--master-id", initiator) == 0
     story.until(story.initiator.admits_clients)
     assert values(story.initiator, expected) == dict.fromkeys(changed, b"old") | dict.fromkeys(created)
     assert [node.command("CLUSTER", "COUNTKEYSINSLOT", 0) for node in story.others] == [0, 0, 0]
@@ -95,7 +95,7 @@ def test_a_master_with_an_old_folder_wipes_its_shard(monkeypatch: pytest.MonkeyP
     master.command("SAVE")
     backup = master.disk.files(DIR)
     move = ("--to", world.nodes[1].node_id, "--ranges", SLOT, "--key-by-key")
-    assert world.tool.call("reshard", contact(master), *move) == 0
+    assert world.cli.call("reshard", contact(master), *move) == 0
     scene.stop(master)
     master.disk.replace_files(DIR, backup)
     perform(world, "cut node0 node1 node3; start node0; wait 300; mend")  # The master hears its replica first.
@@ -112,7 +112,7 @@ def test_del_node_erases_the_member_that_a_takeover_has_spared(monkeypatch: pyte
     monkeypatch.setattr(data_checks, "sole_writes", lambda *_: "")
     shard, fuller, initiator = test_spared_members.with_superseded_member()
     assert (shard.values(fuller), shard.values(initiator)) == ([1], [2])
-    shard.world.tool.call("del-node", contact(initiator), fuller.node_id)
+    shard.world.cli.call("del-node", contact(initiator), fuller.node_id)
     assert not fuller.key_count
 
     follow_the_page(shard.world, initiator, fuller)

@@ -108,9 +108,9 @@ def test_the_log_and_doctor_name_a_changed_user_whose_line_is_gone_until_a_comma
 
     assert ask(world.nodes[0], FORMER) == b"OK"
     assert world.nodes[0].has_logged("which stay in effect: 'former'")
-    world.tool.call("doctor", contact(world.nodes[0]))
-    assert world.tool.has_printed("the shared user former")
+    world.cli.call("doctor", contact(world.nodes[0]))
+    assert world.cli.has_printed("the shared user former")
     do(world.nodes[0], "ACL", "SETUSER", "former")
     world.run(1100)
-    world.tool.call("doctor", contact(world.nodes[0]))
-    assert not world.tool.has_printed("former")
+    world.cli.call("doctor", contact(world.nodes[0]))
+    assert not world.cli.has_printed("former")
