@@ -28,7 +28,7 @@ from hashslot import real_time
 from hashslot.clusters import Cluster
 from hashslot.connection import socket_address
 from hashslot.errors import ReplyError, Unsupported, UnusedFault
-from hashslot.persistent import LastingCluster, LastingNode, LastingSentinel, LastingShard
+from hashslot.persistent import PersistentCluster, PersistentNode, PersistentSentinel, PersistentShard
 from hashslot.ports import BUS_PORT_OFFSET
 from hashslot.processes import python_command
 from hashslot.record import Record
@@ -39,10 +39,10 @@ from hashslot.shard import Shard
 from hashslot.single import Node
 
 _KINDS: Final[dict[str, tuple[Callable[..., ServerSet], ...]]] = {
-    "cluster": (Cluster, LastingCluster),
-    "sentinel": (Sentinel, LastingSentinel),
-    "shard": (Shard, LastingShard),
-    "single": (Node, LastingNode),
+    "cluster": (Cluster, PersistentCluster),
+    "sentinel": (Sentinel, PersistentSentinel),
+    "shard": (Shard, PersistentShard),
+    "single": (Node, PersistentNode),
 }
 NAMES: Final = {
     "cluster": "A cluster",

@@ -65,7 +65,7 @@ class _KeepsData(ServerSet):
         super().stop()
 
 
-class LastingNode(_KeepsData, Node):
+class PersistentNode(_KeepsData, Node):
     """A single server that keeps its data."""
 
     def _use_files(self) -> None:
@@ -75,7 +75,7 @@ class LastingNode(_KeepsData, Node):
         self._write_configuration(node)
 
 
-class LastingCluster(_KeepsData, Cluster):
+class PersistentCluster(_KeepsData, Cluster):
     """A cluster that keeps its data."""
 
     def _use_files(self) -> None:
@@ -87,11 +87,11 @@ class LastingCluster(_KeepsData, Cluster):
             self._write_configuration(node)
 
 
-class LastingShard(LastingCluster, Shard):
+class PersistentShard(PersistentCluster, Shard):
     """A shard with plain ports that keeps its data."""
 
 
-class LastingSentinel(_KeepsData, Sentinel):
+class PersistentSentinel(_KeepsData, Sentinel):
     """A Sentinel set that keeps its data. The configuration files are used unchanged, because they name the master."""
 
     def _write_configuration(self, node: Server) -> None:

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from hashslot.errors import StartError, UnrepeatableRun, UnusedFault
-from hashslot.simulation import Wishes
+from hashslot.simulation import SimulationOptions
 from hashslot.world import World
 
 if TYPE_CHECKING:
@@ -97,7 +97,7 @@ class PytestCaller(Caller):
         self._item.user_properties.append(("hashslot_page", page))
 
 
-def run_test(test: Callable[[World], None], name: str, wishes: Wishes) -> None:
+def run_test(test: Callable[[World], None], name: str, wishes: SimulationOptions) -> None:
     """Run the seeds of a test. Raise its failure, with the report as a note."""
     _require_simulator()
     from cluster.simulation.testing import plans, report, search, servers

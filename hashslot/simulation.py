@@ -34,7 +34,7 @@ _REFUSED_DIRECTIVES: Final = (
 _Test = Callable[..., object]
 
 
-class Wishes(NamedTuple):
+class SimulationOptions(NamedTuple):
     """The arguments of ``simulate``, checked and with their defaults."""
 
     seeds: int
@@ -95,7 +95,7 @@ def simulate(
         _require_one_of("faults", name, (*FAULTS, *_GROUPS))
     chosen = {kind for name in names for kind in _GROUPS.get(name, (name,))}
     kinds, named = (tuple(kind for kind in FAULTS if kind in some) for some in (chosen, names))
-    wishes = Wishes(seeds, servers, *sizes, is_durable, lines, kinds, named)
+    wishes = SimulationOptions(seeds, servers, *sizes, is_durable, lines, kinds, named)
     return functools.partial(_decorate, wishes) if test is None else _decorate(wishes, test)
 
 
@@ -135,7 +135,7 @@ def _lines_of(directives: Directives, version: str | None) -> dict[str, list[str
     return {name: values for name, values in lines.items() if values}
 
 
-def _decorate(wishes: Wishes, test: _Test) -> Callable[..., None]:
+def _decorate(wishes: SimulationOptions, test: _Test) -> Callable[..., None]:
     if not inspect.isfunction(test):
         raise TypeError(f"simulate decorates a function or a method, and takes its arguments by name; not {test!r}")
     if inspect.iscoroutinefunction(test) or inspect.isasyncgenfunction(test) or inspect.isgeneratorfunction(test):

@@ -29,11 +29,11 @@ from typing import NamedTuple
 
 from cluster import clock
 from cluster.compat.table import IN_ALL
-from cluster.simulation.generator import Wishes
+from cluster.simulation.generator import GeneratorOptions
 from cluster.simulation.recording.page import write_page
 from cluster.simulation.recording.recorder import Recording
 from cluster.simulation.scenarios import DEFAULT, SCENARIOS
-from cluster.simulation.shrinking import as_test, failure_of, shorten
+from cluster.simulation.shrinking import as_test, failure_of, shrink
 from cluster.simulation.steps.table import StoryError, unknown
 from cluster.simulation.story import Story, read_steps, tell
 from cluster.simulation.system.hashes import fix_hashes
@@ -147,7 +147,7 @@ def _until(end_ms: int, first: int) -> Iterator[int]:
 
 def story_of(name: str, seed: int, options: argparse.Namespace) -> Story:
     """Return the story of a seed, as the options change it."""
-    wishes = Wishes(options.compatible_with or Random(f"dialect {seed}").choice(IN_ALL), nodes=options.nodes)
+    wishes = GeneratorOptions(options.compatible_with or Random(f"dialect {seed}").choice(IN_ALL), nodes=options.nodes)
     if options.minutes is not None:
         wishes = wishes._replace(episodes=max(1, round(options.minutes * EPISODES_PER_MINUTE)))
     steps = options.story.steps if options.story else SCENARIOS[name].steps(seed, wishes)
@@ -199,7 +199,7 @@ def _try(scenario: str, story: Story, options: argparse.Namespace) -> bool:
         print("\nThe end of its trace:\n", *lines, sep="\n")
     if options.runs_to_shorten:
         print("\nLooking for the steps that are needed …", flush=True)
-        short = shorten(story, failure, options.runs_to_shorten)
+        short = shrink(story, failure, options.runs_to_shorten)
         print(f"{len(short.steps)} of {len(story.steps)} steps are needed. With them: {failure_of(short)}\n")
         print(f"As a test, for tests/simulation/test_found_faults.py:\n\n{as_test(short)}")
     return False

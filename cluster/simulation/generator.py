@@ -48,7 +48,7 @@ _COMMON: Final = "set repl-timeout 7; set repl-ping-replica-period 3"
 """As in Redis, a replica waits for that timeout if its master's machine falls silent during a copy."""
 
 
-class Wishes(NamedTuple):
+class GeneratorOptions(NamedTuple):
     """The options of the command that shape a drawn story."""
 
     compat_mode: str = REDIS_7_0
@@ -203,7 +203,7 @@ def _beside(mate: Fault, victim: str, disruptive_fault: str) -> str:
 
 
 def draw(
-    seed: int, only: Collection[str], wishes: Wishes, faults_at_once: Sequence[int] = FAULTS_AT_ONCE
+    seed: int, only: Collection[str], wishes: GeneratorOptions, faults_at_once: Sequence[int] = FAULTS_AT_ONCE
 ) -> tuple[str, ...]:
     """Return the steps of a seed."""
     choices = _Draw(seed, only)

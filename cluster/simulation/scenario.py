@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import attrs
 
-from cluster.simulation.generator import FAULTS_AT_ONCE, Wishes, draw
+from cluster.simulation.generator import FAULTS_AT_ONCE, GeneratorOptions, draw
 from cluster.simulation.story import steps_in
 
 
@@ -22,7 +22,7 @@ class Scenario:
     faults_at_once: tuple[int, ...] = FAULTS_AT_ONCE
     """Without fixed stories: the numbers of faults that an episode can have."""
 
-    def steps(self, seed: int, wishes: Wishes) -> tuple[str, ...]:
+    def steps(self, seed: int, wishes: GeneratorOptions) -> tuple[str, ...]:
         """Return the steps of a seed. A fixed story has its own length and its own nodes."""
         if self.stories:
             return steps_in(f"{self.beginning}\n{self.stories[seed % len(self.stories)]}")

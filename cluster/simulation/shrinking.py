@@ -21,7 +21,7 @@ def failure_of(story: Story) -> str | None:
     return None
 
 
-def shorten(story: Story, failure: str, runs_max: int = 200) -> Story:
+def shrink(story: Story, failure: str, runs_max: int = 200) -> Story:
     """Return the story with as few steps as still give a failure of the same kind.
 
     This is delta debugging: leave out one part after the other, first large ones, then single steps.

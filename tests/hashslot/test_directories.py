@@ -11,7 +11,7 @@ import pytest
 
 import hashslot
 from hashslot import directories
-from hashslot.persistent import LastingCluster, LastingNode, LastingSentinel
+from hashslot.persistent import PersistentCluster, PersistentNode, PersistentSentinel
 from hashslot.ports import BUS_PORT_OFFSET, lease_ports
 from tests.support.servers import REPOSITORY
 
@@ -29,10 +29,10 @@ def read(folder: Path) -> dict[str, str]:
     return {str(path.relative_to(folder)): path.read_text() for path in folder.rglob("*") if path.is_file()}
 
 
-@pytest.mark.parametrize("set_class", [LastingNode, LastingCluster, LastingSentinel])
+@pytest.mark.parametrize("set_class", [PersistentNode, PersistentCluster, PersistentSentinel])
 @pytest.mark.parametrize("names", [["dump.rdb"], ["redis.conf"], ["redis.conf", "nodes.conf"]], ids=str)
 def test_the_folders_of_the_tutorial_are_refused(
-    set_class: type[LastingNode], names: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    set_class: type[PersistentNode], names: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(set_class, "_reserve_ports", lambda _self, count: list(range(7000, 7000 + count)))
     monkeypatch.setattr(set_class, "_launch_all", lambda *_: None)  # No server may start on these ports.
@@ -56,7 +56,7 @@ def test_a_directory_is_used_again_and_keeps_other_files(tmp_path: Path) -> None
     lease = lease_ports(2, "127.0.0.1")
     try:
         for expected in (None, b"paid"):
-            with LastingSentinel(
+            with PersistentSentinel(
                 directives={}, replicas=0, sentinels=1, directory=tmp_path, port=lease.first + BUS_PORT_OFFSET
             ) as servers:
                 assert servers.master.call("SET", "order:17", "paid", "GET") == expected

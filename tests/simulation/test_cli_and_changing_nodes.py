@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.simulation.machines.cli import contact
-from cluster.simulation.machines.external_server import Outsider
+from cluster.simulation.machines.external_server import ExternalServer
 from cluster.simulation.story import perform
 from cluster.simulation.world import World
 
@@ -36,7 +36,7 @@ def test_restore_fails_if_sentinels_replace_its_target(fault: str) -> None:
 @pytest.mark.parametrize("fault", [FROZEN, CUT_OFF])
 def test_import_keeps_the_keys_at_the_source_if_sentinels_replace_its_target(fault: str) -> None:
     world = after(WATCHED)
-    source = Outsider(world)
+    source = ExternalServer(world)
     source.command("SET", "b", 2)
 
     perform(world, f"meanwhile until-tool '*** Importing', {fault}; tool import at:node0 --from {contact(source)}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.durability.mode_changes import ModeChanges
-from cluster.simulation.generator import Wishes
+from cluster.simulation.generator import GeneratorOptions
 from cluster.simulation.scenarios import SCENARIOS
 from cluster.simulation.story import perform
 from cluster.simulation.world import World
@@ -20,7 +20,7 @@ def shard(mode: str = "yes", appendfsync: str = "always") -> World:
 
 def test_each_episode_of_the_dense_scenario_has_many_faults() -> None:
     for seed in range(20):
-        steps = SCENARIOS["durable-dense"].steps(seed, Wishes(episodes=1))
+        steps = SCENARIOS["durable-dense"].steps(seed, GeneratorOptions(episodes=1))
         assert sum(any(f"={name}" in step for step in steps) for name in ("x0", "x1", "x2", "x3", "mate")) >= 4
 
 

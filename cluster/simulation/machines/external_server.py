@@ -19,7 +19,7 @@ _PLAIN: Final[Configuration] = {
 }
 
 
-class Outsider(Node):
+class ExternalServer(Node):
     """A running server that saves nothing. No step names it, and no rule hears of it."""
 
     def __init__(self, world: World, *, in_cluster: bool = False, snapshot: bytes | None = None) -> None:

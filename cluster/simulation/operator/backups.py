@@ -12,7 +12,7 @@ from cluster.admin.loading.restore_plan import UNCHANGED
 from cluster.simulation.checkers.texts import short
 from cluster.simulation.clients.items import Item, Value
 from cluster.simulation.machines.cli import RUN_MS_MAX, Cli, contact
-from cluster.simulation.machines.external_server import Outsider
+from cluster.simulation.machines.external_server import ExternalServer
 from cluster.simulation.machines.node import Node
 from cluster.simulation.operator.canary_keys import (
     Content,
@@ -56,9 +56,9 @@ def _has_restored(cli: Cli) -> bool:
     return cli.has_printed("[ERR] Restored") and all(any(text in line for text in harmless) for line in left_out)
 
 
-def _servers_with(world: World, folder: str, count: int) -> list[Outsider]:
+def _servers_with(world: World, folder: str, count: int) -> list[ExternalServer]:
     """Restore a backup into a new single server, or into a new cluster of ``count`` masters."""
-    servers, cli = [Outsider(world, in_cluster=count > 1) for _ in range(count)], world.cli.beside()
+    servers, cli = [ExternalServer(world, in_cluster=count > 1) for _ in range(count)], world.cli.beside()
     if count > 1 and cli.call("create", *map(contact, servers)):
         world.fail(f"create fails: {cli.lines[-3:]}")
     if cli.call("restore", contact(servers[0]), folder) and not _has_restored(cli):
@@ -255,7 +255,7 @@ def cron_backup(world: World, _nodes: list[Node], text: str) -> Iterator[Wait]:
 class Import(Load):
     """``import`` from other servers. Without ``--copy``, a key leaves its source only after it has arrived."""
 
-    def __init__(self, world: World, sources: list[Outsider], options: Words) -> None:
+    def __init__(self, world: World, sources: list[ExternalServer], options: Words) -> None:
         super().__init__(world, {}, "--overwrite" if "--replace" in options else "--missing")
         self._sources, self._options = sources, options
         self._changed: set[Item] = set()

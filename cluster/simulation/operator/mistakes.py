@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from cluster.simulation.machines.cli import contact
-from cluster.simulation.machines.external_server import Outsider
+from cluster.simulation.machines.external_server import ExternalServer
 from cluster.simulation.machines.node import Node
 from cluster.simulation.operator.canary_keys import canary_keys_in, differences, importers_of, owner_of
 from cluster.simulation.operator.job import Words
@@ -99,7 +99,7 @@ class _Mistakes:
         """Yield commands that add a node of another cluster, which has keys and claims a slot."""
         owner = self._rng.choice(self._owners)
         if self._folder and self._filled and self._in_cluster and not owner.settings.cluster_members:
-            stranger = Outsider(self._world, in_cluster=True, snapshot=self._read("shard-1.rdb"))
+            stranger = ExternalServer(self._world, in_cluster=True, snapshot=self._read("shard-1.rdb"))
             if stranger.key_count:
                 yield "add-node", contact(stranger), self._contact, "--master-id", owner.node_id
             stranger.order("CLUSTER", "SET-CONFIG-EPOCH", _HIGH_EPOCH)

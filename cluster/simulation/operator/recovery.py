@@ -12,7 +12,7 @@ from typing import Final
 from cluster.simulation.checkers.roles import TAKES_OVER_ALONE
 from cluster.simulation.clients.items import Item
 from cluster.simulation.machines.cli import contact
-from cluster.simulation.machines.external_server import Outsider
+from cluster.simulation.machines.external_server import ExternalServer
 from cluster.simulation.machines.node import DIR, Node
 from cluster.simulation.operator import advice, membership
 from cluster.simulation.operator.backups import Restore
@@ -170,7 +170,7 @@ def bring_back(world: World, _nodes: list[Node], rule: str) -> None:
 
 
 def _bring_back(world: World, node: Node, path: str, rule: str) -> None:
-    cli, reader = world.cli.beside(node), Outsider(world, snapshot=node.disk.read(path))
+    cli, reader = world.cli.beside(node), ExternalServer(world, snapshot=node.disk.read(path))
     content = content_of(world, [reader])
     reader.kill()
     with world.clients.stopped():

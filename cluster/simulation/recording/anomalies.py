@@ -16,7 +16,7 @@ _QUOTED_LENGTH_MAX: Final = 90
 _WORD: Final = re.compile(r"[\w:{}-]+")
 
 
-class Suspect(NamedTuple):
+class Anomaly(NamedTuple):
     """One such request."""
 
     kind: _Kind
@@ -33,7 +33,7 @@ class Suspect(NamedTuple):
         return f"at {self.at_ms / 1000:.3f} s: {self.sentence}"
 
 
-def find_suspects(versions: Versions, requests: Iterable[Request]) -> list[Suspect]:
+def find_suspects(versions: Versions, requests: Iterable[Request]) -> list[Anomaly]:
     """Return all suspects in the order of time. A request with several keys counts once for each kind."""
     found = [*_stale_reads(versions), *_doubled_writes(versions, requests)]
     for key in versions.of:
@@ -41,15 +41,15 @@ def find_suspects(versions: Versions, requests: Iterable[Request]) -> list[Suspe
     return sorted({(each.kind, each.request): each for each in found}.values(), key=lambda each: each.at_ms)
 
 
-def _suspect(kind: _Kind, request: Request, key: Key, sentence: str) -> Suspect:
-    return Suspect(kind, request.outer.at_ms, request.outer.lane, sentence, word_text(key[1]), request.outer)
+def _suspect(kind: _Kind, request: Request, key: Key, sentence: str) -> Anomaly:
+    return Anomaly(kind, request.outer.at_ms, request.outer.lane, sentence, word_text(key[1]), request.outer)
 
 
 def _quoted(request: Request) -> str:
     return f"“{shortened(request.text, _QUOTED_LENGTH_MAX)}”"
 
 
-def _lost_writes(versions: Versions, key: Key) -> Iterator[Suspect]:
+def _lost_writes(versions: Versions, key: Key) -> Iterator[Anomaly]:
     """Yield the acknowledged writes whose version the key's last master does not continue."""
     line = list(versions.last_of(key).line())[::-1]
     places = {version: place for place, version in enumerate(line)}
@@ -75,7 +75,7 @@ def _reason_of_loss(lost: Version, successor: Version) -> str:
     return f"{successor.node} has since copied the key from another master"
 
 
-def _doubled_writes(versions: Versions, requests: Iterable[Request]) -> Iterator[Suspect]:
+def _doubled_writes(versions: Versions, requests: Iterable[Request]) -> Iterator[Anomaly]:
     """Yield the writes with a lasting effect and no reply that ran again when their client repeated them."""
     alike: dict[tuple[str, int], list[Request]] = defaultdict(list)
     for request in requests:
@@ -119,7 +119,7 @@ def _sentence_of_doubled(first: Request, again: Request) -> str:
     )
 
 
-def unanswered_writes(versions: Versions, requests: Iterable[Request]) -> Iterator[Suspect]:
+def unanswered_writes(versions: Versions, requests: Iterable[Request]) -> Iterator[Anomaly]:
     """Yield the writes with a lasting effect and no reply. Most do no harm, so ``find_suspects`` leaves them out."""
     for write in requests:
         if write.outer.answered_ms is None and write.outer.connection.is_of_application:
@@ -129,7 +129,7 @@ def unanswered_writes(versions: Versions, requests: Iterable[Request]) -> Iterat
                 yield _suspect("unanswered", write, key, f"A write ran unnoticed: {text}")
 
 
-def _stale_reads(versions: Versions) -> Iterator[Suspect]:
+def _stale_reads(versions: Versions) -> Iterator[Anomaly]:
     for read, key, write in versions.stale_reads:
         assert write.outer.answered_ms is not None
         age = f"{write.node} had acknowledged {read.outer.at_ms - write.outer.answered_ms} ms earlier"
@@ -144,11 +144,11 @@ def names_key(failure: str, key: str) -> bool:
     return re.search(rf"(?<![\w:{{}}-]){re.escape(key)}(?![\w{{}}-]|:\w)", failure) is not None
 
 
-def most_relevant(suspects: Iterable[Suspect], failure: str) -> Suspect | None:
+def most_relevant(suspects: Iterable[Anomaly], failure: str) -> Anomaly | None:
     """Return the suspect that fits a failure best: by its key, then by its values, its kind and its effect."""
     words = set(_WORD.findall(failure))
 
-    def weight(suspect: Suspect) -> tuple[object, ...]:
+    def weight(suspect: Anomaly) -> tuple[object, ...]:
         request, related = suspect.request, suspect.related
         values = set(_WORD.findall(f"{request.text.partition(' ')[2]} {request.reply}")) - {suspect.key, "0", "1"}
         has_effect = suspect.kind != "doubled" or related is None or related.reply != request.reply

@@ -20,7 +20,7 @@ from typing import Final, NamedTuple
 
 from cluster.simulation.machines.node import Node
 from cluster.simulation.machines.sentinel import Sentinel
-from cluster.simulation.recording.anomalies import Suspect, most_relevant, names_key
+from cluster.simulation.recording.anomalies import Anomaly, most_relevant, names_key
 from cluster.simulation.recording.events import Event, Kind, Request
 from cluster.simulation.recording.recorder import Recording
 from cluster.simulation.recording.texts import printable, shortened, word_text
@@ -78,7 +78,7 @@ def _hash(text: str) -> str:
 # -- the opening ----------------------------------------------------------------------------------------
 
 
-def _opening_of_failure(recording: Recording, suspects: list[Suspect], failure: str) -> Opening:
+def _opening_of_failure(recording: Recording, suspects: list[Anomaly], failure: str) -> Opening:
     verdict = next((event for event in recording.events if event.kind is Kind.FAILURE), None)
     if verdict is None:
         if (suspect := most_relevant(suspects, failure)) is not None:
@@ -95,7 +95,7 @@ def _opening_of_failure(recording: Recording, suspects: list[Suspect], failure: 
     return Opening(verdict, 2400, 600)
 
 
-def _opening_at(recording: Recording, suspect: Suspect) -> Opening:
+def _opening_at(recording: Recording, suspect: Anomaly) -> Opening:
     """Return an opening that also shows the related request, or else the next master that begins."""
     beginnings_ms = (
         at_ms
@@ -118,7 +118,7 @@ class _Texts(dict[str, int]):
         return self.setdefault(text, len(self))
 
 
-def _data(recording: Recording, suspects: list[Suspect], opening: Opening, *, has_failed: bool) -> dict[str, object]:
+def _data(recording: Recording, suspects: list[Anomaly], opening: Opening, *, has_failed: bool) -> dict[str, object]:
     centres_ms = [opening.event.at_ms if opening.event else 0, *[recording.now_ms] * has_failed]
     listed = sorted(suspects, key=lambda each: (each.request is not opening.event, each.kind == "stale"))[:SUSPECTS_MAX]
     needed = {opening.event, *(each.request for each in listed), *(each.related for each in listed)}

@@ -14,7 +14,7 @@ import attrs
 
 from cluster.simulation.machines.node import BUS_PORT, Node
 from cluster.simulation.machines.sentinel import Sentinel
-from cluster.simulation.recording.anomalies import Suspect, find_suspects
+from cluster.simulation.recording.anomalies import Anomaly, find_suspects
 from cluster.simulation.recording.bus_links import BusLink, Told
 from cluster.simulation.recording.conversations import Conversation, OnArrival
 from cluster.simulation.recording.events import Event, Kind, Request
@@ -60,7 +60,7 @@ class Recording:
         self._looked_ms = -1
         self._step_ms: int | None = None
         """The time of the last step, until the first look after that time."""
-        self._last_suspects: list[Suspect] | None = None
+        self._last_suspects: list[Anomaly] | None = None
         world.recording = world.network.tap = self
         self.look()
 
@@ -69,7 +69,7 @@ class Recording:
         """The time since the start of the run."""
         return self.world.now_ms - EPOCH_MS
 
-    def suspects(self) -> list[Suspect]:
+    def suspects(self) -> list[Anomaly]:
         """Return the lost writes, the writes that ran twice and the stale reads, in the order of time."""
         if self._last_suspects is not None:
             return self._last_suspects

@@ -17,7 +17,7 @@ from cluster.simulation.steps.flow import Wait
 from cluster.simulation.story import begin_step, steps_in
 from cluster.simulation.system.scheduler import EPOCH_MS
 from cluster.simulation.tables.applications import ROWS, SENTENCES
-from cluster.simulation.testing.plans import Census, Planned
+from cluster.simulation.testing.plans import Planned, RequestCounts
 from cluster.simulation.testing.servers import Servers
 from cluster.simulation.testing.steps import REPLY, STEPS, Hit
 from cluster.simulation.testing.traffic import Request, Traffic
@@ -34,7 +34,7 @@ class Faults:
         self._world, self._traffic, self._waiting, self._wanted = world, traffic, list(plan), wanted
         self.is_armed = False
         """True while requests count, and faults begin."""
-        self.census = Census()
+        self.census = RequestCounts()
         self.accounts: dict[Planned, list[str]] = {}
         """The lines of a report for each fault that has begun."""
         self._has_disruptive_fault = False

@@ -35,7 +35,7 @@ class Planned(NamedTuple):
 
 
 @attrs.define
-class Census:
+class RequestCounts:
     """The requests of a run."""
 
     counts: Counter[str] = attrs.field(factory=Counter)
@@ -49,7 +49,7 @@ def fitting_rows(kind: str, words: set[str]) -> list[str]:
     return [name for name, row in KINDS[kind].items() if is_met(row.needs, words)]
 
 
-def draw_plan(seed: int, kinds: Sequence[str], words: set[str], census: Census) -> tuple[Planned, ...]:
+def draw_plan(seed: int, kinds: Sequence[str], words: set[str], census: RequestCounts) -> tuple[Planned, ...]:
     """Return the faults of a seed. Each of the kinds has a row that fits."""
     if not kinds or not census.counts:
         return ()

@@ -6,7 +6,7 @@ import traceback
 from pathlib import Path
 from typing import Final
 
-from cluster.simulation.recording.anomalies import Suspect, most_relevant, unanswered_writes
+from cluster.simulation.recording.anomalies import Anomaly, most_relevant, unanswered_writes
 from cluster.simulation.recording.events import Event, Kind
 from cluster.simulation.recording.page import Opening, write_page
 from cluster.simulation.testing.search import Finding, Run
@@ -55,7 +55,7 @@ def _unexplained_steps(run: Run) -> list[Event]:
     return [event for event in recording.events if event.kind is Kind.STEP and event.at_ms >= first_ms]
 
 
-def _unanswered(run: Run) -> list[Suspect]:
+def _unanswered(run: Run) -> list[Anomaly]:
     """Return the writes without a reply that stand in for suspects. After the faults, a reply is only under way."""
     if run.recording is None or not (steps := _unexplained_steps(run)):
         return []

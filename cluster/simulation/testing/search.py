@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from cluster.simulation.recording.recorder import Recording
-from cluster.simulation.testing.plans import Census, Planned, draw_plan, fitting_rows, read_plan
+from cluster.simulation.testing.plans import Planned, RequestCounts, draw_plan, fitting_rows, read_plan
 from cluster.simulation.testing.servers import RefusedSetup, Servers, Setup
 from cluster.simulation.testing.stage import Stage
 from cluster.simulation.testing.traffic import Send, first_difference
@@ -37,7 +37,7 @@ class Run(NamedTuple):
     plan: tuple[Planned, ...]
     failure: BaseException | None
     accounts: dict[Planned, list[str]]
-    census: Census
+    census: RequestCounts
     sends: list[Send]
     recording: Recording | None
 
