@@ -30,7 +30,7 @@ from typing import Any, Final, NoReturn
 from unittest import mock
 
 from cluster.resp.replies import ReplyReader
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 
 SUITES: Final = ("aggregate", "expr", "text-search")
 NEEDED_SHARE: Final = 0.95
@@ -53,13 +53,13 @@ def _word(value: object) -> bytes:
     return value if isinstance(value, bytes) else str(value).encode()
 
 
-def ask(client: BenchClient, *words: object) -> Any:
+def ask(client: HarnessClient, *words: object) -> Any:
     reader = ReplyReader()
     reader.feed(client.ask(*map(_word, words)))
     return reader.gets()
 
 
-def load(client: BenchClient, data_sets: dict[str, Any], name: str, key_type: str, schema: str) -> None:
+def load(client: HarnessClient, data_sets: dict[str, Any], name: str, key_type: str, schema: str) -> None:
     """Replace the server's documents and indexes with those of a data set."""
     if name in data_sets["TEXT_DATASETS"]:
         data = data_sets["compute_text_data_sets"](name, schema_type=schema)[name]

@@ -25,10 +25,10 @@ from hashslot.processes import ForkServer
 from tests.persistence.kernel import with_kernel
 from tests.support import processes
 from tests.support.command_tables import copied_table
-from tests.support.fake_clock import StillTime
+from tests.support.fake_clock import FakeClock
 from tests.support.real_servers import in_ci, require_newer_servers, require_real_redis
 from tests.support.servers import OurNode, RealRedis
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 
 # No deadline for single examples, because the machine may be busy with other servers.
 _COMMON = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow], print_blob=True)
@@ -174,9 +174,9 @@ def pytest_sessionfinish(session: pytest.Session) -> None:
 
 
 @pytest.fixture
-def still_time(monkeypatch: pytest.MonkeyPatch) -> StillTime:
+def still_time(monkeypatch: pytest.MonkeyPatch) -> FakeClock:
     """Replace the clock of this process by one that the test advances."""
-    still = StillTime()
+    still = FakeClock()
     monkeypatch.setattr(clock.SOURCE, "monotonic_ns", still.monotonic_ns)
     monkeypatch.setattr(clock.SOURCE, "unix_ns", still.time_ns)
     monkeypatch.setattr(clock.SOURCE, "sleep", still.sleep)
@@ -217,7 +217,7 @@ def exceptions_in_bench(bench: ServerHarness) -> Iterator[None]:
 
 
 @pytest.fixture
-def client(bench: ServerHarness) -> BenchClient:
+def client(bench: ServerHarness) -> HarnessClient:
     """Connect a client to `bench`."""
     return bench.connect()
 

@@ -21,7 +21,7 @@ from cluster.resp.doubles import short_double
 from cluster.sessions.records import BACKPORTED_FROM_REDIS_8, flatten, own_records
 from cluster.settings import Settings
 from tests.support.servers import OurNode
-from tests.support.sessions import BenchClient
+from tests.support.sessions import HarnessClient
 
 
 def test_the_compat_mode_follows_compatible_with() -> None:
@@ -76,7 +76,7 @@ def test_the_default_borrows_every_command_of_redis_8() -> None:
     [("+@hash ~h", True), ("+hget +hdel ~h", True), ("+hget ~h", False), ("+hdel ~h", False), ("+@all %R~h", False)],
 )
 def test_a_borrowed_command_needs_the_permissions_of_old_ones(
-    client: BenchClient, rules: str, is_allowed: bool
+    client: HarnessClient, rules: str, is_allowed: bool
 ) -> None:
     client.ask("ACL", "SETUSER", "u", *rules.split())
 

@@ -9,7 +9,7 @@ import pytest
 from cluster.compat.table import COMPAT_MODES
 from cluster.gossip.outgoing import announced_ports
 from cluster.settings import Settings
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 
 
 @pytest.fixture(params=COMPAT_MODES)
@@ -18,7 +18,7 @@ def bench(request: pytest.FixtureRequest) -> Iterator[ServerHarness]:
         yield harness
 
 
-def with_group(bench: ServerHarness) -> BenchClient:
+def with_group(bench: ServerHarness) -> HarnessClient:
     client = bench.connect()
     for number in range(1, 6):
         client.ask("XADD", "s", number, "f", "v")

@@ -17,7 +17,7 @@ from cluster.keyspace.reclaim import LARGE, Reclaimer
 from cluster.node.cron import Cron
 from tests.replication.fakes import World, session_of
 from tests.support.engines import TIMEOUT_MS, EngineHarness, receivers
-from tests.support.fake_clock import StillTime
+from tests.support.fake_clock import FakeClock
 from tests.support.sessions import ServerHarness
 
 
@@ -61,7 +61,7 @@ def test_tasks_of_one_period_are_due_at_the_same_moment() -> None:
 
 @pytest.mark.usefixtures("exceptions_in_bench")
 def test_an_exception_that_comes_again_is_logged_once_with_its_traceback(
-    bench: ServerHarness, still_time: StillTime
+    bench: ServerHarness, still_time: FakeClock
 ) -> None:
     cron = Cron(bench.server)
     cron._jobs = [(100, lambda: 1 // 0)]  # type: ignore[list-item, return-value]
@@ -76,7 +76,7 @@ def test_an_exception_that_comes_again_is_logged_once_with_its_traceback(
 
 @pytest.mark.usefixtures("exceptions_in_bench")
 def test_one_idle_client_does_not_keep_the_others(
-    bench: ServerHarness, still_time: StillTime, monkeypatch: pytest.MonkeyPatch
+    bench: ServerHarness, still_time: FakeClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     clients = [bench.connect() for _ in range(4)]
     bench.server.settings.timeout = 10

@@ -42,7 +42,7 @@ class Clock:
 
 
 @attrs.define
-class Person:
+class FakeUser:
     """A console that is no terminal, with a context that connects to a model."""
 
     context: Context
@@ -59,7 +59,7 @@ class Person:
         return self.errors.getvalue()
 
 
-def person_at(cluster: ModelCluster, *answers: str, credentials: Credentials | None = None) -> Person:
+def person_at(cluster: ModelCluster, *answers: str, credentials: Credentials | None = None) -> FakeUser:
     """Return a user who types ``answers``."""
     screen, errors, clock = io.StringIO(), io.StringIO(), Clock(cluster)
     console = Console(
@@ -77,4 +77,4 @@ def person_at(cluster: ModelCluster, *answers: str, credentials: Credentials | N
         now_ms=clock.now_ms,
         sleep_s=clock.sleep_s,
     )
-    return Person(context, screen, errors, clock)
+    return FakeUser(context, screen, errors, clock)

@@ -18,7 +18,7 @@ from tests.bootstrap.harness import NodeHarness
 from tests.support.engines import receivers
 
 
-class Bench(NodeHarness):
+class Harness(NodeHarness):
     """The masters a, b, c … with a zone each, and the replicas d and z of b. A blank is no zone."""
 
     def __init__(self, zones: str = "xxz") -> None:
@@ -49,7 +49,7 @@ class Bench(NodeHarness):
 
 
 def test_a_replica_takes_the_role_only_after_it_has_built_its_indexes() -> None:
-    bench = Bench()
+    bench = Harness()
     bench.builds_index = True
     assert not bench.acts() and not bench.acts(READY_MS)
     assert bench.zones.reason_to_wait() is None
@@ -61,7 +61,7 @@ def test_a_replica_takes_the_role_only_after_it_has_built_its_indexes() -> None:
 
 
 def test_a_replica_claims_listens_and_begins_a_manual_failover() -> None:
-    bench = Bench()
+    bench = Harness()
 
     assert not bench.step()
     assert bench.myself.claims_role and Todo.ANNOUNCE in bench.state.todo
@@ -92,7 +92,7 @@ def test_a_replica_claims_listens_and_begins_a_manual_failover() -> None:
     ],
 )
 def test_a_replica_acts_only_if_the_zones_gain(zones: str, onward: str, acts: bool) -> None:
-    bench = Bench(zones)
+    bench = Harness(zones)
     bench.find("d").profile = Profile(availability_zone=onward)
 
     assert bench.acts() == acts
@@ -120,7 +120,7 @@ def test_a_replica_acts_only_if_the_zones_gain(zones: str, onward: str, acts: bo
     ],
 )
 def test_obstacles_withdraw_the_claim(path: str, value: Any, is_ready: bool) -> None:
-    bench = Bench("xxxz")
+    bench = Harness("xxxz")
     bench.recent_migrations, bench.hooks = bench.state.recent_migrations, bench.ctx.hooks
     bench.step()
 
@@ -131,7 +131,7 @@ def test_obstacles_withdraw_the_claim(path: str, value: Any, is_ready: bool) -> 
 
 
 def test_neither_persistence_in_a_durable_shard_nor_a_replica_that_has_left_is_an_obstacle() -> None:
-    bench = Bench()
+    bench = Harness()
     bench.state.durable_members, bench.find("a").persistence_level = (bench.myself.node_id,), 1
     bench.find("d").is_stopping, bench.find("d").claims_role, bench.find("d").link = True, True, None
 
@@ -140,7 +140,7 @@ def test_neither_persistence_in_a_durable_shard_nor_a_replica_that_has_left_is_a
 
 @pytest.mark.parametrize(("rival", "keeps_claim"), [("d", False), ("z", True)])
 def test_one_replica_acts_at_a_time(rival: str, keeps_claim: bool) -> None:
-    bench = Bench()
+    bench = Harness()
     bench.step()
 
     bench.find(rival).claims_role = True
@@ -152,13 +152,13 @@ def test_one_replica_acts_at_a_time(rival: str, keeps_claim: bool) -> None:
 
 
 def test_a_replica_tries_twice() -> None:
-    bench = Bench()
+    bench = Harness()
 
     assert [bench.acts(after_ms) for after_ms in (0, 6000, RETRY_MS, RETRY_MS)] == [True, False, True, False]
 
 
 def test_a_failover_of_an_operator_or_a_bootstrap_ends_the_chance() -> None:
-    ordered, bootstrap = Bench(), Bench()
+    ordered, bootstrap = Harness(), Harness()
     manual.start(ordered.ctx, Trigger(Cause.COMMAND))
     bootstrap.step(stage=Stage.BOOTSTRAPPING)
 
@@ -168,7 +168,7 @@ def test_a_failover_of_an_operator_or_a_bootstrap_ends_the_chance() -> None:
 
 @pytest.mark.parametrize("has_replica", [True, False])
 def test_a_master_has_a_chance_only_if_it_was_replaced(has_replica: bool) -> None:
-    bench = Bench()
+    bench = Harness()
     bench.state.turn_into_master(bench.myself)
     bench.data.is_link_up, bench.data.acknowledgements_ms = False, (bench.now_ms,) * has_replica
     bench.step()
@@ -190,7 +190,7 @@ def test_a_master_has_a_chance_only_if_it_was_replaced(has_replica: bool) -> Non
     ],
 )
 def test_the_chance_ends_when_the_cluster_is_at_rest(path: str, value: Any) -> None:
-    bench = Bench("xyz")
+    bench = Harness("xyz")
     bench.step()
     bench.step(REST_MS - 1)
     assert not bench.zones.is_over
@@ -203,7 +203,7 @@ def test_the_chance_ends_when_the_cluster_is_at_rest(path: str, value: Any) -> N
 
 
 def test_ready_waits_for_the_role_but_not_for_long() -> None:
-    bench = Bench()
+    bench = Harness()
     assert bench.zones.reason_to_wait() == TAKING_ROLE
     bench.step()
 
@@ -214,7 +214,7 @@ def test_ready_waits_for_the_role_but_not_for_long() -> None:
 
 
 def test_a_node_without_a_claim_announces_nothing() -> None:
-    bench = Bench("xyz")
+    bench = Harness("xyz")
 
     bench.step()
 

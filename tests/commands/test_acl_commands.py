@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import Argument
 
 NOAUTH = b"-NOAUTH Authentication required.\r\n"
@@ -24,11 +24,11 @@ def refused(name: str) -> bytes:
 
 
 @pytest.fixture
-def admin(bench: ServerHarness) -> BenchClient:
+def admin(bench: ServerHarness) -> HarnessClient:
     return bench.connect()
 
 
-def logged_in(bench: ServerHarness, admin: BenchClient, rules: str, name: str = "alice") -> BenchClient:
+def logged_in(bench: ServerHarness, admin: HarnessClient, rules: str, name: str = "alice") -> HarnessClient:
     """Create a user with these rules. Return a client that is logged in as this user."""
     assert admin.ask("ACL", "SETUSER", name, "on", "nopass", *rules.split()) == OK
     client = bench.connect()
@@ -36,7 +36,7 @@ def logged_in(bench: ServerHarness, admin: BenchClient, rules: str, name: str = 
     return client
 
 
-def entries(admin: BenchClient, *words: Argument) -> list[dict[str, str]]:
+def entries(admin: HarnessClient, *words: Argument) -> list[dict[str, str]]:
     """Return the entries of ACL LOG as dicts of texts."""
     raw = admin.ask("ACL", "LOG", *words).decode()
     words_ = re.findall(r"(?:\$\d+\r\n|:)([^\r]*)\r\n", raw)
@@ -49,7 +49,7 @@ def entries(admin: BenchClient, *words: Argument) -> list[dict[str, str]]:
 # What a user costs -----------------------------------------------------------------------------------------------
 
 
-def test_a_change_of_a_user_applies_to_its_next_request(bench: ServerHarness, admin: BenchClient) -> None:
+def test_a_change_of_a_user_applies_to_its_next_request(bench: ServerHarness, admin: HarnessClient) -> None:
     client = logged_in(bench, admin, "allkeys allchannels +@all")
     admin.ask("ACL", "SETUSER", "alice", "-get")
     assert client.ask("GET", "k").startswith(b"-NOPERM") and admin.ask("GET", "k") == b"$-1\r\n"
@@ -61,7 +61,7 @@ def test_a_change_of_a_user_applies_to_its_next_request(bench: ServerHarness, ad
 # Users -----------------------------------------------------------------------------------------------------------
 
 
-def test_users_are_shown_by_name(admin: BenchClient) -> None:
+def test_users_are_shown_by_name(admin: HarnessClient) -> None:
     assert admin.ask("ACL", "SETUSER", "zoe") == OK
     assert admin.ask("ACL", "SETUSER", "bob", "on", "+get") == OK
     assert admin.ask("ACL", "USERS") == b"*3\r\n$3\r\nbob\r\n$7\r\ndefault\r\n$3\r\nzoe\r\n"
@@ -72,7 +72,7 @@ def test_users_are_shown_by_name(admin: BenchClient) -> None:
     assert admin.ask("ACL", "WHOAMI") == b"$7\r\ndefault\r\n"
 
 
-def test_getuser_in_both_protocols(admin: BenchClient) -> None:
+def test_getuser_in_both_protocols(admin: HarnessClient) -> None:
     admin.ask("ACL", "SETUSER", "bob", "on", "+get", "%R~a", "~b", "&c", "(~d)")
     text = (
         b"$5\r\nflags\r\n*1\r\n$2\r\non\r\n$9\r\npasswords\r\n*0\r\n$8\r\ncommands\r\n$10\r\n-@all +get\r\n"
@@ -88,7 +88,7 @@ def test_getuser_in_both_protocols(admin: BenchClient) -> None:
     assert admin.ask("ACL", "GETUSER", "nobody") == b"_\r\n"
 
 
-def test_setuser_is_all_or_nothing(admin: BenchClient) -> None:
+def test_setuser_is_all_or_nothing(admin: HarnessClient) -> None:
     admin.ask("ACL", "SETUSER", "bob", "on")
     before = admin.ask("ACL", "GETUSER", "bob")
 
@@ -104,7 +104,7 @@ def test_setuser_is_all_or_nothing(admin: BenchClient) -> None:
     assert admin.ask("ACL", "SETUSER", "a b") == b"-ERR Usernames can't contain spaces or null characters\r\n"
 
 
-def test_passwords_are_not_shown(bench: ServerHarness, admin: BenchClient) -> None:
+def test_passwords_are_not_shown(bench: ServerHarness, admin: HarnessClient) -> None:
     bench.server.settings.slowlog_log_slower_than = 0
     bench.server.conditions.refresh()
     admin.ask("ACL", "SETUSER", "bob", ">secret")
@@ -112,7 +112,7 @@ def test_passwords_are_not_shown(bench: ServerHarness, admin: BenchClient) -> No
     assert b"(redacted)" in admin.ask("SLOWLOG", "GET")
 
 
-def test_a_deleted_user_takes_its_clients_along(bench: ServerHarness, admin: BenchClient) -> None:
+def test_a_deleted_user_takes_its_clients_along(bench: ServerHarness, admin: HarnessClient) -> None:
     alice = logged_in(bench, admin, "+@all allkeys allchannels")
     other = logged_in(bench, admin, "+@all", "bob")
 
@@ -125,7 +125,7 @@ def test_a_deleted_user_takes_its_clients_along(bench: ServerHarness, admin: Ben
     assert admin.ask("ACL", "USERS") == b"*1\r\n$7\r\ndefault\r\n"
 
 
-def test_a_parked_client_of_a_deleted_user_is_closed_at_once(bench: ServerHarness, admin: BenchClient) -> None:
+def test_a_parked_client_of_a_deleted_user_is_closed_at_once(bench: ServerHarness, admin: HarnessClient) -> None:
     alice = logged_in(bench, admin, "+@all allkeys")
     alice.ask("BLPOP", "list", 0)
     admin.ask("ACL", "DELUSER", "alice")
@@ -134,7 +134,7 @@ def test_a_parked_client_of_a_deleted_user_is_closed_at_once(bench: ServerHarnes
     assert admin.ask("RPUSH", "list", "x") == b":1\r\n" == admin.ask("LLEN", "list")
 
 
-def test_genpass(admin: BenchClient) -> None:
+def test_genpass(admin: HarnessClient) -> None:
     assert re.fullmatch(rb"\$64\r\n[0-9a-f]{64}\r\n", admin.ask("ACL", "GENPASS"))
     assert re.fullmatch(rb"\$2\r\n[0-9a-f]{2}\r\n", admin.ask("ACL", "GENPASS", 5))
     assert admin.ask("ACL", "GENPASS", 4096).startswith(b"$1024\r\n")
@@ -146,7 +146,7 @@ def test_genpass(admin: BenchClient) -> None:
     )
 
 
-def test_dryrun_asks_for_another(admin: BenchClient) -> None:
+def test_dryrun_asks_for_another(admin: HarnessClient) -> None:
     admin.ask("ACL", "SETUSER", "bob", "+get", "+config|get", "~a")
 
     def dry(*words: str) -> bytes:
@@ -166,7 +166,7 @@ def test_dryrun_asks_for_another(admin: BenchClient) -> None:
 # Logging in ------------------------------------------------------------------------------------------------------
 
 
-def test_who_may_log_in(bench: ServerHarness, admin: BenchClient) -> None:
+def test_who_may_log_in(bench: ServerHarness, admin: HarnessClient) -> None:
     admin.ask("ACL", "SETUSER", "bob", "on", ">one", ">two", "+@all")
     client = bench.connect()
 
@@ -183,7 +183,7 @@ def test_who_may_log_in(bench: ServerHarness, admin: BenchClient) -> None:
     assert client.ask("ACL", "WHOAMI") == b"$7\r\ndefault\r\n"
 
 
-def test_hello_logs_in(bench: ServerHarness, admin: BenchClient) -> None:
+def test_hello_logs_in(bench: ServerHarness, admin: HarnessClient) -> None:
     admin.ask("ACL", "SETUSER", "bob", "on", ">one", "-@all")
     client = bench.connect()
 
@@ -195,7 +195,7 @@ def test_hello_logs_in(bench: ServerHarness, admin: BenchClient) -> None:
 
 
 @pytest.mark.parametrize("rule", ["off", "resetpass", ">password"])
-def test_a_default_user_that_has_to_log_in(bench: ServerHarness, admin: BenchClient, rule: str) -> None:
+def test_a_default_user_that_has_to_log_in(bench: ServerHarness, admin: HarnessClient, rule: str) -> None:
     admin.ask("ACL", "SETUSER", "bob", "on", ">one", "+@all")
     admin.ask("ACL", "SETUSER", "default", rule)
     client = bench.connect()
@@ -212,7 +212,7 @@ def test_a_default_user_that_has_to_log_in(bench: ServerHarness, admin: BenchCli
     assert client.ask("PING") == b"+PONG\r\n"
 
 
-def test_requirepass_is_the_default_users_password(bench: ServerHarness, admin: BenchClient) -> None:
+def test_requirepass_is_the_default_users_password(bench: ServerHarness, admin: HarnessClient) -> None:
     assert admin.ask("CONFIG", "SET", "requirepass", "one") == OK
     assert re.search(rb"user default on #[0-9a-f]{64} ~\* &\* \+@all", admin.ask("ACL", "LIST"))
     admin.ask("ACL", "SETUSER", "default", ">two")
@@ -225,7 +225,7 @@ def test_requirepass_is_the_default_users_password(bench: ServerHarness, admin: 
 # Being refused ---------------------------------------------------------------------------------------------------
 
 
-def test_refusals_at_the_gate(bench: ServerHarness, admin: BenchClient) -> None:
+def test_refusals_at_the_gate(bench: ServerHarness, admin: HarnessClient) -> None:
     client = logged_in(bench, admin, "+get +set +publish +config|get ~a* &c")
 
     assert client.ask("GET", "abc") == b"$-1\r\n"
@@ -240,7 +240,7 @@ def test_refusals_at_the_gate(bench: ServerHarness, admin: BenchClient) -> None:
     assert b"errorstat_NOPERM:count=4" in admin.ask("INFO", "errorstats")
 
 
-def test_a_transaction_with_something_refused_is_discarded(bench: ServerHarness, admin: BenchClient) -> None:
+def test_a_transaction_with_something_refused_is_discarded(bench: ServerHarness, admin: HarnessClient) -> None:
     client = logged_in(bench, admin, "+multi +exec +get allkeys")
     client.ask("MULTI")
     assert client.ask("SET", "a", "b") == refused("set")
@@ -253,7 +253,7 @@ def test_a_transaction_with_something_refused_is_discarded(bench: ServerHarness,
     assert client.ask("GET", "a") == b"$-1\r\n"
 
 
-def test_rights_are_asked_again_when_the_transaction_runs(bench: ServerHarness, admin: BenchClient) -> None:
+def test_rights_are_asked_again_when_the_transaction_runs(bench: ServerHarness, admin: HarnessClient) -> None:
     client = logged_in(bench, admin, "+@all -debug allkeys allchannels")
     client.pipeline(("MULTI",), ("SET", "a", "1"), ("SET", "b", "2"), ("PUBLISH", "c", "m"), ("GET", "a"))
     admin.ask("ACL", "SETUSER", "alice", "-get", "resetkeys", "~a", "resetchannels")
@@ -294,7 +294,7 @@ def test_rights_are_asked_again_when_the_transaction_runs(bench: ServerHarness, 
     ],
 )
 def test_who_loses_a_channel_is_cut_off(
-    bench: ServerHarness, admin: BenchClient, subscription: tuple[str, ...], change: str, is_cut: bool
+    bench: ServerHarness, admin: HarnessClient, subscription: tuple[str, ...], change: str, is_cut: bool
 ) -> None:
     client = logged_in(bench, admin, "allchannels +@all")
     client.ask(*subscription)
@@ -303,7 +303,7 @@ def test_who_loses_a_channel_is_cut_off(
     assert client.closed == is_cut
 
 
-def test_who_takes_the_channel_from_itself_is_told_first(bench: ServerHarness, admin: BenchClient) -> None:
+def test_who_takes_the_channel_from_itself_is_told_first(bench: ServerHarness, admin: HarnessClient) -> None:
     client = logged_in(bench, admin, "allchannels +@all")
     client.ask("HELLO", 3)
     client.ask("SUBSCRIBE", "news")
@@ -314,7 +314,7 @@ def test_who_takes_the_channel_from_itself_is_told_first(bench: ServerHarness, a
 # The log ---------------------------------------------------------------------------------------------------------
 
 
-def test_the_log_of_refusals(bench: ServerHarness, admin: BenchClient) -> None:
+def test_the_log_of_refusals(bench: ServerHarness, admin: HarnessClient) -> None:
     client = logged_in(bench, admin, "+get +publish ~a")
     client.ask("GET", "b")
     client.ask("GET", "b")
@@ -345,14 +345,14 @@ def test_the_log_of_refusals(bench: ServerHarness, admin: BenchClient) -> None:
     assert admin.ask("ACL", "LOG") == b"*0\r\n"
 
 
-def test_a_login_that_fails_in_a_transaction_is_logged_as_such(bench: ServerHarness, admin: BenchClient) -> None:
+def test_a_login_that_fails_in_a_transaction_is_logged_as_such(bench: ServerHarness, admin: HarnessClient) -> None:
     client = bench.connect()
     client.pipeline(("MULTI",), ("AUTH", "nobody", "x"))
     assert client.ask("EXEC") == b"*1\r\n" + WRONGPASS
     assert [(each["context"], each["object"]) for each in entries(admin)] == [("multi", "AUTH")]
 
 
-def test_ten_entries_unless_asked_for_more(bench: ServerHarness, admin: BenchClient) -> None:
+def test_ten_entries_unless_asked_for_more(bench: ServerHarness, admin: HarnessClient) -> None:
     for number in range(12):
         admin.ask("AUTH", f"user{number}", "x")
     assert len(entries(admin)) == 10
@@ -364,7 +364,7 @@ def test_ten_entries_unless_asked_for_more(bench: ServerHarness, admin: BenchCli
 # Other commands that know users ----------------------------------------------------------------------------------
 
 
-def test_client_kill_by_user(bench: ServerHarness, admin: BenchClient) -> None:
+def test_client_kill_by_user(bench: ServerHarness, admin: HarnessClient) -> None:
     alice = logged_in(bench, admin, "+@all")
     logged_in(bench, admin, "+@all", "bob")
     assert admin.ask("CLIENT", "KILL", "USER", "alice") == b":1\r\n"
@@ -373,7 +373,7 @@ def test_client_kill_by_user(bench: ServerHarness, admin: BenchClient) -> None:
     assert admin.ask("CLIENT", "KILL", "USER", "nobody") == b"-ERR No such user 'nobody'\r\n"
 
 
-def test_names_of_any_bytes(bench: ServerHarness, admin: BenchClient) -> None:
+def test_names_of_any_bytes(bench: ServerHarness, admin: HarnessClient) -> None:
     assert admin.ask("ACL", "SETUSER", b"\xff\xc3\xa9", "on", "nopass", "+@all") == OK
     client = bench.connect()
     assert client.ask("AUTH", b"\xff\xc3\xa9", "") == OK
@@ -383,7 +383,7 @@ def test_names_of_any_bytes(bench: ServerHarness, admin: BenchClient) -> None:
     assert admin.ask("CLIENT", "KILL", "USER", b"\xff\xc3\xa9") == b":1\r\n"
 
 
-def test_cat(admin: BenchClient) -> None:
+def test_cat(admin: HarnessClient) -> None:
     assert admin.ask("ACL", "CAT").startswith(b"*21\r\n$8\r\nkeyspace\r\n$4\r\nread\r\n")
     assert b"$9\r\nsubscribe\r\n" in admin.ask("ACL", "CAT", "PubSub")
     assert admin.ask("ACL", "CAT", "nosuch") == b"-ERR Unknown category 'nosuch'\r\n"
@@ -399,7 +399,7 @@ def with_file(tmp_path: Path) -> Iterator[tuple[ServerHarness, Path]]:
         yield bench, path
 
 
-def test_without_a_file(admin: BenchClient) -> None:
+def test_without_a_file(admin: HarnessClient) -> None:
     for word in ("LOAD", "SAVE"):
         assert admin.ask("ACL", word).startswith(b"-ERR This Redis instance is not configured to use an ACL file. You")
 

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from cluster.errors import NOT_AN_INTEGER, SYNTAX, WRONGTYPE
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 
 
 def error(message: bytes) -> bytes:
     return b"-%b\r\n" % message
 
 
-def test_bitcount(client: BenchClient) -> None:
+def test_bitcount(client: HarnessClient) -> None:
     client.ask("SET", "s", "foobar")
     assert client.ask("BITCOUNT", "s") == b":26\r\n"
     assert client.ask("BITCOUNT", "s", "0", "0") == b":4\r\n"
@@ -27,7 +27,7 @@ def test_bitcount(client: BenchClient) -> None:
     assert client.ask("BITCOUNT", "number") == b":3\r\n"
 
 
-def test_bitpos(client: BenchClient) -> None:
+def test_bitpos(client: HarnessClient) -> None:
     client.ask("SET", "s", b"\xff\xf0\x00")
     assert client.ask("BITPOS", "s", "0") == b":12\r\n"
     assert client.ask("BITPOS", "s", "1", "2") == b":-1\r\n"
@@ -43,7 +43,7 @@ def test_bitpos(client: BenchClient) -> None:
     assert client.ask("BITPOS", "s", "0", "0", "0", "BIT", "x") == error(SYNTAX)
 
 
-def test_bitop(client: BenchClient) -> None:
+def test_bitop(client: HarnessClient) -> None:
     client.ask("SET", "a", b"\x0f\xff")
     client.ask("SET", "b", b"\x3c")
     for operation, result in (("AND", b"\x0c\x00"), ("OR", b"\x3f\xff"), ("xor", b"\x33\xff")):
@@ -60,7 +60,7 @@ def test_bitop(client: BenchClient) -> None:
     assert client.ask("BITOP", "AND", "to", "a", "list") == error(WRONGTYPE)
 
 
-def test_bitfield(client: BenchClient) -> None:
+def test_bitfield(client: HarnessClient) -> None:
     assert client.ask("BITFIELD", "f", "SET", "i8", "0", "-100", "GET", "u8", "0") == b"*2\r\n:0\r\n:156\r\n"
     assert client.ask("BITFIELD", "f", "INCRBY", "i8", "0", "-100") == b"*1\r\n:56\r\n"
     assert client.ask("BITFIELD", "f", "OVERFLOW", "SAT", "INCRBY", "i8", "#0", "100") == b"*1\r\n:127\r\n"
@@ -77,7 +77,7 @@ def test_bitfield(client: BenchClient) -> None:
     )
 
 
-def test_bitfield_is_checked_as_a_whole_before_anything_changes(client: BenchClient) -> None:
+def test_bitfield_is_checked_as_a_whole_before_anything_changes(client: HarnessClient) -> None:
     bad_type = b"-ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.\r\n"
     bad_offset = b"-ERR bit offset is not an integer or out of range\r\n"
     first = ("BITFIELD", "f", "SET", "u8", "0", "1")
@@ -90,7 +90,7 @@ def test_bitfield_is_checked_as_a_whole_before_anything_changes(client: BenchCli
     assert client.ask("EXISTS", "f") == b":0\r\n"
 
 
-def test_a_failing_field_makes_room_but_is_no_change(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_failing_field_makes_room_but_is_no_change(bench: ServerHarness, client: HarnessClient) -> None:
     before = bench.server.keyspace.dirty
     client.ask("BITFIELD", "f", "OVERFLOW", "FAIL", "INCRBY", "u8", "8", "-1")
     assert bench.server.keyspace.dirty == before

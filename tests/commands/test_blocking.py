@@ -12,14 +12,14 @@ from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags
 from cluster.gossip.state import ClusterState, new_state
 from cluster.sessions import blocking
 from cluster.slots.hashing import key_slot
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import encode
 
 NOTHING = b"*-1\r\n"
 WRONGTYPE = b"-WRONGTYPE Operation against a key holding the wrong kind of value\r\n"
 
 
-def waiting(bench: ServerHarness, *request: str) -> BenchClient:
+def waiting(bench: ServerHarness, *request: str) -> HarnessClient:
     """Return a client that is blocked by this request."""
     client = bench.connect()
     assert client.ask(*request) == b""
@@ -46,7 +46,7 @@ def told(bench: ServerHarness) -> list[list[list[bytes]]]:
     return units
 
 
-def pass_time(bench: ServerHarness, client: BenchClient) -> bytes:
+def pass_time(bench: ServerHarness, client: HarnessClient) -> bytes:
     """Let the timeout of the client pass."""
     blocked = client.session.blocked
     assert blocked is not None and blocked.deadline_ms is not None
@@ -68,7 +68,7 @@ def pass_time(bench: ServerHarness, client: BenchClient) -> bytes:
 )
 @pytest.mark.parametrize("first", ["list", "client"])
 def test_takes_the_same_whether_it_had_to_wait_or_not(
-    bench: ServerHarness, client: BenchClient, request_: str, reply: bytes, left: list[str], effect: str, first: str
+    bench: ServerHarness, client: HarnessClient, request_: str, reply: bytes, left: list[str], effect: str, first: str
 ) -> None:
     push = ("RPUSH", "k", "a", "b", "c")
     units = told(bench)
@@ -85,7 +85,7 @@ def test_takes_the_same_whether_it_had_to_wait_or_not(
     assert not bench.server.blocking and not bench.server.keyspace.observed
 
 
-def test_the_first_to_come_is_the_first_served_key_by_key(bench: ServerHarness, client: BenchClient) -> None:
+def test_the_first_to_come_is_the_first_served_key_by_key(bench: ServerHarness, client: HarnessClient) -> None:
     takers = [waiting(bench, "BLPOP", *keys, "0") for keys in (("a", "b"), ("b",), ("b", "a"), ("a",))]
     assert client.ask("RPUSH", "b", "1", "2") == b":2\r\n"
     assert [taker.read() for taker in takers] == [popped("b", "1"), popped("b", "2"), b"", b""]
@@ -94,7 +94,7 @@ def test_the_first_to_come_is_the_first_served_key_by_key(bench: ServerHarness, 
     assert client.ask("LRANGE", "a", "0", "-1") == encode("5")
 
 
-def test_after_a_transaction_keys_are_served_as_they_became_ready(bench: ServerHarness, client: BenchClient) -> None:
+def test_after_a_transaction_keys_are_served_as_they_became_ready(bench: ServerHarness, client: HarnessClient) -> None:
     taker = waiting(bench, "BLPOP", "a", "b", "c", "0")
     units = told(bench)
     client.pipeline(
@@ -106,7 +106,7 @@ def test_after_a_transaction_keys_are_served_as_they_became_ready(bench: ServerH
     assert units[1] == [[b"LPOP", b"c"]]
 
 
-def test_one_move_feeds_the_next(bench: ServerHarness, client: BenchClient) -> None:
+def test_one_move_feeds_the_next(bench: ServerHarness, client: HarnessClient) -> None:
     last = waiting(bench, "BLPOP", "c", "0")
     middle = waiting(bench, "BLMOVE", "b", "c", "LEFT", "LEFT", "0")
     first = waiting(bench, "BRPOPLPUSH", "a", "b", "0")
@@ -117,13 +117,13 @@ def test_one_move_feeds_the_next(bench: ServerHarness, client: BenchClient) -> N
     assert client.ask("DBSIZE") == b":0\r\n"
 
 
-def test_pushes_of_one_pipeline_are_served_one_by_one(bench: ServerHarness, client: BenchClient) -> None:
+def test_pushes_of_one_pipeline_are_served_one_by_one(bench: ServerHarness, client: HarnessClient) -> None:
     taker = waiting(bench, "BLPOP", "k", "0")
     assert client.pipeline(("RPUSH", "k", "1"), ("RPUSH", "k", "2"), ("LLEN", "k")) == b":1\r\n:1\r\n:1\r\n"
     assert taker.read() == popped("k", "1")
 
 
-def test_what_it_asked_while_it_waited_is_answered_afterwards(bench: ServerHarness, client: BenchClient) -> None:
+def test_what_it_asked_while_it_waited_is_answered_afterwards(bench: ServerHarness, client: HarnessClient) -> None:
     taker = bench.connect()
     assert taker.pipeline(("BLPOP", "k", "0"), ("RPUSH", "other", "x"), ("BLPOP", "k", "0"), ("PING",)) == b""
     second = waiting(bench, "BLPOP", "other", "0")
@@ -135,7 +135,7 @@ def test_what_it_asked_while_it_waited_is_answered_afterwards(bench: ServerHarne
     assert taker.read() == popped("k", "2") + b"+PONG\r\n"
 
 
-def test_other_types_are_not_waited_for(bench: ServerHarness, client: BenchClient) -> None:
+def test_other_types_are_not_waited_for(bench: ServerHarness, client: HarnessClient) -> None:
     taker = waiting(bench, "BLPOP", "k", "0")
     client.pipeline(("SET", "k", "text"), ("DEL", "k"), ("SADD", "k", "member"))
     assert taker.read() == b""
@@ -144,7 +144,7 @@ def test_other_types_are_not_waited_for(bench: ServerHarness, client: BenchClien
     assert taker.read() == popped("k", "1")
 
 
-def test_a_target_of_another_type_is_told_when_the_element_comes(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_target_of_another_type_is_told_when_the_element_comes(bench: ServerHarness, client: HarnessClient) -> None:
     mover, taker = waiting(bench, "BLMOVE", "k", "t", "LEFT", "LEFT", "0"), waiting(bench, "BLPOP", "k", "0")
     client.ask("SET", "t", "text")
     units = told(bench)
@@ -156,7 +156,7 @@ def test_a_target_of_another_type_is_told_when_the_element_comes(bench: ServerHa
 
 
 @pytest.mark.parametrize("arrival", ["RENAME s k", "COPY s k", "MOVE", "SWAPDB 0 1"])
-def test_lists_may_come_from_anywhere(bench: ServerHarness, client: BenchClient, arrival: str) -> None:
+def test_lists_may_come_from_anywhere(bench: ServerHarness, client: HarnessClient, arrival: str) -> None:
     client.pipeline(("RPUSH", "s", "1"), ("SELECT", "1"), ("RPUSH", "k", "1"))
     taker = waiting(bench, "BLPOP", "k", "0")
     if arrival == "MOVE":
@@ -167,13 +167,13 @@ def test_lists_may_come_from_anywhere(bench: ServerHarness, client: BenchClient,
     assert taker.read() == popped("k", "1")
 
 
-def test_other_databases_are_other_keys(bench: ServerHarness, client: BenchClient) -> None:
+def test_other_databases_are_other_keys(bench: ServerHarness, client: HarnessClient) -> None:
     taker = waiting(bench, "BLPOP", "k", "0")
     client.pipeline(("SELECT", "1"), ("RPUSH", "k", "1"))
     assert taker.read() == b""
 
 
-def test_in_a_transaction_nothing_waits(client: BenchClient) -> None:
+def test_in_a_transaction_nothing_waits(client: HarnessClient) -> None:
     replies = client.pipeline(
         ("MULTI",), ("BLPOP", "k", "0"), ("BLMPOP", "0", "1", "k", "LEFT"), ("BLMOVE", "k", "t", "LEFT", "LEFT", "0"),
         ("BRPOPLPUSH", "k", "t", "0"), ("EXEC",),
@@ -182,7 +182,9 @@ def test_in_a_transaction_nothing_waits(client: BenchClient) -> None:
 
 
 @pytest.mark.parametrize("request_", ["BLPOP k 1", "BLMPOP 1 1 k LEFT", "BLMOVE k t LEFT LEFT 1", "BRPOPLPUSH k t 1"])
-def test_when_time_is_over_the_reply_is_a_null_array(bench: ServerHarness, client: BenchClient, request_: str) -> None:
+def test_when_time_is_over_the_reply_is_a_null_array(
+    bench: ServerHarness, client: HarnessClient, request_: str
+) -> None:
     assert pass_time(bench, waiting(bench, *request_.split())) == NOTHING
     new = bench.connect()
     new.ask("HELLO", "3")
@@ -193,7 +195,7 @@ def test_when_time_is_over_the_reply_is_a_null_array(bench: ServerHarness, clien
     assert not bench.server.blocking
 
 
-def test_client_unblock(bench: ServerHarness, client: BenchClient) -> None:
+def test_client_unblock(bench: ServerHarness, client: HarnessClient) -> None:
     for reason, reply in ((), NOTHING), (("ERROR",), b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n"):
         taker = waiting(bench, "BLPOP", "k", "0")
         assert client.ask("CLIENT", "UNBLOCK", taker.session.id, *reason) == b":1\r\n"
@@ -202,7 +204,7 @@ def test_client_unblock(bench: ServerHarness, client: BenchClient) -> None:
     assert not bench.server.blocking
 
 
-def test_a_client_that_left_is_given_nothing(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_client_that_left_is_given_nothing(bench: ServerHarness, client: HarnessClient) -> None:
     gone, taker = waiting(bench, "BLPOP", "k", "k", "0"), waiting(bench, "BLPOP", "k", "0")
     gone.close()
     bench.run()
@@ -235,7 +237,7 @@ def state(bench: ServerHarness) -> ClusterState:
 
 
 def test_who_waits_for_a_slot_that_goes_is_sent_after_it(
-    bench: ServerHarness, client: BenchClient, state: ClusterState
+    bench: ServerHarness, client: HarnessClient, state: ClusterState
 ) -> None:
     stays, goes, homeless = (waiting(bench, "BLPOP", key, "0") for key in ("a", "b", "c"))
     bench.server.blocking.redirect()
@@ -261,7 +263,7 @@ def test_who_waits_when_the_cluster_goes_down_is_told(bench: ServerHarness, stat
 
 
 def test_who_waits_in_a_slot_on_its_way_here_goes_on_waiting(
-    bench: ServerHarness, client: BenchClient, state: ClusterState
+    bench: ServerHarness, client: HarnessClient, state: ClusterState
 ) -> None:
     slot, other = key_slot(b"k"), state.nodes["b" * 40]
     state.assign_slot(slot, other)
@@ -274,7 +276,7 @@ def test_who_waits_in_a_slot_on_its_way_here_goes_on_waiting(
     assert taker.ask("GET", "k") == b"-MOVED %d 10.0.0.2:7001\r\n" % slot  # ASKING is valid for one command.
 
 
-def test_a_move_breaks_the_watch_on_its_target(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_move_breaks_the_watch_on_its_target(bench: ServerHarness, client: HarnessClient) -> None:
     mover = waiting(bench, "BRPOPLPUSH", "k", "t", "0")
     watcher = bench.connect()
     watcher.pipeline(("WATCH", "t"), ("MULTI",), ("PING",))
@@ -283,7 +285,7 @@ def test_a_move_breaks_the_watch_on_its_target(bench: ServerHarness, client: Ben
     assert watcher.ask("EXEC") == NOTHING
 
 
-def test_serving_counts_as_a_change(bench: ServerHarness, client: BenchClient) -> None:
+def test_serving_counts_as_a_change(bench: ServerHarness, client: HarnessClient) -> None:
     waiting(bench, "BLPOP", "k", "0")
     waiting(bench, "BLMOVE", "k", "t", "LEFT", "LEFT", "0")
     before = bench.server.keyspace.dirty
@@ -291,7 +293,7 @@ def test_serving_counts_as_a_change(bench: ServerHarness, client: BenchClient) -
     assert bench.server.keyspace.dirty == before + 5
 
 
-def test_many_who_wait_are_counted_once(bench: ServerHarness, client: BenchClient) -> None:
+def test_many_who_wait_are_counted_once(bench: ServerHarness, client: HarnessClient) -> None:
     for _ in range(3):
         waiting(bench, "BLPOP", "a", "b", "0")
     assert b"blocked_clients:3\r\n" in client.ask("INFO", "clients")
@@ -308,7 +310,7 @@ def test_many_who_wait_are_counted_once(bench: ServerHarness, client: BenchClien
         (b"9223372036854776", b"ERR timeout is negative"),
     ],
 )
-def test_bad_timeouts(client: BenchClient, text: bytes, message: bytes) -> None:
+def test_bad_timeouts(client: HarnessClient, text: bytes, message: bytes) -> None:
     with pytest.raises(CommandError) as refusal:
         blocking.parse_seconds(client.session, text)
     assert refusal.value.message == message
@@ -316,7 +318,7 @@ def test_bad_timeouts(client: BenchClient, text: bytes, message: bytes) -> None:
 
 @pytest.mark.parametrize(("text", "length_ms"), [(b"0.0001", 1), (b"0.001", 1), (b"1.1", 1100), (b"0x1", 1000)])
 def test_timeouts_are_rounded_up(
-    client: BenchClient, monkeypatch: pytest.MonkeyPatch, text: bytes, length_ms: int
+    client: HarnessClient, monkeypatch: pytest.MonkeyPatch, text: bytes, length_ms: int
 ) -> None:
     monkeypatch.setattr(clock, "monotonic_ms", lambda: 5000)
     client.ask("BLPOP", "k", text)
@@ -324,6 +326,6 @@ def test_timeouts_are_rounded_up(
 
 
 @pytest.mark.parametrize("text", [b"0", b"-0.0"])
-def test_no_timeout(client: BenchClient, text: bytes) -> None:
+def test_no_timeout(client: HarnessClient, text: bytes) -> None:
     client.ask("BLPOP", "k", text)
     assert client.session.blocked is not None and client.session.blocked.deadline_ms is None

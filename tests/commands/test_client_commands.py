@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import decode
 
 SYNTAX = b"-ERR syntax error\r\n"
@@ -18,13 +18,13 @@ LINE = re.compile(
 )
 
 
-def listed(client: BenchClient, *options: str) -> list[str]:
+def listed(client: HarnessClient, *options: str) -> list[str]:
     """Return the lines of CLIENT LIST."""
     lines: list[str] = decode(client.ask("CLIENT", "LIST", *options)).decode().splitlines()
     return lines
 
 
-def own_line(client: BenchClient) -> re.Match[str]:
+def own_line(client: HarnessClient) -> re.Match[str]:
     match = LINE.fullmatch(decode(client.ask("CLIENT", "INFO")).decode().rstrip("\n"))
     assert match is not None
     return match
@@ -33,7 +33,7 @@ def own_line(client: BenchClient) -> re.Match[str]:
 # Names ------------------------------------------------------------------------------------------------------------
 
 
-def test_names(client: BenchClient) -> None:
+def test_names(client: HarnessClient) -> None:
     assert client.ask("CLIENT", "GETNAME") == b"$-1\r\n"
     assert client.ask("CLIENT", "SETNAME", "a!~") == b"+OK\r\n"
     for name in ("a b", "\x7f", "é", "a\n", "\0"):
@@ -44,7 +44,7 @@ def test_names(client: BenchClient) -> None:
     assert client.ask("CLIENT", "GETNAME") == b"_\r\n"
 
 
-def test_library_info(client: BenchClient) -> None:
+def test_library_info(client: HarnessClient) -> None:
     assert own_line(client)[14] is None
     assert client.ask("CLIENT", "SETINFO", "lib-name", "redis-py(x_v1)") == b"+OK\r\n"
     assert own_line(client)[14] == " lib-name=redis-py(x_v1) lib-ver="
@@ -58,7 +58,7 @@ def test_library_info(client: BenchClient) -> None:
     assert own_line(client)[14] == " lib-name=redis-py(x_v1) lib-ver=5.3.1"
 
 
-def test_what_only_later_versions_have_is_an_unknown_subcommand(client: BenchClient) -> None:
+def test_what_only_later_versions_have_is_an_unknown_subcommand(client: HarnessClient) -> None:
     assert client.ask("CLIENT", "MAINT_NOTIFICATIONS", "ON", "moving-endpoint-type", "internal-ip") == (
         b"-ERR unknown subcommand 'MAINT_NOTIFICATIONS'. Try CLIENT HELP.\r\n"
     )
@@ -68,7 +68,7 @@ def test_what_only_later_versions_have_is_an_unknown_subcommand(client: BenchCli
 # CLIENT LIST ------------------------------------------------------------------------------------------------------
 
 
-def test_a_line_of_client_list(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_line_of_client_list(bench: ServerHarness, client: HarnessClient) -> None:
     client.pipeline(("CLIENT", "SETNAME", "me"), ("SELECT", 2), ("HELLO", 3))
 
     line = own_line(client)
@@ -79,7 +79,7 @@ def test_a_line_of_client_list(bench: ServerHarness, client: BenchClient) -> Non
     assert line.groups()[5:13] == ("2", "-1", "26", "10", "0", "client|info", "default", "3")
 
 
-def test_flags_and_commands_of_others(bench: ServerHarness, client: BenchClient) -> None:
+def test_flags_and_commands_of_others(bench: ServerHarness, client: HarnessClient) -> None:
     queueing, waiting, protected, lost = (bench.connect() for _ in range(4))
     queueing.pipeline(("WATCH", "k"), ("MULTI",), ("SET", "k", "abc"))
     waiting.pipeline(("WAIT", 1, 0), ("PING",))
@@ -98,7 +98,7 @@ def test_flags_and_commands_of_others(bench: ServerHarness, client: BenchClient)
     ]
 
 
-def test_a_client_that_goes_on_is_no_longer_blocked(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_client_that_goes_on_is_no_longer_blocked(bench: ServerHarness, client: HarnessClient) -> None:
     waiting = bench.connect()
     waiting.ask("WAIT", 1, 0)
 
@@ -108,7 +108,7 @@ def test_a_client_that_goes_on_is_no_longer_blocked(bench: ServerHarness, client
     assert b"blocked_clients:0" in reply
 
 
-def test_client_list_by_type_and_id(bench: ServerHarness, client: BenchClient) -> None:
+def test_client_list_by_type_and_id(bench: ServerHarness, client: HarnessClient) -> None:
     other, monitor, master = (bench.connect() for _ in range(3))
     bench.server.monitors.add(monitor.session)
     master.session.is_master_link = True
@@ -132,7 +132,7 @@ def test_client_list_by_type_and_id(bench: ServerHarness, client: BenchClient) -
     master.session.is_master_link = False
 
 
-def test_client_info_is_verbatim_in_resp3(client: BenchClient) -> None:
+def test_client_info_is_verbatim_in_resp3(client: HarnessClient) -> None:
     client.ask("HELLO", "3")
 
     assert re.match(rb"=\d+\r\ntxt:id=1 ", client.ask("CLIENT", "INFO"))
@@ -141,7 +141,7 @@ def test_client_info_is_verbatim_in_resp3(client: BenchClient) -> None:
 # CLIENT KILL ------------------------------------------------------------------------------------------------------
 
 
-def test_kill_by_address(bench: ServerHarness, client: BenchClient) -> None:
+def test_kill_by_address(bench: ServerHarness, client: HarnessClient) -> None:
     other = bench.connect("10.0.0.2:1")
 
     assert client.ask("CLIENT", "KILL", "10.0.0.2:2") == b"-ERR No such client\r\n"
@@ -152,7 +152,7 @@ def test_kill_by_address(bench: ServerHarness, client: BenchClient) -> None:
     assert client.closed
 
 
-def test_kill_filters(bench: ServerHarness, client: BenchClient) -> None:
+def test_kill_filters(bench: ServerHarness, client: HarnessClient) -> None:
     def killed(*options: Any) -> tuple[bytes, list[str]]:
         """Return the reply, and which of five other clients are disconnected. The next call connects them again."""
         others = {name: bench.connect(f"10.0.0.{number}:1") for number, name in enumerate("abcde", start=1)}
@@ -203,7 +203,7 @@ def test_kill_filters(bench: ServerHarness, client: BenchClient) -> None:
     ],
 )
 def test_kill_refuses_and_kills_nobody(
-    bench: ServerHarness, client: BenchClient, options: list[str], reply: bytes
+    bench: ServerHarness, client: HarnessClient, options: list[str], reply: bytes
 ) -> None:
     other = bench.connect()
 
@@ -211,7 +211,7 @@ def test_kill_refuses_and_kills_nobody(
     assert not client.closed and not other.session.closed
 
 
-def test_who_is_killed_while_waiting_leaves_its_queue(bench: ServerHarness, client: BenchClient) -> None:
+def test_who_is_killed_while_waiting_leaves_its_queue(bench: ServerHarness, client: HarnessClient) -> None:
     waiting = bench.connect()
     waiting.ask("WAIT", 1, 0)
     left = []
@@ -241,14 +241,14 @@ def test_who_is_killed_while_waiting_leaves_its_queue(bench: ServerHarness, clie
         (["skip", "what"], [b"$1", b"a", b"$1", b"b"]),
     ],
 )
-def test_reply_modes(client: BenchClient, modes: list[str], heard: list[bytes]) -> None:
+def test_reply_modes(client: HarnessClient, modes: list[str], heard: list[bytes]) -> None:
     replies = [client.ask("CLIENT", "REPLY", mode) for mode in modes]
     replies += [client.ask("ECHO", "a"), client.ask("ECHO", "b")]
 
     assert b"".join(replies).splitlines() == heard
 
 
-def test_a_skipped_reply_that_comes_late_is_skipped_too(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_skipped_reply_that_comes_late_is_skipped_too(bench: ServerHarness, client: HarnessClient) -> None:
     waiting = bench.connect()
     waiting.pipeline(("CLIENT", "REPLY", "SKIP"), ("WAIT", 1, 0), ("PING",))
 
@@ -256,7 +256,7 @@ def test_a_skipped_reply_that_comes_late_is_skipped_too(bench: ServerHarness, cl
     assert waiting.read() == b"+PONG\r\n"
 
 
-def test_reset_turns_replies_on_but_can_itself_be_skipped(client: BenchClient) -> None:
+def test_reset_turns_replies_on_but_can_itself_be_skipped(client: HarnessClient) -> None:
     client.ask("CLIENT", "REPLY", "OFF")
     assert client.ask("RESET") == b"+RESET\r\n"
     client.ask("CLIENT", "REPLY", "SKIP")
@@ -267,7 +267,7 @@ def test_reset_turns_replies_on_but_can_itself_be_skipped(client: BenchClient) -
 # CLIENT PAUSE, UNPAUSE, UNBLOCK -----------------------------------------------------------------------------------
 
 
-def test_a_pause_of_writes(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_pause_of_writes(bench: ServerHarness, client: HarnessClient) -> None:
     other = bench.connect()
 
     assert client.ask("CLIENT", "PAUSE", 60_000, "WRITE") == b"+OK\r\n"
@@ -280,7 +280,7 @@ def test_a_pause_of_writes(bench: ServerHarness, client: BenchClient) -> None:
 
 @pytest.mark.parametrize(("reason", "failures"), [("TIMEOUT", 0), ("ERROR", 1)])
 def test_a_command_that_is_unblocked_with_an_error_has_failed(
-    bench: ServerHarness, client: BenchClient, reason: str, failures: int
+    bench: ServerHarness, client: HarnessClient, reason: str, failures: int
 ) -> None:
     waiting = bench.connect()
     waiting.ask("BLPOP", "list", 0)
@@ -288,7 +288,9 @@ def test_a_command_that_is_unblocked_with_an_error_has_failed(
     assert b"failed_calls=%d" % failures in client.ask("INFO", "commandstats").split(b"cmdstat_blpop:")[1].split()[0]
 
 
-def test_what_waits_for_the_end_of_a_pause_does_not_run_inside_exec(bench: ServerHarness, client: BenchClient) -> None:
+def test_what_waits_for_the_end_of_a_pause_does_not_run_inside_exec(
+    bench: ServerHarness, client: HarnessClient
+) -> None:
     writer = bench.connect()
     client.ask("CLIENT", "PAUSE", 60_000, "WRITE")
     writer.ask("SET", "k", "v")
@@ -299,7 +301,7 @@ def test_what_waits_for_the_end_of_a_pause_does_not_run_inside_exec(bench: Serve
 
 
 def test_what_a_client_says_in_the_iteration_that_ends_its_wait_comes_after_what_it_said_before(
-    bench: ServerHarness, client: BenchClient
+    bench: ServerHarness, client: HarnessClient
 ) -> None:
     waiting = bench.connect()
     waiting.pipeline(("WAIT", 1, 0), ("RPUSH", "list"), ("APPEND", "k", "1"))
@@ -312,7 +314,7 @@ def test_what_a_client_says_in_the_iteration_that_ends_its_wait_comes_after_what
     assert bench.connect().ask("GET", "k") == b"$2\r\n12\r\n"
 
 
-def test_a_pause_of_everything(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_pause_of_everything(bench: ServerHarness, client: HarnessClient) -> None:
     other = bench.connect()
 
     assert client.ask("CLIENT", "PAUSE", 60_000) == b"+OK\r\n"
@@ -324,7 +326,7 @@ def test_a_pause_of_everything(bench: ServerHarness, client: BenchClient) -> Non
 
 
 @pytest.mark.parametrize("timeout", ["0", "9223372036854775807"])
-def test_pauses_that_are_over_at_once(client: BenchClient, timeout: str) -> None:
+def test_pauses_that_are_over_at_once(client: HarnessClient, timeout: str) -> None:
     """The end of the second pause does not fit into 64 bits."""
     assert client.ask("CLIENT", "PAUSE", timeout) == b"+OK\r\n"
     assert client.ask("PING") == b"+PONG\r\n"
@@ -369,11 +371,11 @@ def test_pauses_that_are_over_at_once(client: BenchClient, timeout: str) -> None
         ),
     ],
 )
-def test_small_subcommands(client: BenchClient, words: list[str], reply: bytes) -> None:
+def test_small_subcommands(client: HarnessClient, words: list[str], reply: bytes) -> None:
     assert client.ask("CLIENT", *words) == reply
 
 
-def test_tracking_info_in_resp3(client: BenchClient) -> None:
+def test_tracking_info_in_resp3(client: HarnessClient) -> None:
     client.ask("HELLO", "3")
 
     assert client.ask("CLIENT", "TRACKINGINFO") == (
@@ -381,7 +383,7 @@ def test_tracking_info_in_resp3(client: BenchClient) -> None:
     )
 
 
-def test_unblock(bench: ServerHarness, client: BenchClient) -> None:
+def test_unblock(bench: ServerHarness, client: HarnessClient) -> None:
     waiting = bench.connect()
 
     waiting.pipeline(("WAIT", 1, 0), ("ECHO", "next"))

@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 
 
 @pytest.mark.parametrize(
@@ -28,7 +28,7 @@ def test_a_filter_and_its_opposite_divide_the_clients(words: str) -> None:
         assert other.session.closed
 
 
-def test_maxage_kills_old_connections_by_default_too(bench: ServerHarness, client: BenchClient) -> None:
+def test_maxage_kills_old_connections_by_default_too(bench: ServerHarness, client: HarnessClient) -> None:
     old, young = bench.connect(), bench.connect()
     old.session.created_ms -= 1_000_000
     assert client.ask("CLIENT", "KILL", "MAXAGE", 1000) == b":1\r\n"

@@ -20,7 +20,7 @@ import pytest
 import cluster.sessions.registry
 from cluster.keyspace.reclaim import RECLAIMER
 from tests.support.costs import allocated_bytes, counted_calls
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 
 pytestmark = pytest.mark.usefixtures("own_reclaimer")
 
@@ -34,57 +34,57 @@ _BYTES_MORE = 48 << 10
 Request = tuple[str | bytes | int, ...]
 
 
-def _in_batches(client: BenchClient, name: Request, size: int, element: Callable[[int], Request]) -> None:
+def _in_batches(client: HarnessClient, name: Request, size: int, element: Callable[[int], Request]) -> None:
     for start in range(0, size, 1000):
         words = [word for number in range(start, min(start + 1000, size)) for word in element(number)]
         client.ask(*name, *words)
 
 
-def _string(client: BenchClient, size: int) -> None:
+def _string(client: HarnessClient, size: int) -> None:
     client.ask("SET", "k", b"1" * size * STRING_FACTOR)
 
 
-def _changed_string(client: BenchClient, size: int) -> None:
+def _changed_string(client: HarnessClient, size: int) -> None:
     _string(client, size)
     client.ask("SETRANGE", "k", 0, "2")
 
 
-def _hash(client: BenchClient, size: int) -> None:
+def _hash(client: HarnessClient, size: int) -> None:
     _in_batches(client, ("HSET", "k"), size, lambda number: (f"m{number}", number))
 
 
-def _expiring_hash(client: BenchClient, size: int) -> None:
+def _expiring_hash(client: HarnessClient, size: int) -> None:
     for start in range(0, size, 100):
         pairs = [word for number in range(start, start + 100) for word in (f"m{number}", str(number))]
         client.ask("HSETEX", "k", "EX", 9000 + start, "FIELDS", 100, *pairs)
 
 
-def _set(client: BenchClient, size: int) -> None:
+def _set(client: HarnessClient, size: int) -> None:
     client.ask("SADD", "few", "m1", "m2", "x")
     _in_batches(client, ("SADD", "k"), size, lambda number: (f"m{number}",))
 
 
-def _sorted_set(client: BenchClient, size: int) -> None:
+def _sorted_set(client: HarnessClient, size: int) -> None:
     client.ask("ZADD", "few", 1, "m1", 2, "m2", 3, "x")
     _in_batches(client, ("ZADD", "k"), size, lambda number: (number, f"m{number}"))
 
 
-def _places(client: BenchClient, size: int) -> None:
+def _places(client: HarnessClient, size: int) -> None:
     _in_batches(client, ("GEOADD", "k"), size, lambda number: (number / 100, number / 200, f"m{number}"))
 
 
-def _list(client: BenchClient, size: int) -> None:
+def _list(client: HarnessClient, size: int) -> None:
     _in_batches(client, ("RPUSH", "k"), size, lambda number: (f"m{number}",))
 
 
-def _stream(client: BenchClient, size: int) -> None:
+def _stream(client: HarnessClient, size: int) -> None:
     for number in range(1, size):
         client.ask("XADD", "k", f"{number}-1", "field", "text")
     client.ask("XGROUP", "CREATE", "k", "g", 0)
     client.ask("XREADGROUP", "GROUP", "g", "c", "COUNT", size // 2, "STREAMS", "k", ">")
 
 
-def _keys(client: BenchClient, size: int) -> None:
+def _keys(client: HarnessClient, size: int) -> None:
     _in_batches(client, ("MSET",), size, lambda number: (f"key{number}", "v"))
 
 
@@ -130,7 +130,7 @@ _OF_STRINGS: list[Request] = [
     ("SETRANGE", "k", 9, "xyz"),
     ("BITFIELD", "k", "INCRBY", "u8", 9, 1),
 ]
-_REQUESTS: list[tuple[Callable[[BenchClient, int], None], list[Request]]] = [
+_REQUESTS: list[tuple[Callable[[HarnessClient, int], None], list[Request]]] = [
     (_string, [*_OF_ANY_VALUE, *_OF_STRINGS]),
     (_changed_string, [*_OF_ANY_VALUE, *_OF_STRINGS]),
     (
@@ -340,14 +340,14 @@ _NEEDS_A_POLICY = {"object|freq"}
 
 
 @pytest.fixture
-def benches() -> Iterator[tuple[BenchClient, BenchClient]]:
+def benches() -> Iterator[tuple[HarnessClient, HarnessClient]]:
     with ServerHarness() as small, ServerHarness() as large:
         yield small.connect(), large.connect()
     while RECLAIMER.drain(1_000_000):
         pass
 
 
-def _cost(client: BenchClient, request: Request) -> tuple[int, int]:
+def _cost(client: HarnessClient, request: Request) -> tuple[int, int]:
     """Return the calls and allocated bytes of the second and third of equal requests."""
     client.ask(*request)
     count_memory = client.session.db.keyspace.table_bytes  # Otherwise it depends on the time which pass does this.
@@ -361,7 +361,7 @@ def _cost(client: BenchClient, request: Request) -> tuple[int, int]:
 @pytest.mark.parametrize(("fill", "requests"), _REQUESTS, ids=[fill.__name__[1:] for fill, _ in _REQUESTS])
 @pytest.mark.slow
 def test_no_cost_grows_that_does_not_grow_in_redis(
-    benches: tuple[BenchClient, BenchClient], fill: Callable[[BenchClient, int], None], requests: list[Request]
+    benches: tuple[HarnessClient, HarnessClient], fill: Callable[[HarnessClient, int], None], requests: list[Request]
 ) -> None:
     small, large = benches
     fill(small, SMALL)

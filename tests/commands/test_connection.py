@@ -11,7 +11,7 @@ import pytest
 
 from cluster.gossip.state import new_state
 from cluster.resp.encode import RESP2, RESP3
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import decode
 
 PASSWORD = "sesame"
@@ -33,7 +33,7 @@ def set_password(bench: ServerHarness, password: str) -> None:
 # PING, ECHO, SELECT, QUIT -----------------------------------------------------------------------------------------
 
 
-def test_ping_and_echo(client: BenchClient) -> None:
+def test_ping_and_echo(client: HarnessClient) -> None:
     assert client.ask("PING") == b"+PONG\r\n"
     assert client.ask("PING", "") == b"$0\r\n\r\n"
     assert client.ask("ping", "hi") == b"$2\r\nhi\r\n"
@@ -41,7 +41,7 @@ def test_ping_and_echo(client: BenchClient) -> None:
     assert client.ask("ECHO", b"\0\r\n") == b"$3\r\n\0\r\n\r\n"
 
 
-def test_ping_of_a_subscribed_client_is_an_array_in_resp2(bench: ServerHarness, client: BenchClient) -> None:
+def test_ping_of_a_subscribed_client_is_an_array_in_resp2(bench: ServerHarness, client: HarnessClient) -> None:
     client.ask("SUBSCRIBE", "c")
 
     assert client.ask("PING") == b"*2\r\n$4\r\npong\r\n$0\r\n\r\n"
@@ -64,12 +64,12 @@ def test_ping_of_a_subscribed_client_is_an_array_in_resp2(bench: ServerHarness, 
         ("2147483648", b"-ERR value is out of range, value must between -2147483648 and 2147483647\r\n"),
     ],
 )
-def test_select(client: BenchClient, index: str, reply: bytes) -> None:
+def test_select(client: HarnessClient, index: str, reply: bytes) -> None:
     assert client.ask("SELECT", index) == reply
     assert client.session.db.index == (15 if index == "15" else 0)
 
 
-def test_select_in_cluster_mode(bench: ServerHarness, client: BenchClient) -> None:
+def test_select_in_cluster_mode(bench: ServerHarness, client: HarnessClient) -> None:
     bench.server.cluster = new_state("a" * 40, 1)
 
     assert client.ask("SELECT", "0") == b"+OK\r\n"
@@ -77,19 +77,19 @@ def test_select_in_cluster_mode(bench: ServerHarness, client: BenchClient) -> No
     assert client.ask("SELECT", "-1") == b"-ERR SELECT is not allowed in cluster mode\r\n"
 
 
-def test_nothing_runs_after_quit(bench: ServerHarness, client: BenchClient) -> None:
+def test_nothing_runs_after_quit(bench: ServerHarness, client: HarnessClient) -> None:
     assert client.pipeline(("SET", "a", "1"), ("QUIT",), ("SET", "b", "1")) == b"+OK\r\n+OK\r\n"
     assert client.closed
     assert bench.connect().ask("EXISTS", "a", "b") == b":1\r\n"
 
 
-def test_quit_without_replies_closes_too(client: BenchClient) -> None:
+def test_quit_without_replies_closes_too(client: HarnessClient) -> None:
     """Redis 7.0.15 does not close the connection, because it closes after writing, and there is no reply to write."""
     assert client.pipeline(("CLIENT", "REPLY", "OFF"), ("QUIT",)) == b""
     assert client.closed
 
 
-def test_nothing_runs_after_quit_while_its_reply_is_stuck(bench: ServerHarness, client: BenchClient) -> None:
+def test_nothing_runs_after_quit_while_its_reply_is_stuck(bench: ServerHarness, client: HarnessClient) -> None:
     # Given a reply that is larger than the socket's buffer, followed by QUIT
     big = "x" * 1_000_000
     bench.connect().ask("SET", "big", big)
@@ -115,14 +115,14 @@ def test_nothing_runs_after_quit_while_its_reply_is_stuck(bench: ServerHarness, 
 # HELLO and AUTH ---------------------------------------------------------------------------------------------------
 
 
-def hello_fields(version: int, client: BenchClient) -> bytes:
+def hello_fields(version: int, client: HarnessClient) -> bytes:
     return (
         b"$6\r\nserver\r\n$5\r\nredis\r\n$7\r\nversion\r\n$6\r\n7.0.15\r\n$5\r\nproto\r\n:%d\r\n$2\r\nid\r\n:%d\r\n"
         b"$4\r\nmode\r\n$10\r\nstandalone\r\n$4\r\nrole\r\n$6\r\nmaster\r\n$7\r\nmodules\r\n*0\r\n"
     ) % (version, client.session.id)
 
 
-def test_hello_tells_and_switches(client: BenchClient) -> None:
+def test_hello_tells_and_switches(client: HarnessClient) -> None:
     assert client.ask("HELLO") == b"*14\r\n" + hello_fields(2, client)
     assert client.ask("HELLO", "3") == b"%7\r\n" + hello_fields(3, client)
     assert client.ask("HELLO") == b"%7\r\n" + hello_fields(3, client)
@@ -144,12 +144,12 @@ def test_hello_tells_and_switches(client: BenchClient) -> None:
         (["3", "AUTH", "nobody", "x"], WRONGPASS),
     ],
 )
-def test_hello_refuses_and_leaves_the_protocol(client: BenchClient, options: list[str], reply: bytes) -> None:
+def test_hello_refuses_and_leaves_the_protocol(client: HarnessClient, options: list[str], reply: bytes) -> None:
     assert client.ask("HELLO", *options) == reply
     assert client.session.encoder is RESP2
 
 
-def test_hello_says_whose_server_it_is(bench: ServerHarness, client: BenchClient) -> None:
+def test_hello_says_whose_server_it_is(bench: ServerHarness, client: HarnessClient) -> None:
     bench.server.replication.state.master_host = "10.0.0.9"
     bench.server.cluster = new_state("a" * 40, 1)
 
@@ -184,7 +184,7 @@ def test_auth_with_a_password(locked: ServerHarness) -> None:
     assert locked.connect().ask("AUTH", "default", PASSWORD) == b"+OK\r\n"
 
 
-def test_auth_without_a_password(client: BenchClient) -> None:
+def test_auth_without_a_password(client: HarnessClient) -> None:
     assert client.ask("AUTH", "x").startswith(b"-ERR AUTH <password> called without any password configured for the")
     assert client.ask("AUTH", "default", "anything") == b"+OK\r\n"
     assert client.ask("AUTH", "nobody", "x") == WRONGPASS
@@ -213,7 +213,7 @@ def test_passwords_are_compared_in_constant_time(monkeypatch: pytest.MonkeyPatch
     assert seen == [(64, 64)] * 2
 
 
-def test_requirepass_changes_what_new_clients_need(bench: ServerHarness, client: BenchClient) -> None:
+def test_requirepass_changes_what_new_clients_need(bench: ServerHarness, client: HarnessClient) -> None:
     set_password(bench, PASSWORD)
     late = bench.connect()
 
@@ -231,7 +231,7 @@ def test_requirepass_changes_what_new_clients_need(bench: ServerHarness, client:
     assert late.ask("ECHO", "x" * 20_000) == b"-ERR Protocol error: unauthenticated bulk length\r\n"
 
 
-def test_secrets_are_not_shown(bench: ServerHarness, client: BenchClient) -> None:
+def test_secrets_are_not_shown(bench: ServerHarness, client: HarnessClient) -> None:
     watcher = bench.connect()
     bench.server.monitors.add(watcher.session)
     client.ask("CONFIG", "SET", "slowlog-log-slower-than", 0)
@@ -259,7 +259,7 @@ def test_secrets_are_not_shown(bench: ServerHarness, client: BenchClient) -> Non
 # RESET ------------------------------------------------------------------------------------------------------------
 
 
-def test_reset_makes_a_new_connection_of_an_old_one(bench: ServerHarness, client: BenchClient) -> None:
+def test_reset_makes_a_new_connection_of_an_old_one(bench: ServerHarness, client: HarnessClient) -> None:
     session = client.session
     client.pipeline(("HELLO", "3", "SETNAME", "me"), ("SELECT", 3), ("WATCH", "k"), ("CLIENT", "NO-EVICT", "on"))
     session.readonly = session.asking = True
@@ -282,7 +282,7 @@ def test_reset_logs_out(locked: ServerHarness) -> None:
     assert client.ask("PING") == NOAUTH
 
 
-def test_reset_is_for_normal_clients(bench: ServerHarness, client: BenchClient) -> None:
+def test_reset_is_for_normal_clients(bench: ServerHarness, client: HarnessClient) -> None:
     client.session.is_master_link = True
     client.session.encoder = RESP3
     bench.server.dispatcher.run_requests(client.session, [[b"RESET"]])

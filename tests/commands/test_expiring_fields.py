@@ -9,9 +9,9 @@ import pytest
 from cluster.keyspace.expiry import Left, expire_due, is_due_before
 from cluster.keyspace.expiry_policy import ExpiryPolicy
 from cluster.keyspace.field_expiry import FIELDS_AT_ONCE, expiring_hashes, has_expiring_fields
-from tests.support.fake_clock import StillTime
+from tests.support.fake_clock import FakeClock
 from tests.support.servers import parse_info
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import Argument, decode
 
 pytestmark = pytest.mark.usefixtures("still_time")
@@ -32,16 +32,16 @@ READS: list[tuple[Request, Any]] = [
 ]
 
 
-def ask(client: BenchClient, *request: Argument) -> Any:
+def ask(client: HarnessClient, *request: Argument) -> Any:
     return decode(client.ask(*request))
 
 
-def fill(client: BenchClient, count: int) -> None:
+def fill(client: HarnessClient, count: int) -> None:
     pairs = [word for number in range(count) for word in (f"f{number}", "x" * 20)]
     assert ask(client, "HSETEX", "h", "PX", 100, "FIELDS", count, *pairs) == 1
 
 
-def sweep(bench: ServerHarness, still_time: StillTime, after_ms: int) -> Left:
+def sweep(bench: ServerHarness, still_time: FakeClock, after_ms: int) -> Left:
     still_time.pass_ms(after_ms)
     bench.server.keyspace.now_ms = still_time.unix_ms
     return expire_due(bench.server.keyspace, 1000)
@@ -50,7 +50,7 @@ def sweep(bench: ServerHarness, still_time: StillTime, after_ms: int) -> Left:
 @pytest.mark.parametrize("policy", [ExpiryPolicy.DELETE, ExpiryPolicy.HIDE])
 @pytest.mark.parametrize(("read", "reply"), READS)
 def test_no_read_sees_an_expired_field(
-    bench: ServerHarness, client: BenchClient, still_time: StillTime, read: Request, reply: Any, policy: ExpiryPolicy
+    bench: ServerHarness, client: HarnessClient, still_time: FakeClock, read: Request, reply: Any, policy: ExpiryPolicy
 ) -> None:
     client.pipeline(
         ("HSET", "h", "old", 5, "stays", 1), ("HPEXPIRE", "h", 9, "FIELDS", 1, "old"), ("SADD", "names", "h")
@@ -80,7 +80,7 @@ def test_no_read_sees_an_expired_field(
     ],
 )
 def test_no_write_revives_a_field(
-    client: BenchClient, still_time: StillTime, write: Request, reply: Any, ttl: int
+    client: HarnessClient, still_time: FakeClock, write: Request, reply: Any, ttl: int
 ) -> None:
     fill(client, 1)
     still_time.pass_ms(101)
@@ -90,7 +90,7 @@ def test_no_write_revives_a_field(
 
 
 @pytest.mark.parametrize(("setting", "seconds"), [("redis-7.0", 10), ("valkey-9.1", 9)])
-def test_the_rounding_of_seconds(still_time: StillTime, setting: str, seconds: int) -> None:
+def test_the_rounding_of_seconds(still_time: FakeClock, setting: str, seconds: int) -> None:
     with ServerHarness(compatible_with=setting) as bench:
         client = bench.connect()
         client.pipeline(("HSET", "h", "a", 1), ("HEXPIRE", "h", 10, "FIELDS", 1, "a"))
@@ -103,7 +103,7 @@ def test_the_rounding_of_seconds(still_time: StillTime, setting: str, seconds: i
     "move", [("PING",), ("RENAME", "h", "i"), ("COPY", "h", "i"), ("MOVE", "h", 1), ("SWAPDB", 0, 1)]
 )
 def test_the_sweep_follows_a_hash(
-    bench: ServerHarness, client: BenchClient, still_time: StillTime, move: Request, count: int
+    bench: ServerHarness, client: HarnessClient, still_time: FakeClock, move: Request, count: int
 ) -> None:
     keyspace = bench.server.keyspace
     fill(client, count)
@@ -117,7 +117,7 @@ def test_the_sweep_follows_a_hash(
     assert not any(map(len, keyspace.databases))
 
 
-def test_the_sweep_keeps_its_budget(bench: ServerHarness, client: BenchClient, still_time: StillTime) -> None:
+def test_the_sweep_keeps_its_budget(bench: ServerHarness, client: HarnessClient, still_time: FakeClock) -> None:
     fill(client, 700)
     still_time.per_look_ms = 1
     assert sweep(bench, still_time, 101) is Left.KEYS
@@ -127,7 +127,7 @@ def test_the_sweep_keeps_its_budget(bench: ServerHarness, client: BenchClient, s
 @pytest.mark.parametrize(
     "end", [("DEL", "h"), ("SET", "h", 1), ("FLUSHALL",), ("HSET", "h", "f0", 1), ("PEXPIREAT", "h", 1)]
 )
-def test_a_hash_leaves_the_schedule(bench: ServerHarness, client: BenchClient, end: Request) -> None:
+def test_a_hash_leaves_the_schedule(bench: ServerHarness, client: HarnessClient, end: Request) -> None:
     fill(client, 1)
     assert has_expiring_fields(bench.server.keyspace)
     client.ask(*end)
@@ -135,7 +135,7 @@ def test_a_hash_leaves_the_schedule(bench: ServerHarness, client: BenchClient, e
 
 
 def test_a_hash_that_is_freed_late_leaves_its_successor_alone(
-    bench: ServerHarness, client: BenchClient, still_time: StillTime
+    bench: ServerHarness, client: HarnessClient, still_time: FakeClock
 ) -> None:
     fill(client, 1)
     earlier = bench.server.keyspace.databases[0].table.peek(b"h")
@@ -148,7 +148,7 @@ def test_a_hash_that_is_freed_late_leaves_its_successor_alone(
 
 
 def test_expiry_reaches_replicas_and_observers(
-    bench: ServerHarness, client: BenchClient, still_time: StillTime
+    bench: ServerHarness, client: HarnessClient, still_time: FakeClock
 ) -> None:
     listener, cache, keyspace = bench.connect(), bench.connect(), bench.server.keyspace
     fill(client, 2)
@@ -165,7 +165,7 @@ def test_expiry_reaches_replicas_and_observers(
 
 
 @pytest.mark.parametrize("count", [20, 700])
-def test_times_count_as_memory(client: BenchClient, count: int) -> None:
+def test_times_count_as_memory(client: HarnessClient, count: int) -> None:
     fill(client, count)
     with_times = ask(client, "MEMORY", "USAGE", "h")
     client.ask("HPERSIST", "h", "FIELDS", count, *(f"f{number}" for number in range(count)))
@@ -173,7 +173,7 @@ def test_times_count_as_memory(client: BenchClient, count: int) -> None:
 
 
 @pytest.mark.usefixtures("own_reclaimer")
-def test_eviction_takes_hashes_out_of_the_schedule(bench: ServerHarness, client: BenchClient) -> None:
+def test_eviction_takes_hashes_out_of_the_schedule(bench: ServerHarness, client: HarnessClient) -> None:
     used_bytes = int(parse_info(ask(client, "INFO", "memory"))["used_memory"])
     client.ask("CONFIG", "SET", "maxmemory-policy", "allkeys-lru", "maxmemory", used_bytes + 1_000_000)
     for key in range(400):

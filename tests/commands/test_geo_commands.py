@@ -8,18 +8,18 @@ from __future__ import annotations
 import pytest
 
 from cluster.commands.geo import _distance_text
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import encode
 
 
 @pytest.fixture
-def client(bench: ServerHarness) -> BenchClient:
+def client(bench: ServerHarness) -> HarnessClient:
     client = bench.connect()
     ask(client, "GEOADD g 13.361389 38.115556 Palermo 15.087269 37.502669 Catania")
     return client
 
 
-def ask(client: BenchClient, line: str) -> bytes:
+def ask(client: HarnessClient, line: str) -> bytes:
     return client.ask(*line.split())
 
 
@@ -39,7 +39,9 @@ def ask(client: BenchClient, line: str) -> bytes:
         ("GEORADIUS g 15 37 200 km", "", 0),
     ],
 )
-def test_events_and_changes(bench: ServerHarness, client: BenchClient, request_: str, events: str, dirty: int) -> None:
+def test_events_and_changes(
+    bench: ServerHarness, client: HarnessClient, request_: str, events: str, dirty: int
+) -> None:
     keyspace = bench.server.keyspace
     seen: list[bytes] = []
     keyspace.notifier = lambda _class, event, key, _database: seen.append(event + b":" + key)
@@ -49,7 +51,7 @@ def test_events_and_changes(bench: ServerHarness, client: BenchClient, request_:
     assert keyspace.dirty - before == dirty
 
 
-def test_what_replicas_are_told(bench: ServerHarness, client: BenchClient) -> None:
+def test_what_replicas_are_told(bench: ServerHarness, client: HarnessClient) -> None:
     told: list[list[bytes]] = []
     stream = bench.server.replication.feed
     stream.feed = lambda commands, _encoded=None: told.extend(argv for _index, argv in commands)  # type: ignore[method-assign]
@@ -62,7 +64,7 @@ def test_what_replicas_are_told(bench: ServerHarness, client: BenchClient) -> No
     assert told == [[b"zadd", b"g", b"NX", score, b"Palermo", score, b"p"]]
 
 
-def test_replies_in_resp3(client: BenchClient) -> None:
+def test_replies_in_resp3(client: HarnessClient) -> None:
     client.ask("HELLO", "3")
     place = b"*2\r\n,13.36138933897018433\r\n,38.11555639549629859\r\n"
     assert ask(client, "GEOPOS g Palermo none") == b"*2\r\n" + place + b"_\r\n"
@@ -72,7 +74,7 @@ def test_replies_in_resp3(client: BenchClient) -> None:
     assert reply == b"*1\r\n*4\r\n$7\r\nPalermo\r\n$6\r\n0.0000\r\n:3479099956230698\r\n" + place
 
 
-def test_the_nearest_and_any(client: BenchClient) -> None:
+def test_the_nearest_and_any(client: HarnessClient) -> None:
     ask(client, "GEOADD g 15 37 centre 15.1 37.1 near")
     around = "GEOSEARCH g FROMLONLAT 15 37 BYRADIUS 300 km"
     assert ask(client, f"{around} DESC") == encode("Palermo", "Catania", "near", "centre")

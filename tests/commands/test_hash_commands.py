@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.errors import NOT_A_FLOAT, NOT_AN_INTEGER, OVERFLOW, SYNTAX, WRONGTYPE
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 
 pytestmark = pytest.mark.usefixtures("each_build")
 
@@ -30,7 +30,7 @@ def effects(bench: ServerHarness, monkeypatch: pytest.MonkeyPatch) -> list[list[
     return commands
 
 
-def test_setting_and_reading(client: BenchClient) -> None:
+def test_setting_and_reading(client: HarnessClient) -> None:
     assert client.ask("HSET", "h", "a", "1", "b", "2") == b":2\r\n"
     assert client.ask("HSET", "h", "a", "3", "c", "4") == b":1\r\n"
     assert client.ask("HMSET", "h", "c", "5") == b"+OK\r\n"
@@ -49,7 +49,7 @@ def test_setting_and_reading(client: BenchClient) -> None:
     assert client.ask("HSTRLEN", "h", "z") == b":0\r\n"
 
 
-def test_maps_and_nested_arrays_in_resp3(client: BenchClient) -> None:
+def test_maps_and_nested_arrays_in_resp3(client: HarnessClient) -> None:
     client.ask("HSET", "h", "a", "1")
     assert client.ask("HGETALL", "h") == b"*2\r\n$1\r\na\r\n$1\r\n1\r\n"
     assert client.ask("HGETALL", "none") == b"*0\r\n"
@@ -64,7 +64,7 @@ def test_maps_and_nested_arrays_in_resp3(client: BenchClient) -> None:
     assert client.ask("HSCAN", "h", "0") == b"*2\r\n$1\r\n0\r\n*2\r\n$1\r\na\r\n$1\r\n1\r\n"
 
 
-def test_deleting_the_last_field_deletes_the_key(client: BenchClient) -> None:
+def test_deleting_the_last_field_deletes_the_key(client: HarnessClient) -> None:
     client.ask("HSET", "h", "a", "1", "b", "2")
     assert client.ask("HDEL", "h", "z") == b":0\r\n"
     assert client.ask("HDEL", "h", "a", "a", "b", "c") == b":2\r\n"
@@ -72,7 +72,7 @@ def test_deleting_the_last_field_deletes_the_key(client: BenchClient) -> None:
     assert client.ask("HDEL", "h", "a") == b":0\r\n"
 
 
-def test_integers(client: BenchClient) -> None:
+def test_integers(client: HarnessClient) -> None:
     assert client.ask("HINCRBY", "h", "n", "5") == b":5\r\n"
     assert client.ask("HINCRBY", "h", "n", "-7") == b":-2\r\n"
     assert client.ask("HINCRBY", "h", "n", "1.5") == error(NOT_AN_INTEGER)
@@ -84,7 +84,7 @@ def test_integers(client: BenchClient) -> None:
     assert client.ask("HINCRBY", "s", "n", "1") == error(WRONGTYPE)
 
 
-def test_floats(client: BenchClient, effects: list[list[bytes]]) -> None:
+def test_floats(client: HarnessClient, effects: list[list[bytes]]) -> None:
     assert client.ask("HINCRBYFLOAT", "h", "n", "0.1") == b"$3\r\n0.1\r\n"
     assert client.ask("HINCRBYFLOAT", "h", "n", "0.2") == b"$3\r\n0.3\r\n"
     assert effects == [[b"HSET", b"h", b"n", b"0.1"], [b"HSET", b"h", b"n", b"0.3"]]
@@ -122,13 +122,13 @@ def test_floats(client: BenchClient, effects: list[list[bytes]]) -> None:
         ("HRANDFIELD h -9223372036854775807", b"ERR value is out of range"),
     ],
 )
-def test_refusals(client: BenchClient, request_text: str, message: bytes) -> None:
+def test_refusals(client: HarnessClient, request_text: str, message: bytes) -> None:
     client.ask("HSET", "h", "a", "1")
     client.ask("SET", "s", "text")
     assert client.ask(*request_text.split()) == error(message)
 
 
-def test_encodings_follow_the_live_settings(bench: ServerHarness, client: BenchClient) -> None:
+def test_encodings_follow_the_live_settings(bench: ServerHarness, client: HarnessClient) -> None:
     client.ask("HSET", "h", *[word for number in range(512) for word in (f"f{number}", "x")])
     assert client.ask("OBJECT", "ENCODING", "h") == b"$8\r\nlistpack\r\n"
     bench.server.settings.hash_max_listpack_entries = 511
@@ -143,7 +143,7 @@ def test_encodings_follow_the_live_settings(bench: ServerHarness, client: BenchC
 
 
 def test_every_changed_field_counts_and_is_notified(
-    bench: ServerHarness, client: BenchClient, monkeypatch: pytest.MonkeyPatch
+    bench: ServerHarness, client: HarnessClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     keyspace = bench.server.keyspace
     events: list[tuple[str, bytes]] = []
@@ -161,7 +161,7 @@ def test_every_changed_field_counts_and_is_notified(
     assert events == [("h", name) for name in names] + [("g", b"del")]
 
 
-def test_a_walk_of_a_big_hash_finds_each_field_and_filters_by_name(client: BenchClient) -> None:
+def test_a_walk_of_a_big_hash_finds_each_field_and_filters_by_name(client: HarnessClient) -> None:
     for first in range(0, 3000, 100):
         client.ask("HSET", "big", *[word for n in range(first, first + 100) for word in (f"f{n}", f"v{n}")])
     for options, expected in ((("COUNT", "50"), 3000), (("MATCH", "f1??"), 100)):
@@ -178,7 +178,7 @@ def test_a_walk_of_a_big_hash_finds_each_field_and_filters_by_name(client: Bench
         assert all(field[1:] == text[1:] for field, text in found)
 
 
-def test_digest_is_the_same_in_either_encoding(client: BenchClient) -> None:
+def test_digest_is_the_same_in_either_encoding(client: HarnessClient) -> None:
     client.ask("HSET", "h", "a", "1", "b", "2")
     compact = client.ask("DEBUG", "DIGEST-VALUE", "h")
     client.ask("HSET", "h", "c", "x" * 100)

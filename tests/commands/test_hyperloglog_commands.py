@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.errors import WRONGTYPE
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 
 NOT_ONE = b"-WRONGTYPE Key is not a valid HyperLogLog string value.\r\n"
 CORRUPTED = b"-INVALIDOBJ Corrupted HLL object detected\r\n"
@@ -23,7 +23,7 @@ def effects(bench: ServerHarness, monkeypatch: pytest.MonkeyPatch) -> list[list[
     return commands
 
 
-def test_adding_counting_and_merging(client: BenchClient) -> None:
+def test_adding_counting_and_merging(client: HarnessClient) -> None:
     assert client.ask("PFCOUNT", "h") == b":0\r\n"
     assert client.ask("PFADD", "h") == b":1\r\n"
     assert client.ask("PFADD", "h") == b":0\r\n"
@@ -41,7 +41,7 @@ def test_adding_counting_and_merging(client: BenchClient) -> None:
     assert client.ask("PFSELFTEST") == b"+OK\r\n"
 
 
-def test_a_dense_source_makes_the_target_dense(client: BenchClient) -> None:
+def test_a_dense_source_makes_the_target_dense(client: HarnessClient) -> None:
     client.ask("PFADD", "a", "1")
     client.ask("PFADD", "b", "2")
     assert client.ask("PFDEBUG", "TODENSE", "a") == b":1\r\n"
@@ -51,7 +51,7 @@ def test_a_dense_source_makes_the_target_dense(client: BenchClient) -> None:
     assert client.ask("PFCOUNT", "b") == b":2\r\n"
 
 
-def test_refusals(client: BenchClient) -> None:
+def test_refusals(client: HarnessClient) -> None:
     client.ask("RPUSH", "list", "x")
     client.ask("SET", "text", "HYLL")
     client.ask("SET", "number", "7")
@@ -68,7 +68,7 @@ def test_refusals(client: BenchClient) -> None:
 
 
 @pytest.mark.parametrize("extra", [b"\x80", b"\x00", b"\x40\x00"])
-def test_a_run_beyond_the_last_register_is_refused(client: BenchClient, extra: bytes) -> None:
+def test_a_run_beyond_the_last_register_is_refused(client: HarnessClient, extra: bytes) -> None:
     for words in (
         ("PFCOUNT", "h"), ("PFCOUNT", "h", "h"), ("PFMERGE", "to", "h"), ("PFMERGE", "h"), ("PFDEBUG", "TODENSE", "h"),
         ("PFDEBUG", "GETREG", "h"),
@@ -79,7 +79,7 @@ def test_a_run_beyond_the_last_register_is_refused(client: BenchClient, extra: b
         assert client.ask(*words) == CORRUPTED
 
 
-def test_debugging(client: BenchClient) -> None:
+def test_debugging(client: HarnessClient) -> None:
     assert client.ask("PFDEBUG", "OTHER", "h") == b"-ERR The specified key does not exist\r\n"
     client.ask("PFADD", "h", "a", "b", "c")
     runs = b"Z:8436 v:1,1 Z:4274 v:2,1 Z:3068 v:1,1 Z:603"
@@ -91,7 +91,7 @@ def test_debugging(client: BenchClient) -> None:
     assert client.ask("PFDEBUG", "DECODE", "h") == b"-ERR HLL encoding is not sparse\r\n"
 
 
-def test_a_cache_that_is_filled_is_replicated(client: BenchClient, effects: list[list[bytes]]) -> None:
+def test_a_cache_that_is_filled_is_replicated(client: HarnessClient, effects: list[list[bytes]]) -> None:
     client.ask("PFADD", "h", "a")
     client.ask("PFADD", "h", "a")
     client.ask("PFCOUNT", "h")
@@ -100,7 +100,7 @@ def test_a_cache_that_is_filled_is_replicated(client: BenchClient, effects: list
     assert effects == [[b"PFADD", b"h", b"a"], [b"PFCOUNT", b"h"]]
 
 
-def test_forged_caches_and_registers_are_shown_as_they_are(client: BenchClient) -> None:
+def test_forged_caches_and_registers_are_shown_as_they_are(client: HarnessClient) -> None:
     client.ask("SET", "cache", b"HYLL\x01\0\0\0" + b"\xff" * 7 + b"\x7f" + b"\x7f\xff")
     assert client.ask("PFCOUNT", "cache") == b":9223372036854775807\r\n"
     client.ask("SET", "full", b"HYLL\x00" + bytes(10) + b"\x80" + b"\xff" * 12288)

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 
 
 def _decode(raw: bytes) -> list[object]:
@@ -72,12 +72,12 @@ def test_what_is_there_throughout_is_returned_and_what_never_was_is_not(
     [("0", True), ("16384", True), ("18446744073709551615", True), ("18446744073709551616", False), ("-1", True),
      ("+0", True), ("", True), ("x", False), ("1x", False), (" 1", False), ("-", False), ("0" * 30, True)],
 )  # fmt: skip
-def test_cursors_are_read_as_strtoul_reads_them(client: BenchClient, cursor: str, is_valid: bool) -> None:
+def test_cursors_are_read_as_strtoul_reads_them(client: HarnessClient, cursor: str, is_valid: bool) -> None:
     answer = client.ask("SCAN", cursor)
     assert answer == (b"*2\r\n$1\r\n0\r\n*0\r\n" if is_valid else b"-ERR invalid cursor\r\n")
 
 
-def test_a_cursor_that_no_step_returns_begins_again(client: BenchClient) -> None:
+def test_a_cursor_that_no_step_returns_begins_again(client: HarnessClient) -> None:
     client.ask("SET", "k", "v")
     assert client.ask("SCAN", 2**40) == client.ask("SCAN", 0) == b"*2\r\n$1\r\n0\r\n*1\r\n$1\r\nk\r\n"
 
@@ -85,7 +85,7 @@ def test_a_cursor_that_no_step_returns_begins_again(client: BenchClient) -> None
 # Expiry ---------------------------------------------------------------------------------------------------------
 
 
-def _effects(bench: ServerHarness, client: BenchClient, *request: str | int) -> tuple[bytes, list[list[bytes]]]:
+def _effects(bench: ServerHarness, client: HarnessClient, *request: str | int) -> tuple[bytes, list[list[bytes]]]:
     units: list[list[tuple[int, list[bytes]]]] = []
     server = bench.server
     original, original_requests = server.event_loop.replicate, server.event_loop.replicate_requests
@@ -127,14 +127,14 @@ FAR_MS = 32503680000123
     ids=str,
 )
 def test_replicas_are_told_effects(
-    bench: ServerHarness, client: BenchClient, request_words: tuple[str | int, ...], effects: list[list[bytes]]
+    bench: ServerHarness, client: HarnessClient, request_words: tuple[str | int, ...], effects: list[list[bytes]]
 ) -> None:
     client.pipeline(("SET", "k", "v"), ("SET", "n", "1"))
     answer, told = _effects(bench, client, *request_words)
     assert not answer.startswith(b"-") and told == effects
 
 
-def test_keys_that_scan_finds_expired_are_no_transaction(bench: ServerHarness, client: BenchClient) -> None:
+def test_keys_that_scan_finds_expired_are_no_transaction(bench: ServerHarness, client: HarnessClient) -> None:
     units: list[object] = []
     for number in range(3):
         client.ask("SET", number, "v", "EX", 100)
@@ -170,7 +170,7 @@ def test_keys_that_scan_finds_expired_are_no_transaction(bench: ServerHarness, c
     ],
     ids=str,
 )
-def test_encodings(client: BenchClient, requests: list[tuple[str, ...]], encoding: bytes) -> None:
+def test_encodings(client: HarnessClient, requests: list[tuple[str, ...]], encoding: bytes) -> None:
     client.pipeline(*requests)
     assert client.ask("OBJECT", "ENCODING", "k") == b"$%d\r\n%b\r\n" % (len(encoding), encoding)
 
@@ -194,12 +194,12 @@ def test_encodings(client: BenchClient, requests: list[tuple[str, ...]], encodin
     ],
     ids=str,
 )  # fmt: skip
-def test_refusals(client: BenchClient, request_words: tuple[str, ...], refusal: bytes) -> None:
+def test_refusals(client: HarnessClient, request_words: tuple[str, ...], refusal: bytes) -> None:
     client.ask("SET", "k", "v")
     assert client.ask(*request_words) == b"-" + refusal + b"\r\n"
 
 
-def test_an_empty_database_is_flushed_without_a_change(bench: ServerHarness, client: BenchClient) -> None:
+def test_an_empty_database_is_flushed_without_a_change(bench: ServerHarness, client: HarnessClient) -> None:
     """The flush does not count for save points, but is replicated."""
     dirty = bench.server.keyspace.dirty
     answer, told = _effects(bench, client, "FLUSHALL")

@@ -12,7 +12,7 @@ import pytest
 from cluster import clock
 from cluster.keyspace.producers import PRODUCERS_GROUP
 from tests.commands.test_stream_commands import NOW_MS, told, waiting
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 
 
 class Time:
@@ -36,17 +36,17 @@ def time(bench: ServerHarness, monkeypatch: pytest.MonkeyPatch) -> Time:
     return time
 
 
-def ask(client: BenchClient, *requests: str) -> bytes:
+def ask(client: HarnessClient, *requests: str) -> bytes:
     """Send requests, and return the reply to the last one."""
     return [client.ask(*request.split()) for request in requests][-1]
 
 
-def deliver_one(client: BenchClient) -> None:
+def deliver_one(client: HarnessClient) -> None:
     ask(client, "XADD s 1 f v", "XGROUP CREATE s g 0", "XREADGROUP GROUP g c STREAMS s >")
 
 
 def test_a_blocked_client_claims_an_entry_when_it_becomes_idle(
-    bench: ServerHarness, client: BenchClient, time: Time
+    bench: ServerHarness, client: HarnessClient, time: Time
 ) -> None:
     deliver_one(client)
     reader = waiting(bench, "XREADGROUP GROUP g d CLAIM 1500 BLOCK 0 STREAMS s >")
@@ -60,7 +60,7 @@ def test_a_blocked_client_claims_an_entry_when_it_becomes_idle(
 
 
 def test_a_blocked_client_claims_nothing_while_writes_pause(
-    bench: ServerHarness, client: BenchClient, time: Time
+    bench: ServerHarness, client: HarnessClient, time: Time
 ) -> None:
     deliver_one(client)
     reader = waiting(bench, "XREADGROUP GROUP g d CLAIM 10 BLOCK 0 STREAMS s >")
@@ -72,7 +72,7 @@ def test_a_blocked_client_claims_nothing_while_writes_pause(
     assert reader.read().endswith(b":600\r\n:1\r\n")
 
 
-def test_xnack_wakes_only_clients_that_claim(bench: ServerHarness, client: BenchClient, time: Time) -> None:
+def test_xnack_wakes_only_clients_that_claim(bench: ServerHarness, client: HarnessClient, time: Time) -> None:
     deliver_one(client)
     plain = waiting(bench, "XREADGROUP GROUP g d BLOCK 0 STREAMS s >")
     claiming = waiting(bench, "XREADGROUP GROUP g e CLAIM 100000 BLOCK 0 STREAMS s >")
@@ -80,7 +80,7 @@ def test_xnack_wakes_only_clients_that_claim(bench: ServerHarness, client: Bench
     assert (plain.read(), claiming.read().endswith(b":%d\r\n:0\r\n" % NOW_MS)) == (b"", True)
 
 
-def test_xnack_acknowledges_a_deleted_entry(bench: ServerHarness, client: BenchClient) -> None:
+def test_xnack_acknowledges_a_deleted_entry(bench: ServerHarness, client: HarnessClient) -> None:
     deliver_one(client)
     ask(client, "XDEL s 1")
     units = told(bench)
@@ -88,7 +88,7 @@ def test_xnack_acknowledges_a_deleted_entry(bench: ServerHarness, client: BenchC
     assert units == [["XACK s g 1-0"]]
 
 
-def test_deliveries_in_one_millisecond_are_claimed_once(client: BenchClient, time: Time) -> None:
+def test_deliveries_in_one_millisecond_are_claimed_once(client: HarnessClient, time: Time) -> None:
     deliver_one(client)
     for count in range(1, 200, 2):
         reply = ask(client, "XREADGROUP GROUP g d CLAIM 0 STREAMS s >")
@@ -96,7 +96,7 @@ def test_deliveries_in_one_millisecond_are_claimed_once(client: BenchClient, tim
         ask(client, "XREADGROUP GROUP g d STREAMS s 0")
 
 
-def test_records_expire_and_later_messages_remove_them(bench: ServerHarness, client: BenchClient, time: Time) -> None:
+def test_records_expire_and_later_messages_remove_them(bench: ServerHarness, client: HarnessClient, time: Time) -> None:
     first = ask(client, "CONFIG SET stream-idmp-duration 5", "XADD s IDMP gone m * f v", "XADD s IDMP p m * f v")
     time.advance(4999)
     assert ask(client, "XADD s IDMP p m * f v") == first
@@ -106,7 +106,7 @@ def test_records_expire_and_later_messages_remove_them(bench: ServerHarness, cli
 
 
 def test_the_effects_give_another_server_the_records_and_limits(
-    bench: ServerHarness, client: BenchClient, time: Time
+    bench: ServerHarness, client: HarnessClient, time: Time
 ) -> None:
     effects: list[list[bytes]] = []
     told(bench)
@@ -132,14 +132,14 @@ def test_servers_without_the_additions_refuse_them(settings: dict[str, Any]) -> 
         assert ask(client, "XREADGROUP GROUP g c CLAIM 0 STREAMS s >") == b"-ERR syntax error\r\n"
 
 
-def test_xackdel_needs_the_permissions_for_xack_and_xdel(client: BenchClient) -> None:
+def test_xackdel_needs_the_permissions_for_xack_and_xdel(client: HarnessClient) -> None:
     deliver_one(client)
     assert ask(client, "ACL SETUSER default -xdel", "XACKDEL s g IDS 1 1").startswith(b"-NOPERM")
     assert ask(client, "ACL SETUSER default +xdel -xack", "XACKDEL s g IDS 1 1").startswith(b"-NOPERM")
     assert ask(client, "XDELEX s IDS 1 1") == b"*1\r\n:1\r\n"
 
 
-def test_a_clients_group_with_the_name_for_records_stays_its_own(client: BenchClient) -> None:
+def test_a_clients_group_with_the_name_for_records_stays_its_own(client: HarnessClient) -> None:
     ask(client, "XADD s 1 f v", "XGROUP CREATE s hashslot:producers 0")
     for request in ("XCFGSET s IDMP-MAXSIZE 2", "XADD s IDMP p m * f v", "XIDMPRECORD s p m 1"):
         assert ask(client, request).startswith(b"-ERR Idempotent producers need the name")
@@ -148,7 +148,7 @@ def test_a_clients_group_with_the_name_for_records_stays_its_own(client: BenchCl
     assert ask(client, "XREADGROUP GROUP hashslot:producers c STREAMS s >").count(b"$1\r\nv") == 1
 
 
-def test_a_clients_consumer_with_the_name_for_released_entries_keeps_its_own(client: BenchClient, time: Time) -> None:
+def test_a_clients_consumer_with_the_name_for_released_entries_keeps_its_own(client: HarnessClient, time: Time) -> None:
     ask(client, "XADD s 1 f v", "XADD s 2 f v", "XGROUP CREATE s g 0")
     ask(client, "XREADGROUP GROUP g hashslot:released STREAMS s >", "XNACK s g FAIL IDS 1 2")
     assert ask(client, "XCLAIM s g other 1000 1 2 JUSTID") == b"*1\r\n$3\r\n2-0\r\n"
@@ -156,6 +156,6 @@ def test_a_clients_consumer_with_the_name_for_released_entries_keeps_its_own(cli
         assert b"hashslot:released" in ask(client, request)
 
 
-def test_long_names_of_producers_stay_distinct(client: BenchClient) -> None:
+def test_long_names_of_producers_stay_distinct(client: HarnessClient) -> None:
     first, other, again = (ask(client, f"XADD s IDMP {'p' * 100}{end} m * f v") for end in "aba")
     assert first == again != other

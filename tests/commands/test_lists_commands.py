@@ -10,8 +10,8 @@ import pytest
 from cluster.keyspace.lists import ListValue
 from cluster.keyspace.packed import MOST_SEARCHED
 from cluster.native.table import PackedValue
-from tests.support.fake_clock import StillTime
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.fake_clock import FakeClock
+from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import encode
 
 pytestmark = pytest.mark.usefixtures("each_build")
@@ -46,7 +46,9 @@ EMPTY = b"*0\r\n"
         ("LMOVE none k LEFT RIGHT", "", 0),
     ],
 )
-def test_events_and_changes(bench: ServerHarness, client: BenchClient, request_: str, events: str, dirty: int) -> None:
+def test_events_and_changes(
+    bench: ServerHarness, client: HarnessClient, request_: str, events: str, dirty: int
+) -> None:
     client.pipeline(("RPUSH", "k", "a", "b", "c"), ("RPUSH", "one", "x"))
     keyspace = bench.server.keyspace
     seen: list[bytes] = []
@@ -57,7 +59,7 @@ def test_events_and_changes(bench: ServerHarness, client: BenchClient, request_:
     assert keyspace.dirty - before == dirty
 
 
-def test_what_replicas_are_told_of_lmpop(bench: ServerHarness, client: BenchClient) -> None:
+def test_what_replicas_are_told_of_lmpop(bench: ServerHarness, client: HarnessClient) -> None:
     client.ask("RPUSH", "k", "a", "b", "c")
     told: list[list[bytes]] = []
     stream = bench.server.replication.feed
@@ -70,7 +72,7 @@ def test_what_replicas_are_told_of_lmpop(bench: ServerHarness, client: BenchClie
     assert told == [[b"RPOP", b"k", b"2"]]
 
 
-def test_nothing_in_either_protocol(client: BenchClient) -> None:
+def test_nothing_in_either_protocol(client: HarnessClient) -> None:
     words = "LPOP k,LPOP k 1,LMPOP 1 k LEFT,LPOS k x,LINDEX k 0,LPOS k x COUNT 0,LRANGE k 0 -1,RPOPLPUSH k t"
     requests = [tuple(request.split()) for request in words.split(",")]
     assert client.pipeline(*requests) == b"$-1\r\n" + 2 * NULL_ARRAY + 2 * b"$-1\r\n" + 2 * EMPTY + b"$-1\r\n"
@@ -78,7 +80,7 @@ def test_nothing_in_either_protocol(client: BenchClient) -> None:
     assert client.pipeline(*requests) == 5 * b"_\r\n" + 2 * EMPTY + b"_\r\n"
 
 
-def test_a_list_keeps_its_time_to_live(client: BenchClient, still_time: StillTime) -> None:
+def test_a_list_keeps_its_time_to_live(client: HarnessClient, still_time: FakeClock) -> None:
     client.pipeline(("RPUSH", "k", "a", "b"), ("EXPIRE", "k", "100"), ("RPUSH", "k", "c"), ("LTRIM", "k", "1", "1"))
     assert client.ask("TTL", "k") == b":100\r\n"
     client.pipeline(("LPOP", "k"), ("RPUSH", "k", "a"))
@@ -86,7 +88,7 @@ def test_a_list_keeps_its_time_to_live(client: BenchClient, still_time: StillTim
 
 
 @pytest.mark.parametrize("size", ["-1", "-2", "-5", "1", "7", "0", "100000"])
-def test_payloads_in_nodes_of_any_size(bench: ServerHarness, client: BenchClient, size: str) -> None:
+def test_payloads_in_nodes_of_any_size(bench: ServerHarness, client: HarnessClient, size: str) -> None:
     elements = [b"%d" % (number * 37) + b"x" * (number % 50) for number in range(2000)]
     bench.server.settings.list_max_listpack_size = int(size)
     client.ask("RPUSH", "k", *elements)
@@ -104,7 +106,7 @@ def test_payloads_in_nodes_of_any_size(bench: ServerHarness, client: BenchClient
         *("COPY t k REPLACE", "SORT t ALPHA STORE k"),
     ],
 )
-def test_what_was_read_before_is_not_what_is_read_after_a_change(client: BenchClient, change: str) -> None:
+def test_what_was_read_before_is_not_what_is_read_after_a_change(client: HarnessClient, change: str) -> None:
     client.pipeline(("RPUSH", "k", "a", "b", "c"), ("RPUSH", "t", "y", "z"))
     before = client.ask("LRANGE", "k", "0", "-1")
     assert client.ask("LRANGE", "k", "0", "-1") == before == encode("a", "b", "c")
@@ -116,7 +118,7 @@ def test_what_was_read_before_is_not_what_is_read_after_a_change(client: BenchCl
     assert client.ask("LRANGE", "k", "0", "-1") != before
 
 
-def test_reading_a_list_again_counts_as_reading(bench: ServerHarness, client: BenchClient) -> None:
+def test_reading_a_list_again_counts_as_reading(bench: ServerHarness, client: HarnessClient) -> None:
     client.pipeline(("RPUSH", "k", "a", "b", "c"), *[("LRANGE", "k", "0", "-1")] * 3)
     assert (bench.server.keyspace.hits, bench.server.keyspace.misses) == (3, 0)
     client.ask("PEXPIREAT", "k", "1")
@@ -125,7 +127,7 @@ def test_reading_a_list_again_counts_as_reading(bench: ServerHarness, client: Be
     assert client.ask("LRANGE", "k", "0", "x") == b"-ERR value is not an integer or out of range\r\n"
 
 
-def test_what_a_copy_becomes_is_its_own(client: BenchClient) -> None:
+def test_what_a_copy_becomes_is_its_own(client: HarnessClient) -> None:
     client.ask("RPUSH", "k", *(str(number) for number in range(1000)))
     client.pipeline(("COPY", "k", "c"), ("LSET", "c", "0", "x"), ("LSET", "c", "500", "x"), ("LSET", "c", "-1", "x"))
     assert client.ask("LRANGE", "k", "0", "-1") == encode(*(str(number) for number in range(1000)))
@@ -149,7 +151,7 @@ def test_what_a_copy_becomes_is_its_own(client: BenchClient) -> None:
     ],
 )
 def test_small_lists_stay_packed(
-    each_build: str, bench: ServerHarness, client: BenchClient, request_: str, reply: bytes, left: str
+    each_build: str, bench: ServerHarness, client: HarnessClient, request_: str, reply: bytes, left: str
 ) -> None:
     client.ask("RPUSH", "k", "a", "1", "a", "b", "a")
     assert client.ask(*request_.split()).split() == reply.split()
@@ -157,12 +159,12 @@ def test_small_lists_stay_packed(
     assert each_build != "C" or type(bench.server.keyspace.databases[0].table.peek(b"k")) is PackedValue
 
 
-def test_a_list_at_the_limit_of_packing_is_unpacked_once(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_list_at_the_limit_of_packing_is_unpacked_once(bench: ServerHarness, client: HarnessClient) -> None:
     client.ask("RPUSH", "k", *range(MOST_SEARCHED))
     client.pipeline(("MULTI",), ("LPUSH", "k", "x"), ("LTRIM", "k", 0, MOST_SEARCHED - 1), ("EXEC",))
     assert type(bench.server.keyspace.databases[0].table.peek(b"k")) is ListValue
 
 
-def test_rotating_a_single_element_keeps_the_expiry_time(client: BenchClient) -> None:
+def test_rotating_a_single_element_keeps_the_expiry_time(client: HarnessClient) -> None:
     client.pipeline(("RPUSH", "k", "a"), ("EXPIREAT", "k", 1 << 33), ("RPOPLPUSH", "k", "k"))
     assert client.pipeline(("EXPIRETIME", "k"), ("LLEN", "k")) == b":%d\r\n:1\r\n" % (1 << 33)

@@ -10,7 +10,7 @@ import pytest
 from cluster.compat.table import COMPAT_MODES, REDIS_8_0, VALKEY_9_1
 from cluster.sessions.registry import load_command_table, module_commands
 from tests.support.pages import REPOSITORY
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import decode
 
 
@@ -31,7 +31,7 @@ def test_libraries_find_them_unless_the_node_is_strict(compat_mode: str, is_stri
         assert bench.server.commands.resolve_replicated([b"JSON.SET"]) is not None
 
 
-def test_every_row_has_its_handler(bench: ServerHarness, client: BenchClient) -> None:
+def test_every_row_has_its_handler(bench: ServerHarness, client: HarnessClient) -> None:
     table = load_command_table(REDIS_8_0)
     for name in module_commands():
         client.ask(name, *["x"] * (abs(table.by_name[name.encode()].arity) - 1))
@@ -42,7 +42,7 @@ def test_every_row_has_its_handler(bench: ServerHarness, client: BenchClient) ->
 @pytest.mark.parametrize(
     "request_text", ["JSON.GET a $", "JSON.DEBUG MEMORY a $", "JSON.MGET a b $", "JSON.MSET a $ 1 b $ 2"]
 )
-def test_cluster_clients_find_the_keys(client: BenchClient, request_text: str) -> None:
+def test_cluster_clients_find_the_keys(client: HarnessClient, request_text: str) -> None:
     words = request_text.split()
     first, last, step = decode(client.ask("COMMAND", "INFO", words[0]))[0][3:6]
     keys = [word for word in words if word in "ab"]
@@ -74,7 +74,7 @@ def test_permissions(compat_mode: str, rules: str, allowed: set[str]) -> None:
             assert {name for name in names if client.ask("ACL", "DRYRUN", user, name, *"k$1") == b"+OK\r\n"} == allowed
 
 
-def test_under_the_default_only_those_who_name_them_see_them(client: BenchClient) -> None:
+def test_under_the_default_only_those_who_name_them_see_them(client: HarnessClient) -> None:
     client.pipeline(("ACL", "SETUSER", "u", "+@read"), ("ACL", "SETUSER", "v", "+@json", "-json.del"))
     *others, named = decode(client.ask("ACL", "LIST"))
 

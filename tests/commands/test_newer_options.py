@@ -9,7 +9,7 @@ import pytest
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.sessions.key_positions import keys_of
 from tests.support.servers import OurNode
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.waiting import eventually
 from tests.support.wire import decode
 
@@ -32,21 +32,21 @@ def test_the_default_has_the_options_of_redis_8_but_not_of_valkey() -> None:
         assert client.ask("ZSCAN", "z", 0, "NOSCORES") == b"-ERR syntax error\r\n"
 
 
-def test_the_command_log_has_the_sizes_of_large_requests_and_replies(client: BenchClient) -> None:
+def test_the_command_log_has_the_sizes_of_large_requests_and_replies(client: HarnessClient) -> None:
     client.pipeline(("SET", "k", _LARGE), ("PING",), ("GET", "k"), ("PING",))
     server = client.session.server
     assert [(entry.argv[0], entry.amount) for entry in server.large_requests.entries] == [(b"SET", len(_LARGE) + 32)]
     assert [(entry.argv[0], entry.amount) for entry in server.large_replies.entries] == [(b"GET", len(_LARGE) + 12)]
 
 
-def test_the_command_log_shows_no_password(client: BenchClient) -> None:
+def test_the_command_log_shows_no_password(client: HarnessClient) -> None:
     client.ask("CONFIG", "SET", "commandlog-request-larger-than", 0, "commandlog-large-request-max-len", 1)
     client.ask("AUTH", "sesame")
     (entry,) = decode(client.ask("COMMANDLOG", "GET", -1, "large-request"))
     assert entry[2:4] == [26, [b"AUTH", b"(redacted)"]]
 
 
-def test_a_consumer_is_inactive_until_it_gets_an_entry(client: BenchClient) -> None:
+def test_a_consumer_is_inactive_until_it_gets_an_entry(client: HarnessClient) -> None:
     read = b"XREADGROUP GROUP g c STREAMS x >\n"
     client.send(b"XGROUP CREATE x g 0 MKSTREAM\n" + read)
     assert decode(client.ask("XINFO", "CONSUMERS", "x", "g"))[0][-2:] == [b"inactive", -1]
@@ -54,7 +54,7 @@ def test_a_consumer_is_inactive_until_it_gets_an_entry(client: BenchClient) -> N
     assert decode(client.ask("XINFO", "CONSUMERS", "y", "g"))[0][-1] >= 0
 
 
-def test_a_woken_client_pops_from_its_first_key(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_woken_client_pops_from_its_first_key(bench: ServerHarness, client: HarnessClient) -> None:
     client.ask("BLPOP", "a", "b", 0)
     bench.connect().send(b"MULTI\nRPUSH b 1\nRPUSH a 2\nEXEC\n")
     assert decode(client.read()) == [b"a", b"2"]
@@ -64,7 +64,7 @@ def test_msetex_is_routed_by_its_keys_only(bench: ServerHarness) -> None:
     assert keys_of(bench.server.commands.by_name[b"msetex"], b"MSETEX 2 a 1 b 2 EX 5".split()) == [b"a", b"b"]
 
 
-def test_import_mode_evicts_no_key(client: BenchClient) -> None:
+def test_import_mode_evicts_no_key(client: HarnessClient) -> None:
     client.send(b"SET k v\nCONFIG SET import-mode yes maxmemory-policy allkeys-lru maxmemory 1\n")
     assert client.ask("SET", "other", "v").startswith(b"-OOM")
     assert client.ask("DBSIZE") == b":1\r\n"
@@ -110,7 +110,7 @@ def test_redis_8_counts_a_flush_as_lazy_unless_it_is_in_a_transaction(compat_mod
         assert RECLAIMER.freed_objects + RECLAIMER.pending_objects == before + counted
 
 
-def test_memory_stats_show_an_emptied_database_until_it_is_flushed(client: BenchClient) -> None:
+def test_memory_stats_show_an_emptied_database_until_it_is_flushed(client: HarnessClient) -> None:
     client.send(b"SET k v\nDEL k\n")
     assert b"db.0" in client.ask("MEMORY", "STATS")
     client.ask("FLUSHALL")

@@ -10,7 +10,7 @@ from cluster.compat.table import REDIS_7_0, REDIS_8_0, VALKEY_9_1
 from cluster.sessions.records import BACKPORTED_FROM_REDIS_8_8, own_records
 from cluster.sessions.registry import load_command_table
 from tests.support.servers import OurNode
-from tests.support.sessions import BenchClient
+from tests.support.sessions import HarnessClient
 from tests.support.wire import encode
 
 
@@ -25,7 +25,7 @@ def test_a_master_has_them_even_if_clients_do_not(compat_mode: str, is_strict: b
     assert all(table.resolve_replicated([name.encode()]) for name in BACKPORTED_FROM_REDIS_8_8)
 
 
-def test_they_need_the_permissions_of_old_commands(client: BenchClient) -> None:
+def test_they_need_the_permissions_of_old_commands(client: HarnessClient) -> None:
     assert {name for needed in BACKPORTED_FROM_REDIS_8_8.values() for name in needed} <= {
         row[0] for row in own_records(REDIS_7_0)
     }
@@ -35,7 +35,7 @@ def test_they_need_the_permissions_of_old_commands(client: BenchClient) -> None:
     assert client.ask("ACL", "DRYRUN", "u", "INCREX", "k") == b"+OK\r\n"
 
 
-def test_a_digest_guards_a_counter(client: BenchClient) -> None:
+def test_a_digest_guards_a_counter(client: HarnessClient) -> None:
     assert client.ask("INCREX", "k", "BYINT", 20, "UBOUND", 12, "SATURATE") == b"*2\r\n:12\r\n:12\r\n"
     assert client.ask("DIGEST", "k") == b"$16\r\n7ecd2e572c949f74\r\n"  # As in Redis 8.8.
     assert client.ask("SET", "k", 0, "IFDNE", "7ecd2e572c949f74") == b"$-1\r\n"

@@ -10,7 +10,7 @@ from cluster.native.listpack_entries import encode_listpack
 from cluster.persistence.dump_payload import checksum
 from tests.persistence.compact_samples import stored, stream
 from tests.support.servers import OurNode
-from tests.support.sessions import BenchClient
+from tests.support.sessions import HarnessClient
 from tests.support.wire import ReplyError
 
 WARNING = "RESTORE of 'k': repaired "
@@ -93,7 +93,7 @@ def test_clients_whose_payloads_need_no_check_are_trusted(node: OurNode) -> None
     assert node.call("RESTORE", "k", 0, TWICE) == b"OK"
 
 
-def test_a_set_whose_header_counts_no_members_is_refused(client: BenchClient) -> None:
+def test_a_set_whose_header_counts_no_members_is_refused(client: HarnessClient) -> None:
     body = b"\x14\x0a" + b"\x0a\0\0\0\0\0" + b"\x81m\x02\xff" + b"\x0b\0"
     payload = body + checksum(body).to_bytes(8, "little")
     assert client.ask("RESTORE", "k", 0, payload) == b"-ERR Bad data format\r\n"

@@ -8,9 +8,9 @@ from cluster.errors import NOREPLICAS, READONLY
 from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags
 from cluster.gossip.state import new_state
 from cluster.slots.hashing import key_slot
-from tests.support.fake_clock import StillTime
+from tests.support.fake_clock import FakeClock
 from tests.support.servers import parse_info
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 
 READER = b"#!lua flags=no-writes\nreturn redis.call('GET', 'k')"
 LIBRARY = b"""#!lua name=lib
@@ -37,7 +37,7 @@ def statistics(bench: ServerHarness, name: bytes) -> tuple[int, int, int]:
     return row.calls, row.rejected_calls, row.failed_calls
 
 
-def test_nothing_of_lua_exists_before_the_first_script(bench: ServerHarness, client: BenchClient) -> None:
+def test_nothing_of_lua_exists_before_the_first_script(bench: ServerHarness, client: HarnessClient) -> None:
     client.ask(b"SET", b"k", b"v")
     client.ask(b"FUNCTION", b"LIST")
     client.ask(b"SCRIPT", b"EXISTS", b"0" * 40)
@@ -46,14 +46,14 @@ def test_nothing_of_lua_exists_before_the_first_script(bench: ServerHarness, cli
     assert bench.server.scripting.functions._engine is None
 
 
-def test_the_effects_of_a_script_are_one_unit(client: BenchClient, units: list[list[list[bytes]]]) -> None:
+def test_the_effects_of_a_script_are_one_unit(client: HarnessClient, units: list[list[list[bytes]]]) -> None:
     client.ask(b"EVAL", b"redis.call('SET', 'a', 1) redis.call('GET', 'a') redis.call('INCR', 'a')", b"0")
 
     assert units == [[[b"SET", b"a", b"1"], [b"INCR", b"a"]]]
 
 
 def test_what_a_failing_script_has_done_stays_and_is_replicated(
-    client: BenchClient, units: list[list[list[bytes]]]
+    client: HarnessClient, units: list[list[list[bytes]]]
 ) -> None:
     reply = client.ask(b"EVAL", b"redis.call('SET', 'a', 1) error('x')", b"0")
 
@@ -61,13 +61,13 @@ def test_what_a_failing_script_has_done_stays_and_is_replicated(
     assert units == [[[b"SET", b"a", b"1"]]]
 
 
-def test_a_script_in_a_transaction_is_part_of_its_unit(client: BenchClient, units: list[list[list[bytes]]]) -> None:
+def test_a_script_in_a_transaction_is_part_of_its_unit(client: HarnessClient, units: list[list[list[bytes]]]) -> None:
     client.pipeline((b"MULTI",), (b"SET", b"a", b"1"), (b"EVAL", b"return redis.call('INCR', 'a')", b"0"), (b"EXEC",))
 
     assert units == [[[b"SET", b"a", b"1"], [b"INCR", b"a"]]]
 
 
-def test_set_repl_leaves_effects_out(client: BenchClient, units: list[list[list[bytes]]]) -> None:
+def test_set_repl_leaves_effects_out(client: HarnessClient, units: list[list[list[bytes]]]) -> None:
     unseen = b"redis.set_repl(redis.REPL_NONE) redis.call('SET','a',1) "
     script = unseen + b"redis.set_repl(redis.REPL_ALL) redis.call('SET','b',2)"
 
@@ -76,7 +76,7 @@ def test_set_repl_leaves_effects_out(client: BenchClient, units: list[list[list[
     assert units == [[[b"SET", b"b", b"2"]]]
 
 
-def test_select_in_a_script_is_the_scripts_alone(client: BenchClient) -> None:
+def test_select_in_a_script_is_the_scripts_alone(client: HarnessClient) -> None:
     client.ask(b"EVAL", b"redis.call('SELECT', 3) redis.call('SET', 'k', 'three')", b"0")
 
     assert client.ask(b"GET", b"k") == b"$-1\r\n"
@@ -84,7 +84,7 @@ def test_select_in_a_script_is_the_scripts_alone(client: BenchClient) -> None:
     assert client.ask(b"GET", b"k") == b"$5\r\nthree\r\n"
 
 
-def test_time_stands_still_for_a_script(client: BenchClient, still_time: StillTime) -> None:
+def test_time_stands_still_for_a_script(client: HarnessClient, still_time: FakeClock) -> None:
     """Each query advances the clock by 10 ms, but the script always gets the same time."""
     still_time.per_look_ms = 10
     script = b"redis.call('SET', 'k', 'v', 'PX', 1) redis.call('TIME') return redis.call('GET', 'k')"
@@ -93,7 +93,7 @@ def test_time_stands_still_for_a_script(client: BenchClient, still_time: StillTi
     assert client.ask(b"GET", b"k") == b"$-1\r\n"
 
 
-def test_a_read_only_script_runs_on_a_replica_and_another_does_not(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_read_only_script_runs_on_a_replica_and_another_does_not(bench: ServerHarness, client: HarnessClient) -> None:
     client.ask(b"SET", b"k", b"v")
     client.ask(b"FUNCTION", b"LOAD", LIBRARY)
     bench.server.replication.state.master_host = "127.0.0.1"
@@ -108,7 +108,7 @@ def test_a_read_only_script_runs_on_a_replica_and_another_does_not(bench: Server
     assert client.ask(b"EVAL", b"return redis.call('SET', 'k', 1)", b"0").startswith(b"-%b script: " % READONLY)
 
 
-def test_a_writing_script_wants_its_replicas(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_writing_script_wants_its_replicas(bench: ServerHarness, client: HarnessClient) -> None:
     client.ask(b"CONFIG", b"SET", b"min-replicas-to-write", b"1")
 
     assert client.ask(b"EVAL", b"#!lua\nreturn 1", b"0") == b"-%b\r\n" % NOREPLICAS
@@ -117,7 +117,7 @@ def test_a_writing_script_wants_its_replicas(bench: ServerHarness, client: Bench
     assert client.ask(b"EVAL", b"return redis.call('GET', 'k')", b"0") == b"$-1\r\n"
 
 
-def test_every_call_of_a_script_is_checked_for_what_can_change(bench: ServerHarness, client: BenchClient) -> None:
+def test_every_call_of_a_script_is_checked_for_what_can_change(bench: ServerHarness, client: HarnessClient) -> None:
     wrong = client.ask(b"EVAL", b"redis.call('GET', 'k') return redis.pcall('GET').err", b"0")
     assert b"Wrong number of args" in wrong
 
@@ -126,7 +126,7 @@ def test_every_call_of_a_script_is_checked_for_what_can_change(bench: ServerHarn
     assert b"can't access at least one of the keys" in other_key
 
 
-def test_a_script_uses_only_slots_that_the_node_serves(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_script_uses_only_slots_that_the_node_serves(bench: ServerHarness, client: HarnessClient) -> None:
     state = new_state("a" * 40, 1)
     state.add_node(Node("b" * 40, NodeFlags.MASTER, ip="10.0.0.2", port=7001, bus_port=17001))
     for slot in range(16384):
@@ -146,7 +146,7 @@ def test_a_script_uses_only_slots_that_the_node_serves(bench: ServerHarness, cli
     assert b"do not hash to the same slot" in client.ask(b"EVAL", one_slot, b"0")
 
 
-def test_failures_are_counted_where_they_happen(bench: ServerHarness, client: BenchClient) -> None:
+def test_failures_are_counted_where_they_happen(bench: ServerHarness, client: HarnessClient) -> None:
     client.ask(b"CONFIG", b"RESETSTAT")
     client.ask(b"SET", b"k", b"text")
 
@@ -165,7 +165,7 @@ def test_failures_are_counted_where_they_happen(bench: ServerHarness, client: Be
     assert bench.server.statistics.errors_by_code[b"MINE"] == 1
 
 
-def test_scripts_do_not_run_scripts(client: BenchClient) -> None:
+def test_scripts_do_not_run_scripts(client: HarnessClient) -> None:
     refusal = b"-ERR This Redis command is not allowed from script"
     assert client.ask(b"EVAL", b"return redis.call('EVAL', 'return 1', 0)", b"0").startswith(refusal)
 
@@ -177,7 +177,7 @@ def test_scripts_do_not_run_scripts(client: BenchClient) -> None:
     assert client.ask(b"EVAL", b"return 1", b"0") == b":1\r\n"
 
 
-def test_a_library_that_fails_changes_nothing(client: BenchClient) -> None:
+def test_a_library_that_fails_changes_nothing(client: HarnessClient) -> None:
     client.ask(b"FUNCTION", b"LOAD", LIBRARY)
     before = client.ask(b"FUNCTION", b"LIST", b"WITHCODE")
 
@@ -191,7 +191,7 @@ def test_a_library_that_fails_changes_nothing(client: BenchClient) -> None:
     assert client.ask(b"FCALL", b"W", b"1", b"a", b"b") == b"+OK\r\n"
 
 
-def test_restoring_replaces_all_or_nothing(client: BenchClient) -> None:
+def test_restoring_replaces_all_or_nothing(client: HarnessClient) -> None:
     client.ask(b"FUNCTION", b"LOAD", LIBRARY)
     dumped = client.ask(b"FUNCTION", b"DUMP")
     payload = dumped[dumped.index(b"\r\n") + 2 : -2]
@@ -207,7 +207,7 @@ def test_restoring_replaces_all_or_nothing(client: BenchClient) -> None:
 
 
 def test_flushing_scripts_frees_their_memory_and_keeps_the_interpreter(
-    bench: ServerHarness, client: BenchClient
+    bench: ServerHarness, client: HarnessClient
 ) -> None:
     """A new interpreter would block the server for some ten milliseconds."""
     client.ask("EVAL", "return 1", 0)
@@ -222,7 +222,7 @@ def test_flushing_scripts_frees_their_memory_and_keeps_the_interpreter(
     assert scripting.engine is engine
 
 
-def test_flushing_scripts_forgets_them(client: BenchClient) -> None:
+def test_flushing_scripts_forgets_them(client: HarnessClient) -> None:
     sha = client.ask(b"SCRIPT", b"LOAD", b"return 5")[5:-2]
     assert client.ask(b"EVALSHA", sha.upper(), b"0") == b":5\r\n"
 
@@ -233,7 +233,7 @@ def test_flushing_scripts_forgets_them(client: BenchClient) -> None:
     assert client.ask(b"EVALSHA", sha, b"0") == b":5\r\n"
 
 
-def test_info_shows_the_memory_that_lua_has_in_use(client: BenchClient) -> None:
+def test_info_shows_the_memory_that_lua_has_in_use(client: HarnessClient) -> None:
     def used_bytes(field: str) -> int:
         return int(parse_info(client.ask("INFO", "memory"))[field])
 
@@ -257,7 +257,7 @@ def test_loading_many_libraries_leaves_little_garbage(bench: ServerHarness) -> N
     assert most_bytes < 1.3 * store.used_bytes()
 
 
-def test_script_flush_frees_the_buffers_of_lua(bench: ServerHarness, client: BenchClient) -> None:
+def test_script_flush_frees_the_buffers_of_lua(bench: ServerHarness, client: HarnessClient) -> None:
     client.ask("EVAL", "local t = {} for i = 1, 50000 do t[i] = 'x' .. i end return #(string.rep('x', 4e6) .. 'y')", 0)
     client.ask("SCRIPT", "FLUSH")
     assert bench.server.scripting.eval_bytes() < 100_000

@@ -15,10 +15,10 @@ from cluster.commands.management.lolwut import _draw_mesh
 from cluster.node.clients.monitor import quoted
 from cluster.node.monitoring.slow_log import SlowLog, shortened
 from cluster.sessions.session import Session
-from tests.support.fake_clock import StillTime
+from tests.support.fake_clock import FakeClock
 from tests.support.ports import lease_port
 from tests.support.servers import OurNode
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.waiting import eventually
 from tests.support.wire import RawConnection, ReplyError
 
@@ -228,7 +228,7 @@ def test_no_request_runs_after_the_last_save() -> None:
         assert node.call("MGET", "before", "after", "other") == [b"1", None, b"1" if was_acknowledged else None]
 
 
-def test_only_a_cluster_has_a_failover_at_a_shutdown(client: BenchClient) -> None:
+def test_only_a_cluster_has_a_failover_at_a_shutdown(client: HarnessClient) -> None:
     """The words are Valkey's."""
     for options in ["FAILOVER"], ["now", "failover"]:
         assert client.ask("SHUTDOWN", *options) == b"-ERR SHUTDOWN FAILOVER is only supported in cluster mode.\r\n"
@@ -362,7 +362,7 @@ def test_the_doctors_speak(node: OurNode) -> None:
         assert report.startswith((b"Hi Sam, I can't find any memory issue", b"Sam, I detected a few issues"))
 
 
-def test_the_doctor_of_latencies_speaks(still_time: StillTime) -> None:
+def test_the_doctor_of_latencies_speaks(still_time: FakeClock) -> None:
     with ServerHarness(latency_monitor_threshold=10) as bench:
         client = bench.connect()
         assert b"Dave, no latency spike was observed" in client.ask("LATENCY", "DOCTOR")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.errors import NOT_AN_INTEGER, OUT_OF_RANGE_POSITIVE, SYNTAX, WRONGTYPE
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 
 pytestmark = pytest.mark.usefixtures("each_build")
 
@@ -34,7 +34,7 @@ def strings(reply: bytes) -> set[bytes]:
     return set(reply.split(b"\r\n")[2::2])
 
 
-def test_members(client: BenchClient) -> None:
+def test_members(client: HarnessClient) -> None:
     assert client.ask("SADD", "s", "3", "1", "2", "1") == b":3\r\n"
     assert client.ask("SADD", "s", "1") == b":0\r\n"
     assert client.ask("SMEMBERS", "s") == bulks("1", "2", "3")
@@ -48,7 +48,7 @@ def test_members(client: BenchClient) -> None:
     assert client.ask("SREM", "s", "1") == client.ask("SCARD", "s") == b":0\r\n"
 
 
-def test_sets_in_resp3(client: BenchClient) -> None:
+def test_sets_in_resp3(client: HarnessClient) -> None:
     client.ask("SADD", "a", "1", "2")
     client.ask("SADD", "b", "2", "3")
     client.ask("HELLO", "3")
@@ -64,7 +64,7 @@ def test_sets_in_resp3(client: BenchClient) -> None:
     assert client.ask("SPOP", "a", "5") == bulks("1", "2", mark=b"~")
 
 
-def test_moving(client: BenchClient) -> None:
+def test_moving(client: HarnessClient) -> None:
     client.ask("SADD", "a", "1", "x")
     assert client.ask("SMOVE", "none", "a", "1") == b":0\r\n"
     assert client.ask("SMOVE", "a", "b", "z") == b":0\r\n"
@@ -80,7 +80,7 @@ def test_moving(client: BenchClient) -> None:
 
 
 @pytest.mark.parametrize("members", [[str(n) for n in range(100)], [f"m{n}" for n in range(100)]])
-def test_popping_says_what_was_removed(client: BenchClient, effects: list[list[bytes]], members: list[str]) -> None:
+def test_popping_says_what_was_removed(client: HarnessClient, effects: list[list[bytes]], members: list[str]) -> None:
     client.ask("SADD", "s", *members)
     effects.clear()
     popped = client.ask("SPOP", "s").split(b"\r\n")[1]
@@ -102,14 +102,14 @@ def test_popping_says_what_was_removed(client: BenchClient, effects: list[list[b
     assert effects == [[b"SREM", b"s", b"last"]] and client.ask("EXISTS", "s") == b":0\r\n"
 
 
-def test_popping_keeps_the_time_to_live(client: BenchClient) -> None:
+def test_popping_keeps_the_time_to_live(client: HarnessClient) -> None:
     client.ask("SADD", "s", *range(100))
     client.ask("EXPIREAT", "s", "32503680000")
     client.ask("SPOP", "s", "95")
     assert client.ask("EXPIRETIME", "s") == b":32503680000\r\n" and client.ask("SCARD", "s") == b":5\r\n"
 
 
-def test_storing(client: BenchClient, effects: list[list[bytes]]) -> None:
+def test_storing(client: HarnessClient, effects: list[list[bytes]]) -> None:
     client.ask("SADD", "a", "1", "2", "x")
     client.ask("SADD", "b", "2", "3")
     client.ask("SET", "target", "text")
@@ -126,7 +126,7 @@ def test_storing(client: BenchClient, effects: list[list[bytes]]) -> None:
     assert effects == []
 
 
-def test_counting_an_intersection(client: BenchClient) -> None:
+def test_counting_an_intersection(client: HarnessClient) -> None:
     client.ask("SADD", "a", *range(100))
     client.ask("SADD", "b", *range(50, 150))
     assert client.ask("SINTERCARD", "2", "a", "b") == b":50\r\n"
@@ -165,13 +165,13 @@ def test_counting_an_intersection(client: BenchClient) -> None:
         ("SSCAN s 0 WHATEVER", SYNTAX),
     ],
 )
-def test_refusals(client: BenchClient, request_text: str, message: bytes) -> None:
+def test_refusals(client: HarnessClient, request_text: str, message: bytes) -> None:
     client.ask("SADD", "s", "a")
     client.ask("SET", "text", "text")
     assert client.ask(*request_text.split()) == error(message)
 
 
-def test_encodings_follow_the_live_settings(bench: ServerHarness, client: BenchClient) -> None:
+def test_encodings_follow_the_live_settings(bench: ServerHarness, client: HarnessClient) -> None:
     client.ask("SADD", "s", *range(512))
     assert client.ask("OBJECT", "ENCODING", "s") == b"$6\r\nintset\r\n"
     client.ask("SADD", "s", "512")
@@ -181,7 +181,7 @@ def test_encodings_follow_the_live_settings(bench: ServerHarness, client: BenchC
     assert client.ask("OBJECT", "ENCODING", "other") == b"$9\r\nhashtable\r\n"
 
 
-def test_every_changed_member_counts_and_is_notified(bench: ServerHarness, client: BenchClient) -> None:
+def test_every_changed_member_counts_and_is_notified(bench: ServerHarness, client: HarnessClient) -> None:
     keyspace = bench.server.keyspace
     events: list[tuple[str, bytes, bytes]] = []
     keyspace.notifier = lambda kind, event, key, _index: events.append((kind, event, key))
@@ -209,7 +209,7 @@ def test_every_changed_member_counts_and_is_notified(bench: ServerHarness, clien
     ]
 
 
-def test_a_walk_of_a_big_set_finds_each_member(client: BenchClient) -> None:
+def test_a_walk_of_a_big_set_finds_each_member(client: HarnessClient) -> None:
     members = {f"m{n}" for n in range(3000)}
     client.ask("SADD", "big", *members)
     cursor, found, steps = b"0", [], 0

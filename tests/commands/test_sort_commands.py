@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.errors import NOT_AN_INTEGER, SYNTAX, WRONGTYPE
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 
 
 def bulks(*texts: str | None) -> bytes:
@@ -19,7 +19,7 @@ def error(message: bytes) -> bytes:
 
 @pytest.mark.parametrize("fill", [("RPUSH", "k", "3", "10", "1"), ("SADD", "k", "3", "10", "1"),
                                   ("ZADD", "k", "1", "3", "2", "10", "3", "1")])  # fmt: skip
-def test_orders_of_each_type(client: BenchClient, fill: tuple[str, ...]) -> None:
+def test_orders_of_each_type(client: HarnessClient, fill: tuple[str, ...]) -> None:
     client.ask(*fill)
     assert client.ask("SORT", "k") == client.ask("SORT_RO", "k") == bulks("1", "3", "10")
     assert client.ask("SORT", "k", "DESC") == bulks("10", "3", "1")
@@ -30,7 +30,7 @@ def test_orders_of_each_type(client: BenchClient, fill: tuple[str, ...]) -> None
     assert client.ask("SORT", "k", "LIMIT", "9", "1") == bulks()
 
 
-def test_the_own_order(client: BenchClient) -> None:
+def test_the_own_order(client: HarnessClient) -> None:
     client.ask("RPUSH", "list", "3", "10", "1")
     client.ask("ZADD", "zset", "1", "3", "2", "10", "3", "1")
     for key in ("list", "zset"):
@@ -42,7 +42,7 @@ def test_the_own_order(client: BenchClient) -> None:
     assert client.ask("LRANGE", "to", "0", "-1") == bulks("c", "b", "a")
 
 
-def test_patterns(client: BenchClient) -> None:
+def test_patterns(client: HarnessClient) -> None:
     client.ask("RPUSH", "k", "1", "2", "3")
     client.ask("MSET", "w1", "30", "w2", "10", "w3", "20", "name_2_x", "two")
     client.ask("HSET", "h2", "f->g", "field")
@@ -59,7 +59,7 @@ def test_patterns(client: BenchClient) -> None:
     assert client.ask("SORT", "k", "BY", "w*", "ALPHA", "DESC") == bulks("1", "3", "2")
 
 
-def test_what_is_equal_keeps_its_order_and_numbers_are_ordered_by_their_texts(client: BenchClient) -> None:
+def test_what_is_equal_keeps_its_order_and_numbers_are_ordered_by_their_texts(client: HarnessClient) -> None:
     client.ask("RPUSH", "k", "c", "a", "b")
     client.ask("MSET", "wa", "1", "wb", "1", "wc", "1")
     assert client.ask("SORT", "k", "BY", "w*") == bulks("a", "b", "c")
@@ -68,14 +68,14 @@ def test_what_is_equal_keeps_its_order_and_numbers_are_ordered_by_their_texts(cl
     assert client.ask("SORT", "k", "BY", "w*", "ALPHA", "DESC") == bulks("c", "a", "b")
 
 
-def test_a_limit_on_equal_weights_finds_what_a_partial_sort_finds(client: BenchClient) -> None:
+def test_a_limit_on_equal_weights_finds_what_a_partial_sort_finds(client: HarnessClient) -> None:
     client.ask("RPUSH", "k", *map(str, range(12)))
     client.ask("SET", "w3", "x")
     # redis-server has the same replies.
     assert client.ask("SORT", "k", "BY", "w*", "ALPHA", "LIMIT", "0", "4") == bulks("11", "1", "2", "0")
 
 
-def test_storing(bench: ServerHarness, client: BenchClient) -> None:
+def test_storing(bench: ServerHarness, client: HarnessClient) -> None:
     client.ask("RPUSH", "k", "2", "1")
     client.ask("SET", "to", "x")
     client.ask("EXPIRE", "to", "100")
@@ -89,7 +89,7 @@ def test_storing(bench: ServerHarness, client: BenchClient) -> None:
     assert client.ask("SORT_RO", "k", "STORE", "to") == error(SYNTAX)
 
 
-def test_storing_serves_who_waits(bench: ServerHarness, client: BenchClient) -> None:
+def test_storing_serves_who_waits(bench: ServerHarness, client: HarnessClient) -> None:
     waiting = bench.connect()
     waiting.ask("BLPOP", "to", "0")
     client.ask("RPUSH", "k", "2", "1")
@@ -100,12 +100,12 @@ def test_storing_serves_who_waits(bench: ServerHarness, client: BenchClient) -> 
 
 
 @pytest.mark.parametrize("text", ["abc", "5 ", "1_0", "nan", "1e400", "1e-400", "0x", "-", " "])
-def test_what_is_no_number(client: BenchClient, text: str) -> None:
+def test_what_is_no_number(client: HarnessClient, text: str) -> None:
     client.ask("RPUSH", "k", "1", text)
     assert client.ask("SORT", "k") == b"-ERR One or more scores can't be converted into double\r\n"
 
 
-def test_all_weights_are_looked_up_although_one_is_no_number(client: BenchClient) -> None:
+def test_all_weights_are_looked_up_although_one_is_no_number(client: HarnessClient) -> None:
     client.ask("RPUSH", "k", "a", "b", "c")
     client.ask("SET", "weight:a", "heavy")
     assert client.ask("SORT", "k", "BY", "weight:*").startswith(b"-ERR One or more scores")
@@ -113,12 +113,12 @@ def test_all_weights_are_looked_up_although_one_is_no_number(client: BenchClient
 
 
 @pytest.mark.parametrize("text", [" 4", "0x10", "inf", "-INFINITY", "", "0e-500", "+7", ".5", "5."])
-def test_what_is_a_number(client: BenchClient, text: str) -> None:
+def test_what_is_a_number(client: HarnessClient, text: str) -> None:
     client.ask("RPUSH", "k", text)
     assert client.ask("SORT", "k") == bulks(text)
 
 
-def test_refusals(client: BenchClient) -> None:
+def test_refusals(client: HarnessClient) -> None:
     client.ask("SET", "text", "x")
     client.ask("RPUSH", "k", "1")
     assert client.ask("SORT", "text") == error(WRONGTYPE)
@@ -127,7 +127,7 @@ def test_refusals(client: BenchClient) -> None:
     assert client.ask("SORT", "k", "LIMIT", "x", "1") == error(NOT_AN_INTEGER)
 
 
-def test_patterns_need_the_right_to_read_every_key(client: BenchClient) -> None:
+def test_patterns_need_the_right_to_read_every_key(client: HarnessClient) -> None:
     client.ask("ACL", "SETUSER", "some", "on", "nopass", "+@all", "~k*")
     client.ask("ACL", "SETUSER", "all", "on", "nopass", "+@all", "%R~*")
     client.ask("RPUSH", "k", "1")

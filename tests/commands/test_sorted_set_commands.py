@@ -10,8 +10,8 @@ import functools
 import pytest
 
 from tests.support.costs import allocated_bytes, counted_calls
-from tests.support.fake_clock import StillTime
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.fake_clock import FakeClock
+from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import encode
 
 pytestmark = pytest.mark.usefixtures("each_build")
@@ -20,7 +20,7 @@ NULL_ARRAY = b"*-1\r\n"
 EMPTY = b"*0\r\n"
 
 
-def ask(client: BenchClient, line: str) -> bytes:
+def ask(client: HarnessClient, line: str) -> bytes:
     return client.ask(*line.split())
 
 
@@ -68,7 +68,9 @@ def effects_of(bench: ServerHarness) -> list[list[bytes]]:
         ("ZDIFFSTORE z 2 z z", "del:z", 1),
     ],
 )
-def test_events_and_changes(bench: ServerHarness, client: BenchClient, request_: str, events: str, dirty: int) -> None:
+def test_events_and_changes(
+    bench: ServerHarness, client: HarnessClient, request_: str, events: str, dirty: int
+) -> None:
     client.pipeline(("ZADD", "z", "1", "a", "2", "b", "3", "c"), ("SADD", "s", "a", "q"))
     keyspace = bench.server.keyspace
     seen: list[bytes] = []
@@ -79,7 +81,7 @@ def test_events_and_changes(bench: ServerHarness, client: BenchClient, request_:
     assert keyspace.dirty - before == dirty
 
 
-def test_what_replicas_are_told(bench: ServerHarness, client: BenchClient) -> None:
+def test_what_replicas_are_told(bench: ServerHarness, client: HarnessClient) -> None:
     ask(client, "ZADD z 1 a 2 b 3 c 4 d 5 e 6 f")
     told = effects_of(bench)
     for line in ("ZMPOP 2 none z MAX COUNT 2", "BZPOPMIN none z 0", "BZMPOP 0 1 z MIN COUNT 2", "BZMPOP 0 1 z MAX"):
@@ -93,7 +95,7 @@ def test_what_replicas_are_told(bench: ServerHarness, client: BenchClient) -> No
     ]
 
 
-def test_nothing_in_either_protocol(client: BenchClient) -> None:
+def test_nothing_in_either_protocol(client: HarnessClient) -> None:
     words = "ZSCORE z a,ZRANK z a,ZINCRBY z nan a,ZADD z XX INCR 1 a,ZRANDMEMBER z,ZMPOP 1 z MIN"
     requests = [tuple(request.split()) for request in words.split(",")]
     refused = b"-ERR value is not a valid float\r\n"
@@ -108,7 +110,7 @@ def test_nothing_in_either_protocol(client: BenchClient) -> None:
     assert client.pipeline(*empty) == 5 * EMPTY
 
 
-def test_scores_in_resp3(client: BenchClient) -> None:
+def test_scores_in_resp3(client: HarnessClient) -> None:
     ask(client, "ZADD z 1 a 2.5 b inf c")
     client.ask("HELLO", "3")
     assert ask(client, "ZSCORE z b") == b",2.5\r\n"
@@ -120,14 +122,14 @@ def test_scores_in_resp3(client: BenchClient) -> None:
     assert ask(client, "ZMPOP 1 z MIN") == b"*2\r\n$1\r\nz\r\n*1\r\n*2\r\n$1\r\na\r\n,1\r\n"
 
 
-def test_a_listpack_forgets_the_sign_of_zero(client: BenchClient) -> None:
+def test_a_listpack_forgets_the_sign_of_zero(client: HarnessClient) -> None:
     assert ask(client, "ZINCRBY small -0 a") == b"$2\r\n-0\r\n"  # The reply is the sum, not the stored score.
     assert ask(client, "ZSCORE small a") == b"$1\r\n0\r\n"
     ask(client, f"ZADD big -0 {'a' * 65}")
     assert ask(client, f"ZSCORE big {'a' * 65}") == b"$2\r\n-0\r\n"
 
 
-def test_a_sorted_set_keeps_its_time_to_live(client: BenchClient, still_time: StillTime) -> None:
+def test_a_sorted_set_keeps_its_time_to_live(client: HarnessClient, still_time: FakeClock) -> None:
     client.pipeline(
         ("ZADD", "z", "1", "a", "2", "b"), ("EXPIRE", "z", "100"), ("ZADD", "z", "3", "a"), ("ZPOPMIN", "z")
     )
@@ -136,7 +138,7 @@ def test_a_sorted_set_keeps_its_time_to_live(client: BenchClient, still_time: St
     assert ask(client, "TTL z") == b":-1\r\n"
 
 
-def test_what_a_copy_becomes_is_its_own(client: BenchClient) -> None:
+def test_what_a_copy_becomes_is_its_own(client: HarnessClient) -> None:
     for count in ("50", "500"):
         client.ask("ZADD", "z", *(word for n in range(int(count)) for word in (str(n), f"m{n}")))
         ask(client, "COPY z c REPLACE")
@@ -146,7 +148,7 @@ def test_what_a_copy_becomes_is_its_own(client: BenchClient) -> None:
         assert ask(client, "ZCARD z") == b":%b\r\n" % count.encode()
 
 
-def test_encodings_follow_the_settings(bench: ServerHarness, client: BenchClient) -> None:
+def test_encodings_follow_the_settings(bench: ServerHarness, client: HarnessClient) -> None:
     settings = bench.server.settings
     ask(client, "ZADD z 1 a 2 b")
     settings.zset_max_listpack_entries = 2
@@ -166,14 +168,14 @@ def test_encodings_follow_the_settings(bench: ServerHarness, client: BenchClient
 # Waiting --------------------------------------------------------------------------------------------------------
 
 
-def waiting(bench: ServerHarness, line: str) -> BenchClient:
+def waiting(bench: ServerHarness, line: str) -> HarnessClient:
     """Return a client that is blocked by this request."""
     client = bench.connect()
     assert ask(client, line) == b"" and client.session.is_blocked()
     return client
 
 
-def test_clients_are_served_in_the_order_in_which_they_came(bench: ServerHarness, client: BenchClient) -> None:
+def test_clients_are_served_in_the_order_in_which_they_came(bench: ServerHarness, client: HarnessClient) -> None:
     first, second = waiting(bench, "BZPOPMAX x z 0"), waiting(bench, "BZMPOP 0 2 y z MIN COUNT 10")
     third = waiting(bench, "BZPOPMIN z 0")
     told = effects_of(bench)
@@ -185,7 +187,7 @@ def test_clients_are_served_in_the_order_in_which_they_came(bench: ServerHarness
     assert told[1:] == [[b"ZPOPMAX", b"z"], [b"ZPOPMIN", b"z", b"2"]]
 
 
-def test_what_is_no_sorted_set_wakes_nobody(bench: ServerHarness, client: BenchClient) -> None:
+def test_what_is_no_sorted_set_wakes_nobody(bench: ServerHarness, client: HarnessClient) -> None:
     blocked = waiting(bench, "BZPOPMIN z 0")
     client.pipeline(("SADD", "z", "a"), ("DEL", "z"), ("LPUSH", "z", "a"), ("DEL", "z"))
     assert blocked.read() == b"" and blocked.session.is_blocked()
@@ -196,7 +198,7 @@ def test_what_is_no_sorted_set_wakes_nobody(bench: ServerHarness, client: BenchC
         assert ask(blocked, "BZPOPMIN z 0") == b""
 
 
-def test_no_client_waits_in_a_transaction(client: BenchClient) -> None:
+def test_no_client_waits_in_a_transaction(client: HarnessClient) -> None:
     client.pipeline(("MULTI",), ("BZPOPMIN", "z", "0"), ("BZMPOP", "0", "1", "z", "MAX"))
     assert client.ask("EXEC") == b"*2\r\n" + 2 * NULL_ARRAY
 
@@ -211,7 +213,7 @@ def test_time_is_over_with_nothing(bench: ServerHarness) -> None:
 # Size -----------------------------------------------------------------------------------------------------------
 
 
-def test_a_walk_finds_what_is_there_throughout(client: BenchClient) -> None:
+def test_a_walk_finds_what_is_there_throughout(client: HarnessClient) -> None:
     """This holds while members are added, removed and get other scores."""
     client.ask("ZADD", "z", *(word for n in range(1000) for word in (str(n), f"keep{n}")))
     found: set[bytes] = set()
@@ -230,7 +232,7 @@ def test_a_walk_finds_what_is_there_throughout(client: BenchClient) -> None:
 
 
 @pytest.mark.slow
-def test_a_large_one_answers_at_once(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_large_one_answers_at_once(bench: ServerHarness, client: HarnessClient) -> None:
     """With 200,000 members, ranks, ranges and changes take few steps. None of these copies or counts the members."""
     count = 200_000
     client.ask("ZADD", "z", *(word for n in range(count) for word in (b"%d" % (n * 7919 % count), b"%d" % n)))

@@ -13,7 +13,7 @@ from cluster import clock
 from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags
 from cluster.gossip.state import ClusterState, new_state
 from cluster.slots.hashing import key_slot
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import encode
 
 NOTHING = b"*-1\r\n"
@@ -22,7 +22,7 @@ NO_GROUP = b"-NOGROUP the consumer group this client was blocked on no longer ex
 NOW_MS = 1_700_000_000_000
 
 
-def waiting(bench: ServerHarness, request: str) -> BenchClient:
+def waiting(bench: ServerHarness, request: str) -> HarnessClient:
     """Return a client that is blocked by this request."""
     client = bench.connect()
     assert client.ask(*request.split()) == b""
@@ -97,7 +97,9 @@ def claim(entry_id: str, *, count: int = 1, consumer: str = "c", last_id: str = 
         ("XREAD STREAMS s 0", "", 0),
     ],
 )
-def test_events_and_changes(bench: ServerHarness, client: BenchClient, request_: str, events: str, dirty: int) -> None:
+def test_events_and_changes(
+    bench: ServerHarness, client: HarnessClient, request_: str, events: str, dirty: int
+) -> None:
     client.pipeline(
         *(("XADD", "s", f"{number}-0", "f", "v") for number in (1, 2, 3)),
         ("XGROUP", "CREATE", "s", "g", "0"),
@@ -140,7 +142,7 @@ def test_events_and_changes(bench: ServerHarness, client: BenchClient, request_:
     ],
 )
 def test_replicas_are_told_what_has_come_of_it(
-    bench: ServerHarness, client: BenchClient, request_: str, effects: str | None
+    bench: ServerHarness, client: HarnessClient, request_: str, effects: str | None
 ) -> None:
     bench.server.settings.stream_node_max_entries = 2
     client.pipeline(
@@ -153,7 +155,7 @@ def test_replicas_are_told_what_has_come_of_it(
     assert [" | ".join(unit) for unit in units] == ([] if effects is None else [effects])
 
 
-def test_the_clock_makes_ids(bench: ServerHarness, client: BenchClient, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_clock_makes_ids(bench: ServerHarness, client: HarnessClient, monkeypatch: pytest.MonkeyPatch) -> None:
     """The test uses a fixed clock, because the real one may change between two queries."""
     monkeypatch.setattr(clock, "unix_ms", lambda: NOW_MS)
     units = told(bench)
@@ -163,7 +165,7 @@ def test_the_clock_makes_ids(bench: ServerHarness, client: BenchClient, monkeypa
     assert client.ask("XADD", "s", "*", "f", "v") == encode(f"{NOW_MS + 3_600_000}-6")[4:]
 
 
-def test_a_replica_does_as_it_is_told(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_replica_does_as_it_is_told(bench: ServerHarness, client: HarnessClient) -> None:
     """A master replaces ``~`` by ``=``, but leaves LIMIT in the command. Its replica accepts both together."""
     client.pipeline(*(("XADD", "s", f"{number}-0", "f", "v") for number in range(1, 9)))
     client.session.is_master_link = True
@@ -175,7 +177,7 @@ def test_a_replica_does_as_it_is_told(bench: ServerHarness, client: BenchClient)
     )
 
 
-def test_groups_are_no_business_of_watch(bench: ServerHarness, client: BenchClient) -> None:
+def test_groups_are_no_business_of_watch(bench: ServerHarness, client: HarnessClient) -> None:
     other = bench.connect()
     client.pipeline(("XADD", "s", "1-0", "f", "v"), ("XGROUP", "CREATE", "s", "g", "0"), ("WATCH", "s"))
     other.pipeline(
@@ -193,7 +195,7 @@ def test_groups_are_no_business_of_watch(bench: ServerHarness, client: BenchClie
 # Waiting --------------------------------------------------------------------------------------------------------
 
 
-def test_whoever_only_reads_gets_everything(bench: ServerHarness, client: BenchClient) -> None:
+def test_whoever_only_reads_gets_everything(bench: ServerHarness, client: HarnessClient) -> None:
     client.ask("XADD", "s", "1-0", "f", "1")
     takers = [waiting(bench, f"XREAD BLOCK 0 STREAMS {keys}") for keys in ("s $", "s 5-0", "t s 0 $", "s s $ 5-0")]
     new = bench.connect()
@@ -210,7 +212,7 @@ def test_whoever_only_reads_gets_everything(bench: ServerHarness, client: BenchC
     assert not bench.server.blocking and not bench.server.keyspace.observed
 
 
-def test_members_of_a_group_share(bench: ServerHarness, client: BenchClient) -> None:
+def test_members_of_a_group_share(bench: ServerHarness, client: HarnessClient) -> None:
     client.ask("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM")
     takers = [
         waiting(bench, f"XREADGROUP GROUP g {name} {options}BLOCK 0 STREAMS s >")
@@ -268,7 +270,7 @@ def test_members_of_a_group_share(bench: ServerHarness, client: BenchClient) -> 
     ],
 )  # fmt: skip
 def test_what_becomes_of_a_member_who_waits(
-    bench: ServerHarness, client: BenchClient, requests: str, reply: bytes
+    bench: ServerHarness, client: HarnessClient, requests: str, reply: bytes
 ) -> None:
     client.pipeline(
         ("XADD", "s", "1-0", "f", "1"), ("XGROUP", "CREATE", "s", "g", "$"), ("XGROUP", "CREATE", "s", "other", "$")
@@ -283,7 +285,7 @@ def test_what_becomes_of_a_member_who_waits(
         assert b"failed_calls=1" in client.ask("INFO", "commandstats").split(b"cmdstat_xreadgroup")[1].split(b"\r\n")[0]
 
 
-def test_lists_and_streams_may_be_waited_for_under_one_name(bench: ServerHarness, client: BenchClient) -> None:
+def test_lists_and_streams_may_be_waited_for_under_one_name(bench: ServerHarness, client: HarnessClient) -> None:
     popper = waiting(bench, "BLPOP s 0")
     client.ask("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM")
     member = waiting(bench, "XREADGROUP GROUP g c BLOCK 0 STREAMS s >")
@@ -292,7 +294,7 @@ def test_lists_and_streams_may_be_waited_for_under_one_name(bench: ServerHarness
     assert client.ask("EXISTS", "s") == b":0\r\n"
 
 
-def test_time_is_over_or_somebody_says_so(bench: ServerHarness, client: BenchClient) -> None:
+def test_time_is_over_or_somebody_says_so(bench: ServerHarness, client: HarnessClient) -> None:
     client.ask("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM")
     for request in ("XREAD BLOCK 1000 STREAMS s $", "XREADGROUP GROUP g c BLOCK 1000 STREAMS s >"):
         taker = waiting(bench, request)
@@ -308,7 +310,7 @@ def test_time_is_over_or_somebody_says_so(bench: ServerHarness, client: BenchCli
     assert not bench.server.blocking and not bench.server.keyspace.observed
 
 
-def test_in_a_transaction_nothing_waits(client: BenchClient) -> None:
+def test_in_a_transaction_nothing_waits(client: HarnessClient) -> None:
     replies = client.pipeline(
         ("MULTI",),
         ("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM"),
@@ -319,7 +321,7 @@ def test_in_a_transaction_nothing_waits(client: BenchClient) -> None:
     assert replies.endswith(b"*3\r\n+OK\r\n*-1\r\n*-1\r\n")
 
 
-def test_a_change_of_the_role_sends_everybody_away(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_change_of_the_role_sends_everybody_away(bench: ServerHarness, client: HarnessClient) -> None:
     client.ask("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM")
     takers = [
         waiting(bench, text) for text in ("XREAD BLOCK 0 STREAMS s $", "XREADGROUP GROUP g c BLOCK 0 STREAMS s >")
@@ -345,7 +347,7 @@ def state(bench: ServerHarness) -> ClusterState:
 
 
 def test_who_waits_for_a_slot_that_goes_is_sent_after_it(
-    bench: ServerHarness, client: BenchClient, state: ClusterState
+    bench: ServerHarness, client: HarnessClient, state: ClusterState
 ) -> None:
     for key in ("a", "b"):
         client.ask("XGROUP", "CREATE", key, "g", "$", "MKSTREAM")
@@ -361,14 +363,14 @@ def test_who_waits_for_a_slot_that_goes_is_sent_after_it(
     assert [taker.read() for taker in (stays, reader, member)] == [b"", moved, moved]
 
 
-def test_a_script_does_not_wait(client: BenchClient) -> None:
+def test_a_script_does_not_wait(client: HarnessClient) -> None:
     client.session.is_script = True
     refused = b"-ERR xread command is not allowed with BLOCK option from scripts\r\n"
     assert client.ask("xread", "BLOCK", "0", "STREAMS", "s", "$") == refused
     assert client.ask("XREAD", "STREAMS", "s", "$") == NOTHING
 
 
-def test_counters_wrap_as_64_bits_do(bench: ServerHarness, client: BenchClient) -> None:
+def test_counters_wrap_as_64_bits_do(bench: ServerHarness, client: HarnessClient) -> None:
     """No real counter gets so high, but XSETID, RETRYCOUNT and files can set such numbers."""
     most = str(2**63 - 1)
     client.pipeline(
@@ -395,7 +397,7 @@ def test_counters_wrap_as_64_bits_do(bench: ServerHarness, client: BenchClient) 
 
 
 @pytest.mark.parametrize("trimming", ["XTRIM s MINID 3-0", "XADD s MINID 3-0 4-0 f v"])
-def test_trimming_leaves_no_node_without_entries(client: BenchClient, trimming: str) -> None:
+def test_trimming_leaves_no_node_without_entries(client: HarnessClient, trimming: str) -> None:
     client.ask("CONFIG", "SET", "stream-node-max-entries", "3")
     for request in ("XADD s 1-0 f v", "XADD s 2-0 f v", "XADD s 3-0 f v", "XDEL s 3-0", trimming):
         client.ask(*request.split())

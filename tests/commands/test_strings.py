@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.sessions import BenchClient
+from tests.support.sessions import HarnessClient
 
 NULL = b"$-1\r\n"
 
@@ -31,13 +31,13 @@ NULL = b"$-1\r\n"
         ("PERSIST", b"-ERR syntax error\r\n", "old"),
     ],
 )
-def test_set_with_options(client: BenchClient, options: str, answer: bytes, left: str) -> None:
+def test_set_with_options(client: HarnessClient, options: str, answer: bytes, left: str) -> None:
     client.ask("SET", "k", "old")
     assert client.ask("SET", "k", "new", *options.split()) == answer
     assert client.ask("GET", "k") == b"$3\r\n%b\r\n" % left.encode()
 
 
-def test_what_keeps_and_what_drops_a_time_to_live(client: BenchClient) -> None:
+def test_what_keeps_and_what_drops_a_time_to_live(client: HarnessClient) -> None:
     def has_ttl_after(*request: str) -> bool:
         client.ask("SET", "k", "1", "EX", "100")
         assert not client.ask(*request).startswith(b"-")
@@ -73,29 +73,29 @@ def test_what_keeps_and_what_drops_a_time_to_live(client: BenchClient) -> None:
          b"-ERR string exceeds maximum allowed size (proto-max-bulk-len)\r\n"),
     ],
 )  # fmt: skip
-def test_numbers_and_ranges(client: BenchClient, stored: str, request_words: str, answer: bytes) -> None:
+def test_numbers_and_ranges(client: HarnessClient, stored: str, request_words: str, answer: bytes) -> None:
     client.ask("SET", "k", stored)
     assert client.ask(*request_words.split()) == answer
 
 
-def test_an_empty_patch_creates_nothing(client: BenchClient) -> None:
+def test_an_empty_patch_creates_nothing(client: HarnessClient) -> None:
     assert client.ask("SETRANGE", "k", "10", "") == b":0\r\n"
     assert client.ask("EXISTS", "k") == b":0\r\n"
 
 
-def test_a_copy_of_a_string_grown_in_place_is_its_own(client: BenchClient) -> None:
+def test_a_copy_of_a_string_grown_in_place_is_its_own(client: HarnessClient) -> None:
     client.pipeline(("APPEND", "k", "a"), ("APPEND", "k", "b"), ("COPY", "k", "copy"), ("APPEND", "k", "c"))
     assert client.ask("MGET", "k", "copy") == b"*2\r\n$3\r\nabc\r\n$2\r\nab\r\n"
 
 
-def test_a_reply_is_not_changed_by_what_comes_after_it(client: BenchClient) -> None:
+def test_a_reply_is_not_changed_by_what_comes_after_it(client: HarnessClient) -> None:
     """Both requests arrive in one read. The first reply must not be a view of the value that APPEND changes."""
     client.pipeline(("APPEND", "k", "a" * 70_000), ("APPEND", "k", "b"))
     answer = client.pipeline(("GET", "k"), ("SETRANGE", "k", "0", "XXXX"), ("GET", "k"))
     assert answer.startswith(b"$70001\r\naaaa") and b"\r\n:70001\r\n$70001\r\nXXXXaaa" in answer
 
 
-def test_msetnx_is_all_or_nothing(client: BenchClient) -> None:
+def test_msetnx_is_all_or_nothing(client: HarnessClient) -> None:
     client.ask("SET", "b", "old")
     assert client.ask("MSETNX", "a", "1", "b", "2") == b":0\r\n"
     assert client.ask("MGET", "a", "b") == b"*2\r\n$-1\r\n$3\r\nold\r\n"

@@ -7,13 +7,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.support.examples import examples
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import encode
 
 OK = b"+OK\r\n"
 
 
-def tracking_client(bench: ServerHarness, *options: str) -> BenchClient:
+def tracking_client(bench: ServerHarness, *options: str) -> HarnessClient:
     """Return a client with RESP3 and CLIENT TRACKING."""
     client = bench.connect()
     client.ask("HELLO", "3")

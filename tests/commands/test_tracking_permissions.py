@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from tests.commands.test_tracking import OK, invalidated, tracking_client
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 
 both_modes = pytest.mark.parametrize("mode", [(), ("BCAST",)], ids=["default", "bcast"])
 
 
-def log_in(bench: ServerHarness, name: str, *rules: str) -> BenchClient:
+def log_in(bench: ServerHarness, name: str, *rules: str) -> HarnessClient:
     client = bench.connect()
     assert client.ask("ACL", "SETUSER", name, "on", ">secret", "+@all", *rules) == OK
     assert client.ask("HELLO", "3", "AUTH", name, "secret").startswith(b"%")

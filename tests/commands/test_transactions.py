@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from cluster.keyspace.database import Database
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 
 
 @pytest.fixture
-def other(bench: ServerHarness) -> BenchClient:
+def other(bench: ServerHarness) -> HarnessClient:
     return bench.connect()
 
 
@@ -26,7 +26,7 @@ NULL_ARRAY = b"*-1\r\n"
 ONE_OK = b"*1\r\n+OK\r\n"
 
 
-def test_commands_run_in_order_and_each_reply_stands_in_its_place(client: BenchClient) -> None:
+def test_commands_run_in_order_and_each_reply_stands_in_its_place(client: HarnessClient) -> None:
     assert client.ask("MULTI") == b"+OK\r\n"
     for request in (("SET", "k", "1"), ("INCR", "k"), ("LPUSHX", "k", "x"), ("GET", "k")):
         assert client.ask(*request) == b"+QUEUED\r\n"
@@ -36,7 +36,7 @@ def test_commands_run_in_order_and_each_reply_stands_in_its_place(client: BenchC
     assert client.ask("EXEC") == b"-ERR EXEC without MULTI\r\n"
 
 
-def test_a_request_that_cannot_be_queued_ends_the_transaction_at_exec(client: BenchClient) -> None:
+def test_a_request_that_cannot_be_queued_ends_the_transaction_at_exec(client: HarnessClient) -> None:
     client.pipeline(("SET", "k", "before"), ("MULTI",), ("SET", "k", "after"))
     assert client.ask("GET") == b"-ERR wrong number of arguments for 'get' command\r\n"
     assert client.ask("SET", "k", "later") == b"+QUEUED\r\n"
@@ -45,7 +45,7 @@ def test_a_request_that_cannot_be_queued_ends_the_transaction_at_exec(client: Be
     assert client.ask("GET", "k") == b"$6\r\nbefore\r\n"
 
 
-def test_exec_with_arguments_aborts_and_says_why(client: BenchClient) -> None:
+def test_exec_with_arguments_aborts_and_says_why(client: HarnessClient) -> None:
     client.pipeline(("MULTI",), ("SET", "k", "v"))
     assert client.ask("EXEC", "now") == (
         b"-EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command\r\n"
@@ -53,7 +53,9 @@ def test_exec_with_arguments_aborts_and_says_why(client: BenchClient) -> None:
     assert client.ask("EXEC") == b"-ERR EXEC without MULTI\r\n"
 
 
-def test_exec_refused_by_a_check_aborts_with_the_words_of_the_check(bench: ServerHarness, client: BenchClient) -> None:
+def test_exec_refused_by_a_check_aborts_with_the_words_of_the_check(
+    bench: ServerHarness, client: HarnessClient
+) -> None:
     client.pipeline(("MULTI",), ("SET", "k", "v"))
     bench.connect().ask("CONFIG", "SET", "min-replicas-to-write", "1")
     assert client.ask("EXEC") == (
@@ -62,7 +64,7 @@ def test_exec_refused_by_a_check_aborts_with_the_words_of_the_check(bench: Serve
     assert client.session.transaction is None
 
 
-def test_errors_inside_do_not_nest(client: BenchClient) -> None:
+def test_errors_inside_do_not_nest(client: HarnessClient) -> None:
     client.ask("MULTI")
     assert client.ask("MULTI") == b"-ERR MULTI calls can not be nested\r\n"
     assert client.ask("WATCH", "k") == b"-ERR WATCH inside MULTI is not allowed\r\n"
@@ -70,7 +72,7 @@ def test_errors_inside_do_not_nest(client: BenchClient) -> None:
     assert client.ask("DISCARD") == b"-ERR DISCARD without MULTI\r\n"
 
 
-def test_discard_forgets_queue_and_watches(client: BenchClient, other: BenchClient) -> None:
+def test_discard_forgets_queue_and_watches(client: HarnessClient, other: HarnessClient) -> None:
     client.pipeline(("WATCH", "k"), ("MULTI",), ("SET", "k", "v"))
     other.ask("SET", "k", "theirs")
     assert client.ask("DISCARD") == b"+OK\r\n"
@@ -99,7 +101,7 @@ CHANGES: list[tuple[str, ...]] = [
 
 @pytest.mark.parametrize("change", CHANGES, ids=" ".join)
 def test_a_change_of_a_watched_key_empties_exec(
-    client: BenchClient, other: BenchClient, change: tuple[str, ...]
+    client: HarnessClient, other: HarnessClient, change: tuple[str, ...]
 ) -> None:
     client.pipeline(("MSET", "k", "v", "other", "o", "n", "1"), ("WATCH", "k", "n"))
     assert not other.ask(*change).startswith(b"-")
@@ -111,21 +113,21 @@ def test_a_change_of_a_watched_key_empties_exec(
     "request_words", [("GET", "k"), ("SET", "another", "v"), ("DEL", "missing"), ("PERSIST", "k"), ("SETNX", "k", "w")]
 )
 def test_what_changes_nothing_of_it_does_not(
-    client: BenchClient, other: BenchClient, request_words: tuple[str, ...]
+    client: HarnessClient, other: HarnessClient, request_words: tuple[str, ...]
 ) -> None:
     client.pipeline(("SET", "k", "v"), ("WATCH", "k", "missing"))
     other.ask(*request_words)
     assert client.pipeline(("MULTI",), ("SET", "k", "w"), ("EXEC",)).endswith(ONE_OK)
 
 
-def test_a_watched_key_that_expires_empties_exec(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_watched_key_that_expires_empties_exec(bench: ServerHarness, client: HarnessClient) -> None:
     client.pipeline(("SET", "k", "v", "EX", "100"), ("WATCH", "k"))
     _make_expired(bench, b"k")
     assert client.pipeline(("MULTI",), ("PING",), ("EXEC",)).endswith(NULL_ARRAY)
 
 
 def test_a_key_that_was_over_already_may_go_but_not_come_back(
-    bench: ServerHarness, client: BenchClient, other: BenchClient
+    bench: ServerHarness, client: HarnessClient, other: HarnessClient
 ) -> None:
     client.ask("SET", "k", "v", "EX", "100")
     _make_expired(bench, b"k")
@@ -142,7 +144,7 @@ def test_a_key_that_was_over_already_may_go_but_not_come_back(
 
 
 def test_flushing_a_key_that_was_over_is_no_change(
-    bench: ServerHarness, client: BenchClient, other: BenchClient
+    bench: ServerHarness, client: HarnessClient, other: HarnessClient
 ) -> None:
     client.ask("SET", "k", "v", "EX", "100")
     _make_expired(bench, b"k")
@@ -152,7 +154,7 @@ def test_flushing_a_key_that_was_over_is_no_change(
 
 
 def test_swapping_in_a_key_is_a_change_and_swapping_in_an_expired_one_is_not(
-    bench: ServerHarness, client: BenchClient, other: BenchClient
+    bench: ServerHarness, client: HarnessClient, other: HarnessClient
 ) -> None:
     other.pipeline(("SELECT", "1"), ("SET", "k", "v", "EX", "100"))
     client.ask("WATCH", "k")
@@ -165,13 +167,13 @@ def test_swapping_in_a_key_is_a_change_and_swapping_in_an_expired_one_is_not(
     assert client.pipeline(("MULTI",), ("PING",), ("EXEC",)).endswith(b"*1\r\n+PONG\r\n")
 
 
-def test_a_watch_is_for_one_database(client: BenchClient, other: BenchClient) -> None:
+def test_a_watch_is_for_one_database(client: HarnessClient, other: HarnessClient) -> None:
     client.ask("WATCH", "k")
     other.pipeline(("SELECT", "1"), ("SET", "k", "v"))
     assert client.pipeline(("MULTI",), ("PING",), ("EXEC",)).endswith(b"*1\r\n+PONG\r\n")
 
 
-def test_nobody_watches_after_everybody_left(bench: ServerHarness, client: BenchClient, other: BenchClient) -> None:
+def test_nobody_watches_after_everybody_left(bench: ServerHarness, client: HarnessClient, other: HarnessClient) -> None:
     client.ask("WATCH", "a", "b", "a")
     other.ask("WATCH", "a")
     assert bench.server.keyspace.observed
@@ -181,7 +183,7 @@ def test_nobody_watches_after_everybody_left(bench: ServerHarness, client: Bench
     assert not bench.server.keyspace.observed
 
 
-def test_one_transaction_is_one_unit_for_replicas(bench: ServerHarness, client: BenchClient) -> None:
+def test_one_transaction_is_one_unit_for_replicas(bench: ServerHarness, client: HarnessClient) -> None:
     units: list[list[tuple[int, list[bytes]]]] = []
     bench.server.event_loop.replicate = units.append  # type: ignore[method-assign, assignment]
     bench.server.keyspace.collects_effects = True
@@ -194,13 +196,13 @@ def test_one_transaction_is_one_unit_for_replicas(bench: ServerHarness, client: 
     ]
 
 
-def test_each_command_finds_its_own_keys(client: BenchClient) -> None:
+def test_each_command_finds_its_own_keys(client: HarnessClient) -> None:
     """This includes commands whose first key has no fixed place."""
     client.pipeline(("RPUSH", "list", "2", "1"), ("SET", "other", "x"), ("MULTI",), ("GET", "other"), ("SORT", "list"))
     assert client.ask("EXEC") == b"*2\r\n$1\r\nx\r\n*2\r\n$1\r\n1\r\n$1\r\n2\r\n"
 
 
-def test_a_running_transaction_is_shown_as_open(client: BenchClient) -> None:
+def test_a_running_transaction_is_shown_as_open(client: HarnessClient) -> None:
     client.pipeline(("MULTI",), ("CLIENT", "INFO"), ("PING",))
     reply = client.ask("EXEC")
     assert b" flags=xU " in reply and b" multi=2 " in reply

@@ -13,12 +13,12 @@ from cluster.commands.vector_filters import EXPRESSION_BYTES_MAX, Filter
 from cluster.errors import CommandError, RdbError
 from cluster.keyspace.vector_sets import DIMENSIONS_MAX, Quantization, Shape, VectorSetValue, project
 from cluster.persistence.dump_payload import dump, restore
-from tests.support.sessions import BenchClient
+from tests.support.sessions import HarnessClient
 from tests.support.wire import decode
 
 
 @pytest.fixture
-def arc(client: BenchClient) -> BenchClient:
+def arc(client: HarnessClient) -> HarnessClient:
     """Return a client whose set ``v`` has the elements 0 to 19, each a bit further along a circle."""
     for step in range(20):
         blob = struct.pack("<ff", math.cos(step / 10), math.sin(step / 10))
@@ -26,15 +26,15 @@ def arc(client: BenchClient) -> BenchClient:
     return client
 
 
-def test_the_filter_applies_before_the_count(arc: BenchClient) -> None:
+def test_the_filter_applies_before_the_count(arc: HarnessClient) -> None:
     assert decode(arc.ask("VSIM", "v", "ELE", "19", "COUNT", "2", "FILTER", ".n % 5 == 0")) == [b"15", b"10"]
 
 
-def test_links_are_the_nearest_neighbours(arc: BenchClient) -> None:
+def test_links_are_the_nearest_neighbours(arc: HarnessClient) -> None:
     assert decode(arc.ask("VLINKS", "v", "0")) == [[b"%d" % step for step in range(1, 9)]]
 
 
-def test_copies_are_independent(arc: BenchClient) -> None:
+def test_copies_are_independent(arc: HarnessClient) -> None:
     expected = arc.ask("VSIM", "v", "ELE", "0", "WITHSCORES", "WITHATTRIBS")
     arc.ask("COPY", "v", "copied")
     arc.ask("RESTORE", "restored", "0", decode(arc.ask("DUMP", "v")))
@@ -43,7 +43,7 @@ def test_copies_are_independent(arc: BenchClient) -> None:
         assert arc.ask("VSIM", key, "ELE", "0", "WITHSCORES", "WITHATTRIBS") == expected
 
 
-def test_memory_follows_the_elements(arc: BenchClient) -> None:
+def test_memory_follows_the_elements(arc: HarnessClient) -> None:
     before = decode(arc.ask("MEMORY", "USAGE", "v"))
     arc.ask("VSETATTR", "v", "0", "x" * 100_000)
     assert 99_000 < decode(arc.ask("MEMORY", "USAGE", "v")) - before < 130_000
@@ -51,7 +51,7 @@ def test_memory_follows_the_elements(arc: BenchClient) -> None:
     assert decode(arc.ask("MEMORY", "USAGE", "v")) <= before
 
 
-def test_limits(client: BenchClient) -> None:
+def test_limits(client: HarnessClient) -> None:
     refusal = b"-ERR invalid vector specification\r\n"
     assert client.ask("VADD", "v", "FP32", bytes(4 * DIMENSIONS_MAX + 4), "a") == refusal
     assert client.ask("VADD", "v", "REDUCE", str(DIMENSIONS_MAX + 1), "VALUES", "1", "1", "a") == refusal
@@ -88,7 +88,7 @@ def test_any_floats_give_scores_from_0_to_1(vector: list[float], quantization: Q
     assert [0 <= score <= 1 for _name, score in found] == [True, True]
 
 
-def test_a_damaged_payload_is_refused_or_usable(client: BenchClient) -> None:
+def test_a_damaged_payload_is_refused_or_usable(client: HarnessClient) -> None:
     client.ask("VADD", "v", "REDUCE", "2", "VALUES", "3", "1", "2", "3", "a", "SETATTR", "{}")
     payload = decode(client.ask("DUMP", "v"))
     for place in range(1, len(payload)):

@@ -14,21 +14,21 @@ from cluster.documents.value import JsonValue
 from tests.support.costs import allocated_bytes
 from tests.support.replication import follow, in_sync
 from tests.support.servers import OurNode
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import decode
 
 DOCUMENT = '{"a":[1,2.0,"x"],"b":{"a":"é","n":5},"t":true,"z":null}'
 NO_KEY = "ERR could not perform this operation on a key that doesn't exist"
 
 
-def ask(client: BenchClient, request: str) -> Any:
+def ask(client: HarnessClient, request: str) -> Any:
     """Return the reply, or the text of an error as a str."""
     reply = client.ask(*request.split())
     return reply[1:-2].decode() if reply.startswith(b"-") else decode(reply)
 
 
 @pytest.fixture(autouse=True)
-def document(client: BenchClient) -> None:
+def document(client: HarnessClient) -> None:
     assert client.ask("JSON.SET", "k", "$", DOCUMENT) == b"+OK\r\n"
 
 
@@ -85,7 +85,7 @@ def document(client: BenchClient) -> None:
     ],
 )
 @pytest.mark.slow
-def test_a_request_that_changes_nothing(bench: ServerHarness, client: BenchClient, request_: str, reply: Any) -> None:
+def test_a_request_that_changes_nothing(bench: ServerHarness, client: HarnessClient, request_: str, reply: Any) -> None:
     changes = bench.server.keyspace.dirty
     assert ask(client, request_) == reply
     assert ask(client, "JSON.GET k") == DOCUMENT.encode()
@@ -115,7 +115,7 @@ CHANGES = [
 
 @pytest.mark.parametrize(("request_", "reply", "path", "result"), CHANGES)
 def test_a_change_is_signalled_and_keeps_the_expiry(
-    bench: ServerHarness, client: BenchClient, request_: str, reply: Any, path: str, result: str
+    bench: ServerHarness, client: HarnessClient, request_: str, reply: Any, path: str, result: str
 ) -> None:
     watcher, listener = bench.connect(), bench.connect()
     client.pipeline(("EXPIRE", "k", 1000), ("CONFIG", "SET", "notify-keyspace-events", "Kd"))
@@ -131,21 +131,21 @@ def test_a_change_is_signalled_and_keeps_the_expiry(
     assert watcher.pipeline(("MULTI",), ("EXEC",)) == b"+OK\r\n_\r\n"
 
 
-def test_the_root_is_replaced_with_its_expiry_and_deleted_with_its_key(client: BenchClient) -> None:
+def test_the_root_is_replaced_with_its_expiry_and_deleted_with_its_key(client: HarnessClient) -> None:
     client.pipeline(("EXPIRE", "k", 1000), ("JSON.SET", "k", ".", "1"))
     assert ask(client, "TTL k") > 0
     assert (ask(client, "JSON.FORGET k"), ask(client, "EXISTS k")) == (1, 0)
 
 
 @pytest.mark.parametrize(("text_", "path", "count"), [('{"a":1}', "a", 1), ("[1]", "$[0]", 1), (DOCUMENT, "$..*", 4)])
-def test_the_last_member_takes_the_key_with_it(client: BenchClient, text_: str, path: str, count: int) -> None:
+def test_the_last_member_takes_the_key_with_it(client: HarnessClient, text_: str, path: str, count: int) -> None:
     client.ask("JSON.SET", "k", "$", text_)
     assert (ask(client, f"JSON.DEL k {path}"), ask(client, "EXISTS k")) == (count, 0)
     client.ask("JSON.SET", "k", "$", "{}")
     assert (ask(client, "JSON.DEL k $.*"), ask(client, "EXISTS k")) == (0, 1)
 
 
-def test_an_emptied_key_leaves_its_index_its_expiry_and_its_watchers(client: BenchClient) -> None:
+def test_an_emptied_key_leaves_its_index_its_expiry_and_its_watchers(client: HarnessClient) -> None:
     ask(client, "FT.CREATE i ON JSON SCHEMA $.t AS t TAG")
     client.pipeline(("EXPIRE", "k", 100), ("WATCH", "k"))
     assert ask(client, "FT.SEARCH i * NOCONTENT") == [1, b"k"]
@@ -155,7 +155,7 @@ def test_an_emptied_key_leaves_its_index_its_expiry_and_its_watchers(client: Ben
     assert (ask(client, "JSON.SET k $ 1 NX"), ask(client, "TTL k")) == (b"OK", -1)
 
 
-def test_a_stream_can_use_an_emptied_key_or_set_it_anew(client: BenchClient) -> None:
+def test_a_stream_can_use_an_emptied_key_or_set_it_anew(client: HarnessClient) -> None:
     client.session.is_master_link = True
     client.pipeline(("JSON.DEL", "k", "$.*"), ("JSON.SET", "k", "$.kept", 1))
     client.pipeline(("JSON.SET", "j", "$", "[1]"), ("JSON.DEL", "j", "$[0]"), ("JSON.SET", "j", "$", "[2]", "NX"))
@@ -163,7 +163,7 @@ def test_a_stream_can_use_an_emptied_key_or_set_it_anew(client: BenchClient) -> 
     assert ask(client, "JSON.MGET k j .") == [b'{"kept":1}', b"[2]"]
 
 
-def test_one_path_twice_gives_an_object(client: BenchClient) -> None:
+def test_one_path_twice_gives_an_object(client: HarnessClient) -> None:
     assert [ask(client, f"JSON.GET k {path} {path}") for path in ("$.t", ".t")] == [b'{"$.t":[true]}', b'{".t":true}']
 
 
@@ -171,11 +171,11 @@ def test_one_path_twice_gives_an_object(client: BenchClient) -> None:
     ("encoding", "name"),
     [("cp1252", b"Windows-1252"), ("utf-16", b"UTF-16"), ("utf-16-be", b"UTF-16"), ("utf-8-sig", b"byte order mark")],
 )
-def test_a_refusal_names_the_encoding(client: BenchClient, encoding: str, name: bytes) -> None:
+def test_a_refusal_names_the_encoding(client: HarnessClient, encoding: str, name: bytes) -> None:
     assert name in client.ask("JSON.SET", "k", "$", DOCUMENT.encode(encoding))
 
 
-def test_a_key_of_another_type_stays(client: BenchClient) -> None:
+def test_a_key_of_another_type_stays(client: HarnessClient) -> None:
     client.ask("SET", "s", "1")
     assert ask(client, "JSON.SET s $ 2") == ask(client, "JSON.GET s") == "Existing key has wrong Redis type"
     assert ask(client, "JSON.MGET s .") == [None]
@@ -191,7 +191,7 @@ def test_a_key_of_another_type_stays(client: BenchClient) -> None:
         ("JSON.RESP k $['t','z','a']", b"*3\r\n+true\r\n_\r\n*4\r\n+[\r\n:1\r\n,2\r\n$1\r\nx\r\n"),
     ],
 )
-def test_replies_of_resp3(client: BenchClient, request_: str, reply: bytes) -> None:
+def test_replies_of_resp3(client: HarnessClient, request_: str, reply: bytes) -> None:
     client.ask("HELLO", 3)
     assert client.ask(*request_.split()) == reply
 
@@ -207,12 +207,12 @@ def test_replies_of_resp3(client: BenchClient, request_: str, reply: bytes) -> N
         (r'"\u00e9\/\u001F\ud83d\ude00\t"', r'"é/\u001f😀\t"'),
     ],
 )
-def test_text_is_stored_as_redis_writes_it(client: BenchClient, given: str, stored: str) -> None:
+def test_text_is_stored_as_redis_writes_it(client: HarnessClient, given: str, stored: str) -> None:
     client.ask("JSON.SET", "k", "$", given)
     assert ask(client, "JSON.GET k") == stored.encode()
 
 
-def test_depth_and_size_count_for_the_whole_document(client: BenchClient, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_depth_and_size_count_for_the_whole_document(client: HarnessClient, monkeypatch: pytest.MonkeyPatch) -> None:
     nested = "[" * 127 + "]" * 127
     assert ask(client, f"JSON.SET k $.t {nested}") == b"OK"
     for request in (f"JSON.SET k $.b.t {nested}", f"JSON.ARRAPPEND k a {nested}", f"JSON.MERGE k b.n {nested}"):
@@ -221,7 +221,7 @@ def test_depth_and_size_count_for_the_whole_document(client: BenchClient, monkey
     assert ask(client, f'JSON.SET k $.* "{"x" * 200}"') == text.TOO_LARGE.decode()
 
 
-def test_memory_follows_every_change(bench: ServerHarness, client: BenchClient) -> None:
+def test_memory_follows_every_change(bench: ServerHarness, client: HarnessClient) -> None:
     database = bench.server.keyspace.databases[0]
     client.ask("JSON.SET", "k", "$.long", json.dumps("x" * 5000))
     before = database.memory_bytes()
@@ -231,7 +231,7 @@ def test_memory_follows_every_change(bench: ServerHarness, client: BenchClient) 
     assert stored.memory_bytes(0) == sum(map(sys.getsizeof, (stored, stored.text, stored.size)))
 
 
-def test_a_change_in_a_large_document_costs_by_the_change(client: BenchClient) -> None:
+def test_a_change_in_a_large_document_costs_by_the_change(client: HarnessClient) -> None:
     client.ask("JSON.SET", "k", "$.long", json.dumps(["x" * 100] * 10_000))
     requests = [request.split() for request, *_ in CHANGES if "$" not in request and ".." not in request]
     requests += [["JSON.GET", "k", "$.long[5]"], ["JSON.SET", "k", "$.long[5]", "1"]]
@@ -266,7 +266,7 @@ def test_a_replica_has_the_same_documents() -> None:
         assert replica.call(*everything) == master.call(*everything)
 
 
-def test_a_replica_does_all_that_its_master_has_done(client: BenchClient, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_replica_does_all_that_its_master_has_done(client: HarnessClient, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cluster.documents.work.STEPS_MAX", 10)
     client.ask("JSON.SET", "k", "$", str([0] * 20))
     writes = [("JSON.SET", "k", "$[*]", 1), ("JSON.NUMINCRBY", "k", "$[*]", 1), ("JSON.DEL", "k", "$[1:]")]

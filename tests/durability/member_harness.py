@@ -17,7 +17,7 @@ from cluster.replication.state import Transfer
 from cluster.slots.ranges import SlotRange
 from tests.replication.fakes import World
 from tests.support.engines import node_id, of_kind
-from tests.support.rule_harness import RuleBench
+from tests.support.rule_harness import RuleHarness
 
 ME, A, B = map(node_id, "0ab")
 """A shard configuration takes only ids of hexadecimal digits."""
@@ -28,7 +28,7 @@ SLOTS = Slots((SlotRange(1, 1),))
 SHARD_CONFIG = ShardConfig(node_id("1"), (TERM, 1), "yes", (A, ME, B), SLOTS)
 
 
-class MemberBench(RuleBench):
+class MemberHarness(RuleHarness):
     """A replica of ``a`` beside ``b``. It has keys, and all data up to POSITION."""
 
     def __init__(self, shard_config: ShardConfig = SHARD_CONFIG) -> None:

@@ -21,7 +21,7 @@ from tests.durability.member_harness import (
     TERM,
     A,
     B,
-    MemberBench,
+    MemberHarness,
     note,
     notes,
 )
@@ -53,7 +53,7 @@ class FakeCommits:
         return self.followed_ms >= since_ms
 
 
-class Bench(MemberBench):
+class Harness(MemberHarness):
     """A member that misses its master, and knows the node ``e`` outside its shard."""
 
     def __init__(self, shard_config: ShardConfig = SHARD_CONFIG, *local_node: str) -> None:
@@ -88,7 +88,7 @@ class Bench(MemberBench):
 
 
 _FACTS: dict[str, Any] = {
-    "leads": Bench.lead,
+    "leads": Harness.lead,
     "resigned": lambda bench: setattr(bench.shard, "has_resigned", True),
     "unmarked": lambda bench: setattr(bench.shard, "position", (TERM, 0)),
     "uncommitted": lambda bench: setattr(bench.commits, "committed", 0),
@@ -100,7 +100,7 @@ _FACTS: dict[str, Any] = {
     "nowhere": lambda bench: setattr(bench.shard, "position", NOWHERE),
     "empty": lambda bench: bench.data.slots_with_keys.clear(),
     "foreign": lambda bench: setattr(bench.state, "has_foreign_data", True),
-    "loading": Bench.begin_load,
+    "loading": Harness.begin_load,
 }
 """The changes of a bench that the tables below name."""
 
@@ -120,11 +120,11 @@ def test_only_a_durable_child_that_has_never_had_a_second_member_is_unused(chang
     [("", POSITION), ("dropped", (0, 1)), ("dropped empty", NOWHERE), ("dropped foreign", NOWHERE)],
 )
 def test_a_child_names_only_the_position_whose_data_its_founder_has(local_node: str, origin: Position) -> None:
-    assert found(Bench(SHARD_CONFIG, *local_node.split()).shard, SLOTS).parents == ((PARENT_ID, origin),)
+    assert found(Harness(SHARD_CONFIG, *local_node.split()).shard, SLOTS).parents == ((PARENT_ID, origin),)
 
 
 def test_a_child_that_has_never_served_is_no_parent() -> None:
-    assert found(Bench(my_child(EARLIER)).shard, SLOTS).parents == ((PARENT_ID, EARLIER),)
+    assert found(Harness(my_child(EARLIER)).shard, SLOTS).parents == ((PARENT_ID, EARLIER),)
 
 
 @pytest.mark.parametrize(
@@ -139,7 +139,7 @@ def test_a_child_that_has_never_served_is_no_parent() -> None:
 def test_a_shard_that_begins_anew_with_the_same_slots_keeps_its_past(
     old: ShardConfig, slot: int, parent_ids: list[str], removed: tuple[str, ...]
 ) -> None:
-    shard = Bench(old._replace(removed=(B,)), "left").shard
+    shard = Harness(old._replace(removed=(B,)), "left").shard
 
     first = with_past(shard, UNRELATED._replace(slots=Slots((SlotRange(slot, slot),))))
 
@@ -163,7 +163,7 @@ def test_a_shard_that_begins_anew_with_the_same_slots_keeps_its_past(
 def test_no_election_sees_a_note_of_an_unknown_node_or_a_related_shard_or_on_a_stopped_node(
     local_node: str, message: ShardMessage, is_known: bool, is_done: bool
 ) -> None:
-    bench = Bench(SHARD_CONFIG, *local_node.split())
+    bench = Harness(SHARD_CONFIG, *local_node.split())
 
     assert bench.gets(message, is_known=is_known) is is_done
     assert bench.take() == []
@@ -176,7 +176,7 @@ def test_no_election_sees_a_note_of_an_unknown_node_or_a_related_shard_or_on_a_s
 def test_an_initiator_does_not_wait_for_a_member_that_has_left_or_leads_a_poorer_child(
     message: ShardMessage, is_outsider: bool
 ) -> None:
-    bench = Bench(SHARD_CONFIG._replace(members=(A, ME)))
+    bench = Harness(SHARD_CONFIG._replace(members=(A, ME)))
     bench.state.remove_node(bench.b)
     bench.state.remove_node(bench.e)
     bench.request_takeover()
@@ -202,16 +202,16 @@ def test_an_initiator_does_not_wait_for_a_member_that_has_left_or_leads_a_poorer
 def test_only_a_master_with_a_marker_calls_a_node_of_its_parent(
     local_node: str, is_known: bool, replies: list[Kind]
 ) -> None:
-    assert Bench(my_child(), *local_node.split()).replies_to_pre_vote(SHARD_CONFIG, is_known=is_known) == replies
+    assert Harness(my_child(), *local_node.split()).replies_to_pre_vote(SHARD_CONFIG, is_known=is_known) == replies
 
 
 @pytest.mark.parametrize(("local_node", "replies"), [("leads left", [Kind.NEWS]), ("left", [])])
 def test_only_the_master_of_an_ended_child_tells_a_node_of_the_parent(local_node: str, replies: list[Kind]) -> None:
-    assert Bench(my_child()._replace(mode="no"), *local_node.split()).replies_to_pre_vote(SHARD_CONFIG) == replies
+    assert Harness(my_child()._replace(mode="no"), *local_node.split()).replies_to_pre_vote(SHARD_CONFIG) == replies
 
 
 def test_a_master_that_has_only_left_a_child_does_not_say_that_it_has_ended() -> None:
-    assert Bench(my_child(), "leads", "left").replies_to_pre_vote(SHARD_CONFIG) == []
+    assert Harness(my_child(), "leads", "left").replies_to_pre_vote(SHARD_CONFIG) == []
 
 
 @pytest.mark.parametrize(
@@ -229,13 +229,13 @@ def test_a_forgotten_member_hears_of_its_committed_removal(
     shard_config: ShardConfig, local_node: str, is_known: bool, replies: list[Kind]
 ) -> None:
     assert (
-        Bench(shard_config, *local_node.split()).replies_to_pre_vote(SHARD_CONFIG, is_known=is_known, is_manual=True)
+        Harness(shard_config, *local_node.split()).replies_to_pre_vote(SHARD_CONFIG, is_known=is_known, is_manual=True)
         == replies
     )
 
 
 def test_a_master_proves_its_majority_with_a_marker_that_is_later_than_the_childs_first_pre_vote_and_recent() -> None:
-    bench = Bench(SHARD_CONFIG, "leads")
+    bench = Harness(SHARD_CONFIG, "leads")
     bench.commits.followed_ms = bench.now_ms - 1
     assert bench.replies_to_pre_vote(child()) == []
 
@@ -248,7 +248,7 @@ def test_a_master_proves_its_majority_with_a_marker_that_is_later_than_the_child
 
 @pytest.mark.parametrize("shard_config", [SHARD_CONFIG, UNRELATED])
 def test_only_a_child_gets_the_proof_of_a_majority(shard_config: ShardConfig) -> None:
-    bench = Bench(SHARD_CONFIG, "leads")
+    bench = Harness(SHARD_CONFIG, "leads")
     bench.commits.followed_ms = bench.now_ms
 
     assert bench.replies_to_pre_vote(shard_config) == []
@@ -268,14 +268,14 @@ def test_only_a_child_gets_the_proof_of_a_majority(shard_config: ShardConfig) ->
 def test_a_node_tells_an_initiator_that_it_is_an_outsider_only_if_it_has_none_of_the_shards_data(
     local_node: str, asker: ShardConfig, replies: list[Kind]
 ) -> None:
-    bench = Bench(SHARD_CONFIG, *local_node.split())
+    bench = Harness(SHARD_CONFIG, *local_node.split())
 
     assert bench.replies_to_pre_vote(asker, is_manual=True) == replies
     assert bench.replies_to_pre_vote(asker) == [], "only an ordered poll gets this answer"
 
 
 def test_only_a_pre_vote_gets_an_answer() -> None:
-    bench = Bench(my_child(), "leads")
+    bench = Harness(my_child(), "leads")
 
     bench.gets(note(Kind.NEWS))
 
@@ -304,7 +304,7 @@ def test_only_a_pre_vote_gets_an_answer() -> None:
 def test_a_node_of_the_parent_joins_a_child_only_without_a_master_and_without_more_data(
     local_node: str, message: ShardMessage, resolution: str
 ) -> None:
-    bench = Bench(SHARD_CONFIG, *local_node.split())
+    bench = Harness(SHARD_CONFIG, *local_node.split())
 
     is_done = bench.gets(message)
 
@@ -314,7 +314,7 @@ def test_a_node_of_the_parent_joins_a_child_only_without_a_master_and_without_mo
 
 
 def test_a_node_follows_its_own_master_into_a_child() -> None:
-    bench = Bench(SHARD_CONFIG, "led")
+    bench = Harness(SHARD_CONFIG, "led")
 
     bench.gets(note(Kind.LEAD, child(members=(A,))), bench.a)
 
@@ -322,7 +322,7 @@ def test_a_node_follows_its_own_master_into_a_child() -> None:
 
 
 def test_a_grandchild_has_served_even_with_one_member() -> None:
-    bench = Bench()
+    bench = Harness()
 
     bench.gets(note(Kind.LEAD, child()._replace(parents=((node_id("4"), LATER), (PARENT_ID, EARLIER)))))
 
@@ -330,7 +330,7 @@ def test_a_grandchild_has_served_even_with_one_member() -> None:
 
 
 def test_a_node_that_joins_an_ended_child_ends_its_durable_writes() -> None:
-    bench = Bench()
+    bench = Harness()
 
     assert bench.gets(note(Kind.NEWS, child()._replace(mode="no")))
 
@@ -344,7 +344,7 @@ def test_a_node_that_joins_an_ended_child_ends_its_durable_writes() -> None:
 def test_a_call_ends_the_order_to_take_over_unless_the_node_has_the_better_right(
     local_node: str, origin: Position, keeps_order: bool
 ) -> None:
-    bench = Bench(SHARD_CONFIG, *local_node.split())
+    bench = Harness(SHARD_CONFIG, *local_node.split())
     bench.request_takeover()
 
     bench.gets(note(Kind.LEAD, child(origin)))
@@ -353,7 +353,7 @@ def test_a_call_ends_the_order_to_take_over_unless_the_node_has_the_better_right
 
 
 def test_a_node_is_ahead_while_the_poorer_child_calls_and_logs_that_once() -> None:
-    bench = Bench()
+    bench = Harness()
     assert bench.lineage.status(0) == ""
 
     bench.gets(note(Kind.LEAD, child(EARLIER)))
@@ -378,7 +378,7 @@ def test_a_node_is_ahead_while_the_poorer_child_calls_and_logs_that_once() -> No
 def test_a_node_of_the_richer_sibling_stays_as_its_founder_or_with_a_master_and_keeps_its_keys_otherwise(
     founder: str, local_node: str, resolution: str
 ) -> None:
-    bench = Bench(my_child(LATER, (founder,)), *local_node.split())
+    bench = Harness(my_child(LATER, (founder,)), *local_node.split())
 
     bench.gets(note(Kind.LEAD, child()))
 
@@ -389,7 +389,7 @@ def test_a_node_of_the_richer_sibling_stays_as_its_founder_or_with_a_master_and_
 
 
 def test_a_child_asks_the_master_of_its_parent_for_a_proof() -> None:
-    bench = Bench(my_child(), "leads")
+    bench = Harness(my_child(), "leads")
 
     bench.gets(note(Kind.LEAD))
 
@@ -398,7 +398,7 @@ def test_a_child_asks_the_master_of_its_parent_for_a_proof() -> None:
 
 
 def test_a_child_that_has_served_stops_beside_a_parent_that_lives() -> None:
-    bench = Bench(my_child(members=(ME, B)), "leads")
+    bench = Harness(my_child(members=(ME, B)), "leads")
 
     bench.gets(note(Kind.LIVES))
 
@@ -410,7 +410,7 @@ def test_a_child_that_has_served_stops_beside_a_parent_that_lives() -> None:
 def test_an_unused_child_returns_to_its_parent_and_gives_no_second_vote_in_its_last_term(
     term: int, voted_for: str
 ) -> None:
-    bench, parent = Bench(my_child(), "leads"), SHARD_CONFIG._replace(position=(term, 1))
+    bench, parent = Harness(my_child(), "leads"), SHARD_CONFIG._replace(position=(term, 1))
 
     bench.gets(note(Kind.LIVES, parent, term=term))
 
@@ -432,7 +432,7 @@ def test_an_unused_child_returns_to_its_parent_and_gives_no_second_vote_in_its_l
     ],
 )
 def test_a_node_stops_when_it_hears_of_its_removal(local_node: str, shard_config: ShardConfig, resolution: str) -> None:
-    bench = Bench(SHARD_CONFIG, *local_node.split())
+    bench = Harness(SHARD_CONFIG, *local_node.split())
 
     assert bench.gets(note(Kind.REMOVED, shard_config))
     assert bench.resolution == resolution
@@ -453,14 +453,14 @@ def test_a_node_stops_when_it_hears_of_its_removal(local_node: str, shard_config
 def test_a_stopped_node_goes_on_at_the_call_of_its_shard_and_a_removed_one_at_the_end_too(
     fence_reason: str, message: ShardMessage, goes_on: bool
 ) -> None:
-    bench = Bench(SHARD_CONFIG, fence_reason)
+    bench = Harness(SHARD_CONFIG, fence_reason)
 
     assert bench.gets(message) is not goes_on
     assert bench.resolution == ("stays" if goes_on else fence_reason)
 
 
 def test_a_stopped_node_acts_again_only_for_another_reason_or_another_master() -> None:
-    bench, removal = Bench(), note(Kind.REMOVED, SHARD_CONFIG._replace(removed=(ME,)))
+    bench, removal = Harness(), note(Kind.REMOVED, SHARD_CONFIG._replace(removed=(ME,)))
     bench.gets(note(Kind.LEAD, child(EARLIER, (E, B))))
 
     bench.gets(removal)
@@ -474,7 +474,7 @@ def test_a_stopped_node_acts_again_only_for_another_reason_or_another_master() -
 
 @pytest.mark.parametrize(("local_node", "counts"), [("superseded", [2, 0, 2]), ("", [0, 0, 0])])
 def test_only_a_stopped_node_polls_its_members_at_intervals(local_node: str, counts: list[int]) -> None:
-    bench = Bench(SHARD_CONFIG, *local_node.split())
+    bench = Harness(SHARD_CONFIG, *local_node.split())
     bench.ctx.hooks.on_tick.append(bench.lineage.tick)
 
     assert [len(notes(bench.step(after_ms))) for after_ms in (0, POLL_MS - 1, 1)] == counts
@@ -490,12 +490,12 @@ def test_only_a_stopped_node_polls_its_members_at_intervals(local_node: str, cou
     ids=["a member", "removed", "superseded"],
 )
 def test_a_stopped_node_refuses_a_failover(local_node: str, is_takeover: bool, error: str) -> None:
-    assert Bench(SHARD_CONFIG, *local_node.split()).lineage.objection(is_takeover) == error
+    assert Harness(SHARD_CONFIG, *local_node.split()).lineage.objection(is_takeover) == error
 
 
 @pytest.mark.parametrize("other_part", ["calls", "has stopped calling", "has no link", "is forgotten"])
 def test_a_superseded_node_may_take_over_only_when_the_other_part_is_unresponsive(other_part: str) -> None:
-    bench = Bench()
+    bench = Harness()
     bench.gets(note(Kind.LEAD, child(EARLIER, (E, B))))
     bench.wait(2 * POLL_MS)
     match other_part:

@@ -11,13 +11,13 @@ from cluster.durability.takeover import ASK_MS, INQUIRY_MS, RECONNECT_MS, STALL_
 from cluster.gossip.effects import OpenLink
 from cluster.gossip.nodes import NodeFlags
 from cluster.gossip.wire.messages import MessageType
-from tests.durability.member_harness import EARLIER, LATER, POSITION, SHARD_CONFIG, TERM, MemberBench, note, notes
+from tests.durability.member_harness import EARLIER, LATER, POSITION, SHARD_CONFIG, TERM, MemberHarness, note, notes
 from tests.support.engines import logged, node_id, of_kind, receivers
 
 TICK_MS = 100
 
 
-class Initiator(MemberBench):
+class Initiator(MemberHarness):
     """A member that has got the order, and has asked the others."""
 
     def __init__(self, *arguments: Any) -> None:

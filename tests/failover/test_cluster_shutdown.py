@@ -17,7 +17,7 @@ from tests.support.engines import TIMEOUT_MS, EngineHarness, node_id, of_kind, s
 LEFT = (Files("1", is_current=True), Files("2"))
 
 
-class Bench(EngineHarness):
+class Harness(EngineHarness):
     """The masters a and c, the replica r of c, and the master b or this node in its place. Else this node follows c."""
 
     def __init__(self, *, is_master: bool = False) -> None:
@@ -62,7 +62,7 @@ class Bench(EngineHarness):
 
 @pytest.mark.parametrize(("witnesses", "is_elected"), [("ab", True), ("a", False), ("ar", False)])
 def test_a_replica_that_was_in_sync_requests_votes_if_most_masters_vouch(witnesses: str, is_elected: bool) -> None:
-    bench = Bench()
+    bench = Harness()
     bench.stop_and_start()
 
     bench.vouch(witnesses)
@@ -83,7 +83,7 @@ def test_a_replica_that_was_in_sync_requests_votes_if_most_masters_vouch(witness
     ],
 )
 def test_only_a_replica_in_sync_has_a_proof(local_node: dict[str, Any], offset: int, has_proof: bool) -> None:
-    bench = Bench()
+    bench = Harness()
     bench.find("c").repl_offset = offset
     for name, value in local_node.items():
         setattr(bench.data, name, value)
@@ -95,7 +95,7 @@ def test_only_a_replica_in_sync_has_a_proof(local_node: dict[str, Any], offset: 
 
 @pytest.mark.parametrize("flaw", [{}, {"repl_offset": 1}, {"waits_to_stop": False}, {"is_stopping": False}])
 def test_after_a_signal_the_proof_needs_the_last_offset_of_the_master(flaw: dict[str, Any]) -> None:
-    bench = Bench()
+    bench = Harness()
     bench.myself.waits_to_stop = True
     for name, value in ({"waits_to_stop": True, "is_stopping": True} | flaw).items():
         setattr(bench.find("c"), name, value)
@@ -106,7 +106,7 @@ def test_after_a_signal_the_proof_needs_the_last_offset_of_the_master(flaw: dict
 
 
 def test_a_member_of_a_durable_shard_has_no_proof() -> None:
-    bench = Bench()
+    bench = Harness()
     bench.state.durable_members = (node_id("c"),)
 
     bench.stop()
@@ -116,7 +116,7 @@ def test_a_member_of_a_durable_shard_has_no_proof() -> None:
 
 @pytest.mark.parametrize(("is_whole", "loaded"), [(False, "1"), (True, "2"), (True, "3")])
 def test_a_single_stop_or_other_files_prove_nothing(is_whole: bool, loaded: str) -> None:
-    bench = Bench()
+    bench = Harness()
 
     bench.stop_and_start(is_whole=is_whole, loaded=loaded)
 
@@ -124,7 +124,7 @@ def test_a_single_stop_or_other_files_prove_nothing(is_whole: bool, loaded: str)
 
 
 def test_the_proof_outlasts_a_restart_but_not_a_word_of_the_master() -> None:
-    bench = Bench()
+    bench = Harness()
     bench.stop_and_start()
     bench.stop_and_start(is_whole=False)
     assert bench.vouch()
@@ -137,7 +137,7 @@ def test_the_proof_outlasts_a_restart_but_not_a_word_of_the_master() -> None:
 
 @pytest.mark.parametrize("was_empty", [True, False])
 def test_the_proof_holds_for_the_loaded_data_only_even_if_that_has_no_key(was_empty: bool) -> None:
-    bench = Bench()
+    bench = Harness()
     if was_empty:
         bench.data.slots_with_keys = set()
     bench.stop_and_start()
@@ -149,7 +149,7 @@ def test_the_proof_holds_for_the_loaded_data_only_even_if_that_has_no_key(was_em
 
 
 def test_only_a_recent_message_with_the_flag_vouches() -> None:
-    bench = Bench()
+    bench = Harness()
     bench.stop_and_start()
     assert bench.vouch()
 
@@ -161,7 +161,7 @@ def test_only_a_recent_message_with_the_flag_vouches() -> None:
 
 @pytest.mark.parametrize("held_ms", [HELD_MS - 2, HELD_MS])
 def test_a_master_that_loads_its_data_is_not_replaced(held_ms: int) -> None:
-    bench = Bench()
+    bench = Harness()
     bench.stop_and_start()
     bench.link_to(bench.find("c")).is_accepted = True
     bench.now_ms += held_ms
@@ -173,7 +173,7 @@ def test_a_master_that_loads_its_data_is_not_replaced(held_ms: int) -> None:
 
 
 def test_a_master_vouches_until_it_hears_the_missing_one_and_saves_that() -> None:
-    bench = Bench(is_master=True)
+    bench = Harness(is_master=True)
     bench.peer("s", of=bench.find("a"))
     bench.peer("t", of=bench.myself)
     bench.stop_and_start()
@@ -189,7 +189,7 @@ def test_a_master_vouches_until_it_hears_the_missing_one_and_saves_that() -> Non
 
 
 def test_a_replica_is_no_witness() -> None:
-    bench = Bench()
+    bench = Harness()
 
     bench.stop_and_start()
 
@@ -197,7 +197,7 @@ def test_a_replica_is_no_witness() -> None:
 
 
 def test_a_witness_that_has_lost_its_slots_does_not_vouch() -> None:
-    bench = Bench(is_master=True)
+    bench = Harness(is_master=True)
     bench.stop_and_start()
 
     bench.myself.slot_count = 0
@@ -206,7 +206,7 @@ def test_a_witness_that_has_lost_its_slots_does_not_vouch() -> None:
 
 
 def test_a_second_cluster_shutdown_ends_the_proof() -> None:
-    bench = Bench()
+    bench = Harness()
     bench.stop_and_start()
 
     bench.stop_and_start()
@@ -225,7 +225,7 @@ def test_a_second_cluster_shutdown_ends_the_proof() -> None:
     ],
 )
 def test_a_master_notes_only_ordinary_replicas_that_ran_with_their_masters(letter: str, name: str, value: Any) -> None:
-    bench = Bench(is_master=True)
+    bench = Harness(is_master=True)
     setattr(bench.find(letter), name, value)
 
     bench.stop()
@@ -234,7 +234,7 @@ def test_a_master_notes_only_ordinary_replicas_that_ran_with_their_masters(lette
 
 
 def test_a_single_stop_leaves_no_record_and_a_word_of_the_master_then_costs_no_save() -> None:
-    bench = Bench()
+    bench = Harness()
 
     bench.stop(is_whole=False)
 
@@ -244,7 +244,7 @@ def test_a_single_stop_leaves_no_record_and_a_word_of_the_master_then_costs_no_s
 
 
 def test_a_master_has_no_proof_although_it_once_was_in_sync() -> None:
-    bench = Bench(is_master=True)
+    bench = Harness(is_master=True)
     bench.data.is_synchronised = True
 
     bench.stop()
@@ -253,7 +253,7 @@ def test_a_master_has_no_proof_although_it_once_was_in_sync() -> None:
 
 
 def test_a_replica_that_has_forgotten_its_master_has_no_witnesses() -> None:
-    bench = Bench()
+    bench = Harness()
     bench.stop_and_start()
     bench.state.remove_replica(bench.myself)
 
@@ -262,7 +262,7 @@ def test_a_replica_that_has_forgotten_its_master_has_no_witnesses() -> None:
 
 @pytest.mark.parametrize("change", ["removed", "promoted", "without address"])
 def test_no_master_vouches_for_a_node_that_has_left(change: str) -> None:
-    bench = Bench(is_master=True)
+    bench = Harness(is_master=True)
     bench.stop_and_start()
     replica = bench.find("r")
     if change == "removed":
@@ -279,7 +279,7 @@ def test_no_master_vouches_for_a_node_that_has_left(change: str) -> None:
 
 
 def test_a_master_that_stops_alone_notes_no_replica() -> None:
-    bench = Bench(is_master=True)
+    bench = Harness(is_master=True)
 
     bench.stop(is_whole=False)
 

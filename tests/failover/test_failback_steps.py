@@ -13,14 +13,14 @@ from cluster.gossip.outgoing import short_id
 from cluster.gossip.state import NOTHING_TO_DO, Backup, Todo
 from cluster.gossip.wire.messages import MessageType
 from tests.support.engines import MY_ID, TIMEOUT_MS, logged, node_id, of_kind
-from tests.support.rule_harness import RuleBench
+from tests.support.rule_harness import RuleHarness
 
 LEFT, OTHER = Files("aa", "a1", is_current=True), Files("bb", "b1")
 LONG_AGO = "1,aa"
 """The record of a stop that has left the files LEFT."""
 
 
-class Bench(RuleBench):
+class Harness(RuleHarness):
     """A node with keys: a master with the replicas ``a`` and ``b``, or a replica of ``a`` beside ``b``."""
 
     def __init__(self, *, is_master: bool = False, failback_master_id: str = "", stop_record: str = "") -> None:
@@ -46,8 +46,8 @@ class Bench(RuleBench):
         self.a.repl_offset_ms = self.a.answered_link_created_ms = self.now_ms
 
 
-def with_backup(backup: Backup, *, is_master: bool = False) -> Bench:
-    bench = Bench(is_master=is_master)
+def with_backup(backup: Backup, *, is_master: bool = False) -> Harness:
+    bench = Harness(is_master=is_master)
     bench.role.note_start(OTHER)
     bench.state.backup = backup
     return bench
@@ -63,7 +63,7 @@ def with_backup(backup: Backup, *, is_master: bool = False) -> Bench:
 def test_only_an_ordinary_master_that_has_passed_its_role_on_lends_it_and_records_its_files(
     was_master: bool, is_master: bool, is_durable: bool, lends: bool
 ) -> None:
-    bench = Bench(is_master=is_master)
+    bench = Harness(is_master=is_master)
     bench.state.durable_members = (MY_ID,) if is_durable else ()
 
     bench.role.note_stop([LEFT], was_master=was_master)
@@ -73,7 +73,7 @@ def test_only_an_ordinary_master_that_has_passed_its_role_on_lends_it_and_record
 
 
 def test_a_successor_that_stops_leaves_the_failback_window_with_the_first_failback_master() -> None:
-    bench = Bench(failback_master_id=node_id("b"))
+    bench = Harness(failback_master_id=node_id("b"))
 
     bench.role.note_stop([LEFT], was_master=True)
 
@@ -82,7 +82,7 @@ def test_a_successor_that_stops_leaves_the_failback_window_with_the_first_failba
 
 @pytest.mark.parametrize(("backup", "lacks_data"), [(Backup.SURE, False), (Backup.NONE, True)])
 def test_a_stop_does_not_record_a_backup_or_lost_data_as_the_nodes_own_files(backup: Backup, lacks_data: bool) -> None:
-    bench = Bench(failback_master_id=MY_ID, stop_record=LONG_AGO)
+    bench = Harness(failback_master_id=MY_ID, stop_record=LONG_AGO)
     bench.state.backup, bench.state.lacks_data = backup, lacks_data
 
     bench.role.note_stop([OTHER], was_master=False)
@@ -105,7 +105,7 @@ def test_a_stop_does_not_record_a_backup_or_lost_data_as_the_nodes_own_files(bac
 def test_other_files_are_surely_a_backup_only_on_a_replaced_failback_master_that_has_recorded_its_own(
     is_master: bool, failback_master_id: str, stop_record: str, backup: Backup
 ) -> None:
-    bench = Bench(is_master=is_master, failback_master_id=failback_master_id, stop_record=stop_record)
+    bench = Harness(is_master=is_master, failback_master_id=failback_master_id, stop_record=stop_record)
 
     bench.role.note_start(OTHER)
 
@@ -118,7 +118,7 @@ def test_other_files_are_surely_a_backup_only_on_a_replaced_failback_master_that
 def test_only_a_failback_master_with_keys_saves_a_copied_directory(
     failback_master_id: str, slots: set[int], is_saved: bool
 ) -> None:
-    bench = Bench(failback_master_id=failback_master_id, stop_record=LONG_AGO)
+    bench = Harness(failback_master_id=failback_master_id, stop_record=LONG_AGO)
     bench.data.slots_with_keys = slots
 
     bench.role.note_start(attrs.evolve(LEFT, is_copy=True))
@@ -128,7 +128,7 @@ def test_only_a_failback_master_with_keys_saves_a_copied_directory(
 
 @pytest.mark.parametrize("lacks", ["nothing", "keys", "the role", "slots", "replicas"])
 def test_only_a_master_with_keys_that_can_have_been_replaced_may_have_a_backup(lacks: str) -> None:
-    bench = Bench(is_master=True)
+    bench = Harness(is_master=True)
     match lacks:
         case "keys":
             bench.data.slots_with_keys = set()
@@ -157,7 +157,7 @@ def test_only_a_master_with_keys_that_can_have_been_replaced_may_have_a_backup(l
 def test_the_failback_master_may_have_newer_data_than_a_successor_with_an_outdated_snapshot(
     stop_record: str, loaded: Files, rivals: str
 ) -> None:
-    bench = Bench(is_master=True, failback_master_id=node_id("a"), stop_record=stop_record)
+    bench = Harness(is_master=True, failback_master_id=node_id("a"), stop_record=stop_record)
 
     assert bench.role.note_start(loaded) == list(map(bench.find, rivals))
     assert (bench.state.failback_master_id, bench.state.stop_record) == (node_id("a"), ""), (
@@ -177,14 +177,14 @@ def test_the_failback_master_may_have_newer_data_than_a_successor_with_an_outdat
 def test_each_replica_may_have_newer_data_than_a_leftover_that_the_master_does_not_keep_up(
     loaded: Files, persistence_level: int, rivals: str
 ) -> None:
-    bench = Bench(is_master=True)
+    bench = Harness(is_master=True)
     bench.myself.persistence_level = persistence_level
 
     assert bench.role.note_start(loaded) == list(map(bench.find, rivals))
 
 
 def test_without_a_failback_window_neither_a_start_nor_a_tick_writes_nodes_conf() -> None:
-    bench = Bench()
+    bench = Harness()
 
     bench.role.note_start(OTHER)
     bench.step()
@@ -208,7 +208,7 @@ def test_without_a_failback_window_neither_a_start_nor_a_tick_writes_nodes_conf(
 def test_a_failback_window_begins_only_if_the_shards_master_becomes_a_replica_during_its_stop(
     sender: str, messages: list[str], lends: bool
 ) -> None:
-    bench = Bench()
+    bench = Harness()
     bench.peer("x", slots=[2])
 
     for text in messages:
@@ -219,7 +219,7 @@ def test_a_failback_window_begins_only_if_the_shards_master_becomes_a_replica_du
 
 
 def test_the_successor_notes_the_failback_window_only_when_the_failback_master_has_saved_its_new_role() -> None:
-    bench = Bench()
+    bench = Harness()
     bench.says(bench.a, stops=True, is_replica=False)
     bench.state.turn_into_master(bench.myself)
 
@@ -233,7 +233,7 @@ def test_the_successor_notes_the_failback_window_only_when_the_failback_master_h
 def test_no_failback_window_begins_during_another_one_or_in_a_durable_shard(
     failback_master_id: str, members: tuple[str, ...]
 ) -> None:
-    bench = Bench(failback_master_id=failback_master_id)
+    bench = Harness(failback_master_id=failback_master_id)
     bench.state.durable_members = members
 
     bench.says(bench.a, stops=True, is_replica=False)
@@ -248,7 +248,7 @@ def test_no_failback_window_begins_during_another_one_or_in_a_durable_shard(
 def test_the_lenders_return_ends_the_failback_window_unless_the_successor_lacks_data(
     sender: str, lacks_data: bool, ends: bool
 ) -> None:
-    bench = Bench(is_master=True, failback_master_id=node_id("a"))
+    bench = Harness(is_master=True, failback_master_id=node_id("a"))
     bench.state.lacks_data = lacks_data
 
     bench.says(bench.find(sender), stops=False, is_replica=True)
@@ -262,7 +262,7 @@ def test_the_lenders_return_ends_the_failback_window_unless_the_successor_lacks_
 def test_a_failback_window_ends_when_the_failback_master_is_forgotten_or_the_shard_becomes_durable(
     failback_master: str, members: tuple[str, ...], ends: bool
 ) -> None:
-    bench = Bench(failback_master_id=node_id(failback_master))
+    bench = Harness(failback_master_id=node_id(failback_master))
     bench.state.durable_members = members
 
     bench.step()

@@ -13,14 +13,14 @@ from cluster.gossip.nodes import NO_CONDITION, Condition, Node, NodeFlags
 from cluster.gossip.state import Todo
 from cluster.gossip.wire.messages import MessageType
 from tests.support.engines import MY_ID, logged, of_kind, receivers, sent
-from tests.support.rule_harness import RuleBench
+from tests.support.rule_harness import RuleHarness
 
 NODE_TIMEOUT_MS = 5000
 LOADED = 40
 """The offset of the master's files."""
 
 
-class Bench(RuleBench):
+class Harness(RuleHarness):
     """The only master of a cluster, before its start. Its replicas have not spoken yet."""
 
     def __init__(self, replicas: str = "r") -> None:
@@ -63,7 +63,7 @@ class Bench(RuleBench):
 
 @pytest.mark.parametrize("was_emptied", [False, True])
 def test_an_append_only_file_yields_to_later_writes_only_if_it_was_emptied(was_emptied: bool) -> None:
-    bench = Bench()
+    bench = Harness()
     bench.start(Files(has_writes=True, was_emptied=was_emptied))
     bench.reports("r")
 
@@ -72,14 +72,14 @@ def test_an_append_only_file_yields_to_later_writes_only_if_it_was_emptied(was_e
 
 @pytest.mark.parametrize(("rivals", "offset", "waits"), [("r", LOADED, True), ("r", 0, False), ("", LOADED, False)])
 def test_a_snapshot_with_keys_yields_only_with_a_rival_and_an_offset(rivals: str, offset: int, waits: bool) -> None:
-    bench = Bench()
+    bench = Harness()
     bench.start_with_keys(rivals=rivals, offset=offset)
 
     assert bench.state.lacks_data is waits
 
 
 def test_a_master_without_keys_yields_to_any_replica_and_not_only_to_its_rivals() -> None:
-    bench = Bench("rs")
+    bench = Harness("rs")
     bench.data.offset = LOADED
     bench.start(rivals="r")
     bench.reports("r", has_keys=False)
@@ -95,7 +95,7 @@ def test_a_master_without_keys_yields_to_any_replica_and_not_only_to_its_rivals(
 def test_a_rival_without_an_offset_wins_only_against_a_snapshot_that_stands_for_a_lost_log(
     loaded: Files, waits: bool
 ) -> None:
-    bench = Bench()
+    bench = Harness()
     bench.start_with_keys(loaded)
     bench.reports("r", 0)
 
@@ -104,7 +104,7 @@ def test_a_rival_without_an_offset_wins_only_against_a_snapshot_that_stands_for_
 
 @pytest.mark.parametrize("change", ["a flush", "a write"])
 def test_a_change_by_a_client_ends_the_wait_for_a_rival(change: str) -> None:
-    bench = Bench()
+    bench = Harness()
     bench.start_with_keys()
     assert bench.waits()
 
@@ -116,7 +116,7 @@ def test_a_change_by_a_client_ends_the_wait_for_a_rival(change: str) -> None:
 
 @pytest.mark.parametrize("change", ["is replaced", "has no slots", "is durable"])
 def test_only_the_master_of_an_ordinary_shard_with_slots_waits(change: str) -> None:
-    bench = Bench()
+    bench = Harness()
     bench.start()
     assert bench.waits()
 
@@ -132,7 +132,7 @@ def test_only_the_master_of_an_ordinary_shard_with_slots_waits(change: str) -> N
 
 
 def test_a_wait_that_has_ended_does_not_begin_again() -> None:
-    bench = Bench()
+    bench = Harness()
     bench.start()
     bench.reports("r", has_keys=False)
     assert not bench.waits()
@@ -146,7 +146,7 @@ def test_a_wait_that_has_ended_does_not_begin_again() -> None:
 
 
 def test_a_replica_of_an_old_build_that_says_that_it_has_no_data_is_not_awaited() -> None:
-    bench = Bench()
+    bench = Harness()
     bench.start()
     replica = bench.reports("r")
     replica.persistence_level, replica.has_no_data = persistence_levels.UNKNOWN, True
@@ -158,7 +158,7 @@ def test_a_replica_of_an_old_build_that_says_that_it_has_no_data_is_not_awaited(
 def test_a_replica_that_refuses_the_commands_counts_as_empty_only_without_an_offset(
     has_keys: bool | None, offset: int, waits: bool
 ) -> None:
-    bench = Bench()
+    bench = Harness()
     bench.start()
     replica = bench.reports("r", offset)
     replica.persistence_level = persistence_levels.UNKNOWN
@@ -169,7 +169,7 @@ def test_a_replica_that_refuses_the_commands_counts_as_empty_only_without_an_off
 
 
 def test_a_master_that_serves_does_not_declare_itself_failed_after_a_late_refusal() -> None:
-    bench = Bench()
+    bench = Harness()
     bench.start_with_keys(rivals="")
 
     bench.rule.note_answer(bench.reports("r"), has_keys=None)
@@ -181,7 +181,7 @@ def test_a_master_that_serves_does_not_declare_itself_failed_after_a_late_refusa
 
 
 def test_a_former_master_is_awaited_before_its_answer_and_for_a_while_after_it() -> None:
-    bench = Bench("")
+    bench = Harness("")
     former = bench.former_master()
     bench.start()
     assert bench.waits(FOLLOW_MS)
@@ -194,7 +194,7 @@ def test_a_former_master_is_awaited_before_its_answer_and_for_a_while_after_it()
 
 @pytest.mark.parametrize("change", ["follows another master", "gets a slot", "is forgotten"])
 def test_a_former_master_that_cannot_follow_is_not_awaited(change: str) -> None:
-    bench = Bench("")
+    bench = Harness("")
     former = bench.former_master()
     bench.start()
 
@@ -210,7 +210,7 @@ def test_a_former_master_that_cannot_follow_is_not_awaited(change: str) -> None:
 
 
 def test_a_master_with_keys_waits_for_no_former_master() -> None:
-    bench = Bench()
+    bench = Harness()
     bench.former_master()
     bench.start_with_keys()
     bench.reports("r", LOADED)
@@ -219,7 +219,7 @@ def test_a_master_with_keys_waits_for_no_former_master() -> None:
 
 
 def test_only_a_master_of_this_shard_that_had_no_slots_at_the_start_is_a_former_master() -> None:
-    bench = Bench()
+    bench = Harness()
     bench.peer("x")
     bench.state.assign_slot(2, bench.former_master())
     bench.start()
@@ -231,7 +231,7 @@ def test_only_a_master_of_this_shard_that_had_no_slots_at_the_start_is_a_former_
 
 
 def test_a_master_that_imports_its_first_slot_does_not_wait_for_itself() -> None:
-    bench = Bench("")
+    bench = Harness("")
     bench.state.set_importing(1, bench.peer("x", slots=[1]))
 
     bench.start()
@@ -246,7 +246,7 @@ def test_a_master_that_imports_its_first_slot_does_not_wait_for_itself() -> None
 def test_a_failed_replica_gets_the_delay_of_a_start_and_a_node_timeout_once_it_has_spoken(
     has_spoken: bool, waits_longer: bool
 ) -> None:
-    bench = Bench()
+    bench = Harness()
     bench.find("r").flags |= NodeFlags.FAIL
     bench.start()
     bench.find("r").data_received_ms = bench.now_ms if has_spoken else 0
@@ -257,7 +257,7 @@ def test_a_failed_replica_gets_the_delay_of_a_start_and_a_node_timeout_once_it_h
 
 @pytest.mark.parametrize("has_failed", [False, True])
 def test_a_trusted_master_does_not_wait_for_an_unresponsive_replica(has_failed: bool) -> None:
-    bench = Bench()
+    bench = Harness()
     bench.find("r").set_flag(NodeFlags.FAIL, has_failed)
     bench.start()
 
@@ -267,7 +267,7 @@ def test_a_trusted_master_does_not_wait_for_an_unresponsive_replica(has_failed: 
 
 
 def test_the_master_warns_once_when_it_gives_a_replica_up() -> None:
-    bench = Bench()
+    bench = Harness()
     bench.start()
 
     steps = [bench.step(after_ms) for after_ms in (NODE_TIMEOUT_MS, 1, 1)]
@@ -276,7 +276,7 @@ def test_the_master_warns_once_when_it_gives_a_replica_up() -> None:
 
 
 def test_a_step_without_a_change_neither_repeats_the_refusal_nor_evaluates_the_health() -> None:
-    bench = Bench()
+    bench = Harness()
     bench.start()
     assert of_kind(bench.take(), RefuseReplicas)
     bench.state.todo = Todo.UPDATE_STATE
@@ -289,7 +289,7 @@ def test_a_step_without_a_change_neither_repeats_the_refusal_nor_evaluates_the_h
 
 
 def test_a_replica_without_a_link_delays_the_order_only_for_the_hearing() -> None:
-    bench = Bench("rs")
+    bench = Harness("rs")
     bench.start()
     bench.reports("r", LOADED)
     bench.reports("s", LOADED + 1).link = None
@@ -299,7 +299,7 @@ def test_a_replica_without_a_link_delays_the_order_only_for_the_hearing() -> Non
 
 
 def test_a_replica_that_may_be_elected_comes_before_one_with_more_data() -> None:
-    bench = Bench("rs")
+    bench = Harness("rs")
     bench.start()
     bench.reports("r", LOADED + 1).flags |= NodeFlags.NOFAILOVER
     bench.reports("s", LOADED)
@@ -308,7 +308,7 @@ def test_a_replica_that_may_be_elected_comes_before_one_with_more_data() -> None
 
 
 def test_the_order_waits_until_the_votes_of_a_majority_can_arrive() -> None:
-    bench = Bench()
+    bench = Harness()
     voter = bench.peer("x", slots=[2])
     bench.start()
     bench.reports("r")
@@ -320,7 +320,7 @@ def test_the_order_waits_until_the_votes_of_a_majority_can_arrive() -> None:
 
 
 def test_an_order_gets_its_time_and_only_the_first_one_to_a_replica_is_logged() -> None:
-    bench = Bench()
+    bench = Harness()
     bench.start()
     bench.reports("r")
 

@@ -25,7 +25,7 @@ from tests.support.engines import MY_ID, EngineHarness, logged, node_id, sent, t
 LIMIT_S = 60
 
 
-class Bench(EngineHarness):
+class Harness(EngineHarness):
     """This node with its ``partners``, and the masters a and b. The first partner is the master of a replica."""
 
     def __init__(self, partners: str, *, is_master: bool = True, is_durable: bool = False) -> None:
@@ -57,7 +57,7 @@ class Bench(EngineHarness):
 
 
 def test_a_node_announces_its_wait_and_listens_first() -> None:
-    bench = Bench("r")
+    bench = Harness("r")
     bench.now_ms -= 1
 
     assert bench.reason() == LISTENING
@@ -92,7 +92,7 @@ def test_only_a_member_whose_data_outlasts_a_kill_waits_by_default(
 
 @pytest.mark.parametrize(("away", "stopping", "reason"), [("", "", ""), ("r", "", LISTENING), ("r", "ab", "")])
 def test_by_default_a_node_listens_only_while_its_shard_needs_it(away: str, stopping: str, reason: str) -> None:
-    bench = Bench("r")
+    bench = Harness("r")
     bench.engine.context.settings.cluster_stop_wait = -1
     bench.now_ms -= 1
     bench.change(away, link=None)
@@ -114,7 +114,7 @@ def test_by_default_a_node_listens_only_while_its_shard_needs_it(away: str, stop
     ],
 )
 def test_a_master_stays_unless_one_replica_can_carry_the_shard(flaw: dict[str, Any]) -> None:
-    bench = Bench("rs")
+    bench = Harness("rs")
 
     bench.change("r", **flaw)
     assert bench.reason() == ""
@@ -123,7 +123,7 @@ def test_a_master_stays_unless_one_replica_can_carry_the_shard(flaw: dict[str, A
 
 
 def test_a_master_stays_while_no_replica_receives_its_stream() -> None:
-    bench = Bench("r")
+    bench = Harness("r")
     bench.data.acknowledgements_ms = ()
 
     assert bench.reason() == LAST_COPY
@@ -139,7 +139,7 @@ def test_a_master_stays_while_no_replica_receives_its_stream() -> None:
     ],
 )
 def test_a_replica_goes_before_its_master_but_does_not_follow_it(change: dict[str, Any], reason: str) -> None:
-    bench = Bench("c", is_master=False)
+    bench = Harness("c", is_master=False)
     bench.change("c", **change)
 
     assert bench.reason() == reason
@@ -159,7 +159,7 @@ def test_a_replica_goes_before_its_master_but_does_not_follow_it(change: dict[st
     ],
 )
 def test_a_durable_member_stays_if_that_keeps_a_majority(partners: str, away: str, waiting: str, reason: str) -> None:
-    bench = Bench(partners, is_master=False, is_durable=True)
+    bench = Harness(partners, is_master=False, is_durable=True)
     bench.change(away, link=None)
     bench.change(waiting, waits_to_stop=True)
 
@@ -168,14 +168,14 @@ def test_a_durable_member_stays_if_that_keeps_a_majority(partners: str, away: st
 
 @pytest.mark.parametrize(("away", "reason"), [("", ""), ("a", LAST_MASTERS), ("ab", "")])
 def test_a_master_that_never_has_a_replica_stays_only_for_the_majority(away: str, reason: str) -> None:
-    bench = Bench("")
+    bench = Harness("")
     bench.change(away, link=None)
 
     assert bench.reason() == reason
 
 
 def test_the_wait_ends_at_its_limit() -> None:
-    bench = Bench("r")
+    bench = Harness("r")
     bench.change("r", link=None)
     bench.now_ms += LIMIT_S * 1000 - HEARING_MS - 1
 
@@ -186,7 +186,7 @@ def test_the_wait_ends_at_its_limit() -> None:
 
 
 def test_in_a_cluster_shutdown_a_master_goes_at_once_and_keeps_its_flag() -> None:
-    bench = Bench("r")
+    bench = Harness("r")
     bench.change("r", link=None)
     bench.change("a", is_stopping=True)
     assert bench.reason() == LAST_COPY
@@ -197,7 +197,7 @@ def test_in_a_cluster_shutdown_a_master_goes_at_once_and_keeps_its_flag() -> Non
 
 
 def test_in_a_cluster_shutdown_a_replica_waits_for_the_last_write() -> None:
-    bench = Bench("c", is_master=False)
+    bench = Harness("c", is_master=False)
     bench.change("abc", waits_to_stop=True)
     assert bench.reason() == MASTER_FIRST
 

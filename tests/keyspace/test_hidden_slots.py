@@ -20,9 +20,9 @@ from cluster.keyspace.slot_sizes import SAMPLES
 from cluster.slots.hashing import SLOT_COUNT, key_slot
 from cluster.slots.migration_context import Size
 from tests.support.examples import examples
-from tests.support.fake_clock import UNIX_START_MS, StillTime
+from tests.support.fake_clock import UNIX_START_MS, FakeClock
 from tests.support.servers import parse_info
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import Argument, decode
 
 NOW_MS = UNIX_START_MS
@@ -50,12 +50,12 @@ def sweep(keyspace: Keyspace) -> None:
     assert not is_due_before(keyspace, keyspace.now_ms)
 
 
-def ask(client: BenchClient, *request: Argument) -> Any:
+def ask(client: HarnessClient, *request: Argument) -> Any:
     return decode(client.ask(*request))
 
 
 @pytest.fixture
-def bench(still_time: StillTime) -> Iterator[ServerHarness]:
+def bench(still_time: FakeClock) -> Iterator[ServerHarness]:
     with ServerHarness(cluster_enabled=True, compatible_with="valkey-9.1") as harness:
         yield harness
 

@@ -13,7 +13,7 @@ from cluster import clock
 from cluster.keyspace.expiry_policy import ExpiryPolicy
 from cluster.keyspace.reclaim import RECLAIMER
 from cluster.node.cron import Cron
-from tests.support.fake_clock import StillTime
+from tests.support.fake_clock import FakeClock
 from tests.support.sessions import ServerHarness
 
 pytestmark = pytest.mark.usefixtures("own_reclaimer")
@@ -92,7 +92,7 @@ def test_expired_keys_go_without_anybody_asking_each_replicated_by_itself(bench:
 
 @pytest.mark.parametrize("is_lazy", [False, True])
 def test_what_a_large_value_leaves_is_freed_at_once_or_later(
-    bench: ServerHarness, still_time: StillTime, is_lazy: bool
+    bench: ServerHarness, still_time: FakeClock, is_lazy: bool
 ) -> None:
     client = bench.connect()
     client.ask("CONFIG", "SET", "lazyfree-lazy-expire", "yes" if is_lazy else "no")
@@ -109,7 +109,7 @@ def test_what_a_large_value_leaves_is_freed_at_once_or_later(
 
 
 def test_a_large_value_is_freed_in_slices_before_its_key_goes(
-    bench: ServerHarness, still_time: StillTime, monkeypatch: pytest.MonkeyPatch
+    bench: ServerHarness, still_time: FakeClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The latency monitor reports all slices together as expire-cycle, and the work ends."""
     noted: list[int] = []
@@ -134,7 +134,7 @@ def test_a_large_value_is_freed_in_slices_before_its_key_goes(
     RECLAIMER.drain(60_000_000)
 
 
-def test_a_key_that_is_made_anew_meanwhile_stays(bench: ServerHarness, still_time: StillTime) -> None:
+def test_a_key_that_is_made_anew_meanwhile_stays(bench: ServerHarness, still_time: FakeClock) -> None:
     client = bench.connect()
     client.ask("SADD", "s", *(f"m{number}" for number in range(10_000)))
     client.ask("PEXPIRE", "s", "1")
@@ -163,7 +163,7 @@ def test_and_stay_while_they_must(bench: ServerHarness, obstacle: str) -> None:
     assert len(server.keyspace.databases[0]) == 3
 
 
-def test_idle_clients_go_after_the_timeout_unless_they_wait(bench: ServerHarness, still_time: StillTime) -> None:
+def test_idle_clients_go_after_the_timeout_unless_they_wait(bench: ServerHarness, still_time: FakeClock) -> None:
     idle, waiting, busy, subscriber, watcher = clients = [bench.connect() for _ in range(5)]
     for client in clients:
         assert client.ask("PING") == b"+PONG\r\n"

@@ -8,7 +8,7 @@ import pytest
 
 from cluster.errors import READONLY
 from cluster.node.command_record import FILE_NAME
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 
 UNKNOWN = b"-ERR unknown subcommand or wrong number of arguments for 'FAULT'. Try DEBUG HELP.\r\n"
 
@@ -41,11 +41,11 @@ def bench_settings() -> dict[str, str]:
         (b"FAIL", b"a" * 40),  # Not a cluster's node.
     ],
 )
-def test_an_order_that_makes_no_sense_is_refused(client: BenchClient, order: tuple[bytes, ...]) -> None:
+def test_an_order_that_makes_no_sense_is_refused(client: HarnessClient, order: tuple[bytes, ...]) -> None:
     assert client.ask(b"DEBUG", b"FAULT", *order) == UNKNOWN
 
 
-def test_a_healed_server_is_as_fast_as_before(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_healed_server_is_as_fast_as_before(bench: ServerHarness, client: HarnessClient) -> None:
     server = bench.server
     assert client.ask(b"DEBUG", b"FAULT", b"REFUSE-WRITES") == b"+OK\r\n"
     assert client.ask(b"SET", b"k", b"v") == b"-" + READONLY + b"\r\n"
@@ -58,7 +58,7 @@ def test_a_healed_server_is_as_fast_as_before(bench: ServerHarness, client: Benc
     assert server.conditions.is_ordinary
 
 
-def test_a_server_that_pretends_to_load_still_takes_orders(client: BenchClient) -> None:
+def test_a_server_that_pretends_to_load_still_takes_orders(client: HarnessClient) -> None:
     client.ask(b"DEBUG", b"FAULT", b"LOAD")
     assert client.ask(b"GET", b"k").startswith(b"-LOADING")
     assert client.ask(b"DEBUG", b"FAULT", b"HEAL") == b"+OK\r\n"
@@ -67,7 +67,7 @@ def test_a_server_that_pretends_to_load_still_takes_orders(client: BenchClient) 
 
 @pytest.mark.linux
 def test_a_full_disk_ends_only_the_record(
-    bench: ServerHarness, client: BenchClient, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    bench: ServerHarness, client: HarnessClient, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
     (tmp_path / FILE_NAME).symlink_to("/dev/full")

@@ -28,7 +28,7 @@ from cluster.node.time_share import CATCH_UP_WEIGHT, SLICE_NS_MAX, TimeShare
 from cluster.persistence.rdb_reader import Progress, RdbParser
 from cluster.replication.replica import Announcement, RdbRequirement, Replica, ReplicaState
 from cluster.slots.migration_effects import SNAPSHOT_EOF, Link
-from tests.support.fake_clock import StillTime
+from tests.support.fake_clock import FakeClock
 from tests.support.sessions import ServerHarness
 from tests.support.wire import encode
 
@@ -137,7 +137,7 @@ def test_a_busy_target_of_a_migration_reads_in_proportion_to_its_clients(
 
 
 def test_a_busy_source_of_a_migration_sends_its_snapshot_for_as_long_as_clients_have_run(
-    bench: ServerHarness, still_time: StillTime
+    bench: ServerHarness, still_time: FakeClock
 ) -> None:
     def read_frame() -> bytes:
         still_time.pass_ms(1)
@@ -206,7 +206,7 @@ def test_a_busy_replica_loads_a_snapshot_in_proportion_to_its_clients(
 
 
 def test_a_busy_node_reads_publications_in_proportion_to_its_clients(
-    bench: ServerHarness, still_time: StillTime
+    bench: ServerHarness, still_time: FakeClock
 ) -> None:
     batches: list[None] = []
 
@@ -240,7 +240,7 @@ def test_a_replica_that_is_behind_gets_output_between_two_polls(bench: ServerHar
     assert replica.read()
 
 
-def test_expiry_deletes_more_keys_than_clients_add(bench: ServerHarness, still_time: StillTime) -> None:
+def test_expiry_deletes_more_keys_than_clients_add(bench: ServerHarness, still_time: FakeClock) -> None:
     client, cron, sizes = bench.connect(), Cron(bench.server), []
     for batch, count in enumerate((1000, 250, 250)):
         client.pipeline(*(("SET", f"{batch}:{number}", 1, "PX", 1) for number in range(count)))

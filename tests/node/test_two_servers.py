@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 
 SOURCES = [
     ("hash", "HSET", ["f", "v"], "listpack", "hashtable"),
@@ -51,6 +51,6 @@ def test_each_server_counts_its_own_commands_and_has_its_own_names() -> None:
         assert _calls(one) == _calls(two) == 1
 
 
-def _calls(client: BenchClient) -> int:
+def _calls(client: HarnessClient) -> int:
     answer = client.ask("INFO", "commandstats")
     return int(answer.split(b"cmdstat_get:calls=")[1].split(b",")[0])

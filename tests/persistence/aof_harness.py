@@ -81,7 +81,7 @@ class Host:
 
 
 @attrs.define(eq=False)
-class Bench:
+class Harness:
     """An append only file in a temporary folder, with a clock that the test sets."""
 
     folder: Path
@@ -123,7 +123,7 @@ class Bench:
         return ended
 
 
-def make(folder: Path, **settings: object) -> Bench:
+def make(folder: Path, **settings: object) -> Harness:
     values = Settings()
     values.dir = str(folder)
     for name, value in settings.items():
@@ -134,10 +134,10 @@ def make(folder: Path, **settings: object) -> Bench:
         keyspace, values, host.log, lambda _pid, _level, text: host.log("", text), lambda: 0, lambda: None
     )
     aof = AppendOnlyFile(keyspace, values, saver, host)
-    return Bench(folder, values, host, keyspace, saver, aof)
+    return Harness(folder, values, host, keyspace, saver, aof)
 
 
-def opened(folder: Path, **settings: object) -> Bench:
+def opened(folder: Path, **settings: object) -> Harness:
     bench = make(folder, appendonly=True, **settings)
     bench.aof.folder.load()
     bench.aof.open_at_start()

@@ -14,7 +14,7 @@ from cluster.persistence.dump_payload import dump, restore
 from cluster.persistence.module_fields import encode_fields
 from cluster.persistence.rdb_format import module_id
 from cluster.persistence.rdb_reader import RdbParser, RdbSink
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import decode
 
 TEXT = b'{"a":[1,2.5,null],"b":"\xc3\xa9"}'
@@ -35,7 +35,7 @@ def test_a_payload_has_the_bytes_of_a_real_server() -> None:
 
 
 @pytest.mark.parametrize("creation", [("JSON.SET", "k", "$", TEXT), ("VADD", "k", "VALUES", 2, 1, 0, "a")])
-def test_the_commands_for_all_keys_work(bench: ServerHarness, client: BenchClient, creation: tuple[str, ...]) -> None:
+def test_the_commands_for_all_keys_work(bench: ServerHarness, client: HarnessClient, creation: tuple[str, ...]) -> None:
     client.ask(*creation)
     client.ask("SET", "other", "x")
     client.ask("COPY", "k", "copied")

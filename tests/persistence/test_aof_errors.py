@@ -12,7 +12,7 @@ import pytest
 
 from cluster import system
 from cluster.persistence.aof_rewrite import FAILURES_BEFORE_LIMIT
-from tests.persistence.aof_harness import SELECT_0, Bench, Died, Host, opened
+from tests.persistence.aof_harness import SELECT_0, Died, Harness, Host, opened
 from tests.support.wire import encode
 
 pytestmark = pytest.mark.usefixtures("now")
@@ -173,7 +173,7 @@ def test_always_ends_the_process_when_it_cannot_sync(tmp_path: Path, monkeypatch
     assert bench.host.said("Can't persist AOF for fsync error")
 
 
-def given_a_file_that_is_too_large(monkeypatch: pytest.MonkeyPatch, bench: Bench, room: int = 0) -> None:
+def given_a_file_that_is_too_large(monkeypatch: pytest.MonkeyPatch, bench: Harness, room: int = 0) -> None:
     """Let the present file take only ``room`` more bytes. Other files take all."""
     present, write = os.fstat(bench.aof.descriptor), os.write
     limit = present.st_size + room

@@ -20,7 +20,7 @@ from cluster.persistence.rdb_reader import LoadPolicy, RdbParser, RdbSink
 from cluster.persistence.saver import SnapshotScheduler
 from cluster.persistence.snapshot import KeyspaceSink, SnapshotOptions, load_file, save_file
 from cluster.settings import SavePoint, Settings
-from tests.support.fake_clock import StillTime
+from tests.support.fake_clock import FakeClock
 from tests.support.waiting import PATIENCE, eventually
 
 pytestmark = pytest.mark.usefixtures("each_build")
@@ -134,7 +134,7 @@ def test_a_key_that_comes_twice_is_refused_unless_allowed(tmp_path: Path) -> Non
     assert content(keyspace) == content(given_keyspace(1))
 
 
-def test_save_counts_and_logs_as_redis_does(tmp_path: Path, still_time: StillTime) -> None:
+def test_save_counts_and_logs_as_redis_does(tmp_path: Path, still_time: FakeClock) -> None:
     keyspace = given_keyspace()
     saver, lines = given_saver(tmp_path, keyspace)
 

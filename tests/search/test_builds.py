@@ -23,8 +23,8 @@ from cluster.simulation.world import World
 from tests.search import test_cluster as shards
 from tests.search.test_commands import CREATE, OK, ask, awaited, fill, found, info, tick
 from tests.support.costs import counted_calls
-from tests.support.fake_clock import StillTime
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.fake_clock import FakeClock
+from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import decode
 
 COUNT = 200
@@ -47,7 +47,7 @@ def held(monkeypatch: pytest.MonkeyPatch) -> set[Any]:
 
 
 @pytest.fixture
-def building(client: BenchClient, still_time: StillTime) -> None:
+def building(client: HarnessClient, still_time: FakeClock) -> None:
     """Create an index while the clock runs so fast that each key takes a millisecond."""
     fill(client, COUNT)
     still_time.per_look_ms = 1
@@ -71,7 +71,7 @@ def indexed(bench: ServerHarness) -> int:
 
 @pytest.mark.usefixtures("building")
 def test_a_long_build_after_a_load_is_named_to_the_client_and_the_operator(
-    bench: ServerHarness, client: BenchClient, still_time: StillTime, tmp_path: Path
+    bench: ServerHarness, client: HarnessClient, still_time: FakeClock, tmp_path: Path
 ) -> None:
     assert reason_to_wait(bench.server) is None
     assert ask(client, "DEBUG RELOAD") == OK
@@ -93,7 +93,7 @@ def test_a_long_build_after_a_load_is_named_to_the_client_and_the_operator(
 @pytest.mark.usefixtures("building")
 @pytest.mark.parametrize("alters", [False, True])
 def test_a_query_waits_for_the_whole_build_of_a_command(
-    bench: ServerHarness, client: BenchClient, still_time: StillTime, alters: bool
+    bench: ServerHarness, client: HarnessClient, still_time: FakeClock, alters: bool
 ) -> None:
     if alters:
         finish(bench)
@@ -106,14 +106,16 @@ def test_a_query_waits_for_the_whole_build_of_a_command(
     assert awaited(bench, client) == b"*1\r\n:%d\r\n+PONG\r\n" % COUNT
 
 
-def test_an_index_of_few_keys_is_complete_at_once_on_a_slow_machine(client: BenchClient, still_time: StillTime) -> None:
+def test_an_index_of_few_keys_is_complete_at_once_on_a_slow_machine(
+    client: HarnessClient, still_time: FakeClock
+) -> None:
     fill(client, 60)
     still_time.per_look_ms = 50
     ask(client, CREATE)
     assert info(client)[b"indexing"] == 0
 
 
-def test_a_transaction_completes_a_small_build_on_a_slow_machine(client: BenchClient, still_time: StillTime) -> None:
+def test_a_transaction_completes_a_small_build_on_a_slow_machine(client: HarnessClient, still_time: FakeClock) -> None:
     fill(client, 1000)
     still_time.per_look_ms = 50
     reply = client.pipeline(("MULTI",), CREATE.split(), ("FT.SEARCH", "i", "*", "LIMIT", 0, 0), ("EXEC",))
@@ -123,7 +125,7 @@ def test_a_transaction_completes_a_small_build_on_a_slow_machine(client: BenchCl
 @pytest.mark.usefixtures("building")
 @pytest.mark.parametrize("line", ["FT.SEARCH i *", "FT.AGGREGATE i *", "FT.DROPINDEX i DD"])
 def test_a_transaction_builds_only_for_a_moment(
-    bench: ServerHarness, client: BenchClient, monkeypatch: pytest.MonkeyPatch, line: str
+    bench: ServerHarness, client: HarnessClient, monkeypatch: pytest.MonkeyPatch, line: str
 ) -> None:
     monkeypatch.setattr(catalog, "SMALL_BUILD_COST", 5000)
     reply = client.pipeline(("MULTI",), *[line.split()] * 20, ("EXEC",))
@@ -132,7 +134,7 @@ def test_a_transaction_builds_only_for_a_moment(
     assert indexed(bench) <= catalog.BORROWED_US // 1000
 
 
-def test_a_script_completes_a_small_index(client: BenchClient, still_time: StillTime) -> None:
+def test_a_script_completes_a_small_index(client: HarnessClient, still_time: FakeClock) -> None:
     fill(client, 3)
     ask(client, CREATE)
     script = "redis.call('SWAPDB', 0, 1) redis.call('SWAPDB', 0, 1) return redis.call('FT.SEARCH', 'i', '*')[1]"
@@ -140,13 +142,13 @@ def test_a_script_completes_a_small_index(client: BenchClient, still_time: Still
 
 
 @pytest.mark.usefixtures("building")
-def test_many_definitions_share_the_time_for_building(bench: ServerHarness, client: BenchClient) -> None:
+def test_many_definitions_share_the_time_for_building(bench: ServerHarness, client: HarnessClient) -> None:
     client.pipeline(("MULTI",), *(("FT.CREATE", n, "SCHEMA", "t", "TAG") for n in range(20)), ("EXEC",))
     assert indexed(bench) <= catalog.BORROWED_US // 1000
 
 
 def test_dd_of_a_master_deletes_the_documents_without_indexing_them(
-    bench: ServerHarness, client: BenchClient, held: set[Any], monkeypatch: pytest.MonkeyPatch
+    bench: ServerHarness, client: HarnessClient, held: set[Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     fill(client, COUNT)
     client.pipeline(("HSET", "d:word", "n", "x"), ("HSET", "d:short", "v", "x"), ("HSET", "other", "n", 1))
@@ -182,7 +184,7 @@ def test_dd_of_a_master_deletes_the_documents_without_indexing_them(
     ],
 )
 def test_after_alter_only_a_query_of_a_new_field_waits(
-    bench: ServerHarness, client: BenchClient, held: set[Any], line: str, waits: bool
+    bench: ServerHarness, client: HarnessClient, held: set[Any], line: str, waits: bool
 ) -> None:
     ask(client, f"{CREATE} old TEXT")
     client.pipeline(*(("HSET", f"d:{n}", "t", f"t{n}", "n", n, "m", n, "w", "fox", "v", n) for n in range(3)))
@@ -198,7 +200,7 @@ def test_after_alter_only_a_query_of_a_new_field_waits(
     assert (reply or awaited(bench, client)) == client.ask(*line.split(" "))
 
 
-def test_alter_builds_anew_if_the_filter_names_the_field(client: BenchClient, still_time: StillTime) -> None:
+def test_alter_builds_anew_if_the_filter_names_the_field(client: HarnessClient, still_time: FakeClock) -> None:
     ask(client, "FT.CREATE i FILTER @m>0 SCHEMA t TAG")
     ask(client, "HSET d:1 n 1")
     assert found(client) == []
@@ -208,7 +210,7 @@ def test_alter_builds_anew_if_the_filter_names_the_field(client: BenchClient, st
 
 @pytest.mark.usefixtures("building")
 def test_a_load_keeps_the_node_unready_for_a_limited_time(
-    bench: ServerHarness, client: BenchClient, still_time: StillTime
+    bench: ServerHarness, client: HarnessClient, still_time: FakeClock
 ) -> None:
     assert ask(client, "DEBUG RELOAD") == OK
     assert str(reason_to_wait(bench.server)).startswith("the node builds its search indexes: ")
@@ -220,7 +222,7 @@ def test_a_load_keeps_the_node_unready_for_a_limited_time(
 
 @pytest.mark.parametrize("line", ["FT.DROPINDEX i", "FLUSHALL", "SWAPDB 0 1"])
 def test_a_dropped_index_is_freed_in_slices(
-    bench: ServerHarness, client: BenchClient, still_time: StillTime, monkeypatch: pytest.MonkeyPatch, line: str
+    bench: ServerHarness, client: HarnessClient, still_time: FakeClock, monkeypatch: pytest.MonkeyPatch, line: str
 ) -> None:
     monkeypatch.setattr(catalog, "_FREED_AT_ONCE_BYTES", 0)
     ask(client, CREATE)
@@ -243,7 +245,7 @@ def test_a_dropped_index_is_freed_in_slices(
     ],
 )
 def test_a_counter_costs_no_indexing_and_an_expiry_no_reading(
-    client: BenchClient, monkeypatch: pytest.MonkeyPatch, on: str, write: tuple[str, ...], line: str
+    client: HarnessClient, monkeypatch: pytest.MonkeyPatch, on: str, write: tuple[str, ...], line: str
 ) -> None:
     ask(client, f"FT.CREATE i ON {on} TEXT")
     client.ask(*write[:-1], write[-1].format(" ".join(f"word{n}" for n in range(2000))))

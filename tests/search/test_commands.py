@@ -13,8 +13,8 @@ from cluster import clock
 from cluster.search.index import Index
 from cluster.search.loading import Loader
 from tests.support.costs import counted_calls, traced_memory
-from tests.support.fake_clock import StillTime
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.fake_clock import FakeClock
+from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import decode, encode
 
 OK = b"+OK\r\n"
@@ -26,7 +26,7 @@ def bench_settings(tmp_path: Path) -> dict[str, Any]:
     return {"dir": str(tmp_path), "enable_debug_command": "yes"}
 
 
-def ask(client: BenchClient, line: str) -> bytes:
+def ask(client: HarnessClient, line: str) -> bytes:
     return client.ask(*line.split())
 
 
@@ -34,15 +34,15 @@ def pairs(words: list[Any]) -> dict[bytes, Any]:
     return dict(zip(words[::2], words[1::2], strict=True))
 
 
-def info(client: BenchClient, name: str = "i") -> dict[bytes, Any]:
+def info(client: HarnessClient, name: str = "i") -> dict[bytes, Any]:
     return pairs(decode(client.ask("FT.INFO", name)))
 
 
-def found(client: BenchClient, query: str = "*", name: str = "i") -> list[bytes]:
+def found(client: HarnessClient, query: str = "*", name: str = "i") -> list[bytes]:
     return sorted(decode(client.ask("FT.SEARCH", name, query, "NOCONTENT", "DIALECT", 2))[1:])
 
 
-def fill(client: BenchClient, count: int, first: int = 0) -> None:
+def fill(client: HarnessClient, count: int, first: int = 0) -> None:
     client.pipeline(*(("HSET", f"d:{n}", "t", f"t{n // 10}", "n", n) for n in range(first, first + count)))
 
 
@@ -51,7 +51,7 @@ def tick(bench: ServerHarness) -> None:
     bench.run()
 
 
-def awaited(bench: ServerHarness, client: BenchClient) -> bytes:
+def awaited(bench: ServerHarness, client: HarnessClient) -> bytes:
     for _ in range(1000):
         tick(bench)
         if reply := client.read():
@@ -91,12 +91,12 @@ def awaited(bench: ServerHarness, client: BenchClient) -> bytes:
         ("SCHEMA g GEOSHAPE", "GEOSHAPE is not supported"),
     ],
 )
-def test_a_wrong_definition_is_refused(client: BenchClient, words: str, message: str) -> None:
+def test_a_wrong_definition_is_refused(client: HarnessClient, words: str, message: str) -> None:
     assert ask(client, f"FT.CREATE i {words}").startswith(f"-{message}".encode())
     assert ask(client, "FT._LIST") == b"*0\r\n"
 
 
-def test_info_shows_the_definition(client: BenchClient) -> None:
+def test_info_shows_the_definition(client: HarnessClient) -> None:
     schema = "a as b text weight 2 nostem sortable t tag separator ; casesensitive indexempty"
     vector = "v vector hnsw 8 type float16 dim 3 distance_metric ip m 4"
     assert ask(client, f"ft.create i on hash prefix 2 x y nohl stopwords 1 Und schema {schema} {vector}") == OK
@@ -114,7 +114,7 @@ def test_info_shows_the_definition(client: BenchClient) -> None:
     assert decode(client.ask("FT.INFO", "i"))[b"attributes"][0][b"flags"] == [b"SORTABLE", b"NOSTEM"]
 
 
-def test_info_has_the_positions_that_node_redis_reads(client: BenchClient) -> None:
+def test_info_has_the_positions_that_node_redis_reads(client: HarnessClient) -> None:
     ask(client, "FT.CREATE i STOPWORDS 1 x SCHEMA v VECTOR FLAT 6 TYPE INT8 DIM 1 DISTANCE_METRIC L2")
     ask(client, "HSET k v 1")
     names = list(shown := info(client))
@@ -136,7 +136,7 @@ def test_info_has_the_positions_that_node_redis_reads(client: BenchClient) -> No
         ("NOFIELDS", ["a1", "INFIELDS", 1, "t"]),
     ],
 )
-def test_an_option_of_the_index_takes_its_feature_away(client: BenchClient, option: str, words: list[Any]) -> None:
+def test_an_option_of_the_index_takes_its_feature_away(client: HarnessClient, option: str, words: list[Any]) -> None:
     ask(client, f"FT.CREATE i {option} SCHEMA t TEXT g TAG")
     client.ask("HSET", "k", "t", "a1 a2", "g", "x")
     assert found(client, "a2 a1 @g:{x}") == [b"k"]
@@ -145,13 +145,13 @@ def test_an_option_of_the_index_takes_its_feature_away(client: BenchClient, opti
 
 
 @pytest.mark.parametrize(("option", "score"), [("", b"3"), ("NOFREQS", b"1")])
-def test_nofreqs_counts_a_word_once(client: BenchClient, option: str, score: bytes) -> None:
+def test_nofreqs_counts_a_word_once(client: HarnessClient, option: str, score: bytes) -> None:
     ask(client, f"FT.CREATE i {option} SCHEMA t TEXT")
     ask(client, "HSET k t x,x,x")
     assert decode(ask(client, "FT.SEARCH i x NOCONTENT WITHSCORES SCORER DISMAX")) == [1, b"k", score]
 
 
-def test_no_expired_field_matches_before_the_sweep(client: BenchClient, still_time: StillTime) -> None:
+def test_no_expired_field_matches_before_the_sweep(client: HarnessClient, still_time: FakeClock) -> None:
     ask(client, "DEBUG SET-ACTIVE-EXPIRE 0")
     ask(client, CREATE)
     fill(client, 1100)
@@ -165,7 +165,7 @@ def test_no_expired_field_matches_before_the_sweep(client: BenchClient, still_ti
     assert info(client)[b"max_doc_id"] == 2200  # One indexing for each value that comes or expires, no other.
 
 
-def test_a_page_costs_nothing_for_keys_that_expire_later(client: BenchClient, still_time: StillTime) -> None:
+def test_a_page_costs_nothing_for_keys_that_expire_later(client: HarnessClient, still_time: FakeClock) -> None:
     ask(client, CREATE)
     fill(client, 1000)
     ask(client, "PEXPIRE d:0 10")
@@ -176,7 +176,7 @@ def test_a_page_costs_nothing_for_keys_that_expire_later(client: BenchClient, st
     assert ask(client, "FT.SEARCH i * LIMIT 0 0") == b"*1\r\n:999\r\n"
 
 
-def test_sortby_takes_numbers_from_the_index(client: BenchClient, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_sortby_takes_numbers_from_the_index(client: HarnessClient, monkeypatch: pytest.MonkeyPatch) -> None:
     ask(client, CREATE)
     fill(client, 20)
     monkeypatch.delattr(Loader, "load")
@@ -186,7 +186,7 @@ def test_sortby_takes_numbers_from_the_index(client: BenchClient, monkeypatch: p
     assert decode(ask(client, "FT.SEARCH j * NOCONTENT SORTBY n")) == [2, b"b", b"a"]
 
 
-def test_a_query_leaves_no_cycle(client: BenchClient) -> None:
+def test_a_query_leaves_no_cycle(client: HarnessClient) -> None:
     ask(client, "FT.CREATE i SCHEMA t TEXT")
     ask(client, "HSET k t word")
     ask(client, "FT.SEARCH i word")
@@ -199,7 +199,7 @@ def test_a_query_leaves_no_cycle(client: BenchClient) -> None:
     "words", [["|".join(["-x*"] * 1000), "LIMIT", 0, 0], ["x" + " ~x" * 100, "LIMIT", 0, 1]], ids=["match", "score"]
 )
 @pytest.mark.slow
-def test_the_time_limit_ends_the_work(client: BenchClient, still_time: StillTime, words: list[Any]) -> None:
+def test_the_time_limit_ends_the_work(client: HarnessClient, still_time: FakeClock, words: list[Any]) -> None:
     ask(client, "FT.CREATE i SCHEMA t TEXT")
     client.pipeline(*(("HSET", n, "t", "x") for n in range(3000)))
     found(client)
@@ -221,13 +221,13 @@ def test_the_time_limit_ends_the_work(client: BenchClient, still_time: StillTime
         ("fa*|-run HIGHLIGHT RETURN 3 b AS c", ["c", "run <b>far</b>"]),
     ],
 )
-def test_highlight_marks_the_words_of_the_query(client: BenchClient, line: str, expected: list[str]) -> None:
+def test_highlight_marks_the_words_of_the_query(client: HarnessClient, line: str, expected: list[str]) -> None:
     ask(client, "FT.CREATE i SCHEMA a AS title TEXT b TEXT g TAG")
     client.ask("HSET", "k", "a", "Running, runs & the Café", "b", "run far", "g", "run")
     assert decode(ask(client, f"FT.SEARCH i {line}"))[2] == [word.encode() for word in expected]
 
 
-def test_alter_indexes_the_new_field_of_old_documents(client: BenchClient, still_time: StillTime) -> None:
+def test_alter_indexes_the_new_field_of_old_documents(client: HarnessClient, still_time: FakeClock) -> None:
     ask(client, CREATE)
     ask(client, "HSET d:1 u x")
     assert ask(client, "FT.ALTER i SCHEMA ADD t TEXT").startswith(b"-Duplicate field")
@@ -236,7 +236,7 @@ def test_alter_indexes_the_new_field_of_old_documents(client: BenchClient, still
     assert found(client, "@u:{x}") == [b"d:1"]
 
 
-def test_an_alias_moves_and_ends_with_its_index(client: BenchClient) -> None:
+def test_an_alias_moves_and_ends_with_its_index(client: HarnessClient) -> None:
     ask(client, CREATE)
     ask(client, "FT.CREATE j SCHEMA t TAG")
     assert ask(client, "FT.ALIASADD a i") == OK
@@ -250,7 +250,7 @@ def test_an_alias_moves_and_ends_with_its_index(client: BenchClient) -> None:
     assert decode(ask(client, "FT._LIST")) == [b"i"]
 
 
-def test_the_commands_of_a_redis_master_may_repeat(client: BenchClient) -> None:
+def test_the_commands_of_a_redis_master_may_repeat(client: HarnessClient) -> None:
     for line in ("CREATEIFNX i SCHEMA t TAG", "ALTERIFNX i SCHEMA ADD u TAG", "ALIASADDIFNX a i"):
         assert ask(client, f"FT._{line}") == ask(client, f"FT._{line}") == OK
     assert len(info(client, "a")[b"attributes"]) == 2
@@ -259,7 +259,7 @@ def test_the_commands_of_a_redis_master_may_repeat(client: BenchClient) -> None:
     assert ask(client, "FT._LIST") == b"*0\r\n"
 
 
-def test_indexes_belong_to_database_0_and_end_with_its_flush(bench: ServerHarness, client: BenchClient) -> None:
+def test_indexes_belong_to_database_0_and_end_with_its_flush(bench: ServerHarness, client: HarnessClient) -> None:
     ask(client, CREATE)
     other = bench.connect()
     ask(other, "SELECT 1")
@@ -301,7 +301,7 @@ def test_indexes_belong_to_database_0_and_end_with_its_flush(bench: ServerHarnes
     ],
 )
 def test_a_json_value_is_indexed_or_counts_as_a_failure(
-    client: BenchClient, field: str, value: object, query: str | None
+    client: HarnessClient, field: str, value: object, query: str | None
 ) -> None:
     assert ask(client, f"FT.CREATE i ON JSON SCHEMA {field}") == OK
     assert client.ask("JSON.SET", "d", "$", json.dumps({"f": value})) == OK
@@ -309,7 +309,7 @@ def test_a_json_value_is_indexed_or_counts_as_a_failure(
     assert info(client)[b"hash_indexing_failures"] == (query is None)
 
 
-def test_a_wrong_value_takes_a_hash_out_and_is_shown(client: BenchClient) -> None:
+def test_a_wrong_value_takes_a_hash_out_and_is_shown(client: HarnessClient) -> None:
     ask(client, CREATE)
     ask(client, "HSET d:1 t x n 1")
     ask(client, "HSET d:1 n one")
@@ -318,7 +318,9 @@ def test_a_wrong_value_takes_a_hash_out_and_is_shown(client: BenchClient) -> Non
 
 
 @pytest.mark.parametrize("has_times", [False, True])
-def test_a_large_hash_is_returned_whole_and_a_write_reads_only_the_schema(client: BenchClient, has_times: bool) -> None:
+def test_a_large_hash_is_returned_whole_and_a_write_reads_only_the_schema(
+    client: HarnessClient, has_times: bool
+) -> None:
     ask(client, CREATE)
     client.ask("HSET", "d:1", *range(4000))
     if has_times:
@@ -328,14 +330,14 @@ def test_a_large_hash_is_returned_whole_and_a_write_reads_only_the_schema(client
     assert len(decode(ask(client, "FT.SEARCH i @t:{x}"))[2]) == 4002
 
 
-def test_the_filter_chooses_documents(client: BenchClient) -> None:
+def test_the_filter_chooses_documents(client: HarnessClient) -> None:
     rule = "@age>9 && startswith(@__key,'d')"
     assert client.ask("FT.CREATE", "i", "FILTER", rule, "SCHEMA", "n", "AS", "age", "NUMERIC") == OK
     client.pipeline(("HSET", "d1", "n", 10), ("HSET", "d2", "n", 9), ("HSET", "d3", "t", "x"), ("HSET", "e", "n", 10))
     assert found(client) == [b"d1"]
 
 
-def test_skipinitialscan_leaves_out_older_keys(client: BenchClient) -> None:
+def test_skipinitialscan_leaves_out_older_keys(client: HarnessClient) -> None:
     ask(client, "HSET d:1 t x")
     ask(client, "FT.CREATE i SKIPINITIALSCAN SCHEMA t TAG")
     ask(client, "HSET d:2 t x")
@@ -344,7 +346,7 @@ def test_skipinitialscan_leaves_out_older_keys(client: BenchClient) -> None:
 
 @pytest.mark.usefixtures("exceptions_in_bench")
 def test_an_exception_in_an_index_does_not_fail_the_write(
-    bench: ServerHarness, client: BenchClient, monkeypatch: pytest.MonkeyPatch
+    bench: ServerHarness, client: HarnessClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     ask(client, CREATE)
     monkeypatch.setattr(Index, "put", lambda *_: 1 / 0)
@@ -356,7 +358,7 @@ def test_an_exception_in_an_index_does_not_fail_the_write(
 
 
 @pytest.fixture
-def building(client: BenchClient, still_time: StillTime) -> None:
+def building(client: HarnessClient, still_time: FakeClock) -> None:
     """Create an index over 300 keys while the clock runs so fast that each slice indexes only a few."""
     fill(client, 300)
     still_time.per_look_ms = 1
@@ -365,14 +367,14 @@ def building(client: BenchClient, still_time: StillTime) -> None:
 
 
 @pytest.mark.usefixtures("building")
-def test_a_query_waits_for_the_whole_index_while_others_are_served(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_query_waits_for_the_whole_index_while_others_are_served(bench: ServerHarness, client: HarnessClient) -> None:
     assert client.pipeline(("FT.SEARCH", "i", "*", "LIMIT", 0, 0, "TIMEOUT", 0), ("PING",)) == b""
     assert ask(bench.connect(), "HSET d:new t x") == b":1\r\n"
     assert awaited(bench, client) == b"*1\r\n:301\r\n+PONG\r\n"
 
 
 @pytest.mark.usefixtures("building")
-def test_a_waiting_query_learns_that_its_index_is_gone(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_waiting_query_learns_that_its_index_is_gone(bench: ServerHarness, client: HarnessClient) -> None:
     assert ask(client, "FT.SEARCH i *") == b""
     ask(bench.connect(), "FT.DROPINDEX i")
     assert awaited(bench, client) == b"-i: no such index\r\n"
@@ -380,7 +382,7 @@ def test_a_waiting_query_learns_that_its_index_is_gone(bench: ServerHarness, cli
 
 @pytest.mark.usefixtures("building")
 def test_dd_deletes_in_steps_also_what_others_add(
-    bench: ServerHarness, client: BenchClient, still_time: StillTime
+    bench: ServerHarness, client: HarnessClient, still_time: FakeClock
 ) -> None:
     other = bench.connect()
     ask(other, "HSET kept t x")
@@ -398,7 +400,7 @@ def test_dd_deletes_in_steps_also_what_others_add(
 # Costs --------------------------------------------------------------------------------------------------------
 
 
-def test_a_key_outside_all_prefixes_costs_the_same_with_many_indexes(client: BenchClient) -> None:
+def test_a_key_outside_all_prefixes_costs_the_same_with_many_indexes(client: HarnessClient) -> None:
     counts = []
     for first, last in ((10, 11), (11, 99)):
         client.pipeline(*(("FT.CREATE", n, "PREFIX", 1, n, "SCHEMA", "t", "TAG") for n in range(first, last)))
@@ -408,7 +410,7 @@ def test_a_key_outside_all_prefixes_costs_the_same_with_many_indexes(client: Ben
     assert counts[1] < counts[0] * 1.1
 
 
-def test_a_tag_query_and_a_write_cost_the_same_in_ten_times_the_documents(client: BenchClient) -> None:
+def test_a_tag_query_and_a_write_cost_the_same_in_ten_times_the_documents(client: HarnessClient) -> None:
     ask(client, CREATE)
     counts = []
     for first, count in ((0, 100), (100, 900)):
@@ -423,7 +425,7 @@ def test_a_tag_query_and_a_write_cost_the_same_in_ten_times_the_documents(client
 
 @pytest.mark.slow
 def test_the_counted_memory_is_close_to_the_real_one_and_returns(
-    bench: ServerHarness, client: BenchClient, still_time: StillTime
+    bench: ServerHarness, client: HarnessClient, still_time: FakeClock
 ) -> None:
     ask(client, CREATE)
     fill(client, 1000)
@@ -445,7 +447,7 @@ def test_the_counted_memory_is_close_to_the_real_one_and_returns(
     assert bench.server.memory.used_bytes() == before
 
 
-def test_eviction_makes_room_for_the_index(bench: ServerHarness, client: BenchClient) -> None:
+def test_eviction_makes_room_for_the_index(bench: ServerHarness, client: HarnessClient) -> None:
     ask(client, CREATE)
     limit = bench.server.memory.used_bytes() + 100_000
     ask(client, f"CONFIG SET maxmemory {limit} maxmemory-policy allkeys-random maxmemory-eviction-tenacity 100")

@@ -19,7 +19,7 @@ from hypothesis import strategies as st
 from cluster import clock
 from cluster.keyspace.expiry import expire_due
 from tests.support.examples import examples
-from tests.support.fake_clock import StillTime
+from tests.support.fake_clock import FakeClock
 from tests.support.sessions import ServerHarness
 from tests.support.wire import decode
 
@@ -99,7 +99,7 @@ changes = st.one_of(
 class Story:
     """A server with an index over hashes and one over JSON. Its methods in lower case are steps."""
 
-    def __init__(self, bench: ServerHarness, time: StillTime) -> None:
+    def __init__(self, bench: ServerHarness, time: FakeClock) -> None:
         self.bench, self.time, self.client = bench, time, bench.connect()
         self.define()
         self.call("SAVE")
@@ -236,7 +236,7 @@ def content_of(words: list[bytes]) -> Content:
     paused_queries,
 )
 def test_each_query_finds_what_a_scan_finds(first: list[Step], rounds: list[list[Step]], paused: Step) -> None:
-    time = StillTime()
+    time = FakeClock()
     with (
         patch.multiple(clock.SOURCE, monotonic_ns=time.monotonic_ns, unix_ns=time.time_ns),
         TemporaryDirectory() as folder,

@@ -11,8 +11,8 @@ from cluster import clock
 from cluster.search import loading, long_queries, parts, pieces, steps
 from cluster.search.long_queries import LongQueries
 from tests.search.test_results import REDUCERS, ask, decoded, shop
-from tests.support.fake_clock import StillTime
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.fake_clock import FakeClock
+from tests.support.sessions import HarnessClient, ServerHarness
 
 __all__ = ["shop"]
 
@@ -24,12 +24,12 @@ COUNTED = [1, ["n", "12"]]
 class Pauses:
     """The pieces of a server's long queries, one for each call."""
 
-    def __init__(self, bench: ServerHarness, time: StillTime) -> None:
+    def __init__(self, bench: ServerHarness, time: FakeClock) -> None:
         assert bench.server.search is not None
         self.bench, self.time, self.other = bench, time, bench.connect()
         self.queries: LongQueries = bench.server.search.queries
 
-    def begin(self, line: str, pieces: int = 3) -> BenchClient:
+    def begin(self, line: str, pieces: int = 3) -> HarnessClient:
         client = self.bench.connect()
         assert ask(client, line) is False
         self.go_on(pieces)
@@ -42,7 +42,7 @@ class Pauses:
             self.bench.server.timers.run_due(clock.monotonic_ms())
             self.bench.run()
 
-    def reply(self, client: BenchClient, meanwhile: Callable[[], object] = lambda: None) -> Any:
+    def reply(self, client: HarnessClient, meanwhile: Callable[[], object] = lambda: None) -> Any:
         for _ in range(5000):
             if reply := client.read():
                 return decoded(reply)
@@ -52,14 +52,14 @@ class Pauses:
 
 
 @pytest.fixture
-def pauses(still_time: StillTime, bench: ServerHarness, shop: BenchClient, monkeypatch: pytest.MonkeyPatch) -> Pauses:
+def pauses(still_time: FakeClock, bench: ServerHarness, shop: HarnessClient, monkeypatch: pytest.MonkeyPatch) -> Pauses:
     bench.server.time_slices.query_slice_ms = 0
     for module in (pieces, steps):
         monkeypatch.setattr(module, "BATCH", 5)
     return Pauses(bench, still_time)
 
 
-def test_pauses_change_no_reply_and_a_transaction_makes_none(pauses: Pauses, shop: BenchClient) -> None:
+def test_pauses_change_no_reply_and_a_transaction_makes_none(pauses: Pauses, shop: HarnessClient) -> None:
     for line in (
         "FT.SEARCH i thing WITHSCORES LIMIT 2 9",
         "FT.SEARCH i * SORTBY cost DESC LIMIT 6 9",
@@ -202,7 +202,7 @@ def test_a_cursor_read_continues_through_a_role_change(pauses: Pauses) -> None:
 
 
 def test_sorting_and_grouping_by_sortable_fields_read_no_key(
-    client: BenchClient, monkeypatch: pytest.MonkeyPatch
+    client: HarnessClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     ask(client, "FT.CREATE h SCHEMA t TEXT SORTABLE n NUMERIC SORTABLE NOINDEX")
     ask(client, "FT.CREATE j ON JSON SCHEMA $.t AS t TAG SORTABLE $.n AS n NUMERIC SORTABLE")

@@ -12,7 +12,7 @@ from cluster.acl.selectors import READ, Selector
 from cluster.commands.modules import SEARCH_RIGHTS
 from cluster.compat.table import COMPAT_MODES, REDIS_8_0, VALKEY_9_1
 from cluster.sessions.registry import module_commands
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import decode
 
 OK = b"+OK\r\n"
@@ -48,18 +48,18 @@ def bench_settings(tmp_path: Path) -> dict[str, Any]:
     return {"dir": str(tmp_path), "enable_debug_command": "yes"}
 
 
-def ask(client: BenchClient, line: str) -> bytes:
+def ask(client: HarnessClient, line: str) -> bytes:
     return client.ask(*line.split())
 
 
-def log_in(bench: ServerHarness, rules: str) -> BenchClient:
+def log_in(bench: ServerHarness, rules: str) -> HarnessClient:
     client = bench.connect()
     assert ask(client, f"ACL SETUSER ann reset on nopass {rules}") == ask(client, "AUTH ann x") == OK
     return client
 
 
 @pytest.fixture
-def admin(client: BenchClient) -> BenchClient:
+def admin(client: HarnessClient) -> HarnessClient:
     """The indexes `shop` and `bank`, each with an alias and three documents."""
     for name in ("shop", "bank"):
         assert ask(client, f"FT.CREATE {name} PREFIX 1 {name}: SCHEMA t TAG") == OK
@@ -84,14 +84,14 @@ def test_the_defaults_of_all_queries_need_all_keys(bench: ServerHarness) -> None
 
 
 def test_a_command_without_an_entry_needs_all_keys(
-    bench: ServerHarness, admin: BenchClient, monkeypatch: pytest.MonkeyPatch
+    bench: ServerHarness, admin: HarnessClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delitem(SEARCH_RIGHTS, "ft.info")
     assert ask(log_in(bench, "+@all ~shop:*"), "FT.INFO shop") == REFUSED
 
 
 @pytest.mark.parametrize("line", REQUESTS)
-def test_a_request_needs_to_read_whole_prefixes(bench: ServerHarness, admin: BenchClient, line: str) -> None:
+def test_a_request_needs_to_read_whole_prefixes(bench: ServerHarness, admin: HarnessClient, line: str) -> None:
     ann = log_in(bench, "+@all %R~shop:* %W~bank:* ~bank:? ~bank:1*")
     before = ask(admin, "FT._DEFINITIONS")
 
@@ -151,7 +151,9 @@ def test_a_covered_prefix_has_no_forbidden_key(bench: ServerHarness) -> None:
 @pytest.mark.parametrize(
     "line", ["FT.DROPINDEX shop dd", "FT._DROPINDEXIFX shop DD", "FT.DROP shop", "FT._DROPIFX shop"]
 )
-def test_deleting_documents_needs_to_write_whole_prefixes(bench: ServerHarness, admin: BenchClient, line: str) -> None:
+def test_deleting_documents_needs_to_write_whole_prefixes(
+    bench: ServerHarness, admin: HarnessClient, line: str
+) -> None:
     for rules in ("%R~* ~shop:1*", "%W~*", "%R~shop:* (+@all %W~shop:*)"):
         assert ask(log_in(bench, f"+@all {rules}"), line) == REFUSED
     assert ask(admin, "DBSIZE") == b":6\r\n"
@@ -159,7 +161,7 @@ def test_deleting_documents_needs_to_write_whole_prefixes(bench: ServerHarness, 
     assert ask(admin, "DBSIZE") == b":3\r\n"
 
 
-def test_lists_have_only_the_readable_indexes(bench: ServerHarness, admin: BenchClient) -> None:
+def test_lists_have_only_the_readable_indexes(bench: ServerHarness, admin: HarnessClient) -> None:
     ann = log_in(bench, "+@all ~shop:* %W~bank:* (+set ~*)")
 
     assert decode(ask(ann, "FT._LIST")) == [b"shop"]
@@ -168,7 +170,7 @@ def test_lists_have_only_the_readable_indexes(bench: ServerHarness, admin: Bench
     assert [words[1] for words in decode(ask(ann, "FT._DEFINITIONS"))] == [b"shop", b"shop-alias"]
 
 
-def test_a_cursor_belongs_to_its_user_and_follows_the_rules(bench: ServerHarness, admin: BenchClient) -> None:
+def test_a_cursor_belongs_to_its_user_and_follows_the_rules(bench: ServerHarness, admin: HarnessClient) -> None:
     ann = log_in(bench, "+@all ~shop:* ~bank:*")
     number = decode(ask(ann, "FT.AGGREGATE bank * LOAD 1 __key WITHCURSOR COUNT 1"))[1]
 
@@ -179,7 +181,7 @@ def test_a_cursor_belongs_to_its_user_and_follows_the_rules(bench: ServerHarness
     assert ask(ann, f"FT.CURSOR READ shop {number}").startswith(b"-Cursor not found")
 
 
-def test_exec_checks_the_index_that_an_alias_has_by_then(bench: ServerHarness, admin: BenchClient) -> None:
+def test_exec_checks_the_index_that_an_alias_has_by_then(bench: ServerHarness, admin: HarnessClient) -> None:
     ann = log_in(bench, "+@all ~shop:*")
     ann.pipeline(("MULTI",), ("FT.SEARCH", "shop-alias", "*"))
     ask(admin, "FT.ALIASUPDATE shop-alias bank")
@@ -187,12 +189,12 @@ def test_exec_checks_the_index_that_an_alias_has_by_then(bench: ServerHarness, a
     assert ask(ann, "EXEC").startswith(b"*1\r\n-NOPERM")
 
 
-def test_each_request_of_a_pipeline_is_checked(bench: ServerHarness, admin: BenchClient) -> None:
+def test_each_request_of_a_pipeline_is_checked(bench: ServerHarness, admin: HarnessClient) -> None:
     replies = log_in(bench, "+@all ~shop:*").pipeline(*(("FT.SEARCH", name, "*") for name in ("shop", "shop", "bank")))
     assert replies.endswith(REFUSED)
 
 
-def test_scripts_dry_runs_and_the_log_have_the_same_refusal(bench: ServerHarness, admin: BenchClient) -> None:
+def test_scripts_dry_runs_and_the_log_have_the_same_refusal(bench: ServerHarness, admin: HarnessClient) -> None:
     ann = log_in(bench, "+@all ~shop:*")
 
     assert b"ACL failure in script" in ann.ask("EVAL", "return redis.call('FT.INFO', 'bank')", 0)
@@ -204,14 +206,14 @@ def test_scripts_dry_runs_and_the_log_have_the_same_refusal(bench: ServerHarness
     assert decode(ask(admin, "ACL DRYRUN ann FT.INFO bank")).endswith(b"all keys of the 'bank' index")
 
 
-def test_a_load_checks_no_user(admin: BenchClient) -> None:
+def test_a_load_checks_no_user(admin: HarnessClient) -> None:
     ask(admin, "ACL SETUSER default resetkeys")
     assert ask(admin, "DEBUG RELOAD") == OK
     ask(admin, "ACL SETUSER default allkeys")
     assert sorted(decode(ask(admin, "FT._LIST"))) == [b"bank", b"shop"]
 
 
-def test_a_path_tells_a_user_who_only_writes_nothing(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_path_tells_a_user_who_only_writes_nothing(bench: ServerHarness, client: HarnessClient) -> None:
     ask(client, 'JSON.SET k $ {"card":4}')
     ann = log_in(bench, "+@all %W~*")
     for path in ("$[?(@>3)]", "$[?(@>5)]"):

@@ -13,7 +13,7 @@ from cluster import clock
 from cluster.search.pacing import finished
 from cluster.search.parts import Budget, Part
 from cluster.search.result_commands import parse_request
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 
 BLOB = struct.pack("<f", 4.25)
 
@@ -29,12 +29,12 @@ def decoded(data: bytes) -> Any:
     return f"-{reply}" if isinstance(reply, Exception) else reply
 
 
-def ask(client: BenchClient, line: str) -> Any:
+def ask(client: HarnessClient, line: str) -> Any:
     return decoded(client.ask(*words_of(line)))
 
 
 @pytest.fixture
-def shop(client: BenchClient) -> BenchClient:
+def shop(client: HarnessClient) -> HarnessClient:
     """Twelve hashes in the index `i`, and two documents in `j`."""
     schema = "name TEXT SORTABLE kind TAG price AS cost NUMERIC place GEO v VECTOR FLAT 6 TYPE FLOAT32 DIM 1"
     assert ask(client, f"FT.CREATE i PREFIX 1 h: SCHEMA {schema} DISTANCE_METRIC L2") == "OK"
@@ -82,7 +82,7 @@ def shop(client: BenchClient) -> BenchClient:
         ("i * LIMIT 0", "-Bad arguments for LIMIT: Expected an argument, but none provided"),
     ],
 )
-def test_search(shop: BenchClient, line: str, expected: object) -> None:
+def test_search(shop: HarnessClient, line: str, expected: object) -> None:
     assert ask(shop, f"FT.SEARCH {line}") == expected
 
 
@@ -106,7 +106,7 @@ def test_search(shop: BenchClient, line: str, expected: object) -> None:
         ("i * GROUPBY 0 REDUCE COLLECT 0", "-No such reducer `COLLECT`"),
     ],
 )
-def test_aggregate(shop: BenchClient, line: str, expected: object) -> None:
+def test_aggregate(shop: HarnessClient, line: str, expected: object) -> None:
     assert ask(shop, f"FT.AGGREGATE {line}") == expected
 
 
@@ -126,7 +126,7 @@ REDUCERS = {
 }
 
 
-def over_shards(bench: ServerHarness, client: BenchClient, line: str, shards: str = "012") -> Any:
+def over_shards(bench: ServerHarness, client: HarnessClient, line: str, shards: str = "012") -> Any:
     """Return the reply for parts that have travelled, each with the keys of one remainder."""
     assert bench.server.search is not None
     argv, database = words_of(line), client.session.db
@@ -139,7 +139,7 @@ def over_shards(bench: ServerHarness, client: BenchClient, line: str, shards: st
     return decoded(finished(request.finish(parts, client.session, Budget())))
 
 
-def test_reducers_give_the_same_on_one_node_and_over_shards(bench: ServerHarness, shop: BenchClient) -> None:
+def test_reducers_give_the_same_on_one_node_and_over_shards(bench: ServerHarness, shop: HarnessClient) -> None:
     for reducer, expected in REDUCERS.items():
         line = f"FT.AGGREGATE i * APPLY 1 AS one GROUPBY 0 REDUCE {reducer} AS r"
         assert ask(shop, line) == over_shards(bench, shop, line) == [1, ["r", expected]], reducer
@@ -155,7 +155,7 @@ def test_reducers_give_the_same_on_one_node_and_over_shards(bench: ServerHarness
         "FT.AGGREGATE i * FILTER exists(@cost) SORTBY 2 @cost DESC LIMIT 2 3",
     ],
 )
-def test_shards_give_the_reply_of_one_node(bench: ServerHarness, shop: BenchClient, line: str) -> None:
+def test_shards_give_the_reply_of_one_node(bench: ServerHarness, shop: HarnessClient, line: str) -> None:
     expected = ask(shop, line)
     assert len(expected) > 3
     assert over_shards(bench, shop, line) == expected
@@ -164,13 +164,13 @@ def test_shards_give_the_reply_of_one_node(bench: ServerHarness, shop: BenchClie
 @pytest.mark.parametrize(
     "line", ["SEARCH i * NOCONTENT", "SEARCH i * NOCONTENT SORTBY name", "AGGREGATE i * LOAD 1 __key SORTBY 1 @name"]
 )
-def test_pages_of_ties_neither_repeat_nor_skip(bench: ServerHarness, shop: BenchClient, line: str) -> None:
+def test_pages_of_ties_neither_repeat_nor_skip(bench: ServerHarness, shop: HarnessClient, line: str) -> None:
     orders = ("012", "210", "102")  # Another node may answer each page.
     pages = [over_shards(bench, shop, f"FT.{line} LIMIT {4 * page} 4", orders[page])[1:] for page in range(3)]
     assert len({str(result) for page in pages for result in page}) == 12
 
 
-def test_resp3_has_maps(shop: BenchClient) -> None:
+def test_resp3_has_maps(shop: HarnessClient) -> None:
     shop.ask("HELLO", 3)
     frame = {"attributes": [], "format": "STRING", "total_results": 12, "warning": []}
     result = {"extra_attributes": {"kind": "x"}, "values": []}
@@ -179,13 +179,13 @@ def test_resp3_has_maps(shop: BenchClient) -> None:
     assert ask(shop, "FT.AGGREGATE i * LOAD 1 kind LIMIT 0 1 WITHCURSOR") == [frame | {"results": [result]}, 0]
 
 
-def test_an_expired_key_is_neither_counted_nor_found(shop: BenchClient, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_expired_key_is_neither_counted_nor_found(shop: HarnessClient, monkeypatch: pytest.MonkeyPatch) -> None:
     shop.ask("EXPIRE", "h:0", 100)
     monkeypatch.setattr(clock.SHIFT, "ahead_ms", 200_000)
     assert ask(shop, "FT.SEARCH i * NOCONTENT LIMIT 0 1") == [11, "h:1"]
 
 
-def test_a_cursor_gives_each_row_once_and_counts_as_memory(bench: ServerHarness, shop: BenchClient) -> None:
+def test_a_cursor_gives_each_row_once_and_counts_as_memory(bench: ServerHarness, shop: HarnessClient) -> None:
     before = bench.server.memory.used_bytes()
     first, number = ask(shop, "FT.AGGREGATE i * LOAD 1 __key WITHCURSOR COUNT 2")
     assert bench.server.memory.used_bytes() > before + 2000
@@ -197,7 +197,7 @@ def test_a_cursor_gives_each_row_once_and_counts_as_memory(bench: ServerHarness,
 
 
 @pytest.mark.parametrize("ending", ["FT.CURSOR DEL i {}", "FLUSHALL", "idle"])
-def test_a_cursor_ends(bench: ServerHarness, shop: BenchClient, ending: str) -> None:
+def test_a_cursor_ends(bench: ServerHarness, shop: HarnessClient, ending: str) -> None:
     _, number = ask(shop, "FT.AGGREGATE i * WITHCURSOR MAXIDLE 60000 COUNT 1")
     if ending == "idle":
         bench.server.timers.run_due(clock.monotonic_ms() + 60_000)
@@ -209,14 +209,14 @@ def test_a_cursor_ends(bench: ServerHarness, shop: BenchClient, ending: str) -> 
     assert bench.server.search.cursors.memory_bytes == 0
 
 
-def test_a_renamed_command_stays_the_same_query(bench: ServerHarness, shop: BenchClient) -> None:
+def test_a_renamed_command_stays_the_same_query(bench: ServerHarness, shop: HarnessClient) -> None:
     bench.server.commands.rename(b"ft.search", b"find")
     ask(shop, "ACL SETUSER default resetkeys ~h:*")
     assert ask(shop, "FIND i * LIMIT 0 0") == [12]
     assert ask(shop, "FIND j *").startswith("-NOPERM")
 
 
-def test_queries_run_in_transactions_and_scripts(shop: BenchClient) -> None:
+def test_queries_run_in_transactions_and_scripts(shop: HarnessClient) -> None:
     assert ask(shop, """EVAL "return redis.call('FT.SEARCH', 'i', '*', 'LIMIT', 0, 0)" 0""") == [12]
     shop.pipeline(("MULTI",), ("DEL", "h:0"), ("FT.AGGREGATE", "i", "*", "LIMIT", 0, 0))
     assert ask(shop, "EXEC") == [1, [11]]

@@ -15,7 +15,7 @@ from cluster.sessions.metadata import Metadata, key_range
 from cluster.sessions.registry import Flag, command, load_command_table, read_records
 from cluster.sessions.session import Session
 from tests.support.servers import REPOSITORY
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 
 _DOCS = {
     "summary": "Return when the fields of a hash expire",
@@ -52,13 +52,13 @@ def _declared(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-def client(bench: ServerHarness) -> BenchClient:
+def client(bench: ServerHarness) -> HarnessClient:
     client = bench.connect()
     client.ask("HSET", "h", "a", "1")
     return client
 
 
-def test_it_runs_on_every_path(bench: ServerHarness, client: BenchClient) -> None:
+def test_it_runs_on_every_path(bench: ServerHarness, client: HarnessClient) -> None:
     request = ("HFIELDTIME", "h", "FIELDS", "2", "a", "b")
     expected = b"*2\r\n:-1\r\n:-2\r\n"
     row = bench.server.commands.by_name[b"hfieldtime"]
@@ -71,7 +71,7 @@ def test_it_runs_on_every_path(bench: ServerHarness, client: BenchClient) -> Non
     assert client.ask("HFIELDTIME", "h").startswith(b"-ERR wrong number of arguments for 'hfieldtime'")
 
 
-def test_command_tells_of_it(client: BenchClient) -> None:
+def test_command_tells_of_it(client: HarnessClient) -> None:
     info = client.ask("COMMAND", "INFO", "hfieldtime")
     assert b"hfieldtime\r\n:-5\r\n*2\r\n+readonly\r\n+fast\r\n:1\r\n:1\r\n:1\r\n" in info
     assert b"+@read\r\n+@hash\r\n+@fast\r\n" in info
@@ -81,7 +81,7 @@ def test_command_tells_of_it(client: BenchClient) -> None:
     assert b"hfieldtime" in client.ask("COMMAND", "LIST", "FILTERBY", "ACLCAT", "hash")
 
 
-def test_its_keys_are_found(bench: ServerHarness, client: BenchClient) -> None:
+def test_its_keys_are_found(bench: ServerHarness, client: HarnessClient) -> None:
     assert client.ask("COMMAND", "GETKEYS", "hfieldtime", "h", "FIELDS", "1", "a") == b"*1\r\n$1\r\nh\r\n"
     assert client.ask("COMMAND", "GETKEYS", "mdelete", "2", "a", "b") == b"*2\r\n$1\r\na\r\n$1\r\nb\r\n"
     table = bench.server.commands.by_name
@@ -89,7 +89,7 @@ def test_its_keys_are_found(bench: ServerHarness, client: BenchClient) -> None:
     assert keys_of(table[b"mdelete"], [b"mdelete", b"2", b"a", b"b"]) == [b"a", b"b"]
 
 
-def test_rules_name_it_and_its_categories(client: BenchClient) -> None:
+def test_rules_name_it_and_its_categories(client: HarnessClient) -> None:
     assert b"hfieldtime" in client.ask("ACL", "CAT", "hash")
     assert client.ask("ACL", "SETUSER", "u", "on", "~h*", "+@hash", "-hfieldtime", "+client|shrug") == b"+OK\r\n"
     refused = b"has no permissions to run the 'hfieldtime' command"

@@ -5,16 +5,16 @@ from __future__ import annotations
 import pytest
 
 from cluster.keyspace.keyspace import Keyspace
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 
 
-def events(listener: BenchClient) -> list[str]:
+def events(listener: HarnessClient) -> list[str]:
     """Return the new messages as ``channel payload``."""
     words = listener.read().split(b"\r\n")
     return [f"{words[at + 6].decode()} {words[at + 8].decode()}" for at in range(0, len(words) - 1, 9)]
 
 
-def listen(bench: ServerHarness, classes: str) -> BenchClient:
+def listen(bench: ServerHarness, classes: str) -> HarnessClient:
     listener = bench.connect()
     assert listener.ask("CONFIG", "SET", "notify-keyspace-events", classes) == b"+OK\r\n"
     listener.ask("PSUBSCRIBE", "__key*")

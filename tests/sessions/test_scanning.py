@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from cluster.native.scan_order import position_of
 from tests.support.examples import examples
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 
 _ADDING = {"HSCAN": "HSET", "SSCAN": "SADD", "ZSCAN": "ZADD"}
 _REMOVING = {"HSCAN": "HDEL", "SSCAN": "SREM", "ZSCAN": "ZREM"}
@@ -18,12 +18,12 @@ _ENTRY_WORDS = {"HSCAN": 2, "SSCAN": 1, "ZSCAN": 2}
 
 
 @pytest.fixture(scope="module")
-def client() -> Iterator[BenchClient]:
+def client() -> Iterator[HarnessClient]:
     with ServerHarness() as bench:
         yield bench.connect()
 
 
-def _add(client: BenchClient, scan: str, members: list[str]) -> None:
+def _add(client: HarnessClient, scan: str, members: list[str]) -> None:
     entries = {
         "HSCAN": lambda member: (member, "1"),
         "SSCAN": lambda member: (member,),
@@ -33,7 +33,7 @@ def _add(client: BenchClient, scan: str, members: list[str]) -> None:
         client.ask(_ADDING[scan], "k", *[word for member in members for word in entries[scan](member)])
 
 
-def _step(client: BenchClient, scan: str, cursor: str, *options: str) -> tuple[str, list[str]]:
+def _step(client: HarnessClient, scan: str, cursor: str, *options: str) -> tuple[str, list[str]]:
     """Return the next cursor and the members of a reply."""
     lines = client.ask(scan, "k", cursor, *options).decode().split("\r\n")
     return lines[2], lines[5:-1:2][:: _ENTRY_WORDS[scan]]
@@ -49,7 +49,7 @@ def _is_page(found: list[str], count: int) -> bool:
 @pytest.mark.parametrize(
     "name", ["{}", "member:{}", "a name too long for a compact encoding, which takes 64 bytes: {}"]
 )
-def test_count_tells_how_many_are_returned(client: BenchClient, scan: str, members: int, name: str) -> None:
+def test_count_tells_how_many_are_returned(client: HarnessClient, scan: str, members: int, name: str) -> None:
     client.ask("DEL", "k")
     names = [name.format(number) for number in range(members)]
     _add(client, scan, names)
@@ -63,7 +63,7 @@ def test_count_tells_how_many_are_returned(client: BenchClient, scan: str, membe
 
 
 @pytest.mark.parametrize("scan", _ADDING)
-def test_without_count_a_compact_value_is_returned_at_once(client: BenchClient, scan: str) -> None:
+def test_without_count_a_compact_value_is_returned_at_once(client: HarnessClient, scan: str) -> None:
     """redis-server returns all elements of a listpack or intset in one reply."""
     client.ask("DEL", "k")
     names = [str(number) for number in range(100, 172)]
@@ -81,7 +81,7 @@ def test_a_compact_value_of_thousands_is_returned_at_once() -> None:
 
 @pytest.mark.parametrize("scan", _ADDING)
 @pytest.mark.parametrize("members", [50, 600])
-def test_a_scan_ends_from_any_cursor(client: BenchClient, scan: str, members: int) -> None:
+def test_a_scan_ends_from_any_cursor(client: HarnessClient, scan: str, members: int) -> None:
     client.ask("DEL", "k")
     _add(client, scan, [str(number) for number in range(members)])
     for start in (2**bits + offset for bits in (1, 30, 31, 52, 53, 63) for offset in (-1, 0, 1)):
@@ -100,7 +100,7 @@ def test_a_scan_ends_from_any_cursor(client: BenchClient, scan: str, members: in
     changes=st.lists(st.tuples(st.booleans(), st.integers(0, 600), st.integers(1, 400), st.booleans()), max_size=8),
 )
 def test_what_is_there_throughout_is_returned(
-    client: BenchClient, scan: str, kept: int, count: int, changes: list[tuple[bool, int, int, bool]]
+    client: HarnessClient, scan: str, kept: int, count: int, changes: list[tuple[bool, int, int, bool]]
 ) -> None:
     """This holds for all changes between two steps, and for all encodings."""
     client.ask("DEL", "k")

@@ -10,10 +10,10 @@ from cluster.shard_rules import ORDINARY
 from cluster.slots.ledger import Entry, Phase
 from cluster.slots.migration_context import Master, MigrationContext
 from cluster.slots.migration_effects import Link, Log, Send
-from tests.slots.migration_harness import NAME, PEER, SLOTS, TIMEOUT_MS, Bench
+from tests.slots.migration_harness import NAME, PEER, SLOTS, TIMEOUT_MS, Harness
 
 
-class JobBench(Bench):
+class JobHarness(Harness):
     """The stand-ins of Bench, and a ledger with one entry."""
 
     job: Any

@@ -97,7 +97,7 @@ class Owners:
         """Ignore it."""
 
 
-class Bench:
+class Harness:
     """One master. It also answers the engine's questions about replicas and data."""
 
     def __init__(self, own: int = 0, *phases: Phase, is_export: bool = False) -> None:

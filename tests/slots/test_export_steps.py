@@ -11,29 +11,29 @@ from cluster.slots import migration_effects as wire
 from cluster.slots.exports import CANCELLED, CONNECT_MS, GRANT_MS, NOT_OWNED, RETRY_MS, Export, State
 from cluster.slots.ledger import Ledger, Phase
 from cluster.slots.migration_context import ACK_MS
-from tests.slots.job_harness import JobBench
+from tests.slots.job_harness import JobHarness
 from tests.slots.migration_harness import DOUBT_MS, NAME, SLOTS, TIMEOUT_MS
 
 HALF = 0b0100
 
 
-def before_grant(state: State, **link: Any) -> JobBench:
+def before_grant(state: State, **link: Any) -> JobHarness:
     """Return a source in this state. It has a link if ``link`` has fields."""
-    bench = JobBench(SLOTS, Phase.EXPORTING, is_export=True)
+    bench = JobHarness(SLOTS, Phase.EXPORTING, is_export=True)
     bench.ctx.ledger = Ledger()
     bench.job = Export(bench.ctx, bench.entry)
     bench.job.state, bench.job.link = state, bench.new_link(**link) if link else None
     return bench
 
 
-def after_grant(state: State, **link: Any) -> JobBench:
-    bench = JobBench(0, Phase.GRANTED, is_export=True)
+def after_grant(state: State, **link: Any) -> JobHarness:
+    bench = JobHarness(0, Phase.GRANTED, is_export=True)
     bench.job = Export(bench.ctx, bench.entry)
     bench.job.state, bench.job.link = state, bench.new_link(**link) if link else None
     return bench
 
 
-def outcome(bench: JobBench) -> tuple[Phase, str]:
+def outcome(bench: JobHarness) -> tuple[Phase, str]:
     return bench.job.entry.phase, bench.job.entry.message
 
 
@@ -45,7 +45,7 @@ def test_a_new_move_keeps_the_name_of_its_first_attempt() -> None:
 
 
 def test_an_old_grant_fails_if_all_slots_have_returned() -> None:
-    bench = JobBench(SLOTS, Phase.GRANTED, is_export=True)
+    bench = JobHarness(SLOTS, Phase.GRANTED, is_export=True)
     bench.owners.epoch = 1
     bench.job = Export(bench.ctx, bench.entry)
 

@@ -11,12 +11,12 @@ from cluster.slots.exports import COPIES_MAX, GRANT_MS, PAUSE_MS, UNSENT_BYTES_M
 from cluster.slots.ledger import Entry, Phase
 from cluster.slots.migration_context import FLUSHED, Master
 from cluster.slots.migration_effects import Restrict
-from tests.slots.migration_harness import DOUBT_MS, NAME, PEER, SILENCE_MS, SLOTS, TIMEOUT_MS, Bench
+from tests.slots.migration_harness import DOUBT_MS, NAME, PEER, SILENCE_MS, SLOTS, TIMEOUT_MS, Harness
 
 
-def source(*messages: bytes, is_valkey: bool = False) -> Bench:
+def source(*messages: bytes, is_valkey: bool = False) -> Harness:
     """Return a source that has sent its snapshot, and has heard these messages."""
-    bench = Bench(SLOTS)
+    bench = Harness(SLOTS)
     bench.owners.master = Master(PEER.node_id, is_working=True, is_hashslot=not is_valkey, rules=ORDINARY)
     bench.engine.start([(SLOTS, PEER.node_id)], bench.now_ms)
     bench.accept()
@@ -24,7 +24,7 @@ def source(*messages: bytes, is_valkey: bool = False) -> Bench:
     return bench
 
 
-def granted(*, is_valkey: bool = False) -> Bench:
+def granted(*, is_valkey: bool = False) -> Harness:
     return source(wire.REQUEST_PAUSE, wire.REQUEST_FAILOVER, is_valkey=is_valkey)
 
 
@@ -149,7 +149,7 @@ def test_slots_take_part_in_one_move_at_a_time() -> None:
 
 
 def test_a_replica_without_another_master_is_no_target() -> None:
-    bench = Bench(SLOTS)
+    bench = Harness(SLOTS)
     bench.owners.master = Master(PEER.node_id, is_working=False, is_hashslot=True, rules=ORDINARY, is_replica=True)
     with pytest.raises(CommandError, match="not a primary"):
         bench.engine.start([(SLOTS, PEER.node_id)], 0)
@@ -228,7 +228,7 @@ def test_keys_of_a_third_masters_slots_are_the_last_copy_unless_the_target_has_c
     bench = granted()
     bench.owners.of_peer, bench.owners.of_third = 0, SLOTS
     bench.hear(answer)
-    successor = Bench()
+    successor = Harness()
     successor.engine.data_replaced(bench.engine.ledger.to_save())
     successor.run()
 
@@ -254,35 +254,35 @@ def test_the_claim_of_valkey_is_its_answer(claimed: int, phase: Phase) -> None:
 
 
 def test_a_successor_does_not_claim_granted_slots() -> None:
-    bench = Bench(SLOTS, Phase.GRANTED, is_export=True)
+    bench = Harness(SLOTS, Phase.GRANTED, is_export=True)
     for hook in bench.owners.hooks.on_promotion:
         hook()
     assert bench.owners.own == 0
 
 
 def test_a_restarted_source_asks_for_the_outcome_although_its_nodes_conf_has_the_slots() -> None:
-    bench = Bench(SLOTS, Phase.GRANTED, is_export=True)
+    bench = Harness(SLOTS, Phase.GRANTED, is_export=True)
     bench.run()
     assert (bench.owners.own, bench.sent) == (0, [wire.RESUME])
 
 
 @pytest.mark.parametrize("phase", [Phase.GRANTED, Phase.RELEASED])
 def test_a_source_keeps_slots_that_have_returned_since_its_snapshot(phase: Phase) -> None:
-    bench = Bench(SLOTS, phase, is_export=True)
+    bench = Harness(SLOTS, phase, is_export=True)
     bench.owners.epoch = 1
     bench.run()
     assert (bench.owners.own, bench.phase, bench.engine.restriction.doomed) == (SLOTS, Phase.FAILED, 0)
 
 
 def test_a_source_drops_the_old_keys_of_those_slots_that_have_not_returned() -> None:
-    bench = Bench(0b0100, Phase.RELEASED, is_export=True)
+    bench = Harness(0b0100, Phase.RELEASED, is_export=True)
     bench.owners.epoch = 1
     bench.run()
     assert (bench.owners.own, bench.engine.restriction) == (0b0100, Restrict(0b1000, doomed=0b1000, unconfirmed=0b1000))
 
 
 def test_a_successor_that_has_missed_the_grant_deletes_its_stale_keys() -> None:
-    bench = Bench(0, Phase.EXPORTING, is_export=True)
+    bench = Harness(0, Phase.EXPORTING, is_export=True)
     bench.keys = 5
     bench.run()
     bench.delete_keys()
@@ -291,7 +291,7 @@ def test_a_successor_that_has_missed_the_grant_deletes_its_stale_keys() -> None:
 
 @pytest.mark.parametrize(("phase", "own"), [(Phase.EXPORTING, SLOTS), (Phase.FAILED, 0), (Phase.RELEASED, 0)])
 def test_a_replica_sees_in_the_stream_whether_granted_slots_return(phase: Phase, own: int) -> None:
-    bench = Bench(0, Phase.GRANTED, is_export=True)
+    bench = Harness(0, Phase.GRANTED, is_export=True)
     bench.owners.is_replica = True
     bench.engine.follow(Entry(NAME, True, phase, SLOTS, PEER, 0))
     assert bench.owners.own == own
@@ -301,7 +301,7 @@ def test_a_replica_sees_in_the_stream_whether_granted_slots_return(phase: Phase,
     ("found", "late", "own"), [(Phase.EXPORTING, Phase.GRANTED, 0), (Phase.GRANTED, Phase.EXPORTING, SLOTS)]
 )
 def test_a_successor_obeys_entries_that_it_applies_after_its_promotion(found: Phase, late: Phase, own: int) -> None:
-    bench = Bench(SLOTS, found, is_export=True)
+    bench = Harness(SLOTS, found, is_export=True)
     bench.owners.epoch = 1
     for hook in bench.owners.hooks.on_promotion:
         hook()

@@ -10,22 +10,22 @@ from cluster.slots import migration_effects as wire
 from cluster.slots.grant_inference import UNCLAIMED_MS
 from cluster.slots.imports import Import, State
 from cluster.slots.ledger import Peer, Phase
-from tests.slots.job_harness import JobBench
+from tests.slots.job_harness import JobHarness
 from tests.slots.migration_harness import DOUBT_MS, PEER, SILENCE_MS, SLOTS, TIMEOUT_MS
 
 HALF = 0b0100
 
 
-def found(phase: Phase, own: int = 0, **fields: Any) -> JobBench:
+def found(phase: Phase, own: int = 0, **fields: Any) -> JobHarness:
     """Return a master that has found this entry in its ledger."""
-    bench = JobBench(own, phase, is_export=False, **fields)
+    bench = JobHarness(own, phase, is_export=False, **fields)
     bench.job = Import(bench.ctx, bench.entry)
     return bench
 
 
-def linked(state: State, own: int = 0, **link: Any) -> JobBench:
+def linked(state: State, own: int = 0, **link: Any) -> JobHarness:
     """Return a target in this state, with the link on which the move began."""
-    bench = JobBench(own, Phase.IMPORTING, is_export=False)
+    bench = JobHarness(own, Phase.IMPORTING, is_export=False)
     bench.job = Import(bench.ctx, bench.entry, bench.new_link(**link))
     bench.job.state = state
     return bench

@@ -12,14 +12,14 @@ from cluster.slots.imports import FRESH_MS
 from cluster.slots.ledger import Entry, Phase
 from cluster.slots.migration_context import Master, Size
 from cluster.slots.migration_effects import Restrict
-from tests.slots.migration_harness import DOUBT_MS, NAME, PEER, SILENCE_MS, SLOTS, TIMEOUT_MS, Bench
+from tests.slots.migration_harness import DOUBT_MS, NAME, PEER, SILENCE_MS, SLOTS, TIMEOUT_MS, Harness
 
 ANSWERS = [((wire.PAUSED,), wire.REQUEST_FAILOVER), ((wire.PAUSED, wire.FAILOVER_GRANTED), wire.DONE)]
 
 
-def target(*messages: bytes) -> Bench:
+def target(*messages: bytes) -> Harness:
     """Return a target that has got the snapshot, and has heard these messages."""
-    bench = Bench()
+    bench = Harness()
     bench.greet()
     bench.hear(wire.SNAPSHOT_EOF, *messages)
     return bench
@@ -55,7 +55,7 @@ def test_the_target_answers_when_its_file_is_synced(messages: tuple[bytes, ...],
 
 
 def test_a_target_that_cannot_save_its_nodes_conf_asks_for_no_pause() -> None:
-    bench = Bench()
+    bench = Harness()
     bench.has_nodes_conf = False
     bench.greet()
     bench.hear(wire.SNAPSHOT_EOF)
@@ -91,7 +91,7 @@ def test_a_target_that_loses_its_link_keeps_the_job_until_it_has_saved() -> None
 
 
 def test_a_replica_that_never_catches_up_delays_the_claim_briefly_and_the_answer_longer() -> None:
-    bench = Bench(0, Phase.COMPLETE)
+    bench = Harness(0, Phase.COMPLETE)
     bench.lag()
     bench.greet(resumes=True)
     bench.run(TIMEOUT_MS + 1)
@@ -104,7 +104,7 @@ def test_a_replica_that_never_catches_up_delays_the_claim_briefly_and_the_answer
 
 
 def test_a_replica_that_never_catches_up_does_not_hold_back_a_denial() -> None:
-    bench = Bench(0, Phase.IMPORTING)
+    bench = Harness(0, Phase.IMPORTING)
     bench.run()
     bench.lag()
     bench.greet(resumes=True)
@@ -129,7 +129,7 @@ def test_after_a_late_grant_the_target_makes_sure_that_it_is_still_the_master() 
     [(1, None, Size(), "has keys"), (0, 99, Size(1, 100, 1), "OOM"), (0, None, Size(1, 1, 2), "database 1")],
 )
 def test_a_target_without_room_refuses_and_nothing_changes(keys: int, room: int | None, size: Size, error: str) -> None:
-    bench = Bench()
+    bench = Harness()
     bench.keys, bench.room = keys, room
     with pytest.raises(CommandError, match=error):
         bench.greet(size=size)
@@ -137,7 +137,7 @@ def test_a_target_without_room_refuses_and_nothing_changes(keys: int, room: int 
 
 
 def test_only_the_owner_may_send_slots() -> None:
-    bench = Bench()
+    bench = Harness()
     bench.owners.of_peer = 0b0100
     with pytest.raises(CommandError, match="does not agree"):
         bench.greet()
@@ -161,14 +161,14 @@ def test_a_lost_link_drops_the_keys_unless_the_grant_may_be_under_way() -> None:
 
 
 def test_a_successor_with_all_keys_takes_the_slots_when_the_source_asks() -> None:
-    bench = Bench(0, Phase.COMPLETE)
+    bench = Harness(0, Phase.COMPLETE)
     bench.greet(resumes=True)
     assert (bench.owners.own, bench.sent) == (SLOTS, [wire.DONE])
 
 
 @pytest.mark.parametrize("own", [0, SLOTS])
 def test_a_successor_with_some_keys_drops_them_and_the_slots(own: int) -> None:
-    bench = Bench(own, Phase.IMPORTING)
+    bench = Harness(own, Phase.IMPORTING)
     bench.keys = 1
     bench.greet(resumes=True)
     assert bench.engine.restriction == Restrict(hidden=SLOTS, closed=own, doomed=SLOTS)
@@ -182,14 +182,14 @@ def test_a_successor_with_some_keys_drops_them_and_the_slots(own: int) -> None:
 @pytest.mark.parametrize("phase", [Phase.IMPORTING, Phase.DISCARDED])
 @pytest.mark.parametrize("own", [0b0100, SLOTS])
 def test_an_old_entry_costs_no_key_of_the_slots_that_the_shard_has_since(phase: Phase, own: int) -> None:
-    bench = Bench(own, phase)
+    bench = Harness(own, phase)
     bench.keys = 1
     bench.run()
     assert bench.engine.restriction == Restrict(hidden=SLOTS & ~own, doomed=SLOTS & ~own)
 
 
 def test_a_successor_that_has_missed_the_move_drops_later_keys_with_the_slots() -> None:
-    bench = Bench(SLOTS)
+    bench = Harness(SLOTS)
     bench.keys = 1
     bench.greet(resumes=True)
     bench.delete_keys()
@@ -197,7 +197,7 @@ def test_a_successor_that_has_missed_the_move_drops_later_keys_with_the_slots() 
 
 
 def test_an_old_attempt_is_done_if_a_later_one_has_brought_slots_that_have_partly_moved_on() -> None:
-    bench = Bench(0b0100, Phase.SUCCESS)
+    bench = Harness(0b0100, Phase.SUCCESS)
     bench.greet(resumes=True, name="f" * 40)
     assert (bench.owners.own, bench.sent) == (0b0100, [wire.DONE])
 
@@ -213,7 +213,7 @@ def test_a_question_about_an_old_attempt_costs_no_key_of_slots_that_were_just_cl
 
 
 def test_keys_in_doubt_are_dropped_if_the_source_keeps_the_slots() -> None:
-    bench = Bench(0, Phase.COMPLETE)
+    bench = Harness(0, Phase.COMPLETE)
     bench.run(DOUBT_MS)
     assert not bench.stream
     bench.run(1)
@@ -232,7 +232,7 @@ def test_keys_in_doubt_are_dropped_if_the_source_keeps_the_slots() -> None:
 def test_unclaimed_slots_count_as_granted_unless_the_source_is_durable(
     is_hashslot: bool, is_durable: bool, wait_ms: int, own: int
 ) -> None:
-    bench = Bench(0, Phase.COMPLETE)
+    bench = Harness(0, Phase.COMPLETE)
     rules = DURABLE if is_durable else ORDINARY
     bench.owners.of_peer, bench.owners.master = 0, Master(PEER.node_id, True, is_hashslot, rules)
     bench.run(wait_ms)
@@ -240,14 +240,14 @@ def test_unclaimed_slots_count_as_granted_unless_the_source_is_durable(
 
 
 def test_a_flush_on_a_replica_makes_its_copy_incomplete() -> None:
-    bench = Bench(0, Phase.COMPLETE)
+    bench = Harness(0, Phase.COMPLETE)
     bench.owners.is_replica = True
     bench.engine.data_flushed()
     assert bench.engine.ledger.slots_in(Phase.IMPORTING) == SLOTS
 
 
 def test_a_replica_takes_the_slots_for_its_master_at_the_entry_of_success() -> None:
-    bench = Bench(0, Phase.COMPLETE)
+    bench = Harness(0, Phase.COMPLETE)
     bench.owners.is_replica = True
     bench.engine.follow(Entry(NAME, False, Phase.SUCCESS, SLOTS, PEER, 0))
     assert bench.owners.own == SLOTS
@@ -266,6 +266,6 @@ def test_a_target_whose_keys_a_claim_has_deleted_is_not_done() -> None:
 
 
 def test_a_successor_claims_slots_whose_import_it_applies_after_its_promotion() -> None:
-    bench = Bench(0, Phase.COMPLETE)
+    bench = Harness(0, Phase.COMPLETE)
     bench.engine.follow(bench.engine.ledger.open[NAME]._replace(phase=Phase.SUCCESS))
     assert bench.owners.own == SLOTS

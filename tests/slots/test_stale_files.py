@@ -8,12 +8,12 @@ import pytest
 
 from cluster.slots.ledger import ENDED_MAX, Entry, Ledger, Phase, format_entry
 from cluster.slots.migration_effects import UNKNOWN, Log, Restrict
-from tests.slots.migration_harness import DOUBT_MS, NAME, PEER, SLOTS, TIMEOUT_MS, Bench
+from tests.slots.migration_harness import DOUBT_MS, NAME, PEER, SLOTS, TIMEOUT_MS, Harness
 
 
-def restarted(*phases: Phase, is_replica: bool = False) -> Bench:
+def restarted(*phases: Phase, is_replica: bool = False) -> Harness:
     """Return a node whose nodes.conf says that the slots have moved away, and whose files have keys of them."""
-    bench = Bench(0, *phases, is_export=True)
+    bench = Harness(0, *phases, is_export=True)
     bench.owners.recorded, bench.owners.is_replica, bench.keys = SLOTS, is_replica, 5
     return bench
 
@@ -75,9 +75,9 @@ def test_the_record_has_no_release_that_a_snapshot_would_lack() -> None:
     assert ledger.departed == 0
 
 
-def restarted_after_a_grant(*phases: Phase) -> Bench:
+def restarted_after_a_grant(*phases: Phase) -> Harness:
     """Return a source whose nodes.conf has a grant, and whose files have the keys and these phases."""
-    before, bench = Bench(0, Phase.GRANTED, is_export=True), Bench(0, *phases, is_export=True)
+    before, bench = Harness(0, Phase.GRANTED, is_export=True), Harness(0, *phases, is_export=True)
     before.engine.files_loaded()
     before.run()
     bench.owners.recorded_grants, bench.keys = before.owners.recorded_grants, 5
@@ -102,9 +102,9 @@ def test_a_grant_in_nodes_conf_is_dropped_if_it_is_damaged_or_its_slots_are_back
         assert (bench.stream, bench.owners.recorded_grants, bench.engine.is_busy) == ([], "", False)
 
 
-def restarted_after_a_claim(*phases: Phase) -> Bench:
+def restarted_after_a_claim(*phases: Phase) -> Harness:
     """Return a target whose nodes.conf has the slots and their import, and whose snapshot has these phases."""
-    bench = Bench(SLOTS, *phases)
+    bench = Harness(SLOTS, *phases)
     bench.owners.recorded_grants = quote(format_entry(Entry(NAME, False, Phase.COMPLETE, SLOTS, PEER, 0)))
     bench.engine.files_loaded()
     bench.run()
@@ -133,7 +133,7 @@ def test_such_a_target_serves_nothing_if_the_link_ends_before_its_answer() -> No
 
 @pytest.mark.parametrize(("phases", "count"), [((), 1), ((Phase.SUCCESS,), 0)])
 def test_such_a_target_logs_why_requests_wait(phases: tuple[Phase, ...], count: int) -> None:
-    bench = Bench(SLOTS, *phases)
+    bench = Harness(SLOTS, *phases)
     bench.owners.recorded_grants = quote(format_entry(Entry(NAME, False, Phase.COMPLETE, SLOTS, PEER, 0)))
     bench.engine.files_loaded()
     lines = [str(effect) for now_ms in (1, 2) for effect in bench.engine.advance(now_ms) if isinstance(effect, Log)]

@@ -146,7 +146,7 @@ class RecordingActions:
 
 
 @attrs.define
-class Bench:
+class Harness:
     """A running bus, with the objects around it."""
 
     bus: ClusterBus
@@ -208,7 +208,7 @@ async def running(path: Path, settings: Settings | None = None, *, loaded: bool 
         await nursery.start(functools.partial(bus.run))
         if loaded:
             bus.data_loaded()
-        yield Bench(bus, engine, actions, conf, listener.getsockname()[1])
+        yield Harness(bus, engine, actions, conf, listener.getsockname()[1])
         nursery.cancel_scope.cancel()
     bus.close()
 

@@ -10,7 +10,7 @@ UNIX_START_MS = 1_700_000_000_000
 MONOTONIC_START_MS = 1_000_000
 
 
-class StillTime:
+class FakeClock:
     """The replacement for the functions of `cluster.clock.SOURCE`."""
 
     def __init__(self) -> None:

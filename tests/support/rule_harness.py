@@ -10,7 +10,7 @@ from cluster.gossip.state import NOTHING_TO_DO
 from tests.support.engines import EngineHarness
 
 
-class RuleBench(EngineHarness):
+class RuleHarness(EngineHarness):
     """The state of a harness in a context of its own, which has only the hooks of the rule under test."""
 
     def __init__(self, *, slots: Iterable[int] = ()) -> None:

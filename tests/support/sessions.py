@@ -33,7 +33,7 @@ _NEVER_NS: Final = 1 << 62
 """The start of a pass whose time never runs out, on any clock."""
 
 
-class BenchClient:
+class HarnessClient:
     """A client of the harness."""
 
     def __init__(self, bench: ServerHarness, address: str) -> None:
@@ -104,11 +104,11 @@ class ServerHarness:
         values.dir = settings.get("dir", directory)  # Config has set the working directory, which all tests share.
         self.server.time_slices.query_slice_ms = _AMPLE_S * 1000
         SettingsListeners(self.server).register()
-        self._clients: list[BenchClient] = []
+        self._clients: list[HarnessClient] = []
 
-    def connect(self, address: str | None = None) -> BenchClient:
+    def connect(self, address: str | None = None) -> HarnessClient:
         """Connect a new client. By default, it has its own address."""
-        client = BenchClient(self, address or f"10.0.0.1:{50000 + len(self._clients)}")
+        client = HarnessClient(self, address or f"10.0.0.1:{50000 + len(self._clients)}")
         self._clients.append(client)
         return client
 

@@ -11,12 +11,12 @@ from cluster.admin.address import Address
 from cluster.admin.inspection.check import Findings, run_check
 from cluster.admin.nodes.view import load_view
 from tests.admin.cluster_model import ModelCluster
-from tests.admin.fake_user import Person, person_at
+from tests.admin.fake_user import FakeUser, person_at
 
 GOLDEN = (Path(__file__).parents[1] / "transcripts" / "check_six_hosts.txt").read_text()
 
 
-def check(person: Person, contact: Address, **options: bool) -> Findings:
+def check(person: FakeUser, contact: Address, **options: bool) -> Findings:
     return run_check(person.context, load_view(person.context, contact), **options)
 
 

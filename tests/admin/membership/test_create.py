@@ -14,7 +14,7 @@ from cluster.admin.errors import Aborted, AdminError, CannotConnect, Refused, Us
 from cluster.admin.errors import ReplyError as RefusedByNode
 from cluster.admin.membership.create import create_cluster
 from tests.admin.cluster_model import ModelCluster, ModelLink, ModelNode
-from tests.admin.fake_user import Person, person_at
+from tests.admin.fake_user import FakeUser, person_at
 
 TRANSCRIPTS = Path(__file__).parents[1] / "transcripts"
 NOT_EMPTY = (
@@ -31,7 +31,7 @@ def given_nodes(count: int) -> tuple[ModelCluster, list[str]]:
     return cluster, addresses
 
 
-def create(person: Person, addresses: Sequence[str], replicas: int = 1, accept: bool = False) -> bool:
+def create(person: FakeUser, addresses: Sequence[str], replicas: int = 1, accept: bool = False) -> bool:
     return create_cluster(person.context, addresses, replicas, accept, random.Random(1))
 
 

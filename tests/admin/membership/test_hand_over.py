@@ -12,7 +12,7 @@ from cluster.admin.membership.hand_over import SyncWatch, hand_over
 from cluster.admin.membership.hand_over_plan import Member, Newcomer, Replacement, objections, pair_nodes, plan_shards
 from cluster.admin.nodes.view import load_view
 from tests.admin.cluster_model import ModelCluster, ModelNode
-from tests.admin.fake_user import Person, person_at
+from tests.admin.fake_user import FakeUser, person_at
 
 OLD = [f"10.0.0.{last}:7000" for last in range(1, 7)]
 NEW = [f"10.0.1.{last}:7000" for last in range(1, 7)]
@@ -34,7 +34,7 @@ def six_nodes() -> ModelCluster:
     return cluster
 
 
-def run(cluster: ModelCluster, *words: str, contact: int = 0) -> tuple[bool, Person]:
+def run(cluster: ModelCluster, *words: str, contact: int = 0) -> tuple[bool, FakeUser]:
     person = person_at(cluster)
     view = load_view(person.context, cluster.nodes[contact].address)
     return hand_over(person.context, view, words, accept=True), person

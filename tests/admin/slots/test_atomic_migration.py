@@ -24,7 +24,7 @@ from cluster.admin.slots.rebalance import RebalanceOptions, rebalance
 from cluster.admin.slots.reshard import ReshardRequest, reshard
 from cluster.slots.hashing import key_slot
 from tests.admin.cluster_model import ModelCluster, ModelLink, ModelNode
-from tests.admin.fake_user import Person, person_at
+from tests.admin.fake_user import FakeUser, person_at
 
 A, B, C, A2, B2 = (f"10.0.0.{last}:7000" for last in range(1, 6))
 LOOKS = 3
@@ -102,7 +102,7 @@ class Scene:
 
     cluster: ModelCluster
     nodes: list[MovingNode]
-    person: Person
+    person: FakeUser
 
     @classmethod
     def make(cls, count: int = 3) -> Scene:

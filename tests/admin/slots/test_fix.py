@@ -14,7 +14,7 @@ from cluster.admin.slots.fix import FixOptions, fix_cluster
 from cluster.admin.slots.key_migration import MigrationOptions
 from cluster.slots.hashing import key_slot
 from tests.admin.cluster_model import ModelCluster, ModelNode
-from tests.admin.fake_user import Person, person_at
+from tests.admin.fake_user import FakeUser, person_at
 
 A, B, C = "10.0.0.1:7000", "10.0.0.2:7000", "10.0.0.3:7000"
 SLOT = key_slot(b"{open}")  # The first node's.
@@ -30,7 +30,7 @@ def three_masters() -> ModelCluster:
     return cluster
 
 
-def fix(cluster: ModelCluster, *answers: str, **options: object) -> tuple[bool, Person]:
+def fix(cluster: ModelCluster, *answers: str, **options: object) -> tuple[bool, FakeUser]:
     person = person_at(cluster, *answers)
     view = load_view(person.context, cluster.nodes[0].address)
     return fix_cluster(person.context, view, FixOptions(**options), random.Random(1)), person  # type: ignore[arg-type]

@@ -12,7 +12,7 @@ from cluster.admin.slots.key_migration import MigrationOptions
 from cluster.admin.slots.rebalance import RebalanceOptions, Transfer, parse_weights, plan_rebalance, rebalance
 from cluster.slots.hashing import SLOT_COUNT
 from tests.admin.cluster_model import ModelCluster
-from tests.admin.fake_user import Person, person_at
+from tests.admin.fake_user import FakeUser, person_at
 
 A, B, C = "10.0.0.1:7000", "10.0.0.2:7000", "10.0.0.3:7000"
 
@@ -29,7 +29,7 @@ def given_cluster(sizes: tuple[int, int, int]) -> ModelCluster:
     return cluster
 
 
-def run(person: Person, cluster: ModelCluster, options: RebalanceOptions) -> bool:
+def run(person: FakeUser, cluster: ModelCluster, options: RebalanceOptions) -> bool:
     view = load_view(person.context, cluster.nodes[0].address)
     return rebalance(person.context, view, options, MigrationOptions())
 

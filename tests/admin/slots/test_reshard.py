@@ -16,7 +16,7 @@ from cluster.admin.nodes.view import load_view
 from cluster.admin.slots.key_migration import MigrationOptions
 from cluster.admin.slots.reshard import ReshardRequest, SlotMove, choose_slots, reshard
 from tests.admin.cluster_model import ModelCluster, ModelNode
-from tests.admin.fake_user import Person, person_at
+from tests.admin.fake_user import FakeUser, person_at
 
 A, B, C = "10.0.0.1:7000", "10.0.0.2:7000", "10.0.0.3:7000"
 
@@ -29,7 +29,7 @@ def three_masters() -> ModelCluster:
     return cluster
 
 
-def run(person: Person, cluster: ModelCluster, **request: object) -> bool:
+def run(person: FakeUser, cluster: ModelCluster, **request: object) -> bool:
     view = load_view(person.context, cluster.nodes[0].address)
     return reshard(person.context, view, ReshardRequest(**request), MigrationOptions())  # type: ignore[arg-type]
 

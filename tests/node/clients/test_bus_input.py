@@ -18,7 +18,7 @@ from cluster.node.clients.bus_input import BURST_NS
 from cluster.node.clients.reactor import READ_BYTES
 from cluster.node.cluster_mode import ClusterAdapter
 from tests.support.cluster_bus import ME, PEER
-from tests.support.fake_clock import StillTime
+from tests.support.fake_clock import FakeClock
 from tests.support.sessions import ServerHarness
 from tests.support.wire import encode
 
@@ -28,7 +28,7 @@ BATCHES_IN_BURST = BURST_NS // 1_000_000
 
 def batches_of_second_call(
     bench: ServerHarness,
-    time: StillTime,
+    time: FakeClock,
     *,
     has_publications: bool = True,
     is_endless: bool = True,
@@ -61,40 +61,40 @@ def batches_of_second_call(
     return len(batches) - 1
 
 
-def test_endless_publications_are_read_in_a_row_until_the_other_tasks_are_due(still_time: StillTime) -> None:
+def test_endless_publications_are_read_in_a_row_until_the_other_tasks_are_due(still_time: FakeClock) -> None:
     with ServerHarness() as bench:
         assert batches_of_second_call(bench, still_time) == BATCHES_IN_BURST
 
 
-def test_lingering_ends_without_further_input(still_time: StillTime) -> None:
+def test_lingering_ends_without_further_input(still_time: FakeClock) -> None:
     with ServerHarness() as bench:
         assert batches_of_second_call(bench, still_time, is_endless=False) == 1
 
 
-def test_other_messages_cause_no_lingering(still_time: StillTime) -> None:
+def test_other_messages_cause_no_lingering(still_time: FakeClock) -> None:
     with ServerHarness() as bench:
         assert batches_of_second_call(bench, still_time, has_publications=False) == 1
 
 
-def test_rare_publications_cause_no_lingering(still_time: StillTime) -> None:
+def test_rare_publications_cause_no_lingering(still_time: FakeClock) -> None:
     with ServerHarness() as bench:
         assert batches_of_second_call(bench, still_time, between=lambda: still_time.pass_ms(2)) == 1
 
 
-def test_lingering_delays_no_client(still_time: StillTime) -> None:
+def test_lingering_delays_no_client(still_time: FakeClock) -> None:
     with ServerHarness() as bench:
         client = bench.connect()
         assert batches_of_second_call(bench, still_time, between=lambda: client.say(encode("PING"))) == 1
 
 
-def test_lingering_delays_no_task_at_work(still_time: StillTime) -> None:
+def test_lingering_delays_no_task_at_work(still_time: FakeClock) -> None:
     with ServerHarness() as bench:
         bench.server.reactor.tasks_at_work += 1
         assert batches_of_second_call(bench, still_time) == 1
 
 
 def test_a_node_without_a_free_descriptor_does_not_linger(
-    still_time: StillTime, monkeypatch: pytest.MonkeyPatch
+    still_time: FakeClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse() -> None:
         raise OSError(errno.EMFILE, "Too many open files")

@@ -22,7 +22,7 @@ from cluster.replication.replica import Announcement, Replica, ReplicaState
 from cluster.settings import OutputBufferLimit, Settings
 from tests.support.certificates import shared_certificates
 from tests.support.costs import allocated_bytes, counted_calls
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import encode
 
 MEGABYTE = 1 << 20
@@ -37,7 +37,7 @@ def _big_value(size: int) -> bytes:
     return Random(size).randbytes(size)
 
 
-def _read_all(bench: ServerHarness, client: BenchClient, size: int) -> bytes:
+def _read_all(bench: ServerHarness, client: HarnessClient, size: int) -> bytes:
     """Run the server and read until no more data comes. Both ends are in this process, so each needs its turns."""
     data = bytearray(client.read())
     while len(data) < size:
@@ -48,7 +48,7 @@ def _read_all(bench: ServerHarness, client: BenchClient, size: int) -> bytes:
     return bytes(data)
 
 
-def test_a_long_tls_record_is_read_before_others_are_served(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_long_tls_record_is_read_before_others_are_served(bench: ServerHarness, client: HarnessClient) -> None:
     """Otherwise a request that was sent later would run first."""
     contexts = TlsContexts(Settings(tls_port=6379, **shared_certificates().directives()))
     ours, theirs = socket.socketpair()
@@ -65,7 +65,7 @@ def test_a_long_tls_record_is_read_before_others_are_served(bench: ServerHarness
 # Big replies and slow readers -----------------------------------------------------------------------------------
 
 
-def test_a_big_value_arrives_whole_and_in_order(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_big_value_arrives_whole_and_in_order(bench: ServerHarness, client: HarnessClient) -> None:
     value = _big_value(20 * MEGABYTE)
     _put(bench, "big", value)
     expected = b"+PONG\r\n$%d\r\n%b\r\n+PONG\r\n" % (len(value), value) + b"$%d\r\n%b\r\n" % (len(value), value)
@@ -75,7 +75,7 @@ def test_a_big_value_arrives_whole_and_in_order(bench: ServerHarness, client: Be
     assert client.ask("PING") == b"+PONG\r\n"
 
 
-def test_waiting_replies_hold_a_big_value_once(bench: ServerHarness, client: BenchClient) -> None:
+def test_waiting_replies_hold_a_big_value_once(bench: ServerHarness, client: HarnessClient) -> None:
     """A slow client that requests 20 MB a hundred times needs far less than 2 GB, even if the value is deleted."""
     value = _big_value(20 * MEGABYTE)
     _put(bench, "big", value)
@@ -88,7 +88,7 @@ def test_waiting_replies_hold_a_big_value_once(bench: ServerHarness, client: Ben
 
 
 @pytest.mark.slow
-def test_a_slow_reader_keeps_nobody_waiting(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_slow_reader_keeps_nobody_waiting(bench: ServerHarness, client: HarnessClient) -> None:
     """The server copies only as much as the socket accepts, then serves the next client."""
     _put(bench, "big", _big_value(100 * MEGABYTE))
     other = bench.connect()
@@ -108,7 +108,7 @@ def test_a_slow_reader_keeps_nobody_waiting(bench: ServerHarness, client: BenchC
     assert copied < 2 * MEGABYTE
 
 
-def test_small_replies_behind_a_waiting_one_keep_their_place(bench: ServerHarness, client: BenchClient) -> None:
+def test_small_replies_behind_a_waiting_one_keep_their_place(bench: ServerHarness, client: HarnessClient) -> None:
     value = _big_value(8 * MEGABYTE)
     _put(bench, "big", value)
     client._socket.sendall(encode("APPEND", "big", "") + encode("GET", "big"))  # A bytearray must be copied.
@@ -121,7 +121,7 @@ def test_small_replies_behind_a_waiting_one_keep_their_place(bench: ServerHarnes
     assert _read_all(bench, client, len(expected)) == expected
 
 
-def test_quit_behind_a_big_reply_closes_only_after_it(bench: ServerHarness, client: BenchClient) -> None:
+def test_quit_behind_a_big_reply_closes_only_after_it(bench: ServerHarness, client: HarnessClient) -> None:
     value = _big_value(8 * MEGABYTE)
     _put(bench, "big", value)
     client._socket.sendall(encode("GET", "big") + encode("QUIT"))
@@ -156,7 +156,7 @@ def test_the_reply_to_quit_arrives_with_the_end_of_the_connection(
         assert peer.recv(100, socket.MSG_DONTWAIT) == b""
 
 
-def test_a_reader_in_the_middle_of_a_reply_is_not_idle(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_reader_in_the_middle_of_a_reply_is_not_idle(bench: ServerHarness, client: HarnessClient) -> None:
     _put(bench, "big", _big_value(20 * MEGABYTE))
     client._socket.sendall(encode("GET", "big"))
     bench.run()
@@ -167,7 +167,9 @@ def test_a_reader_in_the_middle_of_a_reply_is_not_idle(bench: ServerHarness, cli
 
 
 @pytest.mark.parametrize("closing", ["at once", "half read"])
-def test_a_client_that_leaves_in_the_middle_of_a_reply(bench: ServerHarness, client: BenchClient, closing: str) -> None:
+def test_a_client_that_leaves_in_the_middle_of_a_reply(
+    bench: ServerHarness, client: HarnessClient, closing: str
+) -> None:
     _put(bench, "big", _big_value(20 * MEGABYTE))
     client._socket.sendall(encode("GET", "big"))
     bench.run()
@@ -196,7 +198,7 @@ class _Token:
             call()
 
 
-def test_however_often_a_flush_is_asked_for_trio_keeps_one_request(bench: ServerHarness, client: BenchClient) -> None:
+def test_however_often_a_flush_is_asked_for_trio_keeps_one_request(bench: ServerHarness, client: HarnessClient) -> None:
     token = _Token()
     bench.server.reactor._token = token  # type: ignore[assignment]
     for _ in range(100):
@@ -211,7 +213,7 @@ def test_however_often_a_flush_is_asked_for_trio_keeps_one_request(bench: Server
 
 
 def test_what_is_written_in_the_step_before_sleeping_leaves_in_it(
-    bench: ServerHarness, client: BenchClient, monkeypatch: pytest.MonkeyPatch
+    bench: ServerHarness, client: HarnessClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The replication stream is written in this step with every command. It needs no other flush."""
     token, follower = _Token(), bench.connect()
@@ -224,7 +226,7 @@ def test_what_is_written_in_the_step_before_sleeping_leaves_in_it(
 # Replicas -------------------------------------------------------------------------------------------------------
 
 
-def _as_replica(bench: ServerHarness, client: BenchClient) -> Replica:
+def _as_replica(bench: ServerHarness, client: HarnessClient) -> Replica:
     """Make a client a replica that is in sync."""
     feed = bench.server.replication.feed
     feed.create_backlog()
@@ -241,7 +243,7 @@ def _perform_effects(bench: ServerHarness) -> None:
     bench.server.replication.perform(bench.server.replication.engine.take())
 
 
-def test_a_replica_that_has_sent_what_it_was_given_is_given_more(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_replica_that_has_sent_what_it_was_given_is_given_more(bench: ServerHarness, client: HarnessClient) -> None:
     stream = b"".join(encode("SET", f"key:{number}", bytes(100)) for number in range(40_000))
     _as_replica(bench, client)
     # This node is a replica with its own replica. No command runs here, so nothing else requests the next step.
@@ -256,7 +258,7 @@ def test_a_replica_that_has_sent_what_it_was_given_is_given_more(bench: ServerHa
 
 
 def test_the_stream_leaves_before_any_reply(
-    bench: ServerHarness, client: BenchClient, monkeypatch: pytest.MonkeyPatch
+    bench: ServerHarness, client: HarnessClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise a crash in between could lose a write that is already acknowledged."""
     replica = bench.connect()
@@ -275,7 +277,7 @@ def test_the_stream_leaves_before_any_reply(
     assert replica.read().count(b"SET") == len(writers)
 
 
-def test_the_masters_stream_is_read_before_clients_are_served(bench: ServerHarness, client: BenchClient) -> None:
+def test_the_masters_stream_is_read_before_clients_are_served(bench: ServerHarness, client: HarnessClient) -> None:
     """A client may read from the replica right after the master has acknowledged its write."""
     ours, masters = socket.socketpair()
     reactor = bench.server.reactor
@@ -294,7 +296,7 @@ def test_the_masters_stream_is_read_before_clients_are_served(bench: ServerHarne
 @pytest.mark.linux
 @pytest.mark.parametrize("has_request", [False, True])
 def test_a_resting_stream_is_read_after_a_moment_or_before_a_request(
-    bench: ServerHarness, client: BenchClient, *, has_request: bool
+    bench: ServerHarness, client: HarnessClient, *, has_request: bool
 ) -> None:
     ours, masters = socket.socketpair()
     reactor = bench.server.reactor
@@ -334,7 +336,7 @@ def _limit(bench: ServerHarness, *, hard: int = 0, soft: int = 0, seconds: int =
     bench.server.settings.client_output_buffer_limit = {**limits, "normal": OutputBufferLimit(hard, soft, seconds)}
 
 
-def test_the_hard_limit_of_output(bench: ServerHarness, client: BenchClient) -> None:
+def test_the_hard_limit_of_output(bench: ServerHarness, client: HarnessClient) -> None:
     _limit(bench, hard=10 * MEGABYTE)
     _put(bench, "small", _big_value(5 * MEGABYTE))
     client._socket.sendall(encode("GET", "small"))
@@ -345,7 +347,7 @@ def test_the_hard_limit_of_output(bench: ServerHarness, client: BenchClient) -> 
     assert client.session.closed and client.session.id not in bench.server.sessions.by_id
 
 
-def test_the_soft_limit_counts_once_it_lasts(bench: ServerHarness, client: BenchClient) -> None:
+def test_the_soft_limit_counts_once_it_lasts(bench: ServerHarness, client: HarnessClient) -> None:
     _limit(bench, soft=MEGABYTE, seconds=10)
     _put(bench, "big", _big_value(20 * MEGABYTE))
     client._socket.sendall(encode("GET", "big"))
@@ -359,7 +361,7 @@ def test_the_soft_limit_counts_once_it_lasts(bench: ServerHarness, client: Bench
     assert session.soft_limit_since_ms is None
 
 
-def test_the_limit_of_an_unfinished_request(bench: ServerHarness, client: BenchClient) -> None:
+def test_the_limit_of_an_unfinished_request(bench: ServerHarness, client: HarnessClient) -> None:
     bench.server.settings.client_query_buffer_limit = MEGABYTE
     client.send(b"*2\r\n$4\r\nECHO\r\n$4194304\r\n")
     for _ in range(40):
@@ -439,7 +441,7 @@ def test_protected_mode(bench: ServerHarness, address: str, password: str, admit
 
 
 @pytest.mark.parametrize("count", range(1, 80, 3))
-def test_equal_pipelines_are_each_read_at_once(bench: ServerHarness, client: BenchClient, count: int) -> None:
+def test_equal_pipelines_are_each_read_at_once(bench: ServerHarness, client: HarnessClient, count: int) -> None:
     """The first small read may cut off a pipeline. The others must not be cut."""
     pipeline = encode("PING") * count
     client.send(pipeline)
@@ -449,7 +451,7 @@ def test_equal_pipelines_are_each_read_at_once(bench: ServerHarness, client: Ben
     assert bench.server.statistics.reads_processed == before + 6
 
 
-def test_reads_grow_for_the_inside_of_a_big_value_only(bench: ServerHarness, client: BenchClient) -> None:
+def test_reads_grow_for_the_inside_of_a_big_value_only(bench: ServerHarness, client: HarnessClient) -> None:
     session = client.session
     client.send(encode("PING"))
     assert session.read_bytes == READ_BYTES_MIN
@@ -487,14 +489,14 @@ def test_who_is_left_when_the_time_is_up_comes_first_in_the_next_pass(
     assert [client.read() for client in clients] == [b"+PONG\r\n"] * 3
 
 
-def test_an_event_for_a_client_that_is_gone_is_harmless(bench: ServerHarness, client: BenchClient) -> None:
+def test_an_event_for_a_client_that_is_gone_is_harmless(bench: ServerHarness, client: HarnessClient) -> None:
     fd = client.session.fd
     client.close()
     bench.run()
     assert bench.server.reactor._run_iteration([(fd, READ)]) == []
 
 
-def test_a_client_that_leaves_in_the_middle_of_a_request(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_client_that_leaves_in_the_middle_of_a_request(bench: ServerHarness, client: HarnessClient) -> None:
     client.send(encode("SET", "k", "v") + encode("SET", "k", "never")[:-4])
     client.close()
     bench.run()

@@ -21,8 +21,8 @@ from cluster.node.execution import dispatch
 from cluster.node.replication.master_link import ReplicaLink
 from cluster.node.replication.master_stream import MasterStream
 from cluster.replication.replica import Announcement, Replica, ReplicaState
-from tests.support.fake_clock import StillTime
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.fake_clock import FakeClock
+from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import encode
 
 SLOW_MS = 400
@@ -35,7 +35,7 @@ NEW_LINK_ROUNDS = 8
 class Scene:
     """A server whose KEYS, DEL and LPOP are slow, and a stand-in for its bus."""
 
-    def __init__(self, bench: ServerHarness, still_time: StillTime, monkeypatch: pytest.MonkeyPatch) -> None:
+    def __init__(self, bench: ServerHarness, still_time: FakeClock, monkeypatch: pytest.MonkeyPatch) -> None:
         self.bench, self.server, self._time = bench, bench.server, still_time
         self.done: list[bytes] = []
         """The names of the slow pieces of work, in the order in which they ran."""
@@ -50,19 +50,19 @@ class Scene:
         self.after_work()
         return b"+%b\r\n" % name
 
-    def client(self, *requests: tuple[str, ...]) -> BenchClient:
+    def client(self, *requests: tuple[str, ...]) -> HarnessClient:
         """Connect a client that has sent these requests."""
         client = self.bench.connect()
         client.say(b"".join(encode(*request) for request in requests))
         return client
 
-    def blocked_client(self, *requests: tuple[str, ...]) -> BenchClient:
+    def blocked_client(self, *requests: tuple[str, ...]) -> HarnessClient:
         """Connect a client that has piled up these requests behind a blocking one."""
         client = self.bench.connect()
         assert client.pipeline(("BLPOP", "list", "0"), *requests) == b""
         return client
 
-    def unblock(self, client: BenchClient) -> None:
+    def unblock(self, client: HarnessClient) -> None:
         """End the wait of a client without a reply, in a batch of the bus."""
 
         def read_batch() -> bool:
@@ -102,7 +102,7 @@ class Scene:
 
 
 @pytest.fixture
-def scene(still_time: StillTime, monkeypatch: pytest.MonkeyPatch) -> Iterator[Scene]:
+def scene(still_time: FakeClock, monkeypatch: pytest.MonkeyPatch) -> Iterator[Scene]:
     with ServerHarness() as bench:
         yield Scene(bench, still_time, monkeypatch)
         assert bench.server.statistics.internal_errors == 0
@@ -257,7 +257,7 @@ def test_piled_up_publications_do_not_go_ahead_of_the_line(scene: Scene, monkeyp
     assert scene.done.index(b"b") <= 3
 
 
-def test_a_delay_does_not_repeat_for_each_piece_of_a_long_pipeline(scene: Scene, still_time: StillTime) -> None:
+def test_a_delay_does_not_repeat_for_each_piece_of_a_long_pipeline(scene: Scene, still_time: FakeClock) -> None:
     scene.server.settings.enable_debug_command = "yes"
     client = scene.bench.connect()
     assert client.ask("DEBUG", "FAULT", "DELAY", "100") == b"+OK\r\n"
@@ -394,7 +394,7 @@ def test_quick_requests_of_many_clients_share_one_iteration(scene: Scene) -> Non
 
 
 @pytest.mark.parametrize("parts", [1, 100])
-def test_large_replies_wait_when_the_time_slice_is_used_up(scene: Scene, still_time: StillTime, parts: int) -> None:
+def test_large_replies_wait_when_the_time_slice_is_used_up(scene: Scene, still_time: FakeClock, parts: int) -> None:
     value = bytes(100_000 // parts)
     scene.server.keyspace.databases[0].put(b"big", value)
     large, small = scene.bench.connect(), scene.bench.connect()

@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from cluster import clock
 from cluster.commands.management.server import reset_statistics
 from cluster.node.replication.master_stream import MasterStream
-from tests.support.fake_clock import StillTime
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.fake_clock import FakeClock
+from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import encode
 
 _WORDS = st.sampled_from([b"a", b"b", b"1", b"-1", b"x", b"", b"9223372036854775807", b"EX", b"NX", b"\r\n"])
@@ -128,14 +128,14 @@ def test_scripts_and_the_masters_stream_run_and_count_as_clients_do(
     assert outcomes[0] == outcomes[1] == outcomes[2]
 
 
-def test_a_replica_knows_how_long_its_masters_commands_took(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_replica_knows_how_long_its_masters_commands_took(bench: ServerHarness, client: HarnessClient) -> None:
     _stream(bench, [[b"SET", b"k", b"v"]] * 500)
     usec = client.ask("INFO", "commandstats").split(b"cmdstat_set:calls=500,usec=")[1].split(b",")[0]
     assert int(usec) > 0
 
 
 def test_a_call_is_charged_neither_with_the_call_nor_with_the_pause_before_it(
-    still_time: StillTime, bench: ServerHarness, client: BenchClient, monkeypatch: pytest.MonkeyPatch
+    still_time: FakeClock, bench: ServerHarness, client: HarnessClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     rows = bench.server.commands.by_name
 
@@ -152,7 +152,7 @@ def test_a_call_is_charged_neither_with_the_call_nor_with_the_pause_before_it(
 
 
 def test_a_call_is_not_charged_with_handing_over_the_write_before_it(
-    still_time: StillTime, bench: ServerHarness, client: BenchClient, monkeypatch: pytest.MonkeyPatch
+    still_time: FakeClock, bench: ServerHarness, client: HarnessClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(bench.server.keyspace, "collects_effects", True)
     for name in ("replicate", "replicate_requests"):
@@ -164,7 +164,7 @@ def test_a_call_is_not_charged_with_handing_over_the_write_before_it(
 
 
 @pytest.mark.usefixtures("exceptions_in_bench")
-def test_an_exception_in_a_handler_is_our_bug_and_nobody_elses(bench: ServerHarness, client: BenchClient) -> None:
+def test_an_exception_in_a_handler_is_our_bug_and_nobody_elses(bench: ServerHarness, client: HarnessClient) -> None:
     row = bench.server.commands.by_name[b"get"]
 
     def broken(_client: object, _argv: list[bytes]) -> bytes:
@@ -187,7 +187,7 @@ def test_an_exception_in_a_handler_is_our_bug_and_nobody_elses(bench: ServerHarn
     ],
 )
 def test_the_log_says_what_made_no_sense(
-    bench: ServerHarness, client: BenchClient, monkeypatch: pytest.MonkeyPatch, data: bytes, reason: str, shown: str
+    bench: ServerHarness, client: HarnessClient, monkeypatch: pytest.MonkeyPatch, data: bytes, reason: str, shown: str
 ) -> None:
     lines: list[str] = []
     bench.server.settings.loglevel = "verbose"
@@ -204,7 +204,9 @@ def _pause(bench: ServerHarness, *, writes_only: bool = False) -> None:
     bench.server.pauses.pause(clock.monotonic_ms() + 60_000, writes_only=writes_only)
 
 
-def test_what_a_paused_client_asks_runs_in_order_when_the_pause_ends(bench: ServerHarness, client: BenchClient) -> None:
+def test_what_a_paused_client_asks_runs_in_order_when_the_pause_ends(
+    bench: ServerHarness, client: HarnessClient
+) -> None:
     _pause(bench)
     assert client.pipeline(("SET", "k", "1"), ("INCR", "k")) == b""
     assert client.ask("GET", "k") == b"" and client.send(encode("INCR", "k")[:9]) == b""
@@ -214,7 +216,7 @@ def test_what_a_paused_client_asks_runs_in_order_when_the_pause_ends(bench: Serv
     assert client.send(encode("INCR", "k")[9:]) == b":3\r\n"
 
 
-def test_a_pause_of_writes_holds_what_may_write_and_nothing_else(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_pause_of_writes_holds_what_may_write_and_nothing_else(bench: ServerHarness, client: HarnessClient) -> None:
     other = bench.connect()
     client.ask("SET", "k", "1")
     _pause(bench, writes_only=True)
@@ -229,7 +231,7 @@ def test_a_pause_of_writes_holds_what_may_write_and_nothing_else(bench: ServerHa
     assert other.read() == b"+QUEUED\r\n*1\r\n+OK\r\n"
 
 
-def test_keys_do_not_expire_while_writes_are_paused(bench: ServerHarness, client: BenchClient) -> None:
+def test_keys_do_not_expire_while_writes_are_paused(bench: ServerHarness, client: HarnessClient) -> None:
     client.pipeline(("SET", "k", "v", "EX", "100"))
     bench.server.keyspace.databases[0].set_expiry(b"k", 1)
     _pause(bench, writes_only=True)
@@ -241,7 +243,7 @@ def test_keys_do_not_expire_while_writes_are_paused(bench: ServerHarness, client
 
 
 def test_a_waiting_client_cannot_make_us_remember_more_than_the_limit(
-    bench: ServerHarness, client: BenchClient
+    bench: ServerHarness, client: HarnessClient
 ) -> None:
     bench.server.settings.client_query_buffer_limit = 1 << 20
     client.ask("WAIT", "1", "0")
@@ -253,7 +255,7 @@ def test_a_waiting_client_cannot_make_us_remember_more_than_the_limit(
     assert client.session.id not in bench.server.sessions.by_id
 
 
-def test_a_protocol_error_behind_a_wait_is_told_after_it(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_protocol_error_behind_a_wait_is_told_after_it(bench: ServerHarness, client: HarnessClient) -> None:
     _pause(bench)
     assert client.send(encode("PING") + b"*1\r\n:1\r\n") == b""
     bench.server.pauses.end()
@@ -262,7 +264,7 @@ def test_a_protocol_error_behind_a_wait_is_told_after_it(bench: ServerHarness, c
     assert client.closed
 
 
-def test_a_waiting_client_that_leaves_is_forgotten(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_waiting_client_that_leaves_is_forgotten(bench: ServerHarness, client: HarnessClient) -> None:
     client.ask("WAIT", "1", "100000")
     assert len(bench.server.timers) == 1
     client.close()
@@ -271,7 +273,7 @@ def test_a_waiting_client_that_leaves_is_forgotten(bench: ServerHarness, client:
     bench.server.timers.run_due(clock.monotonic_ms() + 200_000)
 
 
-def test_a_wait_ends_to_the_millisecond(bench: ServerHarness, client: BenchClient, still_time: StillTime) -> None:
+def test_a_wait_ends_to_the_millisecond(bench: ServerHarness, client: HarnessClient, still_time: FakeClock) -> None:
     client.ask("WAIT", "1", "300")
     still_time.pass_ms(299)
     bench.server.timers.run_due(clock.monotonic_ms())
@@ -283,7 +285,7 @@ def test_a_wait_ends_to_the_millisecond(bench: ServerHarness, client: BenchClien
     assert client.read() == b":0\r\n"
 
 
-def test_nothing_behind_quit_is_run(bench: ServerHarness, client: BenchClient) -> None:
+def test_nothing_behind_quit_is_run(bench: ServerHarness, client: HarnessClient) -> None:
     assert client.pipeline(("PING",), ("QUIT",), ("SET", "k", "v")) == b"+PONG\r\n+OK\r\n"
     assert client.closed and len(bench.server.keyspace.databases[0]) == 0
 
@@ -301,7 +303,7 @@ def test_which_error_wins(bench: ServerHarness) -> None:
     assert client.ask("MULTI") == b"-NOAUTH Authentication required.\r\n"
 
 
-def test_a_command_that_replies_none_inside_exec_keeps_the_others_in_place(client: BenchClient) -> None:
+def test_a_command_that_replies_none_inside_exec_keeps_the_others_in_place(client: HarnessClient) -> None:
     client.pipeline(("MULTI",), ("GET", "missing"), ("SET", "big", "x" * 100_000), ("GET", "big"))
     answer = client.ask("EXEC")
     assert answer.startswith(b"*3\r\n$-1\r\n+OK\r\n$100000\r\nxxx") and answer.endswith(b"xxx\r\n")
@@ -323,7 +325,7 @@ def test_a_pipeline_propagates_its_writes_in_order(bench: ServerHarness) -> None
 
 @pytest.mark.parametrize("slow", ["keys", "spop"])
 def test_a_key_expires_behind_a_slow_command_of_the_same_pipeline(
-    client: BenchClient, still_time: StillTime, slow: str
+    client: HarnessClient, still_time: FakeClock, slow: str
 ) -> None:
     handlers = client.session.server.handlers
     row = client.session.server.commands.by_name[slow.encode()]

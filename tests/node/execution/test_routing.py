@@ -11,7 +11,7 @@ from cluster.commands.management.cluster_reports import Reporter, topology
 from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags
 from cluster.gossip.state import ClusterState, new_state
 from cluster.gossip.wire.profiles import Profile
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 
 SLOT = 3300  # Of the key b.
 OTHER = "b" * 40
@@ -34,7 +34,7 @@ def state(bench: ServerHarness) -> ClusterState:
 @pytest.mark.parametrize("side", ["migrating", "importing"])
 @pytest.mark.parametrize("call", ["EVAL", "FCALL"])
 def test_a_script_may_delete_and_use_its_keys_in_a_moving_slot(
-    bench: ServerHarness, state: ClusterState, client: BenchClient, databases: int, side: str, call: str
+    bench: ServerHarness, state: ClusterState, client: HarnessClient, databases: int, side: str, call: str
 ) -> None:
     del bench.server.keyspace.databases[databases:]
     body = "redis.call('DEL', '{b}1', '{b}2') return redis.call('MSET', '{b}1', 'new', '{b}2', 'new')"
@@ -50,7 +50,7 @@ def test_a_script_may_delete_and_use_its_keys_in_a_moving_slot(
     assert client.ask(call, body if call == "EVAL" else "renew", 2, "{b}1", "{b}2") == b"+OK\r\n"
 
 
-def test_a_script_uses_no_key_that_may_have_moved(state: ClusterState, client: BenchClient) -> None:
+def test_a_script_uses_no_key_that_may_have_moved(state: ClusterState, client: HarnessClient) -> None:
     client.ask("MSET", "{b}declared", 1, "{b}undeclared", 1)
     state.set_migrating(SLOT, state.nodes[OTHER])
     renew = "redis.call('DEL', ARGV[1]) return redis.call('SET', ARGV[1], 2)"
@@ -71,7 +71,7 @@ def test_a_script_uses_no_key_that_may_have_moved(state: ClusterState, client: B
     ],
 )
 def test_a_blocked_client_follows_its_key_or_its_slot(
-    bench: ServerHarness, state: ClusterState, client: BenchClient, request_: tuple[str | int, ...], expected: bytes
+    bench: ServerHarness, state: ClusterState, client: HarnessClient, request_: tuple[str | int, ...], expected: bytes
 ) -> None:
     waiter = bench.connect()
     for key in ("b", "{b}2"):
@@ -89,7 +89,7 @@ def test_a_blocked_client_follows_its_key_or_its_slot(
 
 @pytest.mark.parametrize(("is_lost", "expected"), [(True, MOVED), (False, b"-UNBLOCKED the stream key no longer")])
 def test_a_group_reader_hears_of_a_deletion_only_from_the_owner_of_the_slot(
-    bench: ServerHarness, state: ClusterState, client: BenchClient, is_lost: bool, expected: bytes
+    bench: ServerHarness, state: ClusterState, client: HarnessClient, is_lost: bool, expected: bytes
 ) -> None:
     client.ask("XGROUP", "CREATE", "b", "g", "$", "MKSTREAM")
     client.ask(*GROUP_READ, "b", ">")
@@ -101,7 +101,7 @@ def test_a_group_reader_hears_of_a_deletion_only_from_the_owner_of_the_slot(
     assert client.read().startswith(expected)
 
 
-def test_no_client_is_sent_to_a_node_without_an_address(state: ClusterState, client: BenchClient) -> None:
+def test_no_client_is_sent_to_a_node_without_an_address(state: ClusterState, client: HarnessClient) -> None:
     master, replica = state.nodes[OTHER], Node("c" * 40, NodeFlags.SLAVE | NodeFlags.NOADDR, repl_offset=1)
     state.add_node(replica)
     state.set_replica_of(replica, state.myself)
@@ -115,13 +115,13 @@ def test_no_client_is_sent_to_a_node_without_an_address(state: ClusterState, cli
         assert [node for node in state.nodes.values() if node.node_id.encode() in reply] == [state.myself]
 
 
-def test_cluster_info_is_verbatim_in_resp3(state: ClusterState, client: BenchClient) -> None:
+def test_cluster_info_is_verbatim_in_resp3(state: ClusterState, client: HarnessClient) -> None:
     client.ask("HELLO", 3)
     reply = client.ask("CLUSTER", "INFO")
     assert reply.startswith(b"=") and b"\r\ntxt:cluster_state:" in reply and reply.endswith(b":0\r\n\r\n")
 
 
-def test_command_shows_a_subcommand_that_is_offered_later(bench: ServerHarness, client: BenchClient) -> None:
+def test_command_shows_a_subcommand_that_is_offered_later(bench: ServerHarness, client: HarnessClient) -> None:
     subcommands = bench.server.commands.by_name[b"cluster"].subcommands
     assert subcommands is not None
     row = subcommands.pop(b"myid")
@@ -132,7 +132,7 @@ def test_command_shows_a_subcommand_that_is_offered_later(bench: ServerHarness, 
 
 
 def test_the_kept_topology_follows_every_change_that_it_shows(
-    bench: ServerHarness, state: ClusterState, client: BenchClient
+    bench: ServerHarness, state: ClusterState, client: HarnessClient
 ) -> None:
     master, replica = state.nodes[OTHER], Node("c" * 40, NodeFlags.SLAVE, ip="10.0.0.3", port=7002)
     state.add_node(replica)
@@ -173,7 +173,7 @@ def test_the_kept_topology_follows_every_change_that_it_shows(
 
 
 def test_a_replica_with_the_data_of_another_shard_serves_no_reads_and_is_not_offered(
-    bench: ServerHarness, state: ClusterState, client: BenchClient
+    bench: ServerHarness, state: ClusterState, client: HarnessClient
 ) -> None:
     state.assign_slot(SLOT, state.nodes[OTHER])
     state.turn_into_replica(state.myself)
@@ -196,7 +196,7 @@ def test_a_replica_with_the_data_of_another_shard_serves_no_reads_and_is_not_off
 
 
 @pytest.mark.usefixtures("state")
-def test_a_script_waits_for_a_migrate_of_its_declared_keys(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_script_waits_for_a_migrate_of_its_declared_keys(bench: ServerHarness, client: HarnessClient) -> None:
     hold = bench.server.pauses.hold_slots({SLOT})
     assert client.ask("EVAL", "return redis.call('INCR', KEYS[1])", 1, "b") == b""
     assert bench.connect().ask("EVAL_RO", "return redis.call('EXISTS', KEYS[1])", 1, "b") == b":0\r\n"
@@ -206,7 +206,7 @@ def test_a_script_waits_for_a_migrate_of_its_declared_keys(bench: ServerHarness,
 
 
 def test_a_script_cannot_change_an_undeclared_key_that_a_migrate_has_sent(
-    bench: ServerHarness, state: ClusterState, client: BenchClient
+    bench: ServerHarness, state: ClusterState, client: HarnessClient
 ) -> None:
     state.assign_slot(15495, state.myself)  # Of the key a.
     bench.server.pauses.hold_slots({SLOT})
@@ -216,7 +216,7 @@ def test_a_script_cannot_change_an_undeclared_key_that_a_migrate_has_sent(
 
 
 @pytest.mark.usefixtures("state")
-def test_setslot_waits_while_a_replica_catches_up_for_a_failover(bench: ServerHarness, client: BenchClient) -> None:
+def test_setslot_waits_while_a_replica_catches_up_for_a_failover(bench: ServerHarness, client: HarnessClient) -> None:
     bench.server.pauses.pause_for_failover(1 << 60)
     assert client.ask("CLUSTER", "SETSLOT", SLOT, "STABLE") == b""
     bench.server.pauses.pause_for_failover(None)
@@ -224,7 +224,7 @@ def test_setslot_waits_while_a_replica_catches_up_for_a_failover(bench: ServerHa
     assert client.read()
 
 
-def test_the_keys_of_a_request_or_a_transaction_share_a_slot(state: ClusterState, client: BenchClient) -> None:
+def test_the_keys_of_a_request_or_a_transaction_share_a_slot(state: ClusterState, client: HarnessClient) -> None:
     state.assign_slot(15495, state.myself)  # Of the key a.
     for request in [("MSET", "b", 1, "a", 1), ("ZUNIONSTORE", "b", 1, "a"), ("DEL", "{b}1", "{b}2", "{b}3", "a")]:
         assert client.ask(*request).startswith(b"-CROSSSLOT")
@@ -233,7 +233,7 @@ def test_the_keys_of_a_request_or_a_transaction_share_a_slot(state: ClusterState
 
 
 def test_a_request_is_routed_by_the_state_that_the_last_one_left(
-    bench: ServerHarness, state: ClusterState, client: BenchClient, monkeypatch: pytest.MonkeyPatch
+    bench: ServerHarness, state: ClusterState, client: HarnessClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def give_away(session: object, argv: list[bytes]) -> bytes:
         state.assign_slot(SLOT, state.nodes[OTHER])

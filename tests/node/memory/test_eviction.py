@@ -13,8 +13,8 @@ from cluster.node.clients.connection import Client
 from cluster.node.memory.eviction import time_limit_us
 from cluster.replication.replica import Announcement, Replica, ReplicaState
 from tests.persistence.kernel import with_kernel
-from tests.support.fake_clock import StillTime
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.fake_clock import FakeClock
+from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import encode
 
 OOM = b"-OOM command not allowed when used memory > 'maxmemory'.\r\n"
@@ -35,7 +35,7 @@ def limit_to(bench: ServerHarness, policy: str, spare_bytes: int, **settings: ob
     bench.server.conditions.refresh()
 
 
-def fill(client: BenchClient, keys: int, size: int = 1000, *, ttl: bool = False, prefix: str = "key") -> int:
+def fill(client: HarnessClient, keys: int, size: int = 1000, *, ttl: bool = False, prefix: str = "key") -> int:
     """Store keys. Return the number of refused ones."""
     refused = 0
     for number in range(keys):
@@ -90,7 +90,7 @@ def test_what_waits_for_a_replica_that_reads_nothing_is_all_that_grows() -> None
 
 
 def test_growth_that_cannot_be_seen_from_its_arguments_is_measured_before_the_next_command(
-    still_time: StillTime,
+    still_time: FakeClock,
 ) -> None:
     with ServerHarness() as bench:
         client = bench.connect()
@@ -165,7 +165,7 @@ def test_packed_collections_count_once() -> None:
         assert used(bench) <= bench.server.settings.maxmemory
 
 
-def test_what_is_read_stays_under_lru(still_time: StillTime) -> None:
+def test_what_is_read_stays_under_lru(still_time: FakeClock) -> None:
     with ServerHarness() as bench:
         client = bench.connect()
         client.ask("SET", "first", "v")  # Create the database's slots now, so that the room is for keys.
@@ -197,7 +197,7 @@ def test_evictions_are_replicated_each_for_itself() -> None:
         assert all(len(unit) == 1 for unit in deletions)
 
 
-def test_before_info_the_buffers_of_clients_are_counted(still_time: StillTime) -> None:
+def test_before_info_the_buffers_of_clients_are_counted(still_time: FakeClock) -> None:
     with ServerHarness() as bench:
         client, other = bench.connect(), bench.connect()
         fill(client, 100)
@@ -288,7 +288,7 @@ GROWING: dict[str, Callable[[int], list[tuple[Any, ...]]]] = {
 
 @pytest.mark.parametrize("policy", ["noeviction", "allkeys-random"])
 @pytest.mark.parametrize("name", GROWING)
-def test_the_limit_holds_within_one_pipeline(name: str, policy: str, still_time: StillTime) -> None:
+def test_the_limit_holds_within_one_pipeline(name: str, policy: str, still_time: FakeClock) -> None:
     """The limit is far at first, and no tick comes. A short write follows each large one."""
     with ServerHarness() as bench:
         client = bench.connect()
@@ -313,13 +313,13 @@ def test_a_stopped_clock_keeps_no_old_measurement(monkeypatch: pytest.MonkeyPatc
         assert fill(client, 2) == 2
 
 
-def test_the_limit_holds_for_large_requests_between_two_ticks(still_time: StillTime) -> None:
+def test_the_limit_holds_for_large_requests_between_two_ticks(still_time: FakeClock) -> None:
     with ServerHarness() as bench:
         limit_to(bench, "noeviction", 20 * MEGABYTE)
         assert fill(bench.connect(), 24, MEGABYTE) in (4, 5)
 
 
-def test_the_limit_holds_for_requests_behind_a_blocked_one(still_time: StillTime) -> None:
+def test_the_limit_holds_for_requests_behind_a_blocked_one(still_time: FakeClock) -> None:
     with ServerHarness() as bench:
         client, other = bench.connect(), bench.connect()
         limit_to(bench, "noeviction", 20 * MEGABYTE)
@@ -329,7 +329,7 @@ def test_the_limit_holds_for_requests_behind_a_blocked_one(still_time: StillTime
         assert client.read().endswith(OOM)
 
 
-def test_object_idletime_and_freq_follow_the_policy(still_time: StillTime) -> None:
+def test_object_idletime_and_freq_follow_the_policy(still_time: FakeClock) -> None:
     with ServerHarness() as bench:
         client = bench.connect()
         client.ask("SET", "k", "v")
@@ -348,7 +348,7 @@ def test_object_idletime_and_freq_follow_the_policy(still_time: StillTime) -> No
 
 
 @pytest.mark.parametrize("policy", ["noeviction", "allkeys-lru"])
-def test_no_touch_leaves_idle_times_alone(policy: str, still_time: StillTime) -> None:
+def test_no_touch_leaves_idle_times_alone(policy: str, still_time: FakeClock) -> None:
     with ServerHarness() as bench:
         client, watcher = bench.connect(), bench.connect()
         limit_to(bench, policy, 1 << 30)

@@ -11,9 +11,9 @@ from cluster import system
 from cluster.keyspace import reclaim
 from cluster.keyspace.reclaim import LARGE, RECLAIMER
 from cluster.node.memory.trimming import Trimmer
-from tests.support.fake_clock import StillTime
+from tests.support.fake_clock import FakeClock
 from tests.support.servers import OurNode
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.waiting import eventually
 
 MEGABYTE = 1 << 20
@@ -21,7 +21,7 @@ MEMBERS = [b"member:%d" % number for number in range(LARGE + 1000)]
 
 
 @pytest.fixture
-def size(bench: ServerHarness, client: BenchClient, still_time: StillTime) -> Iterator[int]:
+def size(bench: ServerHarness, client: HarnessClient, still_time: FakeClock) -> Iterator[int]:
     """Store the large set ``source``, and yield its memory."""
     empty = bench.server.memory.used_bytes()
     client.ask("SADD", "source", *MEMBERS)
@@ -34,7 +34,7 @@ def size(bench: ServerHarness, client: BenchClient, still_time: StillTime) -> It
 @pytest.mark.parametrize("command", ["DEL k", "UNLINK k", "SET k v", "RENAME small k", "FLUSHALL ASYNC"])
 @pytest.mark.parametrize("adding", ["SADD", "RPUSH"])
 def test_a_deleted_value_counts_until_it_is_freed(
-    bench: ServerHarness, client: BenchClient, still_time: StillTime, adding: str, command: str
+    bench: ServerHarness, client: HarnessClient, still_time: FakeClock, adding: str, command: str
 ) -> None:
     used = bench.server.memory.used_bytes
     empty = used()
@@ -58,7 +58,7 @@ def test_a_deleted_value_counts_until_it_is_freed(
     ],
 )
 def test_replaced_values_do_not_pile_up(
-    client: BenchClient, size: int, requests: list[tuple[Any, ...]], monkeypatch: pytest.MonkeyPatch
+    client: HarnessClient, size: int, requests: list[tuple[Any, ...]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(reclaim, "_SPARE_BYTES", 0)
     client.pipeline(*requests)
@@ -66,7 +66,7 @@ def test_replaced_values_do_not_pile_up(
 
 
 def test_deleting_frees_nothing_while_the_client_waits(
-    client: BenchClient, size: int, monkeypatch: pytest.MonkeyPatch
+    client: HarnessClient, size: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(reclaim, "_SPARE_BYTES", 10_000)
     client.pipeline(*[("COPY", "source", number) for number in range(4)])
@@ -76,7 +76,7 @@ def test_deleting_frees_nothing_while_the_client_waits(
 
 @pytest.mark.parametrize("policy", ["noeviction", "allkeys-lru"])
 def test_a_deleted_value_gives_way_at_the_limit(
-    bench: ServerHarness, client: BenchClient, size: int, policy: str
+    bench: ServerHarness, client: HarnessClient, size: int, policy: str
 ) -> None:
     client.pipeline(("SET", "k", "v"), ("DEL", "source"))
     limit = bench.server.memory.used_bytes() - size // 2
@@ -86,7 +86,7 @@ def test_a_deleted_value_gives_way_at_the_limit(
 
 
 def test_the_allocator_is_trimmed_after_a_large_fall_and_at_its_end(
-    monkeypatch: pytest.MonkeyPatch, still_time: StillTime
+    monkeypatch: pytest.MonkeyPatch, still_time: FakeClock
 ) -> None:
     resident = 30
     trims: list[int] = []

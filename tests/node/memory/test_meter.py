@@ -11,7 +11,7 @@ import pytest
 from cluster.keyspace.lists import ListValue
 from tests.persistence.kernel import with_kernel
 from tests.support.costs import allocated_bytes, traced_memory
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 
 Requests = Callable[[int], list[tuple[Any, ...]]]
 
@@ -56,7 +56,7 @@ def bench(request: pytest.FixtureRequest) -> Iterator[ServerHarness]:
 
 @pytest.mark.parametrize("name", LOADS)
 @pytest.mark.slow
-def test_data_counts_as_much_as_it_takes(bench: ServerHarness, client: BenchClient, name: str) -> None:
+def test_data_counts_as_much_as_it_takes(bench: ServerHarness, client: HarnessClient, name: str) -> None:
     used = bench.server.memory.used_bytes
     empty = used()
     client.ask("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM")
@@ -71,7 +71,7 @@ def test_data_counts_as_much_as_it_takes(bench: ServerHarness, client: BenchClie
     assert 0 <= used() - empty < 3000
 
 
-def test_every_database_counts(bench: ServerHarness, client: BenchClient) -> None:
+def test_every_database_counts(bench: ServerHarness, client: HarnessClient) -> None:
     used = bench.server.memory.used_bytes
     empty = used()
     client.pipeline(("SELECT", 3), ("RPUSH", "k", bytes(100_000)))
@@ -106,13 +106,15 @@ def test_every_database_counts(bench: ServerHarness, client: BenchClient) -> Non
         [("CONFIG", "SET", "acllog-max-len", 1), ("AUTH", "n" * 9000, "x"), *[("AUTH", "n" * 100_000, "x")] * 2],
     ],
 )
-def test_what_requests_leave_counts(bench: ServerHarness, client: BenchClient, requests: list[tuple[Any, ...]]) -> None:
+def test_what_requests_leave_counts(
+    bench: ServerHarness, client: HarnessClient, requests: list[tuple[Any, ...]]
+) -> None:
     before = bench.server.memory.used_bytes()
     client.pipeline(*requests)
     assert 100_000 <= bench.server.memory.used_bytes() - before < 102_000
 
 
-def test_long_names_count_in_a_stream_with_many_groups(bench: ServerHarness, client: BenchClient) -> None:
+def test_long_names_count_in_a_stream_with_many_groups(bench: ServerHarness, client: HarnessClient) -> None:
     client.ask("XGROUP", "CREATE", "s", "n" * 10_000, 0, "MKSTREAM")  # The stream is too large to be packed.
     client.pipeline(*[("XGROUP", "CREATE", "s", number, 0) for number in range(130)])
     before = bench.server.memory.used_bytes()
@@ -127,12 +129,12 @@ def test_long_names_count_in_a_stream_with_many_groups(bench: ServerHarness, cli
     "command",
     [("SETRANGE", "k", 1_000_000, "x"), ("SETBIT", "k", 8_000_000, 1), ("BITFIELD", "k", "SET", "u8", 8_000_000, 1)],
 )
-def test_a_new_long_string_needs_its_size_once(client: BenchClient, command: tuple[Any, ...]) -> None:
+def test_a_new_long_string_needs_its_size_once(client: HarnessClient, command: tuple[Any, ...]) -> None:
     assert 1_000_000 < allocated_bytes([lambda: client.ask(*command)]) < 1_400_000
 
 
 def test_a_value_that_fails_to_tell_its_size_is_reported(
-    bench: ServerHarness, client: BenchClient, monkeypatch: pytest.MonkeyPatch
+    bench: ServerHarness, client: HarnessClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     reports: list[None] = []
     bench.server.keyspace.report_exception = lambda: reports.append(None)

@@ -19,7 +19,7 @@ from cluster.keyspace.reclaim import RECLAIMER
 from tests.support.costs import traced_memory
 from tests.support.differential import grammar
 from tests.support.differential.vocabulary import Request
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 
 pytestmark = pytest.mark.slow
 
@@ -73,7 +73,7 @@ def _wrapped(request: Request) -> Iterator[tuple[Request, ...]]:
         yield ((b"EVAL", b"return redis.%b(unpack(ARGV))" % function, b"0", *request),)
 
 
-def _ask(bench: ServerHarness, client: BenchClient, requests: tuple[Request, ...]) -> BenchClient:
+def _ask(bench: ServerHarness, client: HarnessClient, requests: tuple[Request, ...]) -> HarnessClient:
     """Send requests. Return a client for the next ones: a new one if this client is blocked or disconnected."""
     client.pipeline(*requests)
     session = client.session
@@ -86,7 +86,7 @@ def _ask(bench: ServerHarness, client: BenchClient, requests: tuple[Request, ...
     return client
 
 
-def _begin(client: BenchClient) -> None:
+def _begin(client: HarnessClient) -> None:
     client.pipeline(*_CLEAN, *grammar.BEGINNING)
 
 

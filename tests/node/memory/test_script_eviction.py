@@ -7,12 +7,12 @@ import pytest
 from cluster.scripting import engine
 from cluster.scripting.api import sha1_hex
 from tests.node.memory.test_eviction import fill, limit_to, used
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 
 ONE = b":1\r\n"
 
 
-def generate(client: BenchClient, count: int, size: int) -> None:
+def generate(client: HarnessClient, count: int, size: int) -> None:
     for number in range(count):
         assert client.ask("EVAL", f"local value = '{number:0{size}}' return 1", 0) == ONE
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from cluster import clock
 from cluster.node.migration.cached_keys import KEYS_AT_ONCE, invalidate_slots
 from cluster.slots.hashing import key_slot
-from tests.support.fake_clock import StillTime
+from tests.support.fake_clock import FakeClock
 from tests.support.sessions import ServerHarness
 
 
-def test_the_keys_of_the_slots_are_invalidated_in_slices(still_time: StillTime, bench: ServerHarness) -> None:
+def test_the_keys_of_the_slots_are_invalidated_in_slices(still_time: FakeClock, bench: ServerHarness) -> None:
     client = bench.connect()
     client.ask("HELLO", "3")
     client.ask("CLIENT", "TRACKING", "ON")

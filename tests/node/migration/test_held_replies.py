@@ -9,13 +9,13 @@ import pytest
 
 from cluster import clock
 from cluster.node.migration.held_replies import WAIT_MS, HeldReplies
-from tests.support.fake_clock import StillTime
+from tests.support.fake_clock import FakeClock
 from tests.support.sessions import ServerHarness
 
 
 @pytest.mark.parametrize("do_replicas_answer", [True, False])
 def test_the_reply_is_ok_after_the_acknowledgements_or_the_time_limit(
-    still_time: StillTime, bench: ServerHarness, do_replicas_answer: bool
+    still_time: FakeClock, bench: ServerHarness, do_replicas_answer: bool
 ) -> None:
     acknowledgements: list[bool] = []
     copies: Any = SimpleNamespace(ask=lambda _now_ms: lambda _later_ms: bool(acknowledgements))

@@ -13,7 +13,7 @@ from cluster.keyspace.effects import Housekeeping
 from cluster.keyspace.reclaim import LARGE, RECLAIMER
 from cluster.node.migration.trimming import KEYS_AT_ONCE, Trimming
 from cluster.slots.hashing import key_slot
-from tests.support.fake_clock import StillTime
+from tests.support.fake_clock import FakeClock
 from tests.support.sessions import ServerHarness
 
 A, B = (1 << key_slot(tag) for tag in (b"{a}", b"{b}"))
@@ -23,7 +23,7 @@ COUNT = 2 * KEYS_AT_ONCE + 1
 class Master:
     """A server with COUNT keys in each of three slots, whose clock lets a slice end after its first batch."""
 
-    def __init__(self, bench: ServerHarness, still_time: StillTime) -> None:
+    def __init__(self, bench: ServerHarness, still_time: FakeClock) -> None:
         self.bench, self.server, self._time = bench, bench.server, still_time
         self.database = self.server.keyspace.databases[0]
         self.reports: list[Any] = []
@@ -53,7 +53,7 @@ class Master:
 
 
 @pytest.fixture
-def master(still_time: StillTime) -> Iterator[Master]:
+def master(still_time: FakeClock) -> Iterator[Master]:
     with ServerHarness(cluster_enabled=True, cluster_databases=2) as bench:
         yield Master(bench, still_time)
 
@@ -117,7 +117,7 @@ def test_it_stops_when_a_slot_is_no_longer_doomed(master: Master, then: int, rep
     assert (master.database.table.slot_size(key_slot(b"{a}")), master.reports) == (COUNT - KEYS_AT_ONCE, reports)
 
 
-def test_it_begins_again_if_the_slots_stay_doomed(master: Master, still_time: StillTime) -> None:
+def test_it_begins_again_if_the_slots_stay_doomed(master: Master, still_time: FakeClock) -> None:
     master.trimming.doom(A)
     master.run_slices(10)
     master.database.load(b"{a}loaded", b"x", None)

@@ -9,17 +9,17 @@ from unittest.mock import Mock
 import pytest
 
 from cluster import system
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import encode
 
 
-def passed_on(bench: ServerHarness) -> BenchClient:
+def passed_on(bench: ServerHarness) -> HarnessClient:
     client = bench.connect()
     client.session.is_proxied = True
     return client
 
 
-def test_replies_that_exceed_the_sockets_buffer_arrive(bench: ServerHarness, client: BenchClient) -> None:
+def test_replies_that_exceed_the_sockets_buffer_arrive(bench: ServerHarness, client: HarnessClient) -> None:
     value = bytes(1 << 20)
     client.ask("SET", "large", value)
     relay = passed_on(bench)
@@ -32,7 +32,7 @@ def test_replies_that_exceed_the_sockets_buffer_arrive(bench: ServerHarness, cli
     assert received.endswith(b"\r\n:1\r\n")
 
 
-def test_an_element_that_was_popped_in_the_same_pass_arrives(bench: ServerHarness, client: BenchClient) -> None:
+def test_an_element_that_was_popped_in_the_same_pass_arrives(bench: ServerHarness, client: HarnessClient) -> None:
     served, waiting = passed_on(bench), passed_on(bench)
     for relay in (served, waiting):
         relay.ask("BLPOP", "jobs", 0)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.node.replication.replica_types import is_another_server
-from tests.support.sessions import BenchClient, ServerHarness
+from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import decode
 
 OF_REDIS = ("listening-port", 7001, "capa", "eof", "capa", "psync2")
@@ -44,7 +44,7 @@ def test_a_master_or_this_server_does_not_answer_for_a_replica(role: bytes, run_
     assert is_another_server(*replies, "a") == is_other
 
 
-def attach(bench: ServerHarness, options: Words, replid: str = "?", offset: int = -1) -> tuple[BenchClient, bytes]:
+def attach(bench: ServerHarness, options: Words, replid: str = "?", offset: int = -1) -> tuple[HarnessClient, bytes]:
     """Return a replica and the reply to its PSYNC. The snapshot waits for a cron, which never runs here."""
     replica = bench.connect()
     replica.ask("REPLCONF", *options)
@@ -53,7 +53,7 @@ def attach(bench: ServerHarness, options: Words, replid: str = "?", offset: int 
 
 @pytest.mark.parametrize(("options", "named", "write", "refusal"), [*CASES, (OF_0_1, "", INDEX, b"ReJSON-RL")])
 def test_a_write_after_the_replica(
-    bench: ServerHarness, client: BenchClient, options: Words, named: str, write: Words, refusal: bytes
+    bench: ServerHarness, client: HarnessClient, options: Words, named: str, write: Words, refusal: bytes
 ) -> None:
     client.ask("CONFIG", "SET", "replica-types", named)
     attach(bench, options)
@@ -65,7 +65,7 @@ def test_a_write_after_the_replica(
 
 @pytest.mark.parametrize(("options", "named", "write", "refusal"), CASES)
 def test_a_replica_after_the_write(
-    bench: ServerHarness, client: BenchClient, options: Words, named: str, write: Words, refusal: bytes
+    bench: ServerHarness, client: HarnessClient, options: Words, named: str, write: Words, refusal: bytes
 ) -> None:
     client.pipeline(("CONFIG", "SET", "replica-types", named), ("SELECT", 3), write)
     for _ in range(2):
@@ -93,18 +93,18 @@ def test_the_master_asks_a_replica_of_redis(
     assert bench.connect().ask(*write).startswith(b"-") == is_refused
 
 
-def test_redis_gets_no_snapshot_with_our_vector_sets(bench: ServerHarness, client: BenchClient) -> None:
+def test_redis_gets_no_snapshot_with_our_vector_sets(bench: ServerHarness, client: HarnessClient) -> None:
     client.ask(*VECTOR)
     assert b"cannot read the type vectorset" in attach(bench, OF_REDIS)[1]
 
 
-def test_an_index_keeps_no_replica_away_and_can_be_dropped(bench: ServerHarness, client: BenchClient) -> None:
+def test_an_index_keeps_no_replica_away_and_can_be_dropped(bench: ServerHarness, client: HarnessClient) -> None:
     client.ask(*INDEX)
     assert attach(bench, OF_REDIS)[1] == b""
     assert client.ask("FT.DROPINDEX", "index") == b"+OK\r\n"
 
 
-def test_restore_is_such_a_write(bench: ServerHarness, client: BenchClient) -> None:
+def test_restore_is_such_a_write(bench: ServerHarness, client: HarnessClient) -> None:
     client.ask(*DOCUMENT)
     payload = decode(client.ask("DUMP", "k"))
     client.ask("DEL", "k")
@@ -115,7 +115,7 @@ def test_restore_is_such_a_write(bench: ServerHarness, client: BenchClient) -> N
 
 @pytest.mark.parametrize(("options", "continues"), [(OURS, True), (OF_0_1, False)])
 def test_a_replica_does_not_continue_over_commands_that_it_lacks(
-    bench: ServerHarness, client: BenchClient, options: Words, continues: bool
+    bench: ServerHarness, client: HarnessClient, options: Words, continues: bool
 ) -> None:
     attach(bench, OURS)
     state = bench.server.replication.state
@@ -125,7 +125,7 @@ def test_a_replica_does_not_continue_over_commands_that_it_lacks(
     assert attach(bench, options, state.replid, offset)[1].startswith(b"+CONTINUE") == continues
 
 
-def test_a_replica_learns_no_password_of_others(bench: ServerHarness, client: BenchClient) -> None:
+def test_a_replica_learns_no_password_of_others(bench: ServerHarness, client: HarnessClient) -> None:
     logins = bench.server.replication.types._logins
     client.ask("CONFIG", "SET", "masterauth", "of another server")
     assert logins(client.session) == []
