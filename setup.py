@@ -109,7 +109,7 @@ COMPILED = {
         "cluster/gossip/wire/codec.py",
     ],
 }
-"""The files by library. The folders of requests are compiled whole. The libraries are compiled at the same time."""
+"""The files by library. The directories of requests are compiled whole. The libraries are compiled at the same time."""
 UNCOMPILED = (
     "__init__.py",
     "keyspace/producers.py",
@@ -210,7 +210,8 @@ class BuildOrFallBack(build_ext):
         outputs = set(self.get_outputs())
         for library in map(str, Path(self.build_lib).rglob(f"*{sysconfig.get_config_var('EXT_SUFFIX')}")):
             if library not in outputs:
-                os.unlink(library)  # An earlier version compiled this module. The wheel gets all files of the folder.
+                # An earlier version compiled this module. The wheel gets all files of the directory.
+                os.unlink(library)
         try:
             super().run()
         except Exception as failure:
@@ -255,15 +256,15 @@ class BuildOrFallBack(build_ext):
 
         A compiler that cannot write or use the result reads the header for each file.
         """
-        folder = Path(self.build_temp, "precompiled")
-        folder.mkdir(parents=True, exist_ok=True)
-        source, result = folder / "source.h", folder / "Python.h.gch"
+        directory = Path(self.build_temp, "precompiled")
+        directory.mkdir(parents=True, exist_ok=True)
+        source, result = directory / "source.h", directory / "Python.h.gch"
         source.write_text("#include <Python.h>\n")
         result.unlink(missing_ok=True)  # It may be of another Python.
         flags = [*(f"-I{path}" for path in self.include_dirs), *loaders[0].extra_compile_args]
         if self.try_compiler(*flags, str(source), "-o", str(result)):
             for loader in loaders:
-                loader.include_dirs = [str(folder), *loader.include_dirs]
+                loader.include_dirs = [str(directory), *loader.include_dirs]
 
     def knows(self, flag: str) -> bool:
         """Return whether the C compiler accepts an option."""

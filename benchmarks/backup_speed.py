@@ -78,11 +78,11 @@ def _round(source: Server, keys: int, repetitions: int, *, loads: bool) -> Itera
             else:
                 _load(cluster, keys, *OUR_CLI, "restore", contact, str(_snapshot_of(source)))
             for _ in range(repetitions):
-                with tempfile.TemporaryDirectory() as folder:
+                with tempfile.TemporaryDirectory() as directory:
                     if kind == "real":
-                        yield "redis-cli backup", run_cli(*_REDIS_CLI, "backup", contact, folder)
+                        yield "redis-cli backup", run_cli(*_REDIS_CLI, "backup", contact, directory)
                         continue
-                    backup = str(Path(folder) / "backup")
+                    backup = str(Path(directory) / "backup")
                     yield "backup", run_cli(*OUR_CLI, "backup", contact, backup)
                     if loads:
                         yield "restore", _load(cluster, keys, *OUR_CLI, "restore", contact, backup)
@@ -132,8 +132,8 @@ def _copying(source: Server) -> list[str]:
 
 
 def _snapshot_of(server: Server) -> Path:
-    folder, name = (server.call("CONFIG", "GET", directive)[1].decode() for directive in ("dir", "dbfilename"))
-    return Path(folder, name)
+    directory, name = (server.call("CONFIG", "GET", directive)[1].decode() for directive in ("dir", "dbfilename"))
+    return Path(directory, name)
 
 
 def _load(cluster: ClusterFixture, keys: int, *command: str) -> Run:

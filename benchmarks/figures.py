@@ -10,9 +10,9 @@ from typing import Final
 
 import attrs
 
-FOLDER: Final = Path(__file__).parent
-RESULTS: Final = FOLDER / "results"
-"""The folder with a JSON file for each section, and with the chart."""
+DIRECTORY: Final = Path(__file__).parent
+RESULTS: Final = DIRECTORY / "results"
+"""The directory with a JSON file for each section, and with the chart."""
 Progress = Callable[[str], None]
 Samples = Sequence[float]
 """The results of all repetitions of a measurement."""

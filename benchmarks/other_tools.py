@@ -14,12 +14,12 @@ import time
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from benchmarks.figures import FOLDER, Progress, Row, Section, saved, saved_machine
+from benchmarks.figures import DIRECTORY, Progress, Row, Section, saved, saved_machine
 from benchmarks.headlines import BEGIN, END
 from tests.support.wheels import copy_sources, run
 
 NAME: Final = "other-tools"
-PAGE: Final = FOLDER.parent / "docs" / "how-to" / "from-other-test-tools.md"
+PAGE: Final = DIRECTORY.parent / "docs" / "how-to" / "from-other-test-tools.md"
 
 
 class _Tool(NamedTuple):
@@ -90,8 +90,8 @@ def _install(uv: str, requirement: str | None, home: Path) -> tuple[float, float
     _run(uv, "pip", "install", *into, "pytest", "redis")
     if requirement is None:
         checkout = home.with_name("checkout")
-        shutil.copytree(FOLDER.parent / "kit", checkout / "kit")
-        shutil.copy(FOLDER.parent / "setup.py", checkout)
+        shutil.copytree(DIRECTORY.parent / "kit", checkout / "kit")
+        shutil.copy(DIRECTORY.parent / "setup.py", checkout)
         copy_sources(checkout)
         steps = [
             ("tool", "install", "--python", sys.executable, str(checkout)),
@@ -101,14 +101,14 @@ def _install(uv: str, requirement: str | None, home: Path) -> tuple[float, float
         steps = [("pip", "install", *into, requirement)]
     before, began = _megabytes(home), time.monotonic()
     for step in steps:
-        folders = {"UV_TOOL_DIR": str(home / "tools"), "UV_TOOL_BIN_DIR": str(home / "bin")}
-        _run(uv, "--no-cache", *step, HASHSLOT_COMPILE="0", **folders)
+        directories = {"UV_TOOL_DIR": str(home / "tools"), "UV_TOOL_BIN_DIR": str(home / "bin")}
+        _run(uv, "--no-cache", *step, HASHSLOT_COMPILE="0", **directories)
     seconds = time.monotonic() - began
     return _megabytes(home) - before, seconds
 
 
-def _megabytes(folder: Path) -> float:
-    files = (path for path in folder.rglob("*") if path.is_file() and not path.is_symlink())
+def _megabytes(directory: Path) -> float:
+    files = (path for path in directory.rglob("*") if path.is_file() and not path.is_symlink())
     return sum(path.stat().st_size for path in files if path.suffix != ".pyc") / 1e6
 
 

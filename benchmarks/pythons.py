@@ -64,9 +64,9 @@ def unoptimised() -> Python | None:
     if not own.is_optimised:
         return None
     of_pyenv = sorted(Path(os.environ.get("PYENV_ROOT") or Path.home() / ".pyenv").glob("versions/*/bin"))
-    for folder in [*os.get_exec_path(), *map(str, of_pyenv)]:
+    for directory in [*os.get_exec_path(), *map(str, of_pyenv)]:
         try:
-            other = ask(os.path.join(folder, f"python{sysconfig.get_python_version()}"))
+            other = ask(os.path.join(directory, f"python{sysconfig.get_python_version()}"))
         except (OSError, subprocess.CalledProcessError):  # A shim of pyenv fails for a version that is not chosen.
             continue
         if other.abi == own.abi and not other.is_optimised:

@@ -11,7 +11,18 @@ from typing import Final
 
 from benchmarks import many_nodes, pythons
 from benchmarks.chart import chart
-from benchmarks.figures import FOLDER, RESULTS, Row, Samples, Section, is_saved, ratio, saved, saved_machine, saved_row
+from benchmarks.figures import (
+    DIRECTORY,
+    RESULTS,
+    Row,
+    Samples,
+    Section,
+    is_saved,
+    ratio,
+    saved,
+    saved_machine,
+    saved_row,
+)
 from tests.support.servers import OurNode
 
 COMPOUND: Final = "transactions, scripts, queues and PUBLISH"
@@ -295,4 +306,4 @@ def conditions(build: str, when: str) -> dict[str, object]:
 def write_results() -> None:
     """Write RESULTS.md and its chart."""
     (RESULTS / "results.svg").write_text(chart())
-    (FOLDER / "RESULTS.md").write_text(results())
+    (DIRECTORY / "RESULTS.md").write_text(results())

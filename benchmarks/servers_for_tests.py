@@ -16,7 +16,7 @@ from benchmarks.figures import Progress, Row, Section
 from tests.support.processes import BUILD_VARIABLE
 
 if BUILD_VARIABLE in os.environ:
-    # The servers come from the same folder as hashslot. So these are of the build that pip installs.
+    # The servers come from the same directory as hashslot. So these are of the build that pip installs.
     sys.path.insert(0, os.path.abspath(os.environ[BUILD_VARIABLE]))
 from hashslot.clusters import Cluster
 

@@ -193,7 +193,7 @@ def etcd(network: Network) -> Iterator[Servers]:
         return {int(base64.b64decode(pair["key"])) for pair in found["kvs"]}
 
     with contextlib.ExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="hashslot-etcd-")))
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="hashslot-etcd-")))
         for machine, peer in peers.items():
             options = {
                 "name": machine.ip,
@@ -202,5 +202,5 @@ def etcd(network: Network) -> Iterator[Servers]:
                 **dict.fromkeys(("listen-client-urls", "advertise-client-urls"), f"http://{machine.ip}:{ETCD_PORT}"),
             }
             command = machine.command(["etcd", *(f"--{name}={value}" for name, value in options.items())])
-            stack.callback(processes.kill, processes.spawn(command, cwd=folder, log=folder / f"{machine.ip}.log"))
+            stack.callback(processes.kill, processes.spawn(command, cwd=directory, log=directory / f"{machine.ip}.log"))
         yield Servers(settle, numbers)

@@ -56,15 +56,15 @@ def read_rdb(path: Path) -> dict[bytes, Any]:
     return sink.values
 
 
-def read_backup(folder: Path) -> dict[bytes, Any]:
+def read_backup(directory: Path) -> dict[bytes, Any]:
     """Return the keys that count according to the manifest, with their values."""
-    manifest = read_manifest(folder)
-    verify(folder, manifest)
+    manifest = read_manifest(directory)
+    verify(directory, manifest)
     of_owners: dict[bytes, Any] = {}
     of_importers: dict[bytes, Any] = {}
     for shard in manifest.shards:
         homes = dict.fromkeys(shard.owned_slots, of_owners) | dict.fromkeys(shard.importing, of_importers)
-        for key, value in read_rdb(folder / shard.file.name).items():
+        for key, value in read_rdb(directory / shard.file.name).items():
             if (home := homes.get(key_slot(key))) is not None:
                 home[key] = value
     return of_importers | of_owners
@@ -222,13 +222,13 @@ def repeating(*actions: Callable[[], None]) -> Iterator[None]:
             result.result()
 
 
-def _back_up(cluster: ClusterFixture, folder: Path) -> str:
+def _back_up(cluster: ClusterFixture, directory: Path) -> str:
     """Return the cause of a failure, or nothing."""
-    result = hashslot_cli("backup", random.choice(cluster.running).address, str(folder), "--json")
+    result = hashslot_cli("backup", random.choice(cluster.running).address, str(directory), "--json")
     cause: str = json.loads(result.stdout).get("error", "")
-    assert (result.returncode == 0) == (not cause) == folder.exists(), result
+    assert (result.returncode == 0) == (not cause) == directory.exists(), result
     assert "Traceback" not in result.stderr, result.stderr
-    assert not list(folder.parent.glob(".*")), "a failed backup has left files"
+    assert not list(directory.parent.glob(".*")), "a failed backup has left files"
     return cause
 
 
@@ -236,13 +236,13 @@ def _count_faults(cluster: ClusterFixture, load: Load, root: Path, count: int, t
     """Take and judge backups. Return the number of wrong ones, or all if most have failed."""
     outcomes: collections.Counter[str] = collections.Counter()
     for number in range(count):
-        folder = root / str(number)
-        if cause := _back_up(cluster, folder):
+        directory = root / str(number)
+        if cause := _back_up(cluster, directory):
             print(f"  {number}: failed: {cause}")
-        elif fault := fault_of(read_backup(folder), load.constant_keys):
+        elif fault := fault_of(read_backup(directory), load.constant_keys):
             print(f"  {number}: WRONG: {fault}")
         outcomes["failed" if cause else "wrong" if fault else "right"] += 1
-        shutil.rmtree(folder, ignore_errors=True)
+        shutil.rmtree(directory, ignore_errors=True)
     print(f"{title}: {outcomes['right']} are one moment, {outcomes['failed']} failed, {outcomes['wrong']} are wrong")
     return count if outcomes["failed"] > count / 2 else outcomes["wrong"]
 
@@ -253,10 +253,10 @@ def _longest_wait(load: Load, action: Callable[[], object]) -> float:
     return load.longest_wait
 
 
-def _control_is_wrong(cluster: ClusterFixture, load: Load, folder: Path) -> bool:
-    folder.mkdir()
-    redis_cli(cluster.nodes[0].port, "--cluster", "backup", cluster.nodes[0].address, str(folder))
-    values = {key: value for path in folder.glob("*.rdb") for key, value in read_rdb(path).items()}
+def _control_is_wrong(cluster: ClusterFixture, load: Load, directory: Path) -> bool:
+    directory.mkdir()
+    redis_cli(cluster.nodes[0].port, "--cluster", "backup", cluster.nodes[0].address, str(directory))
+    values = {key: value for path in directory.glob("*.rdb") for key, value in read_rdb(path).items()}
     assert len(values) == len(load.constant_keys) + len(TAGS), "redis-cli has failed"
     return bool(fault_of(values, load.constant_keys))
 

@@ -47,26 +47,26 @@ SEEDS_AT_ONCE: Final = 25
 _PATTERNS: Final = [f"cluster/{part}/{files}" for part, patterns in PARTS.items() for files in patterns.split()]
 
 
-def _counter(folder: str, **options: Any) -> coverage.Coverage:
+def _counter(directory: str, **options: Any) -> coverage.Coverage:
     omitted = [f"*/{name}" for name in FOR_OTHER_SERVERS]
-    return coverage.Coverage(f"{folder}/counts", branch=True, include=_PATTERNS, omit=omitted, **options)
+    return coverage.Coverage(f"{directory}/counts", branch=True, include=_PATTERNS, omit=omitted, **options)
 
 
-def _run(folder: str, seeds: range) -> list[str]:
+def _run(directory: str, seeds: range) -> list[str]:
     """Run seeds, save their branches, and return a line for each failure."""
-    options, counter = parser().parse_args([]), _counter(folder, data_suffix=True)
+    options, counter = parser().parse_args([]), _counter(directory, data_suffix=True)
     with counter.collect():
         failures = {seed: failure_of(story_of(DEFAULT, seed, options)) for seed in seeds}
     counter.save()
     return [f"seed {seed}: {failure}" for seed, failure in failures.items() if failure]
 
 
-def _report(folder: str) -> None:
-    counter = _counter(folder)
+def _report(directory: str) -> None:
+    counter = _counter(directory)
     counter.combine()
     paths = [str(path) for path in Path("cluster").rglob("*.py")]
-    counter.json_report([path for path in paths if any(fnmatch(path, one) for one in _PATTERNS)], f"{folder}/report")
-    files = json.loads(Path(folder, "report").read_text())["files"]
+    counter.json_report([path for path in paths if any(fnmatch(path, one) for one in _PATTERNS)], f"{directory}/report")
+    files = json.loads(Path(directory, "report").read_text())["files"]
     for part in ("", *PARTS):
         summaries = [file["summary"] for path, file in files.items() if path.startswith(f"cluster/{part}")]
         taken, count = (sum(summary[name] for summary in summaries) for name in ("covered_branches", "num_branches"))
@@ -90,12 +90,15 @@ def main(arguments: list[str]) -> int:
     options, failed = words.parse_args(arguments), 0
     seeds = range(options.first, options.last)
     batches = [seeds[start : start + SEEDS_AT_ONCE] for start in range(0, len(seeds), SEEDS_AT_ONCE)]
-    with tempfile.TemporaryDirectory(prefix="hashslot-branches-") as folder, ProcessPoolExecutor(options.jobs) as pool:
-        for lines in pool.map(_run, [folder] * len(batches), batches):
+    with (
+        tempfile.TemporaryDirectory(prefix="hashslot-branches-") as directory,
+        ProcessPoolExecutor(options.jobs) as pool,
+    ):
+        for lines in pool.map(_run, [directory] * len(batches), batches):
             failed += len(lines)
             print(*(f"{line}\n" for line in lines), sep="", end="", flush=True)
         print(f"{len(seeds)} seeds, {failed or 'none'} failed")
-        _report(folder)
+        _report(directory)
     return int(failed > 0)
 
 

@@ -145,9 +145,9 @@ def run(size: int, seed: int) -> bool:
     """Take one cluster through all events, and print a line for each. Return whether all was in order."""
     results = []
     with (
-        tempfile.TemporaryDirectory(prefix="hashslot-forming-") as folder,
+        tempfile.TemporaryDirectory(prefix="hashslot-forming-") as directory,
         Network() as network,
-        Containers(network, Path(folder), _PASSWORD) as containers,
+        Containers(network, Path(directory), _PASSWORD) as containers,
     ):
         trial = Trial(containers, size, random.Random(seed))
         for name, event in _EVENTS.items():

@@ -56,7 +56,7 @@ class Start:
 class Traffic:
     """A producer and its workers. A worker that ends is started again, as a service manager does."""
 
-    def __init__(self, library: str, ports: Sequence[int], folder: Path) -> None:
+    def __init__(self, library: str, ports: Sequence[int], directory: Path) -> None:
         self.library = library
         self.queue: Queue = LIBRARIES[library](*ports)
         self.offered: list[float] = []
@@ -73,8 +73,8 @@ class Traffic:
         self.refusals: Counter[str] = Counter()
         self._newest_started = -1
         self._command = [sys.executable, "-m", "checks.job_libraries", library, *map(str, ports)]
-        self._folder = folder
-        self._journal = folder / f"{library}.journal"
+        self._directory = directory
+        self._journal = directory / f"{library}.journal"
         self._journal.touch()
         self._stops_producing, self._stops_watching = threading.Event(), threading.Event()
         self._producer = threading.Thread(target=self._produce, daemon=True)
@@ -175,21 +175,21 @@ class Traffic:
 
     def _start_worker(self) -> processes.Process:
         path = os.pathsep.join(os.path.abspath(entry) for entry in sys.path)
-        log = self._folder / f"{self.library}.log"
+        log = self._directory / f"{self.library}.log"
         return processes.spawn(self._command, cwd=REPOSITORY, log=log, env={**os.environ, "PYTHONPATH": path})
 
 
-def run(name: str, jobs: int, faults: int, folder: Path, *, asks_sentinels: bool) -> int:
+def run(name: str, jobs: int, faults: int, directory: Path, *, asks_sentinels: bool) -> int:
     """Run both libraries, or Celery with Sentinels, and print the figures. Return the number of lost writes."""
     began = time.monotonic()
     inflicted: list[tuple[float, Fault]] = []
-    with DEPLOYMENTS[name]() as deployment, balancer(deployment.balancer_lines, folder) as port:
+    with DEPLOYMENTS[name]() as deployment, balancer(deployment.balancer_lines, directory) as port:
         if asks_sentinels:
-            traffics = [Traffic("celery", [port, *deployment.sentinel_ports], folder)]
+            traffics = [Traffic("celery", [port, *deployment.sentinel_ports], directory)]
         else:
-            traffics = [Traffic(library, [port], folder) for library in LIBRARIES]
+            traffics = [Traffic(library, [port], directory) for library in LIBRARIES]
         with contextlib.ExitStack() as stack:
-            stack.callback(deployment.save_logs, folder)
+            stack.callback(deployment.save_logs, directory)
             for traffic in traffics:
                 stack.enter_context(traffic.running())
             for turn, fault in enumerate(itertools.islice(itertools.cycle(FAULTS), faults), 1):
@@ -268,8 +268,8 @@ def main() -> int:
     status = 0
     with tempfile.TemporaryDirectory() as temporary:
         for name in options.deployments:
-            folder = Path(tempfile.mkdtemp(prefix=f"{name}-", dir=options.logs or temporary)).resolve()
-            lost = run(name, options.jobs, options.faults, folder, asks_sentinels=options.sentinel)
+            directory = Path(tempfile.mkdtemp(prefix=f"{name}-", dir=options.logs or temporary)).resolve()
+            lost = run(name, options.jobs, options.faults, directory, asks_sentinels=options.sentinel)
             if lost and name == "hashslot":
                 status = 1
     return status

@@ -86,10 +86,10 @@ class Deployment:
         online = [sum("state=online" in line for line in node.info("replication").values()) for node in self.masters()]
         return online == [len(self.nodes) - 1]
 
-    def save_logs(self, folder: Path) -> None:
-        """Copy the logs of the nodes into a folder."""
+    def save_logs(self, directory: Path) -> None:
+        """Copy the logs of the nodes into a directory."""
         for node in self.nodes:
-            (folder / f"node-{node.port}.log").write_text(node.log_text())
+            (directory / f"node-{node.port}.log").write_text(node.log_text())
 
     def inflict(self, fault: Fault) -> None:
         """End a node, start it again, and wait until all nodes have their roles and the same data.
@@ -156,12 +156,12 @@ DEPLOYMENTS: Final[dict[str, Callable[[], contextlib.AbstractContextManager[Depl
 
 
 @contextlib.contextmanager
-def balancer(lines: Sequence[str], folder: Path) -> Iterator[int]:
+def balancer(lines: Sequence[str], directory: Path) -> Iterator[int]:
     """Run HAProxy. Yield its port as soon as a write passes."""
     real_servers.require(real_servers.HAPROXY)
-    lease, conf = lease_port(), folder / "haproxy.cfg"
+    lease, conf = lease_port(), directory / "haproxy.cfg"
     conf.write_text(HAPROXY.format(port=lease.port) + "".join(f"    {line}\n" for line in lines))
-    process = processes.spawn(["haproxy", "-db", "-f", str(conf)], cwd=folder, log=folder / "haproxy.log")
+    process = processes.spawn(["haproxy", "-db", "-f", str(conf)], cwd=directory, log=directory / "haproxy.log")
 
     def write() -> object:
         with RawConnection(lease.port) as connection:

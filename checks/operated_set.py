@@ -206,12 +206,12 @@ def _put_data_back(servers: Sequence[Server]) -> None:
     """Make the backup the snapshot, and the whole append-only file."""
     for server in servers:
         shutil.copy(server.directory / BACKUP, server.directory / "dump.rdb")
-        folder = server.directory / "appendonlydir"
-        if folder.exists():
-            shutil.rmtree(folder)
-            folder.mkdir()
-            shutil.copy(server.directory / BACKUP, folder / "appendonly.aof.1.base.rdb")
-            (folder / "appendonly.aof.manifest").write_text("file appendonly.aof.1.base.rdb seq 1 type b\n")
+        directory = server.directory / "appendonlydir"
+        if directory.exists():
+            shutil.rmtree(directory)
+            directory.mkdir()
+            shutil.copy(server.directory / BACKUP, directory / "appendonly.aof.1.base.rdb")
+            (directory / "appendonly.aof.manifest").write_text("file appendonly.aof.1.base.rdb seq 1 type b\n")
 
 
 STEPS: Final[dict[str, Callable[[Sequence[Server]], None]]] = {

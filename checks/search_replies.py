@@ -148,16 +148,16 @@ def replay(answers: list[dict[str, Any]], data_sets: dict[str, Any], shown: int)
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("folder", type=Path)
+    parser.add_argument("directory", type=Path)
     parser.add_argument("suites", nargs="*", default=SUITES, help="default: all three")
     parser.add_argument("--sample", type=int, help="replay only so many replies of each suite, always the same")
     parser.add_argument("--show", type=int, default=0, help="print so many examples of each kind of difference")
     arguments = parser.parse_args()
     with mock.patch.dict(sys.modules, valkey=mock.Mock()):  # The file imports a client, which this check does not use.
-        data_sets = runpy.run_path(str(arguments.folder / "data_sets.py"))
+        data_sets = runpy.run_path(str(arguments.directory / "data_sets.py"))
     passes = True
     for suite in arguments.suites:
-        answers = read_answers(arguments.folder / f"{suite}-answers.pickle.gz")
+        answers = read_answers(arguments.directory / f"{suite}-answers.pickle.gz")
         if arguments.sample and arguments.sample < len(answers):
             answers = [answers[at] for at in sorted(random.Random(0).sample(range(len(answers)), arguments.sample))]
         equal = replay(answers, data_sets, arguments.show)

@@ -138,13 +138,13 @@ def upgrade_ordinary_shards(sources: Path) -> list[str]:
 
 @contextlib.contextmanager
 def last_release() -> Iterator[Path]:
-    """Yield a folder with the sources of the last release."""
-    with tempfile.TemporaryDirectory(prefix="hashslot-release-") as folder:
+    """Yield a directory with the sources of the last release."""
+    with tempfile.TemporaryDirectory(prefix="hashslot-release-") as directory:
         archive = subprocess.run(["git", "archive", LAST_RELEASE], cwd=REPOSITORY, capture_output=True, check=False)
         if archive.returncode:
             sys.exit(f"git cannot supply the commit {LAST_RELEASE}. Use a full clone, or give --from FOLDER.")
-        subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
-        yield Path(folder)
+        subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
+        yield Path(directory)
 
 
 def main(arguments: list[str]) -> int:

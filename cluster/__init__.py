@@ -9,7 +9,7 @@ __version__ = "0.4.0"
 REDIS_VERSION = "7.0.15"
 """The version of Redis whose behaviour this server reproduces. Clients, logs and files name it as the version."""
 
-# PyPI's "cluster" (python-cluster) has the same import name, and pip merges the two folders without a warning.
+# PyPI's "cluster" (python-cluster) has the same import name, and pip merges the two directories without a warning.
 if _os.path.exists(_os.path.join(_os.path.dirname(__file__), "matrix.py")):
     raise ImportError(
         "the package 'cluster' of Hashslot and that of PyPI's 'cluster' (python-cluster) were installed into the same "

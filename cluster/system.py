@@ -140,9 +140,9 @@ def descriptors_end() -> int:
 
     ``nofile`` may be a billion, and without close_range(2) ``os.closerange`` makes one call for each number.
     """
-    for folder in ("/proc/self/fd", "/dev/fd"):
+    for directory in ("/proc/self/fd", "/dev/fd"):
         with contextlib.suppress(OSError, ValueError):
-            return max(map(int, os.listdir(folder))) + 1
+            return max(map(int, os.listdir(directory))) + 1
     return os.sysconf("SC_OPEN_MAX")
 
 

@@ -46,7 +46,7 @@ PORTS_IN_FILES = {
 class Example:
     """A set of servers on this machine. The fields name the usual ports."""
 
-    folder: Path
+    directory: Path
     ports: Sequence[int]
     """The client port of each server."""
     further_ports: Sequence[int]
@@ -60,7 +60,7 @@ class Example:
 
     @property
     def data(self) -> Path:
-        return self.folder / "data"
+        return self.directory / "data"
 
     # Ports
 
@@ -76,7 +76,7 @@ class Example:
         """Return the port that replaces each usual one if the servers begin at ``first``."""
         return {port: port - self.ports[0] + first for port in (*self.ports, *self.further_ports)}
 
-    def folders_from(self, first: int) -> list[Path]:
+    def directories_from(self, first: int) -> list[Path]:
         """Return the folder of each server if the servers begin at ``first``."""
         return [self.data / str(self.ports_from(first)[port]) for port in self.ports]
 
@@ -91,19 +91,19 @@ class Example:
                 return f"Port {port} does not exist"
             if is_taken(port):
                 return f"Port {port} is in use"
-        others = set(self.folders_from(first)) - set(self.folders_from(self.first_port))
-        return next((f"{folder} exists already" for folder in sorted(others) if folder.exists()), "")
+        others = set(self.directories_from(first)) - set(self.directories_from(self.first_port))
+        return next((f"{directory} exists already" for directory in sorted(others) if directory.exists()), "")
 
     def choose_ports(self, wanted: int | None) -> None:
         """Choose free ports for the stopped servers. Kept data stays on its ports while these are free."""
         usual = self.ports[0]
-        has_data = any(map(directories.is_own, self.folders_from(self.first_port)))
+        has_data = any(map(directories.is_own, self.directories_from(self.first_port)))
         first = wanted if wanted is not None else self.first_port if has_data else usual
         if obstacle := self.obstacle(first):
             choices = range(usual, usual + CHOICES * STEP, STEP) if wanted is None else ()
             free = next((port for port in choices if not self.obstacle(port)), None)
             if free is None:
-                sys.exit(f"{obstacle}. Choose another first port: make {self.folder.name} PORT=<port>")
+                sys.exit(f"{obstacle}. Choose another first port: make {self.directory.name} PORT=<port>")
             print(f"{obstacle}, so the servers begin at port {free} instead of {first}.", flush=True)
             first = free
         elif wanted is None and first != usual:
@@ -115,7 +115,7 @@ class Example:
         """Rename the folders of the stopped servers, and write the new ports into their files."""
         former = self.first_port
         new_ports = dict(zip(self.ports_from(former).values(), self.ports_from(first).values(), strict=True))
-        migrations = list(zip(self.folders_from(former), self.folders_from(first), strict=True))
+        migrations = list(zip(self.directories_from(former), self.directories_from(first), strict=True))
         for old, new in reversed(migrations) if first > former else migrations:  # The two ranges can overlap.
             if directories.is_own(old):
                 old.rename(new)
@@ -142,8 +142,10 @@ class Example:
         if not self.is_running():
             self.choose_ports(wanted)
         elif wanted not in (None, self.first_port):
-            sys.exit(f"The servers run from port {self.first_port} on. Stop them first: make {self.folder.name}-stop")
-        include = f'include="{self.folder / "common.conf"}"'
+            sys.exit(
+                f"The servers run from port {self.first_port} on. Stop them first: make {self.directory.name}-stop"
+            )
+        include = f'include="{self.directory / "common.conf"}"'
         options = [self.with_real_ports(word) if word.isdecimal() else word for word in self.options]
         done = self.cli("up", *options, "--directory", str(self.data), "--set", include)
         if done.returncode != 0:
@@ -164,8 +166,8 @@ class Example:
 
     def clean(self) -> None:
         self.stop()
-        for folder in self.folders_from(self.first_port):
-            directories.remove(folder)
+        for directory in self.directories_from(self.first_port):
+            directories.remove(directory)
         (self.data / "first-port").unlink(missing_ok=True)
         with contextlib.suppress(OSError):  # The folder is missing, or has other files.
             self.data.rmdir()
@@ -202,13 +204,13 @@ def replace_ports(text: str, new_ports: dict[int, int]) -> str:
     return re.sub(r"(?<![\w.])\d+(?![\w.])", lambda number: str(new_ports.get(int(number[0]), number[0])), text)
 
 
-def readdress(folder: Path, new_ports: dict[int, int]) -> None:
+def readdress(directory: Path, new_ports: dict[int, int]) -> None:
     """Write other ports, and the folder's own name, into the files of a stopped server."""
     for name, pattern in PORTS_IN_FILES.items():
-        if (path := folder / name).exists():
+        if (path := directory / name).exists():
             text = path.read_text(errors="surrogateescape")
             text = re.sub(pattern, lambda part: replace_ports(part[0], new_ports), text, flags=re.M)
-            text = re.sub(r'^(dir .*/)\d+("?)$', rf"\g<1>{folder.name}\2", text, flags=re.M)
+            text = re.sub(r'^(dir .*/)\d+("?)$', rf"\g<1>{directory.name}\2", text, flags=re.M)
             path.write_text(text, errors="surrogateescape")
 
 

@@ -70,10 +70,10 @@ class Access:
             others |= {"tls-replication": True, "tls-cluster": True}
         return {"port": port, **{name: quoted(text) for name, text in texts.items() if text}, **others}
 
-    def write_files(self, folder: Path) -> None:
+    def write_files(self, directory: Path) -> None:
         """Write the files that the directives name. Each server has its own copy of an ACL file."""
         if self.has_acl_file:
-            write_private(folder / _ACL_FILE, "".join(f"user {user}\n" for user in self.users))
+            write_private(directory / _ACL_FILE, "".join(f"user {user}\n" for user in self.users))
 
     @property
     def tls_options(self) -> dict[str, Any]:
@@ -88,7 +88,7 @@ class Access:
         return {**self.application.options, **({"ssl": True} if self.certificates else {}), **self.tls_options}
 
 
-def plan_access(login: Login, directives: Directives, certificates: Certificates | None, folder: Path) -> Access:
+def plan_access(login: Login, directives: Directives, certificates: Certificates | None, directory: Path) -> Access:
     """Return the access to servers with these directives. Without a given login, the directives decide on it."""
     acl_file = word_of(directives, "aclfile")
     users = [*values_of(directives, "user"), *(_users_in(acl_file) if acl_file else [])]
@@ -105,7 +105,7 @@ def plan_access(login: Login, directives: Directives, certificates: Certificates
             users.append("default off")
     if requirepass and "default" not in (*rules, login.username):
         users.append(_with_all_permissions("default", requirepass))  # An ACL file overrides requirepass.
-    secret = _operator_password(folder)
+    secret = _operator_password(directory)
     users.append(_with_all_permissions(_OPERATOR, secret))
     application = login if login.password else _login_from(rules, login.username, requirepass)
     return Access(application, Login(_OPERATOR, secret), certificates, requirepass, tuple(users), bool(acl_file))
@@ -134,9 +134,9 @@ def _with_all_permissions(name: str, password: str) -> str:
     return f"{name} on #{hashlib.sha256(as_bytes(password)).hexdigest()} ~* &* +@all"
 
 
-def _operator_password(folder: Path) -> str:
+def _operator_password(directory: Path) -> str:
     """Return a random password. It stays in the set's folder, for servers that start again with their old files."""
-    path = folder / "hashslot.password"
+    path = directory / "hashslot.password"
     if not path.exists():
         write_private(path, os.urandom(16).hex())
     return path.read_text()

@@ -64,7 +64,7 @@ def ask(port: int, do: str, **arguments: Any) -> Any:
     """Send a request to the keeper of the set on ``port``. Return its result. Raises RuntimeError if it refuses."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as channel:
         try:
-            with socket_address(_folder() / f"{port}.socket") as address:
+            with socket_address(_directory() / f"{port}.socket") as address:
                 channel.connect(address)
         except OSError:
             raise NotRunning(port) from None
@@ -75,7 +75,7 @@ def ask(port: int, do: str, **arguments: Any) -> Any:
 @contextlib.contextmanager
 def new_keeper(request: dict[str, Any], *, stays: bool) -> Iterator[Any]:
     """Start a keeper with its set, and provide the status of the set. Unless it ``stays``, it ends with the block."""
-    with open(_folder() / "keepers.log", "ab") as log:
+    with open(_directory() / "keepers.log", "ab") as log:
         keeper = subprocess.Popen(
             python_command("hashslot.background"),
             stdin=subprocess.PIPE,
@@ -106,14 +106,14 @@ def _result(replies: IO[bytes]) -> Any:
     return answer["result"]
 
 
-def _folder() -> Path:
+def _directory() -> Path:
     """Return the directory of the sockets. Only this user may access it."""
-    folder = Path(tempfile.gettempdir()) / f"hashslot-{os.getuid()}"
-    folder.mkdir(mode=0o700, exist_ok=True)
-    status = folder.lstat()
+    directory = Path(tempfile.gettempdir()) / f"hashslot-{os.getuid()}"
+    directory.mkdir(mode=0o700, exist_ok=True)
+    status = directory.lstat()
     if status.st_uid != os.getuid() or status.st_mode & 0o077:
-        raise PermissionError(f"{folder} must belong to you alone")
-    return folder
+        raise PermissionError(f"{directory} must belong to you alone")
+    return directory
 
 
 # The keeper
@@ -216,7 +216,7 @@ class Keeper:
                 "port": node.port,
                 "pid": node.pid or None,
                 "state": "paused" if node.is_paused else "running" if node.pid else "stopped",
-                "directory": str(node.folder),
+                "directory": str(node.directory),
             }
             for node in self.servers.nodes
         ]
@@ -326,7 +326,7 @@ def _keep() -> None:
         try:
             keeper = Keeper(**request)
             end.enter_context(keeper.servers)
-            path = _folder() / f"{keeper.servers.nodes[0].port}.socket"
+            path = _directory() / f"{keeper.servers.nodes[0].port}.socket"
             end.callback(path.unlink, missing_ok=True)
             path.unlink(missing_ok=True)
             with socket_address(path) as address:

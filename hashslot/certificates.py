@@ -40,37 +40,37 @@ class Certificates(NamedTuple):
     key: str
 
 
-def certificates_in(folder: Path, host: str) -> Certificates:
+def certificates_in(directory: Path, host: str) -> Certificates:
     """Return the certificates of a folder. Make them if they are missing."""
-    paths = [folder / name for name in ("ca.crt", "redis.crt", "redis.key")]
+    paths = [directory / name for name in ("ca.crt", "redis.crt", "redis.key")]
     if not all(path.exists() for path in paths):
-        directories.make_empty(folder, 0o700)
-        make_authority(folder, host)
-        sign(folder, "redis", "hashslot")
-        (folder / "ca.key").unlink()  # Clients trust the authority, so it must sign nothing else.
+        directories.make_empty(directory, 0o700)
+        make_authority(directory, host)
+        sign(directory, "redis", "hashslot")
+        (directory / "ca.key").unlink()  # Clients trust the authority, so it must sign nothing else.
     return Certificates(*map(str, paths))
 
 
-def make_authority(folder: Path, host: str) -> None:
+def make_authority(directory: Path, host: str) -> None:
     """Make ca.crt and ca.key in a folder. The authority signs certificates for ``host`` and for localhost."""
-    (folder / "openssl.cnf").write_text(_EXTENSIONS.format(host=_alternative_name(host)))
+    (directory / "openssl.cnf").write_text(_EXTENSIONS.format(host=_alternative_name(host)))
     subject = "-subj /CN=hashslot-authority"
-    _openssl(folder, f"{_NEW_KEY} -x509 -extensions authority -days 3650 {subject} -keyout ca.key -out ca.crt")
+    _openssl(directory, f"{_NEW_KEY} -x509 -extensions authority -days 3650 {subject} -keyout ca.key -out ca.crt")
 
 
-def sign(folder: Path, stem: str, common_name: str) -> None:
+def sign(directory: Path, stem: str, common_name: str) -> None:
     """Make ``stem``.key and ``stem``.crt with the authority of a folder."""
-    _openssl(folder, f"{_NEW_KEY} -subj /CN={common_name} -keyout {stem}.key -out {stem}.csr")
+    _openssl(directory, f"{_NEW_KEY} -subj /CN={common_name} -keyout {stem}.key -out {stem}.csr")
     _openssl(
-        folder,
+        directory,
         f"x509 -req -in {stem}.csr -CA ca.crt -CAkey ca.key -set_serial {secrets.randbits(63) + 1} -days 3650"
         f" -extfile openssl.cnf -extensions server -out {stem}.crt",
     )
 
 
-def _openssl(folder: Path, arguments: str) -> None:
+def _openssl(directory: Path, arguments: str) -> None:
     try:
-        subprocess.run(["openssl", *arguments.split()], cwd=folder, check=True, capture_output=True, text=True)
+        subprocess.run(["openssl", *arguments.split()], cwd=directory, check=True, capture_output=True, text=True)
     except FileNotFoundError:
         raise StartError("TLS needs the program openssl, which is not installed") from None
     except subprocess.CalledProcessError as failure:

@@ -66,11 +66,11 @@ def socket_address(path: Path) -> Iterator[str]:
     if len(os.fsencode(path)) <= _ADDRESS_BYTES:
         yield str(path)
     elif sys.platform == "linux":
-        folder = os.open(path.parent, os.O_PATH)
+        directory = os.open(path.parent, os.O_PATH)
         try:
-            yield f"/proc/self/fd/{folder}/{path.name}"
+            yield f"/proc/self/fd/{directory}/{path.name}"
         finally:
-            os.close(folder)
+            os.close(directory)
     else:
         with tempfile.TemporaryDirectory(dir="/tmp") as short:
             os.symlink(path.parent.absolute(), f"{short}/link")

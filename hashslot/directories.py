@@ -20,44 +20,44 @@ _FURTHER_DIRECTIVES: Final = {b"enable-debug-command", b"repl-diskless-sync-dela
 """These two describe the redis.conf of every own folder without the mark, also after a server has rewritten it."""
 
 
-def is_own(folder: Path) -> bool:
+def is_own(directory: Path) -> bool:
     """Return whether this package has made a folder."""
-    if (folder / _MARK).is_file():
+    if (directory / _MARK).is_file():
         return True
     try:
-        names = [line.partition(b" ")[0] for line in (folder / "redis.conf").read_bytes().splitlines()]
+        names = [line.partition(b" ")[0] for line in (directory / "redis.conf").read_bytes().splitlines()]
     except OSError:
         return False
     return names[:3] in _FIRST_DIRECTIVES and _FURTHER_DIRECTIVES.issubset(names)
 
 
-def contents(folder: Path) -> list[Path]:
+def contents(directory: Path) -> list[Path]:
     """Return the entries of a folder, without the mark. A missing folder has none."""
-    return [path for path in folder.iterdir() if path.name != _MARK] if folder.is_dir() else []
+    return [path for path in directory.iterdir() if path.name != _MARK] if directory.is_dir() else []
 
 
-def refuse_foreign(folders: Iterable[Path]) -> None:
+def refuse_foreign(directories: Iterable[Path]) -> None:
     """Raise StartError if a path is taken by the user's files."""
-    for folder in folders:
-        is_no_folder = not folder.is_dir() and (folder.exists() or folder.is_symlink())
-        if is_no_folder or (contents(folder) and not is_own(folder)):
-            raise StartError(f"{folder} was not made by Hashslot, and stays as it is: choose another directory")
+    for directory in directories:
+        is_no_directory = not directory.is_dir() and (directory.exists() or directory.is_symlink())
+        if is_no_directory or (contents(directory) and not is_own(directory)):
+            raise StartError(f"{directory} was not made by Hashslot, and stays as it is: choose another directory")
 
 
-def make_empty(folder: Path, mode: int = 0o777) -> None:
+def make_empty(directory: Path, mode: int = 0o777) -> None:
     """Make a folder, or delete the contents of one that this package has made. Raises StartError for any other."""
-    refuse_foreign([folder])
-    folder.mkdir(mode=mode, parents=True, exist_ok=True)
-    (folder / _MARK).write_text(_MARK_TEXT)
-    for path in contents(folder):
+    refuse_foreign([directory])
+    directory.mkdir(mode=mode, parents=True, exist_ok=True)
+    (directory / _MARK).write_text(_MARK_TEXT)
+    for path in contents(directory):
         if path.is_dir() and not path.is_symlink():
             shutil.rmtree(path, ignore_errors=True)
         else:
             path.unlink(missing_ok=True)
 
 
-def remove(folder: Path) -> None:
+def remove(directory: Path) -> None:
     """Delete a folder if this package has made it."""
     with contextlib.suppress(OSError):
-        if is_own(folder):
-            shutil.rmtree(folder)
+        if is_own(directory):
+            shutil.rmtree(directory)

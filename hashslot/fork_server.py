@@ -43,7 +43,7 @@ def main() -> None:
 
     The arguments are its id, the directory of its servers, and the folder of another build of the server or "".
     """
-    parent, folder, build = int(sys.argv[1]), sys.argv[2], sys.argv[3]
+    parent, directory, build = int(sys.argv[1]), sys.argv[2], sys.argv[3]
     if build:
         sys.path.insert(0, build)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
@@ -61,7 +61,7 @@ def main() -> None:
             os.kill(pid, signal.SIGKILL)
         if _running:
             _wait(list(_running), None)
-        shutil.rmtree(folder, ignore_errors=True)
+        shutil.rmtree(directory, ignore_errors=True)
 
 
 def _answer(request: dict[str, Any]) -> dict[str, Any]:

@@ -104,7 +104,7 @@ class Lifecycle(ABC):
         """The number of replicas of each master."""
         self.nodes: list[Server] = []
         """All servers, in the order of their ports."""
-        self.folder: Path | None = None
+        self.directory: Path | None = None
         self._first_port = port
         self._directory = directory
         self._login = Login(username, password)
@@ -121,6 +121,8 @@ class Lifecycle(ABC):
         """A test has caused a fault or a change of roles, so that emptying the servers is not enough."""
 
     # Methods of each kind of set ----------------------------------------------------------------------------
+
+    folder = property(lambda self: self.directory)  # The name of the attribute up to 0.3.
 
     @abstractmethod
     def _names(self) -> list[str]:
@@ -168,11 +170,11 @@ class Lifecycle(ABC):
         self._processes = fork_server(program.python if program.is_forked else None)
         try:
             ports = self._borrow_ports(names) if self._lent_ports else self._reserve_ports(len(names))
-            self.folder = self._make_folder()
-            directories.refuse_foreign(map(self._folder_of, names, ports))
+            self.directory = self._make_directory()
+            directories.refuse_foreign(map(self._directory_of, names, ports))
             if self._uses_tls:
-                self.certificates = certificates_in(self.folder / "tls", self.host)
-            access = plan_access(self._login, self.directives, self.certificates, self.folder)
+                self.certificates = certificates_in(self.directory / "tls", self.host)
+            access = plan_access(self._login, self.directives, self.certificates, self.directory)
             for name, port in zip(names, ports, strict=True):
                 self.nodes.append(self._new_server(name, port, access))
             self._first_start()
@@ -186,15 +188,15 @@ class Lifecycle(ABC):
         if self._processes is not None:
             with contextlib.suppress(StartError):  # If the fork server has ended, the servers have ended with it.
                 self._processes.kill([node.pid for node in self.nodes if node.pid])
-        if self.folder is not None and self._directory is None:
-            shutil.rmtree(self.folder, ignore_errors=True)
+        if self.directory is not None and self._directory is None:
+            shutil.rmtree(self.directory, ignore_errors=True)
         for node in self.nodes:
             node.hang_up()
             node.pid = 0
         self.nodes = []
         while self._leases:
             self._leases.pop().release()
-        self.folder = self._processes = None
+        self.directory = self._processes = None
 
     def _check_directives(self, count: int) -> None:
         """Refuse the directives with which the set would not find its servers."""
@@ -223,7 +225,7 @@ class Lifecycle(ABC):
         return [lease[index] for index in range(count)]
 
     def _new_server(self, name: str, port: int, access: Access) -> Server:
-        server = Server(name, self.host, port, self._folder_of(name, port), access)
+        server = Server(name, self.host, port, self._directory_of(name, port), access)
         server.prefers_unix_socket = self._uses_unix_socket
         if path := word_of(self.directives, "unixsocket"):
             server.socket_name = f"{path}.{port}" if self.nodes and os.path.isabs(path) else path
@@ -232,17 +234,17 @@ class Lifecycle(ABC):
             server.log_names.append(path)
         return server
 
-    def _folder_of(self, name: str, port: int) -> Path:
-        assert self.folder is not None
-        return self.folder / name
+    def _directory_of(self, name: str, port: int) -> Path:
+        assert self.directory is not None
+        return self.directory / name
 
-    def _make_folder(self) -> Path:
+    def _make_directory(self) -> Path:
         assert self._processes is not None
         if self._directory is None:
-            return Path(tempfile.mkdtemp(dir=self._processes.folder))
-        folder = Path(self._directory).resolve()
-        folder.mkdir(parents=True, exist_ok=True)
-        return folder
+            return Path(tempfile.mkdtemp(dir=self._processes.directory))
+        directory = Path(self._directory).resolve()
+        directory.mkdir(parents=True, exist_ok=True)
+        return directory
 
     def _first_start(self) -> None:
         self._start_anew()
@@ -250,12 +252,12 @@ class Lifecycle(ABC):
     def _start_anew(self) -> None:
         """Start all servers with new files."""
         for node in self.nodes:
-            directories.make_empty(node.folder)
+            directories.make_empty(node.directory)
             node.mark_log()
             node.access = node.first_access
             self._write_configuration(node)
             for name, content in self._files(node).items():
-                (node.folder / name).write_bytes(content if isinstance(content, bytes) else content.encode())
+                (node.directory / name).write_bytes(content if isinstance(content, bytes) else content.encode())
         self._remedies.clear()
         self.is_disturbed = False
         self._launch_all(_AGREEMENT_S if self.directives else PATIENCE_S)
@@ -281,12 +283,12 @@ class Lifecycle(ABC):
             raise StartError(f"{failure}{given}") from None
 
     def _write_configuration(self, node: Server) -> None:
-        node.first_access.write_files(node.folder)
-        write_private(node.folder / "redis.conf", text_of(self._directives_of(node)))
+        node.first_access.write_files(node.directory)
+        write_private(node.directory / "redis.conf", text_of(self._directives_of(node)))
 
     def _directives_of(self, node: Server) -> dict[str, Any]:
         return {
-            "dir": quoted(node.folder),
+            "dir": quoted(node.directory),
             "bind": node.host,
             **node.first_access.directives(node.port),
             **_COMMON,
@@ -305,7 +307,7 @@ class Lifecycle(ABC):
         for group in (masters, [node for node in nodes if node not in masters]):
             for node in group:
                 node.pid = self._processes.start(
-                    self._command(node), node.folder / LOG_FILE, None, self._variables(node)
+                    self._command(node), node.directory / LOG_FILE, None, self._variables(node)
                 )
                 node.is_paused = False
                 node.own_debug_calls = 0
@@ -318,7 +320,7 @@ class Lifecycle(ABC):
         """Return the environment in which a server starts, or None for the usual one."""
 
     def _command(self, node: Server) -> list[str]:
-        return [self._program, str(node.folder / "redis.conf")]
+        return [self._program, str(node.directory / "redis.conf")]
 
     # Waiting ------------------------------------------------------------------------------------------------
 

@@ -31,21 +31,21 @@ class _KeepsData(ServerSet):
     def __init__(self, *, directives: dict[str, Any], **options: Any) -> None:
         super().__init__(directives={"save": _SAVED_AFTER, **directives}, **options)
 
-    def _folder_of(self, name: str, port: int) -> Path:
-        return super()._folder_of(str(port), port)
+    def _directory_of(self, name: str, port: int) -> Path:
+        return super()._directory_of(str(port), port)
 
     def _first_start(self) -> None:
-        if any(directories.contents(node.folder) for node in self.nodes):
+        if any(directories.contents(node.directory) for node in self.nodes):
             self._use_files()
             self._launch_all()
             return
-        existed = {node.folder: node.folder.exists() for node in self.nodes}
+        existed = {node.directory: node.directory.exists() for node in self.nodes}
         try:
             self._start_anew()
         except BaseException:
             super().stop()
-            for folder, stays in existed.items():  # The next start must not take these files for a set with data.
-                (directories.make_empty if stays else directories.remove)(folder)
+            for directory, stays in existed.items():  # The next start must not take these files for a set with data.
+                (directories.make_empty if stays else directories.remove)(directory)
             raise
 
     def _use_files(self) -> None:
@@ -70,8 +70,8 @@ class PersistentNode(_KeepsData, Node):
 
     def _use_files(self) -> None:
         (node,) = self.nodes
-        if (node.folder / "nodes.conf").exists():
-            raise ValueError(f"{self.folder} holds the data of a cluster")
+        if (node.directory / "nodes.conf").exists():
+            raise ValueError(f"{self.directory} holds the data of a cluster")
         self._write_configuration(node)
 
 
@@ -80,9 +80,9 @@ class PersistentCluster(_KeepsData, Cluster):
 
     def _use_files(self) -> None:
         for node in self.nodes:
-            if not (node.folder / "nodes.conf").exists():
-                raise ValueError(f"{self.folder} holds the data of another set: {node.folder} has no nodes.conf")
-            lines = (node.folder / "nodes.conf").read_text().splitlines()
+            if not (node.directory / "nodes.conf").exists():
+                raise ValueError(f"{self.directory} holds the data of another set: {node.directory} has no nodes.conf")
+            lines = (node.directory / "nodes.conf").read_text().splitlines()
             self._ids[node.name] = next(line.split()[0] for line in lines if "myself" in line)
             self._write_configuration(node)
 
@@ -96,14 +96,18 @@ class PersistentSentinel(_KeepsData, Sentinel):
 
     def _write_configuration(self, node: Server) -> None:
         super()._write_configuration(node)
-        write_private(node.folder / _ACCESS_FILE, self._access_text())
+        write_private(node.directory / _ACCESS_FILE, self._access_text())
 
     def _use_files(self) -> None:
-        assert self.folder is not None
+        assert self.directory is not None
         # The file lies in the first node's folder, or else beside the servers' folders.
-        paths = [path for folder in (self.nodes[0].folder, self.folder) if (path := folder / _ACCESS_FILE).exists()]
+        paths = [
+            path
+            for directory in (self.nodes[0].directory, self.directory)
+            if (path := directory / _ACCESS_FILE).exists()
+        ]
         if paths and paths[0].read_text() != self._access_text():
-            raise ValueError(f"{self.folder} holds a set with another user, password, service name or use of TLS")
+            raise ValueError(f"{self.directory} holds a set with another user, password, service name or use of TLS")
 
     def _access_text(self) -> str:
         """Return the options that both the configuration files and the URLs depend on."""

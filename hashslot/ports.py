@@ -73,9 +73,9 @@ def _lock(port: int) -> int | None:
     """Lock the file of a port. Return its descriptor, or None if another process has the lock."""
     import fcntl  # Windows lacks it, and must be able to import this module.
 
-    folder = Path(tempfile.gettempdir()) / f"hashslot-test-ports-{os.getuid()}"
-    folder.mkdir(mode=0o700, exist_ok=True)
-    descriptor = os.open(folder / str(port), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    directory = Path(tempfile.gettempdir()) / f"hashslot-test-ports-{os.getuid()}"
+    directory.mkdir(mode=0o700, exist_ok=True)
+    descriptor = os.open(directory / str(port), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:

@@ -36,7 +36,7 @@ def python_command(module: str) -> list[str]:
     ``cluster``. This process's search path comes last, for libraries that are installed nowhere else.
     """
     first = [] if str(ROOT) in site.getsitepackages() else [str(ROOT)]
-    last = [os.path.abspath(folder) for folder in sys.path]
+    last = [os.path.abspath(directory) for directory in sys.path]
     return [sys.executable, "-E", "-P", "-c", _RUN_MODULE.format(first=first, last=last, module=module)]
 
 
@@ -47,12 +47,12 @@ class ForkServer:
         """Start the fork server, in ``python`` or in this Python. With ``build``, it imports the server from there."""
         command = python.command(_RUN_FORK_SERVER) if python else python_command("hashslot.fork_server")
         self.owner = os.getpid()
-        self.folder = Path(tempfile.mkdtemp(prefix="hashslot-"))
+        self.directory = Path(tempfile.mkdtemp(prefix="hashslot-"))
         """A directory for the servers' files. The fork server deletes it at its end."""
         self._lock = threading.Lock()
         self._requests = 0
         self._process = subprocess.Popen(
-            [*command, str(self.owner), str(self.folder), build],
+            [*command, str(self.owner), str(self.directory), build],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             cwd="/",
@@ -91,7 +91,7 @@ class ForkServer:
         if self.is_usable:
             with self._process:
                 self._process.terminate()
-            shutil.rmtree(self.folder, ignore_errors=True)  # In case that the fork server was still starting.
+            shutil.rmtree(self.directory, ignore_errors=True)  # In case that the fork server was still starting.
 
     def _ask(self, **request: Any) -> Any:
         assert self._process.stdin is not None and self._process.stdout is not None

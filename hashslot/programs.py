@@ -39,7 +39,7 @@ ON_WINDOWS: Final = (
 )
 _NODE: Final = "redis-cluster-node"
 _VARIABLE: Final = "HASHSLOT_SERVER"
-_TOOL_FOLDERS: Final = (
+_TOOL_DIRECTORIES: Final = (
     "$UV_TOOL_BIN_DIR",
     "$PIPX_BIN_DIR",
     "$XDG_BIN_HOME",
@@ -137,10 +137,10 @@ def _find_hashslot() -> Program:
 
 
 def _installed_programs() -> Iterator[str]:
-    of_tools = [os.path.expanduser(os.path.expandvars(folder)) for folder in _TOOL_FOLDERS]
-    for folder in [*os.get_exec_path(), *of_tools]:
+    of_tools = [os.path.expanduser(os.path.expandvars(directory)) for directory in _TOOL_DIRECTORIES]
+    for directory in [*os.get_exec_path(), *of_tools]:
         # A variable without a value leaves a relative path, which depends on the working directory.
-        if os.path.isabs(folder) and (path := shutil.which(os.path.join(os.path.normpath(folder), _NODE))):
+        if os.path.isabs(directory) and (path := shutil.which(os.path.join(os.path.normpath(directory), _NODE))):
             yield path
 
 
@@ -162,10 +162,11 @@ def _ask(path: str) -> Program:
     """Ask a program what it is."""
     environment = {name: value for name, value in os.environ.items() if name not in ("PYTHONPATH", "PYTHONHOME")}
     try:
-        with tempfile.TemporaryDirectory(prefix="hashslot-") as folder:  # A wrapper may write files, such as a profile.
+        # A wrapper may write files, such as a profile.
+        with tempfile.TemporaryDirectory(prefix="hashslot-") as directory:
             done = subprocess.run(
                 [path, "--version"],
-                cwd=folder,
+                cwd=directory,
                 env={**environment, "HASHSLOT_DESCRIBE": "1"},
                 stdin=subprocess.DEVNULL,
                 capture_output=True,

@@ -70,7 +70,7 @@ class Record:
         self._offsets = dict.fromkeys(servers, 0)
         for server in servers:
             with contextlib.suppress(FileNotFoundError):
-                self._offsets[server] = (server.folder / _FILE).stat().st_size
+                self._offsets[server] = (server.directory / _FILE).stat().st_size
 
     def __enter__(self) -> Self:
         return self
@@ -115,7 +115,7 @@ class Record:
 
     def _read(self, server: Server) -> Iterator[Command]:
         reader = self._readers[server]
-        with contextlib.suppress(FileNotFoundError), open(server.folder / _FILE, "rb") as file:
+        with contextlib.suppress(FileNotFoundError), open(server.directory / _FILE, "rb") as file:
             file.seek(self._offsets[server])
             reader.feed(file.read())
             self._offsets[server] = file.tell()

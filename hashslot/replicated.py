@@ -288,7 +288,7 @@ class Sentinel(Replication):
             node.call("SENTINEL", "FLUSHCONFIG")  # From now on, the file changes only with the settings.
         ((masters, periods, users, state),) = ask_all([node], *_SETTINGS)
         is_failing_over = any(b"failover-state" in master for master in masters)
-        lines = set((node.folder / "redis.conf").read_bytes().splitlines())
+        lines = set((node.directory / "redis.conf").read_bytes().splitlines())
         return info["run_id"], is_failing_over, periods, users, fields(state)["sentinel_simulate_failure_flags"], lines
 
     def _expect_faults(self) -> None:

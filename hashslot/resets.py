@@ -91,7 +91,7 @@ class Resettable(Lifecycle):
 
     def _restore_snapshot(self, node: Server) -> None:
         """Undo SAVE, so that no key of an earlier test returns when the server is killed and started."""
-        path = node.folder / (word_of(self.directives, "dbfilename") or "dump.rdb")
+        path = node.directory / (word_of(self.directives, "dbfilename") or "dump.rdb")
         first = self._files(node).get(path.name)
         if not isinstance(first, bytes):
             path.unlink(missing_ok=True)
@@ -119,7 +119,7 @@ class Resettable(Lifecycle):
         for node in self.nodes:
             node.pid = 0
             node.hang_up()
-        other._directory, other._lent_ports = self.folder, self._ports_by_name()
+        other._directory, other._lent_ports = self.directory, self._ports_by_name()
         try:
             with other:
                 yield

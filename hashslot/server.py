@@ -39,7 +39,7 @@ class Server:
         name: str,
         host: str,
         port: int,
-        folder: Path,
+        directory: Path,
         password: Access | str | None = None,
         *,
         access: Access | None = None,
@@ -49,7 +49,7 @@ class Server:
         """The name after the server's first role: ``master-1``, ``replica-1``, ``sentinel-2``."""
         self.host = host
         self.port = port
-        self.folder = folder
+        self.directory = directory
         """The server's working directory, with its configuration, log and data."""
         self.pid = 0
         """The process id, or 0 while the server is not running."""
@@ -74,12 +74,14 @@ class Server:
         self._is_changed = False
         """A command has changed the state of the control connection."""
 
+    folder = property(lambda self: self.directory)  # The name of the attribute up to 0.3.
+
     def __repr__(self) -> str:
         return f"<{self.name} {self.address}>"
 
     def twin(self) -> Server:
         """Return another object for the same server, with its own control connection, for use in another thread."""
-        other = Server(self.name, self.host, self.port, self.folder, self.access)
+        other = Server(self.name, self.host, self.port, self.directory, self.access)
         other.pid, other.socket_name = self.pid, self.socket_name
         return other
 
@@ -101,7 +103,7 @@ class Server:
     @property
     def unix_socket(self) -> Path:
         """The path of the server's Unix socket."""
-        return self.folder / self.socket_name
+        return self.directory / self.socket_name
 
     @property
     def password(self) -> str | None:
@@ -160,12 +162,12 @@ class Server:
         self._log_marks = {}
         for name in self.log_names:
             with contextlib.suppress(OSError):
-                self._log_marks[name] = (self.folder / name).stat().st_size
+                self._log_marks[name] = (self.directory / name).stat().st_size
 
     def _log_from(self, marks: dict[str, int]) -> str:
         text = b""
         for name in self.log_names:
-            with contextlib.suppress(OSError), open(self.folder / name, "rb") as file:
+            with contextlib.suppress(OSError), open(self.directory / name, "rb") as file:
                 file.seek(marks.get(name, 0))
                 text += file.read()
         return text.decode(errors="replace")

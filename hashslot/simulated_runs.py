@@ -44,7 +44,7 @@ class Caller:
     """A script, or unittest. Its options are variables."""
 
     def __init__(self, name: str) -> None:
-        self.name, self.folder = name, Path.cwd()
+        self.name, self.directory = name, Path.cwd()
 
     def option(self, name: str) -> str | None:
         """Return the value of ``seed``, ``seeds``, ``faults`` or ``trace``."""
@@ -67,7 +67,7 @@ class PytestCaller(Caller):
 
     def __init__(self, item: pytest.Item) -> None:
         self._item, self._config = item, item.config
-        self.name, self.folder = item.nodeid, item.config.rootpath
+        self.name, self.directory = item.nodeid, item.config.rootpath
 
     def option(self, name: str) -> str | None:
         value = self._config.getoption(f"hashslot_{name}")
@@ -142,9 +142,9 @@ def _require_simulator() -> None:
     spec = find_spec("cluster") if loaded is None else loaded.__spec__
     if spec is None and loaded is None:
         raise StartError(_ONLY_THE_KIT)
-    folders = list((spec and spec.submodule_search_locations) or ())
-    if not any(Path(folder, "simulation", "testing", "search.py").is_file() for folder in folders):
-        raise StartError(_OTHER_MODULE.format((spec and spec.origin) or next(iter(folders), loaded)))
+    directories = list((spec and spec.submodule_search_locations) or ())
+    if not any(Path(directory, "simulation", "testing", "search.py").is_file() for directory in directories):
+        raise StartError(_OTHER_MODULE.format((spec and spec.origin) or next(iter(directories), loaded)))
 
 
 def _number(caller: Caller, name: str, least: int) -> int | None:
@@ -158,7 +158,7 @@ def _number(caller: Caller, name: str, least: int) -> int | None:
 def _page_path(caller: Caller, seed: int) -> Path:
     """Return a path that no other test uses."""
     short = re.sub(r"[^A-Za-z0-9_]+", "-", caller.name.rpartition(".py::")[2])[:80].strip("-")
-    return caller.folder / PAGES / f"{short}-{zlib.crc32(ascii(caller.name).encode()):08x}-seed-{seed}.html"
+    return caller.directory / PAGES / f"{short}-{zlib.crc32(ascii(caller.name).encode()):08x}-seed-{seed}.html"
 
 
 def _add_report(failure: BaseException, text: str) -> None:

@@ -1,9 +1,9 @@
 """The build backend (PEP 517) of hashslot-kit. It packs files of the checkout, and needs no package.
 
 Invariants  The wheel shares no file with the distribution hashslot, so that removing either leaves the other whole.
-            The package lies in a folder that a .pth file appends to the search path. If both distributions are
+            The package lies in a directory that a .pth file appends to the search path. If both distributions are
             installed, Python therefore imports the package that has the server beside it.
-Reason      Setuptools packs nothing from outside a project's folder, and a link is lost in a checkout on Windows.
+Reason      Setuptools packs nothing from outside a project's directory, and a link is lost in a checkout on Windows.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from pathlib import Path
 
 _HERE = Path(__file__).resolve().parent
 _SOURCES = _HERE if (_HERE / "PKG-INFO").exists() else _HERE.parent
-"""The folder of an unpacked sdist, or the checkout."""
+"""The directory of an unpacked sdist, or the checkout."""
 _PLUGIN = "tools/hashslot_plugin.py"
 _METADATA = """\
 Metadata-Version: 2.4
@@ -41,7 +41,7 @@ _FIXED_TIME_S = 1_577_836_800
 
 
 def build_wheel(wheel_directory: str, config_settings: object = None, metadata_directory: object = None) -> str:
-    """Write the wheel into a folder, and return its name."""
+    """Write the wheel into a directory, and return its name."""
     stem = f"hashslot_kit-{_version()}"
     information = f"{stem}.dist-info"
     files = {
@@ -66,7 +66,7 @@ def build_wheel(wheel_directory: str, config_settings: object = None, metadata_d
 
 
 def build_sdist(sdist_directory: str, config_settings: object = None) -> str:
-    """Write the source distribution into a folder, and return its name."""
+    """Write the source distribution into a directory, and return its name."""
     stem = f"hashslot_kit-{_version()}"
     files = {
         **_package(),

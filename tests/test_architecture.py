@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.laptop.imitation import LINUX_FOLDERS, LINUX_FUNCTIONS, LINUX_ONLY
+from tests.laptop.imitation import LINUX_DIRECTORIES, LINUX_FUNCTIONS, LINUX_ONLY
 
 PACKAGE = Path(__file__).resolve().parents[1] / "cluster"
 ENGINES = ("bootstrap", "durability", "failover", "gossip", "replication", "sentinel", "sharing", "slots")
@@ -110,10 +110,10 @@ EXCEPTIONS = {
 
 
 def linux_names_in(path: Path) -> set[str]:
-    """Return the names and folders of Linux in the code of a module. Docstrings do not count."""
+    """Return the names and directories of Linux in the code of a module. Docstrings do not count."""
     names = {*LINUX_FUNCTIONS, *(name for module in LINUX_ONLY.values() for name in module)}
     source = path.read_text()
-    if not any(word.rstrip("/") in source for word in (*names, *LINUX_FOLDERS)):
+    if not any(word.rstrip("/") in source for word in (*names, *LINUX_DIRECTORIES)):
         return set()
     nodes = list(ast.walk(ast.parse(source)))
     docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
@@ -123,15 +123,15 @@ def linux_names_in(path: Path) -> set[str]:
             case ast.Attribute(attr=name) | ast.alias(name=name) if name in names:
                 found.add(name)
             case ast.Constant(value=str(text)) if node not in docstrings:
-                found |= names & {text} | {folder for folder in LINUX_FOLDERS if folder in f"{text}/"}
+                found |= names & {text} | {directory for directory in LINUX_DIRECTORIES if directory in f"{text}/"}
     return found
 
 
 def test_what_only_linux_has_stands_in_one_module() -> None:
     found = {
         path.relative_to(PACKAGE.parent).as_posix(): names
-        for folder in ("cluster", "examples", "hashslot", "tools")
-        for path in (PACKAGE.parent / folder).rglob("*.py")
+        for directory in ("cluster", "examples", "hashslot", "tools")
+        for path in (PACKAGE.parent / directory).rglob("*.py")
         if (names := linux_names_in(path))
     }
     in_system = found.pop("cluster/system.py", set())
@@ -196,7 +196,7 @@ def test_no_compiled_module_calls_attrs_field() -> None:
     assert [path for path in compiled if "attrs.field(" in path.read_text()] == []
 
 
-def test_only_the_native_folder_knows_which_build_runs() -> None:
+def test_only_the_native_directory_knows_which_build_runs() -> None:
     """Other modules use only what the Python kernel has too, so they need not ask for a function in C."""
     in_both_builds = set(runpy.run_path(str(PACKAGE / "native" / "kernel.py"))) - {"IS_COMPILED", "__file__"}
     offences = []

@@ -9,7 +9,7 @@ from benchmarks import headlines, other_tools, report
 from benchmarks.chart import chart
 from benchmarks.command_cases import COMMAND_CASES
 from benchmarks.everyday_cases import CASES
-from benchmarks.figures import FOLDER, RESULTS, ratio, saved, saved_row
+from benchmarks.figures import DIRECTORY, RESULTS, ratio, saved, saved_row
 from benchmarks.full_load import pause_and_loss
 from cluster.compat.table import REDIS_7_0
 from cluster.sessions.records import BACKPORTED_FROM_REDIS_8_8
@@ -31,7 +31,7 @@ def test_the_comparison_of_tools_shows_the_saved_figures() -> None:
 
 
 def test_the_results_show_the_saved_figures() -> None:
-    assert (FOLDER / "RESULTS.md").read_text() == report.results(), ADVICE
+    assert (DIRECTORY / "RESULTS.md").read_text() == report.results(), ADVICE
     assert (RESULTS / "results.svg").read_text() == chart(), ADVICE
 
 

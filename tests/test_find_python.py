@@ -24,13 +24,13 @@ exec(sys.argv[-1])
 """
 
 
-def make_python(folder: Path, traits: str) -> None:
+def make_python(directory: Path, traits: str) -> None:
     """Create a `python3` that describes itself with these traits."""
-    folder.mkdir()
-    (folder / "Python.h").touch()
-    program = shlex.join([sys.executable, "-S", "-c", STAND_IN.format(traits=traits, folder=str(folder))])
-    (folder / "python3").write_text(f'#!/bin/sh\nexec {program} "$@"\n')
-    (folder / "python3").chmod(0o755)
+    directory.mkdir()
+    (directory / "Python.h").touch()
+    program = shlex.join([sys.executable, "-S", "-c", STAND_IN.format(traits=traits, directory=str(directory))])
+    (directory / "python3").write_text(f'#!/bin/sh\nexec {program} "$@"\n')
+    (directory / "python3").chmod(0o755)
 
 
 @pytest.mark.parametrize(

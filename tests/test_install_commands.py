@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[1]
-FOLDERS = (".ci", "benchmarks", "checks", "cluster", "docs", "examples", "hashslot", "tests", "tools")
+DIRECTORIES = (".ci", "benchmarks", "checks", "cluster", "docs", "examples", "hashslot", "tests", "tools")
 SUFFIXES = ("", ".py", ".md", ".sh", ".conf")
 
 _NAME = r"(?<![\w/.-])hashslot(?![\w/-]|\.\w)"
@@ -36,7 +36,7 @@ def test_a_name_is_told_from_a_path(line: str, expected: bool) -> None:
 
 
 def test_install_commands_name_a_path_or_a_dependency() -> None:
-    paths = [*ROOT.iterdir(), *(path for folder in FOLDERS for path in (ROOT / folder).rglob("*"))]
+    paths = [*ROOT.iterdir(), *(path for directory in DIRECTORIES for path in (ROOT / directory).rglob("*"))]
     texts = [path for path in paths if path.suffix in SUFFIXES and path.is_file() and not path.samefile(__file__)]
     texts = [path for path in texts if path.parent.suffix != ".egg-info"]  # pip writes these.
     found = [

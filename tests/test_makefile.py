@@ -28,25 +28,25 @@ def test_a_dry_run_starts_nothing(tmp_path: Path, target: str) -> None:
     assert not (tmp_path / "started").exists()
 
 
-def checkout(folder: Path, venv: str = ".venv") -> Path:
+def checkout(directory: Path, venv: str = ".venv") -> Path:
     """Make an installed checkout that can compile. Return its Python, a script that records its calls."""
     for name in ("cluster/a.py", "setup.py", "pyproject.toml", f"{venv}/.runtime"):
-        (folder / name).parent.mkdir(exist_ok=True)
-        (folder / name).touch()
-        os.utime(folder / name, (2, 2))
-    shutil.copy(REPOSITORY / "Makefile", folder)
+        (directory / name).parent.mkdir(exist_ok=True)
+        (directory / name).touch()
+        os.utime(directory / name, (2, 2))
+    shutil.copy(REPOSITORY / "Makefile", directory)
     for name, line in ((".ci/can-compile", ""), (f"{venv}/bin/python", 'echo "$PYTHON|$PYTHONPATH|$*" >> calls')):
-        (folder / name).parent.mkdir()
-        (folder / name).write_text(f"#!/bin/sh\n{line}\n")
-        (folder / name).chmod(0o755)
-    return folder / venv / "bin" / "python"
+        (directory / name).parent.mkdir()
+        (directory / name).write_text(f"#!/bin/sh\n{line}\n")
+        (directory / name).chmod(0o755)
+    return directory / venv / "bin" / "python"
 
 
-def calls_of(folder: Path, *words: str, **variables: str) -> list[list[str]]:
+def calls_of(directory: Path, *words: str, **variables: str) -> list[list[str]]:
     """Run make. Return PYTHON, PYTHONPATH and the arguments of each recorded call."""
     environment = {"PATH": os.environ["PATH"], **variables}
-    subprocess.run(["make", *words], cwd=folder, env=environment, capture_output=True, check=True)
-    return [line.split("|") for line in (folder / "calls").read_text().splitlines()]
+    subprocess.run(["make", *words], cwd=directory, env=environment, capture_output=True, check=True)
+    return [line.split("|") for line in (directory / "calls").read_text().splitlines()]
 
 
 def test_six_node_passes_its_variables_on(tmp_path: Path) -> None:

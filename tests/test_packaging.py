@@ -44,7 +44,7 @@ def test_every_file_but_the_c_is_in_the_wheel(wheel: Path) -> None:
 
 @pytest.fixture(scope="module")
 def site(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Provide the folder site-packages of a fresh environment."""
+    """Provide the directory site-packages of a fresh environment."""
     return install(wheel, tmp_path_factory.mktemp("venv"))[1]
 
 
@@ -142,15 +142,15 @@ while [ $# -gt 0 ] && [ "$1" != -o ]; do shift; done
 """A stand-in for a compiler that lacks one of gcc's options, and cannot precompile a header."""
 
 
-def calls_of_compiler(folder: Path, **environment: str) -> list[list[str]]:
+def calls_of_compiler(directory: Path, **environment: str) -> list[list[str]]:
     """Build a wheel with the stand-in. Return the words of each call, in their order."""
-    copy_sources(folder)
-    shutil.copy(REPOSITORY / "setup.py", folder)
-    compiler, calls = folder / "cc", folder / "calls"
+    copy_sources(directory)
+    shutil.copy(REPOSITORY / "setup.py", directory)
+    compiler, calls = directory / "cc", directory / "calls"
     compiler.write_text(CHOOSY_COMPILER)
     compiler.chmod(0o755)
     done = run(
-        *(sys.executable, "-m", "pip", "wheel", "--no-deps", "--wheel-dir", str(folder / "dist"), str(folder)),
+        *(sys.executable, "-m", "pip", "wheel", "--no-deps", "--wheel-dir", str(directory / "dist"), str(directory)),
         **{"CC": str(compiler), "CALLS": str(calls), "HASHSLOT_COMPILE": "1", **environment},
     )
     assert done.returncode == 0, done.stdout + done.stderr
@@ -212,8 +212,8 @@ def test_a_node_accepts_the_requests_of_the_trainer() -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_another_distribution_in_our_folder_is_noticed(tmp_path: Path) -> None:
-    """PyPI's package `cluster` has the same import name. pip merges both folders without a warning."""
+def test_another_distribution_in_our_directory_is_noticed(tmp_path: Path) -> None:
+    """PyPI's package `cluster` has the same import name. pip merges both directories without a warning."""
     shutil.copytree(REPOSITORY / "cluster", tmp_path / "cluster", ignore=shutil.ignore_patterns("__pycache__"))
     (tmp_path / "cluster" / "matrix.py").write_text("")
     done = run(sys.executable, "-c", "import cluster", PYTHONPATH=str(tmp_path))
@@ -249,7 +249,7 @@ for step in "mkdir -p build" "touch build/__native.c" "mkdir build/temp.linux" "
 done
 touch "$2/hashslot-1-cp311-cp311-musllinux_1_2_x86_64.whl"
 """
-"""A stand-in for Python. Its pip keeps each state of the build folder until the report of progress has seen it."""
+"""A stand-in for Python. Its pip keeps each state of the build directory until the report of progress has seen it."""
 
 SLEEP_UNTIL_TICK = """#!/bin/sh
 [ ! -e "$TICKS.began" ] || timeout 60 cat "$TICKS.ended" >/dev/null
@@ -259,7 +259,7 @@ exec timeout 60 cat "$TICKS" >/dev/null 2>&1
 
 
 def test_the_report_of_progress_accepts_every_state_of_a_build(tmp_path: Path) -> None:
-    """mypyc writes its C files some time before the compiler has a folder for its objects."""
+    """mypyc writes its C files some time before the compiler has a directory for its objects."""
     copy_sources(tmp_path)
     shutil.copytree(REPOSITORY / ".ci", tmp_path / ".ci")
     for name in ("setup.py", "MANIFEST.in"):

@@ -1,7 +1,7 @@
 """Build the manual as a site in build/site. ``make docs`` runs this program.
 
-Zensical reads one folder, but the pages also link to files outside docs/. So this program first copies README.md and
-all that it links to, directly or not, into build/site-source, under the same paths. A linked module or folder
+Zensical reads one directory, but the pages also link to files outside docs/. So this program first copies README.md and
+all that it links to, directly or not, into build/site-source, under the same paths. A linked module or directory
 becomes a page there. A link without a target, or to a missing heading, fails the build.
 
 A line such as ``<!-- run: failover -->`` becomes the page of a real run: that of a story in docs/how-it-works/runs/.
@@ -35,7 +35,7 @@ _RUN_FRAME: Final = (
     '<iframe src="runs/{0}.html" title="{1}" loading="lazy" style="width: 100%; height: 820px; border: 1px solid #ccc">'
     '</iframe>\n<p><a href="runs/{0}.html">Open this run on a page of its own.</a></p>'
 )
-RUNS_FOLDER: Final = Path("docs/how-it-works/runs")
+RUNS_DIRECTORY: Final = Path("docs/how-it-works/runs")
 
 
 class Run(NamedTuple):
@@ -56,12 +56,12 @@ RUNS: Final = {
 
 
 def place_of(path: Path) -> Path:
-    """Return the path of the page that shows a file or folder."""
+    """Return the path of the page that shows a file or directory."""
     return path if path.suffix in (".md", *_PICTURES) else path.with_name(f"{path.name}.md")
 
 
 def page_of_source(path: Path, name: Path) -> str:
-    """Return a page with the text of a file, or with the names in a folder."""
+    """Return a page with the text of a file, or with the names in a directory."""
     if path.is_dir():
         text = "\n".join(sorted(each.name for each in path.iterdir() if each.name != "__pycache__"))
     else:
@@ -70,7 +70,7 @@ def page_of_source(path: Path, name: Path) -> str:
 
 
 def copy_page(page: Path, copy: Path) -> list[Path]:
-    """Copy a page, with its links to modules and folders turned to their pages. Return the targets that exist."""
+    """Copy a page, with its links to modules and directories turned to their pages. Return the targets that exist."""
     targets = []
 
     def relinked(match: re.Match[str]) -> str:
@@ -109,7 +109,7 @@ def write_run(name: str, path: Path) -> None:
     from cluster.simulation.story import Story, read_steps, tell
 
     run, recordings = RUNS[name], list[Recording]()
-    story = Story(0, read_steps(REPOSITORY / RUNS_FOLDER / f"{name}.txt"), is_strict=True)
+    story = Story(0, read_steps(REPOSITORY / RUNS_DIRECTORY / f"{name}.txt"), is_strict=True)
     tell(story, on_world=lambda world: recordings.append(Recording(world)))
     moment = next((event for event in recordings[0].events if run.moment in event.text), None)
     if moment is None:
@@ -137,7 +137,7 @@ def main() -> int:
     shutil.rmtree(source, ignore_errors=True)
     gather(REPOSITORY, source)
     for name in RUNS:
-        write_run(name, source / RUNS_FOLDER / f"{name}.html")
+        write_run(name, source / RUNS_DIRECTORY / f"{name}.html")
     for name, origin in _SCRIPTS.items():
         (source / name).write_bytes(script_from_npm(*origin))
     command = [sys.executable, "-m", "zensical", "build", "--strict", "--clean"]

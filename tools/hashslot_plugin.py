@@ -41,7 +41,7 @@ class Substitute:
 def _load() -> object:
     kit = os.path.join(os.path.dirname(os.path.abspath(__file__)), "hashslot-kit")
     if os.path.isdir(kit) and kit not in sys.path:
-        sys.path.append(kit)  # Python reads no .pth file in a folder of PYTHONPATH, as after pip's --target.
+        sys.path.append(kit)  # Python reads no .pth file in a directory of PYTHONPATH, as after pip's --target.
     try:
         return import_module("hashslot.pytest_plugin")
     except Exception as failure:

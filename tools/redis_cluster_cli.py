@@ -21,7 +21,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 if __name__ == "__main__" and not __package__:
-    # Run as a file of a checkout. Only tools/ is on the search path then, so add the folder of the package.
+    # Run as a file of a checkout. Only tools/ is on the search path then, so add the directory of the package.
     sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 from cluster.admin.command_line import CommandLineError, help_text, parse

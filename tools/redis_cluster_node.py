@@ -1,7 +1,8 @@
 """The installed programs, for environments that belong to other projects.
 
-The folders of PYTHONPATH, and the working directory of ``python -m redis_cluster_node``, may have a module ``cluster``
-or others that the server needs. They are searched last, unless one of them has Hashslot itself: another build.
+The directories of PYTHONPATH, and the working directory of ``python -m redis_cluster_node``, may have a module
+``cluster`` or others that the server needs. They are searched last, unless one of them has Hashslot itself: another
+build.
 """
 
 from __future__ import annotations
@@ -45,22 +46,22 @@ def _describe() -> None:
 
     from cluster import __version__
 
-    path = [os.path.abspath(folder) for folder in sys.path]
+    path = [os.path.abspath(directory) for directory in sys.path]
     script = os.path.realpath(sys.argv[0])  # If the kit has started another file, that file is a wrapper.
     print(json.dumps({"version": __version__, "script": script, "python": sys.executable, "path": path}))
 
 
 def _search_own_modules_first() -> None:
-    folders = [sys.path[0], *os.environ.get("PYTHONPATH", "").split(os.pathsep)]
-    others = {os.path.abspath(folder) for folder in folders if folder and not _has_hashslot(folder)}
+    directories = [sys.path[0], *os.environ.get("PYTHONPATH", "").split(os.pathsep)]
+    others = {os.path.abspath(directory) for directory in directories if directory and not _has_hashslot(directory)}
     here = os.path.dirname(os.path.abspath(__file__))
     own = here if _has_hashslot(here) else os.path.dirname(here)  # In a checkout, this file is in tools/.
-    last = [folder for folder in sys.path if folder in others]
-    sys.path[:] = [*(folder for folder in sys.path if folder not in others), own, *last]
+    last = [directory for directory in sys.path if directory in others]
+    sys.path[:] = [*(directory for directory in sys.path if directory not in others), own, *last]
 
 
-def _has_hashslot(folder: str) -> bool:
-    return os.path.isfile(os.path.join(folder, "cluster", "node", "__main__.py"))
+def _has_hashslot(directory: str) -> bool:
+    return os.path.isfile(os.path.join(directory, "cluster", "node", "__main__.py"))
 
 
 if __name__ == "__main__":

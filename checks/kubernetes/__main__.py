@@ -5,7 +5,7 @@
 
 The commands come from docs/how-to/run-in-containers.md. After each step, all pods must form one cluster that has every
 acknowledged write. The first fault, a step's deadline, SIGTERM or Ctrl-C prints the state of all pods, ends all
-processes, and leaves only the folder with the logs.
+processes, and leaves only the directory with the logs.
 The check needs what tests/support/containers.py needs, `bash`, `hostname` and `openssl`.
 """
 
@@ -50,15 +50,15 @@ def play(deployment: Deployment, name: str) -> None:
     assert not deployment.site.faults
 
 
-def run(names: list[str], programs: dict[str, str], folder: Path) -> None:
+def run(names: list[str], programs: dict[str, str], directory: Path) -> None:
     """Start Kubernetes and the example, and play the steps."""
     with Network() as network:
-        view = Containers(network, folder, password="")
+        view = Containers(network, directory, password="")
         with (
-            control_plane(programs, view.client, folder / "control-plane") as api,
-            Kubelet(api, network, folder) as kubelet,
+            control_plane(programs, view.client, directory / "control-plane") as api,
+            Kubelet(api, network, directory) as kubelet,
         ):
-            deployment = Deployment(kubelet, Terminal(api, programs["kubectl"], folder), view)
+            deployment = Deployment(kubelet, Terminal(api, programs["kubectl"], directory), view)
             try:
                 began = time.monotonic()
                 with deadline("first start", STEP_SECONDS_MAX, kubelet.site.faults):
@@ -69,14 +69,14 @@ def run(names: list[str], programs: dict[str, str], folder: Path) -> None:
                         play(deployment, name)
             except (Exception, KeyboardInterrupt):
                 state = report(deployment)
-                (folder / "state.txt").write_text(state)
+                (directory / "state.txt").write_text(state)
                 print(state, file=sys.stderr)
                 raise
             finally:
                 for fault in kubelet.site.faults:
                     print(fault, file=sys.stderr)
     assert not kubelet.site.faults
-    for log in folder.glob("volumes/*.log"):
+    for log in directory.glob("volumes/*.log"):
         assert "Traceback" not in log.read_text(), f"{log} has an exception"
 
 
@@ -95,15 +95,15 @@ def main(arguments: list[str]) -> int:
     if reason := machines_missing():
         sys.exit(reason)
     programs = find_programs()
-    folder = Path(tempfile.mkdtemp(prefix="hashslot-kubernetes-"))
-    print(f"The logs go to {folder}", flush=True)
+    directory = Path(tempfile.mkdtemp(prefix="hashslot-kubernetes-"))
+    print(f"The logs go to {directory}", flush=True)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
-        run(names, programs, folder)
+        run(names, programs, directory)
     except (Exception, KeyboardInterrupt):
-        print(f"{traceback.format_exc()}The logs are in {folder}", file=sys.stderr)
+        print(f"{traceback.format_exc()}The logs are in {directory}", file=sys.stderr)
         return 1
-    shutil.rmtree(folder)
+    shutil.rmtree(directory)
     return 0
 
 

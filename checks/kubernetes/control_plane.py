@@ -68,11 +68,11 @@ def find_programs() -> dict[str, str]:
 class Api:
     """A client of the API server, for all threads."""
 
-    def __init__(self, machine: Machine, folder: Path) -> None:
+    def __init__(self, machine: Machine, directory: Path) -> None:
         self.machine = machine
         self.token = secrets.token_hex(16)
-        self.certificate = folder / "apiserver.crt"
-        self.kubeconfig = folder / "kubeconfig"
+        self.certificate = directory / "apiserver.crt"
+        self.kubeconfig = directory / "kubeconfig"
 
     def write_kubeconfig(self) -> None:
         server = {"server": f"https://{LOOPBACK}:{API_PORT}", "certificate-authority": str(self.certificate)}
@@ -137,12 +137,12 @@ class Api:
             yield link.getresponse()
 
 
-def _options(api: Api, folder: Path) -> dict[str, dict[str, object]]:
+def _options(api: Api, directory: Path) -> dict[str, dict[str, object]]:
     """Return the options of each program, in the order of their starts."""
     client = {"kubeconfig": api.kubeconfig, "leader-elect": "false", "bind-address": LOOPBACK, "secure-port": 0}
     return {
         "etcd": {
-            "data-dir": folder / "etcd",
+            "data-dir": directory / "etcd",
             "listen-client-urls": _STORE,
             "advertise-client-urls": _STORE,
             "listen-peer-urls": _STORE_PEER,
@@ -156,11 +156,11 @@ def _options(api: Api, folder: Path) -> dict[str, dict[str, object]]:
             "advertise-address": api.machine.ip,
             "endpoint-reconciler-type": "none",
             "service-cluster-ip-range": "10.96.0.0/24",
-            "cert-dir": folder,
-            "token-auth-file": folder / "tokens.csv",
+            "cert-dir": directory,
+            "token-auth-file": directory / "tokens.csv",
             "service-account-issuer": f"https://{LOOPBACK}:{API_PORT}",
-            "service-account-key-file": folder / "accounts.key",
-            "service-account-signing-key-file": folder / "accounts.key",
+            "service-account-key-file": directory / "accounts.key",
+            "service-account-signing-key-file": directory / "accounts.key",
             "enable-priority-and-fairness": "false",
             "disable-admission-plugins": "TaintNodesByCondition",  # The controller that lifts this taint does not run.
         },
@@ -170,18 +170,18 @@ def _options(api: Api, folder: Path) -> dict[str, dict[str, object]]:
 
 
 @contextlib.contextmanager
-def control_plane(programs: dict[str, str], machine: Machine, folder: Path) -> Iterator[Api]:
-    """Run the programs until the end of the block. Their logs are in the folder."""
-    folder.mkdir()
-    api = Api(machine, folder)
+def control_plane(programs: dict[str, str], machine: Machine, directory: Path) -> Iterator[Api]:
+    """Run the programs until the end of the block. Their logs are in the directory."""
+    directory.mkdir()
+    api = Api(machine, directory)
     api.write_kubeconfig()
-    (folder / "tokens.csv").write_text(f"{api.token},operator,operator,system:masters\n")
-    subprocess.run(["openssl", "genrsa", "-out", folder / "accounts.key", "2048"], capture_output=True, check=True)
+    (directory / "tokens.csv").write_text(f"{api.token},operator,operator,system:masters\n")
+    subprocess.run(["openssl", "genrsa", "-out", directory / "accounts.key", "2048"], capture_output=True, check=True)
     with contextlib.ExitStack() as stack:
-        for name, options in _options(api, folder).items():
+        for name, options in _options(api, directory).items():
             command = machine.command([programs[name], *(f"--{option}={value}" for option, value in options.items())])
-            environment = {"PATH": os.environ["PATH"], "HOME": str(folder)}
-            process = processes.spawn(command, cwd=folder, log=folder / f"{name}.log", env=environment)
+            environment = {"PATH": os.environ["PATH"], "HOME": str(directory)}
+            process = processes.spawn(command, cwd=directory, log=directory / f"{name}.log", env=environment)
             stack.callback(processes.kill, process)
             if name == "kube-apiserver":
                 eventually(lambda: api.send("GET", "/readyz"), 2 * PATIENCE, interval=0.5, message="the API server")

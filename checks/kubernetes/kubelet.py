@@ -24,8 +24,8 @@ _VOLUMES_OF_A_ZONE: Final = 8
 class Kubelet:
     """All machines. Leaving the block kills their containers."""
 
-    def __init__(self, api: Api, network: Network, folder: Path) -> None:
-        self.site = Site(api, network, folder, api.mirror(f"{CORE}/pods"), api.mirror(f"{CORE}/secrets"), ZONES)
+    def __init__(self, api: Api, network: Network, directory: Path) -> None:
+        self.site = Site(api, network, directory, api.mirror(f"{CORE}/pods"), api.mirror(f"{CORE}/secrets"), ZONES)
         self.pods: dict[str, Pod] = {}
         """The latest pod of each name."""
         self._slices = api.mirror("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices")

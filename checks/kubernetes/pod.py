@@ -1,7 +1,7 @@
 """One pod, as a kubelet runs it: address, volumes, command, probes and status. Units: seconds, monotonic.
 
 The container is a process of this installation, with its own network, host name and hosts file. It has no image, so
-the path of a volume's folder replaces each mount path in its command lines.
+the path of a volume's directory replaces each mount path in its command lines.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class Site:
 
     api: Api
     network: Network
-    folder: Path
+    directory: Path
     pods: dict[str, Object]
     secrets: dict[str, Object]
     zones: dict[str, str]
@@ -93,10 +93,10 @@ class Pod:
         self.spec: Object = pod["spec"]
         (self.container_spec,) = self.spec["containers"]
         self.zone = site.zones[self.spec["nodeName"]]
-        self.folder = site.folder / "pods" / self.uid
-        self.folder.mkdir(parents=True)
-        prepare_names(self.folder)
-        self.volumes = {volume["name"]: self._folder_of(volume) for volume in self.spec["volumes"]}
+        self.directory = site.directory / "pods" / self.uid
+        self.directory.mkdir(parents=True)
+        prepare_names(self.directory)
+        self.volumes = {volume["name"]: self._directory_of(volume) for volume in self.spec["volumes"]}
         self.container: Container | None = None
         self.is_ready = False
         self.is_stopping = False
@@ -108,7 +108,7 @@ class Pod:
         self._send("PATCH", "", {"metadata": {"uid": self.uid, "labels": {ZONE: self.zone}}})
         next_start = 0.0
         while self._grace_period() is None and not self.site.is_closing:
-            needs = {self.name, self.zone, *(folder.name for folder in self.volumes.values())}
+            needs = {self.name, self.zone, *(directory.name for directory in self.volumes.values())}
             if time.monotonic() >= next_start and needs.isdisjoint(self.site.blocked):
                 self._run_container()
                 next_start = time.monotonic() + _RESTART_PAUSE
@@ -141,14 +141,14 @@ class Pod:
         self._refresh_files(machine)
         named = ["unshare", "--uts", "sh", "-c", 'hostname "$0" && exec "$@"', self.name, *container.command]
         command = machine.command(with_names(named))
-        process = container.process = processes.spawn(command, cwd=self.folder, log=container.log, env=variables)
+        process = container.process = processes.spawn(command, cwd=self.directory, log=container.log, env=variables)
         self.container = container
         try:
             self._write_exec_script(process)
             self._report(is_ready=False)
             self._watch(container, process)
         finally:
-            (self.folder / "exec").unlink(missing_ok=True)  # Another process can get the number that it names.
+            (self.directory / "exec").unlink(missing_ok=True)  # Another process can get the number that it names.
             status = processes.kill(process)
             container.process = None
             self.site.network.unplug(machine)
@@ -218,23 +218,23 @@ class Pod:
 
     # Its files --------------------------------------------------------------------------------------------------------
 
-    def _folder_of(self, volume: Object) -> Path:
-        folder: Path = self.folder / str(volume["name"])
+    def _directory_of(self, volume: Object) -> Path:
+        directory: Path = self.directory / str(volume["name"])
         if claim := volume.get("persistentVolumeClaim"):
             bound = self.site.api.get(f"{CORE}/persistentvolumeclaims/{claim['claimName']}")
-            folder = self.site.folder / "volumes" / str(bound["spec"]["volumeName"])
-        folder.mkdir(parents=True, exist_ok=True)
-        return folder
+            directory = self.site.directory / "volumes" / str(bound["spec"]["volumeName"])
+        directory.mkdir(parents=True, exist_ok=True)
+        return directory
 
     def _with_real_paths(self, words: Sequence[str]) -> list[str]:
-        folders = {mount["mountPath"]: self.volumes[mount["name"]] for mount in self.container_spec["volumeMounts"]}
-        paths = re.compile(rf"(?<![\w/])({'|'.join(map(re.escape, folders))})\b")
-        return [paths.sub(lambda found: str(folders[found[1]]), word) for word in words]
+        directories = {mount["mountPath"]: self.volumes[mount["name"]] for mount in self.container_spec["volumeMounts"]}
+        paths = re.compile(rf"(?<![\w/])({'|'.join(map(re.escape, directories))})\b")
+        return [paths.sub(lambda found: str(directories[found[1]]), word) for word in words]
 
     def _refresh_files(self, machine: Machine) -> None:
         """Bring the hosts file and the files of secrets up to date."""
         if (names := [f"{machine.ip} {self.name}", *self.site.names]) != self._names:
-            write_names(self.folder, names)
+            write_names(self.directory, names)
             self._names = names
         for volume in (each for each in self.spec["volumes"] if "secret" in each):
             for name, encoded in self.site.secrets[volume["secret"]["secretName"]]["data"].items():
@@ -246,11 +246,11 @@ class Pod:
         """Write the program that runs its arguments in the container, and link it under the pod's name."""
         variables = [f"{name}={value}" for name, value in self._variables().items()]
         enter = ["nsenter", f"--target={process.pid}", "--net", "--mount", "--uts", "--wd", "env", "-i", *variables]
-        script, link = self.folder / "exec", self.folder.with_name(self.name)
+        script, link = self.directory / "exec", self.directory.with_name(self.name)
         script.write_text(f'#!/bin/sh\nexec {shlex.join(enter)} "$@"\n')
         script.chmod(0o700)
         link.unlink(missing_ok=True)
-        link.symlink_to(self.folder)
+        link.symlink_to(self.directory)
 
     # Its object -------------------------------------------------------------------------------------------------------
 

@@ -49,10 +49,10 @@ def patched(text: str, diff: str, *, undo: bool = False) -> str:
 
 
 class Terminal:
-    """A shell on the machine of the control plane, in a folder with a copy of the examples."""
+    """A shell on the machine of the control plane, in a directory with a copy of the examples."""
 
-    def __init__(self, api: Api, kubectl: str, folder: Path) -> None:
-        self._machine, self._home = api.machine, folder / "operator"
+    def __init__(self, api: Api, kubectl: str, directory: Path) -> None:
+        self._machine, self._home = api.machine, directory / "operator"
         self.manifest = self._home / "examples" / "containers" / "kubernetes.yaml"
         shutil.copytree(EXAMPLES, self.manifest.parent, ignore=shutil.ignore_patterns("secrets"))
         (self._home / "state").write_text(_STAND_INS)
@@ -61,9 +61,9 @@ class Terminal:
             "HOME": str(self._home),
             "KUBECONFIG": str(api.kubeconfig),
             "KUBECTL": kubectl,
-            "PODS": str(folder / "pods"),
+            "PODS": str(directory / "pods"),
         }
-        self._log = folder / "terminal.log"
+        self._log = directory / "terminal.log"
         self._log.touch()
 
     def type(self, block: str) -> str:

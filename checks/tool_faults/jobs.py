@@ -275,16 +275,16 @@ def _set_timeout(site: Site) -> Task:
 
 
 def _backup(site: Site) -> Task:
-    contact, folder = _filled(site), site.folder / "backup"
+    contact, directory = _filled(site), site.directory / "backup"
 
     def effect() -> list[str]:
-        ending = run_cli(["restore", site.address("spare"), str(folder), "--replace", "--yes"])
+        ending = run_cli(["restore", site.address("spare"), str(directory), "--replace", "--yes"])
         if ending.status != 0:
             return [f"the backup cannot be restored: {ending.out}{ending.err}"]
         problems = differences("the backup", site.data.keys, _keys(site, "spare", site.data.keys))
         return problems + lacking_users(site["spare"], site.data) + lacking_libraries(site["spare"], site.data)
 
-    return _keeping(site, ["backup", contact, folder], effect)
+    return _keeping(site, ["backup", contact, directory], effect)
 
 
 def _fill_source(site: Site) -> Contents:
@@ -297,10 +297,10 @@ def _fill_source(site: Site) -> Contents:
 def _restore(*, replaces: bool) -> Callable[[Site], Task]:
     def prepare(site: Site) -> Task:
         site.form()
-        own, folder = site.draw("own"), site.folder / "backup"
+        own, directory = site.draw("own"), site.directory / "backup"
         site.fill(own if replaces else attrs.evolve(own, keys={}))
         saved = _fill_source(site)
-        ending = run_cli(["backup", site.address("source"), str(folder)])
+        ending = run_cli(["backup", site.address("source"), str(directory)])
         assert ending.status == 0, ending
         site["source"].kill9()
 
@@ -319,7 +319,7 @@ def _restore(*, replaces: bool) -> Callable[[Site], Task]:
             return differences("the cluster", {**site.data.keys, **arrived}, found) + _extras(site, site.data)
 
         return Task(
-            ["restore", site.address(site.rng.choice(CLUSTER)), folder, *["--replace"] * replaces], is_done, is_kept
+            ["restore", site.address(site.rng.choice(CLUSTER)), directory, *["--replace"] * replaces], is_done, is_kept
         )
 
     return prepare

@@ -30,11 +30,11 @@ SLOTS_OF: Final = {"first": range(SLOTS - FEW), "second": range(SLOTS - FEW, SLO
 
 @attrs.define
 class Site:
-    """The servers, their data before the command, and a folder for files."""
+    """The servers, their data before the command, and a directory for files."""
 
     servers: Mapping[str, Server]
     rng: random.Random
-    folder: Path
+    directory: Path
     has_databases: bool
     """True if the data has keys in database 1."""
     data: Contents = attrs.field(factory=Contents)

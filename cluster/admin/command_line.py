@@ -32,8 +32,8 @@ class Parser(argparse.ArgumentParser):
 
 def called_name() -> str:
     """Return the name by which the user has called this tool."""
-    folder, file = os.path.split(sys.argv[0])
-    if (os.path.basename(folder), file) == ("hashslot", "__main__.py"):
+    directory, file = os.path.split(sys.argv[0])
+    if (os.path.basename(directory), file) == ("hashslot", "__main__.py"):
         return "python -m hashslot"
     return file if file == "hashslot" else PROGRAM
 

@@ -156,11 +156,11 @@ def _categories(name: str, flags: str) -> str:
 
 
 def _declare() -> None:
-    for rows, folder, owner in ((_JSON, "documents", "ReJSON"), (_SEARCH, "search", "search")):
+    for rows, directory, owner in ((_JSON, "documents", "ReJSON"), (_SEARCH, "search", "search")):
         for name, (arity, flags, keys, module, summary) in rows.items():
             docs = {"summary": summary, "group": "module", "module": owner}
             metadata = Metadata(arity, f"{flags} module", _categories(name, flags), keys=keys, docs=docs)
-            late = _LateHandler(f"cluster.{folder}.{module}", name, flags)
+            late = _LateHandler(f"cluster.{directory}.{module}", name, flags)
             command(name, metadata=metadata)(_unless_unused(late.run) if name == "ft._definitions" else late.run)
 
 

@@ -1,1 +1,1 @@
-"""JSON documents: the value, paths and the commands. A node imports this folder at its first document or command."""
+"""JSON documents: the value, paths and the commands. A node imports this directory at its first document or command."""

@@ -29,16 +29,18 @@ class Storage:
         self._shard = shard
         self._proven = shard.storage if shard.is_active else LogIntegrity.INTACT
         """The most that this member may promise, whatever its settings say."""
-        self._folder: str | None = shard.ctx.settings.dir
+        self._directory: str | None = shard.ctx.settings.dir
         """The ``dir`` of the start. None after a change, because the file then leaves nodes.conf behind."""
 
     def follow_settings(self) -> None:
         """Promise what both the settings and the file allow."""
         shard = self._shard
-        if self._folder not in (None, shard.ctx.settings.dir):
-            self._folder = None
+        if self._directory not in (None, shard.ctx.settings.dir):
+            self._directory = None
             shard.log("dir has changed. This node counts as one without an append-only file until its next start.")
-        self._proven = LogIntegrity.LOST if self._folder is None else min(self._proven, _configured(shard.ctx.settings))
+        self._proven = (
+            LogIntegrity.LOST if self._directory is None else min(self._proven, _configured(shard.ctx.settings))
+        )
         if self._proven is not shard.storage:
             shard.storage = self._proven
             shard.save()

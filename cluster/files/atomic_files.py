@@ -1,14 +1,14 @@
 """Durable replacement of files: after a crash, there is the complete old version or the complete new one.
 
 Role        :class:`Replacement` writes the new version to a temporary file, and renames that to the final name.
-            :func:`sync_folder` makes the names in a folder durable. All code of the server that replaces an important
-            file uses this module.
-In place    Some files can be written, but not replaced: the file is a mount of its own, the folder belongs to another
-            user, or the disk has no room for a second file. :func:`write_in_place` overwrites them. A power cut at that
-            moment can damage a file of more than one block.
-Invariants  A file is on disk before it gets its final name. A disk error is raised. It is no error if a folder does not
-            support fsync (SMB, shared folders of virtual machines): names there are as durable as the system makes
-            them.
+            :func:`sync_directory` makes the names in a directory durable. All code of the server that replaces an
+            important file uses this module.
+In place    Some files can be written, but not replaced: the file is a mount of its own, the directory belongs to
+            another user, or the disk has no room for a second file. :func:`write_in_place` overwrites them. A power cut
+            at that moment can damage a file of more than one block.
+Invariants  A file is on disk before it gets its final name. A disk error is raised. It is no error if a directory does
+            not support fsync (SMB, shared directories of virtual machines): names there are as durable as the system
+            makes them.
 Source      Redis 7.0.15, util.c: fsyncFileDir.
 """
 
@@ -23,26 +23,26 @@ from typing import BinaryIO, Final, Literal
 
 from cluster.machine import MACHINE
 
-_FOLDER_NOT_OPENED: Final = frozenset({errno.EISDIR, errno.EACCES, errno.EPERM})
-_FOLDER_NOT_SYNCED: Final = frozenset({errno.EINVAL, errno.EBADF, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS})
+_DIRECTORY_NOT_OPENED: Final = frozenset({errno.EISDIR, errno.EACCES, errno.EPERM})
+_DIRECTORY_NOT_SYNCED: Final = frozenset({errno.EINVAL, errno.EBADF, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS})
 
 _PRIVATE: Final = 0o600
 
 Step = Literal["open", "write", "flush", "fsync", "close", "rename", "fsync folder"]
 
 
-def sync_folder(folder: str) -> None:
-    """Make renames and removals in ``folder`` durable, if the file system supports that. Raises OSError."""
+def sync_directory(directory: str) -> None:
+    """Make renames and removals in ``directory`` durable, if the file system supports that. Raises OSError."""
     try:
-        descriptor = MACHINE.files.open(folder or ".", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        descriptor = MACHINE.files.open(directory or ".", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     except OSError as failure:
-        if failure.errno in _FOLDER_NOT_OPENED:
+        if failure.errno in _DIRECTORY_NOT_OPENED:
             return
         raise
     try:
         MACHINE.files.fsync(descriptor)
     except OSError as failure:
-        if failure.errno not in _FOLDER_NOT_SYNCED:
+        if failure.errno not in _DIRECTORY_NOT_SYNCED:
             raise
     finally:
         MACHINE.files.close(descriptor)
@@ -112,7 +112,7 @@ class Replacement:
         except OSError as failure:
             …  # replacement.step names the failed step. The old file is unchanged, and ``temporary`` is removed.
 
-    If "fsync folder" fails, the new version is already in place.
+    If "fsync directory" fails, the new version is already in place.
     """
 
     def __init__(self, path: str, temporary: str, *, mode: int = 0o644, has_secrets: bool = False) -> None:
@@ -146,7 +146,7 @@ class Replacement:
             self._abandon()
             raise
         self.step = "fsync folder"
-        sync_folder(os.path.dirname(self._path))
+        sync_directory(os.path.dirname(self._path))
 
     def _finish(self) -> None:
         file = self._file

@@ -1,4 +1,4 @@
-"""Files, folders and pipes. The methods act like the functions of ``os`` with the same names, and raise OSError."""
+"""Files, directories and pipes. The methods act like the functions of ``os`` with the same names, and raise OSError."""
 
 from __future__ import annotations
 
@@ -98,20 +98,20 @@ class Files:
     def listdir(self, path: str) -> list[str]:
         return os.listdir(path)
 
-    def free_bytes(self, folder: str) -> int:
-        """Return the room on a folder's disk for the files of an ordinary user."""
-        status = os.statvfs(folder)
+    def free_bytes(self, directory: str) -> int:
+        """Return the room on a directory's disk for the files of an ordinary user."""
+        status = os.statvfs(directory)
         return status.f_bavail * status.f_frsize
 
-    def temporary_folder(self) -> str:
-        """Return the folder for large temporary files. /tmp is often in memory, which the nodes need."""
+    def temporary_directory(self) -> str:
+        """Return the directory for large temporary files. /tmp is often in memory, which the nodes need."""
         return os.environ.get("TMPDIR") or ("/var/tmp" if os.access("/var/tmp", os.W_OK) else "/tmp")
 
-    def temporary_file(self, folder: str) -> BinaryIO:
+    def temporary_file(self, directory: str) -> BinaryIO:
         """Return a new file without a name, for writing and reading."""
         import tempfile  # noqa: PLC0415 - Only a restore needs it, and every command loads this module.
 
-        return tempfile.TemporaryFile(dir=folder)
+        return tempfile.TemporaryFile(dir=directory)
 
     def chdir(self, path: Path) -> None:
         os.chdir(path)

@@ -1,4 +1,4 @@
-"""All C of the package, and its reference in Python. Only this folder knows which build runs.
+"""All C of the package, and its reference in Python. Only this directory knows which build runs.
 
 Each module exports the same names in both builds. The C is one extension, ``kernel``, which the compiled build has in
 place of kernel.py.

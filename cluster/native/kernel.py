@@ -1,11 +1,11 @@
-"""The innermost functions of requests. The compiled build has them in C, in the other files of this folder.
+"""The innermost functions of requests. The compiled build has them in C, in the other files of this directory.
 
 Role        ``scan`` reads the complete requests at the start of a chunk that are spelled as every client library spells
             them. ``bulk``, ``bulk_array``, ``bulk_strings``, ``integer`` and ``format_double`` encode most replies.
             ``key_slot`` computes the hash slot of a key.
             ``receive``, ``send_reply`` and ``ready_sockets`` serve the client sockets; only the last one lets other
             threads run in the compiled build (sockets.c). The other functions and the types in C have their
-            references in the other modules of this folder.
+            references in the other modules of this directory.
 Invariants  This module is the reference: the C returns the same for the same arguments, and has the same constants.
             The scanner never disagrees with the exact parser: that parser returns the same arguments for the same
             bytes. The scanner stops before the first request that is incomplete, large or unusual (a sign, a leading
@@ -31,7 +31,10 @@ if TYPE_CHECKING:
     from cluster.system import Epoll
 
 IS_COMPILED: Final = not __file__.endswith(".py")
-"""True in the compiled build, where the extension takes this module's place. Only for reports and for this folder."""
+"""True in the compiled build, where the extension takes this module's place.
+
+Only for reports and for this directory.
+"""
 _COUNTS: Final = {b"*%d" % count: count for count in range(1, 1025)}
 _SIZES: Final = {b"$%d" % size: size for size in range(1024)}
 _LENGTH_MAX: Final = 32 * 1024 - 1

@@ -30,7 +30,7 @@ from cluster.keyspace.effects import ReplicasOnly
 from cluster.keyspace.keyspace import Keyspace
 from cluster.machine import MACHINE
 from cluster.persistence.aof_adapter import AofAdapter, AofState
-from cluster.persistence.aof_directory import AofFolder
+from cluster.persistence.aof_directory import AofDirectory
 from cluster.persistence.aof_rewrite import AofRewriting
 from cluster.persistence.saver import SnapshotScheduler
 from cluster.replication.unit_encoding import (
@@ -60,7 +60,7 @@ class AppendOnlyFile:
         self._keyspace = keyspace
         self._settings = settings
         self._host = host
-        self.folder = AofFolder(settings, host.log, self._note_folder_sync)
+        self.directory = AofDirectory(settings, host.log, self._note_directory_sync)
         self.wants_effects = False
         """True while effects must be collected for the file and :meth:`flush` must be called."""
         self.state = AofState.ON if settings.appendonly else AofState.OFF
@@ -387,8 +387,8 @@ class AppendOnlyFile:
             self._sync_errno = problem
             self._host.writes_refused_changed()
 
-    def _note_folder_sync(self, problem: int) -> None:
-        """Refuse writes after a failed sync of the folder. The manifest on the disk may not name their file."""
+    def _note_directory_sync(self, problem: int) -> None:
+        """Refuse writes after a failed sync of the directory. The manifest on the disk may not name their file."""
         if self.state is not AofState.OFF:
             self._note_sync(self.file_number, problem)
 
@@ -418,35 +418,35 @@ class AppendOnlyFile:
         """
         if self.state is not AofState.ON:
             return
-        folder = self.folder
+        directory = self.directory
         filename = self._settings.appendfilename
         try:
-            folder.create()
+            directory.create()
         except OSError as failure:
-            raise ConfigError(f"Can't open or create append-only dir {folder.name}: {failure.strerror}") from None
-        manifest = folder.manifest
+            raise ConfigError(f"Can't open or create append-only dir {directory.name}: {failure.strerror}") from None
+        manifest = directory.manifest
         has_incrs = bool(manifest.incrs)
         if is_from_snapshot or (manifest.base is None and not has_incrs):
             as_rdb = self._settings.aof_use_rdb_preamble
             manifest = manifest.with_base(filename, as_rdb=as_rdb)
             assert manifest.base is not None
-            if not self.rewrites.write_base(folder.path(manifest.base.name), self._host.log, as_rdb=as_rdb):
+            if not self.rewrites.write_base(directory.path(manifest.base.name), self._host.log, as_rdb=as_rdb):
                 raise ConfigError("The append only file could not be created")
             self._host.log("notice", f"Creating AOF base file {manifest.base.name} on server start")
             if is_from_snapshot:
-                self.current_size = self.rewrite_base_size = folder.size(manifest.base.name)
+                self.current_size = self.rewrite_base_size = directory.size(manifest.base.name)
         if not has_incrs:
             manifest = manifest.with_incr(filename)
         name = manifest.incrs[-1].name
         try:
-            self.descriptor = MACHINE.files.open(folder.path(name), _OPEN_FLAGS, 0o644)
+            self.descriptor = MACHINE.files.open(directory.path(name), _OPEN_FLAGS, 0o644)
         except OSError as failure:
             raise ConfigError(f"Can't open the append-only file {name}: {failure.strerror}") from None
-        if not folder.save(manifest):
+        if not directory.save(manifest):
             raise ConfigError("The manifest of the append only file could not be written")
-        self.incr_size = self._synced_size = folder.size(name)
+        self.incr_size = self._synced_size = directory.size(name)
         if has_incrs:
-            folder.sync()  # A process that was killed may have left the manifest's name unsynced.
+            directory.sync()  # A process that was killed may have left the manifest's name unsynced.
         if self.incr_size:
             self.make_durable()  # A process that was killed may have left the end of the file unsynced.
         verb = "Opening" if has_incrs else "Creating"

@@ -225,7 +225,7 @@ def temporary_names(pid: int) -> tuple[str, str]:
 
 def rewrite_file(
     keyspace: Keyspace,
-    folder: str,
+    directory: str,
     path: str,
     options: SnapshotOptions,
     *,
@@ -235,8 +235,8 @@ def rewrite_file(
     log: Log,
     progress: Callable[[int], None] | None = None,
 ) -> bool:
-    """Write a base to ``path`` through a temporary file in ``folder``; on an error, log it and return False."""
-    temporary = os.path.join(folder, temporary_names(MACHINE.process.pid())[0])
+    """Write a base to ``path`` through a temporary file in ``directory``; on an error, log it and return False."""
+    temporary = os.path.join(directory, temporary_names(MACHINE.process.pid())[0])
     replacement = Replacement(path, temporary, mode=0o666)
     try:
         with replacement as file:

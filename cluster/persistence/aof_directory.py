@@ -1,9 +1,9 @@
-"""The folder of an append-only file: the current manifest, and the files that it lists.
+"""The directory of an append-only file: the current manifest, and the files that it lists.
 
-Role        :class:`AofFolder` finds, reads and replaces the manifest. It also adopts the single file of versions before
-            7.0.
+Role        :class:`AofDirectory` finds, reads and replaces the manifest. It also adopts the single file of versions
+            before 7.0.
 Invariants  ``manifest`` equals the file on the disk. A new manifest is written to a temporary file, synced and renamed.
-            Then the folder is synced, which also makes new files in it durable. If that fails, a power cut can
+            Then the directory is synced, which also makes new files in it durable. If that fails, a power cut can
             bring back the former manifest. So the failure counts as a failed sync of the append-only file.
 Spec        aofLoadManifestFromDisk, persistAofManifest, aofUpgradePrepare in aof.c. Log texts are Redis's.
 """
@@ -15,7 +15,7 @@ import os
 from collections.abc import Callable
 
 from cluster.errors import ConfigError
-from cluster.files.atomic_files import Replacement, sync_folder
+from cluster.files.atomic_files import Replacement, sync_directory
 from cluster.machine import MACHINE
 from cluster.persistence.aof_manifest import (
     Manifest,
@@ -29,8 +29,8 @@ from cluster.settings import Settings
 Log = Callable[[str, str], None]
 
 
-class AofFolder:
-    """The folder of a server's append-only file."""
+class AofDirectory:
+    """The directory of a server's append-only file."""
 
     def __init__(self, settings: Settings, log: Log, on_failed_sync: Callable[[int], None]) -> None:
         self._settings = settings
@@ -40,24 +40,24 @@ class AofFolder:
 
     @property
     def name(self) -> str:
-        """The folder's name in the server's ``dir``."""
+        """The directory's name in the server's ``dir``."""
         return self._settings.appenddirname
 
     def path(self, name: str) -> str:
-        """Return the path of a file in the folder."""
+        """Return the path of a file in the directory."""
         return os.path.join(self._settings.dir, self._settings.appenddirname, name)
 
     def create(self) -> None:
-        """Create the folder if it does not exist. Raises OSError."""
+        """Create the directory if it does not exist. Raises OSError."""
         path = self.path("")
         if not MACHINE.files.isdir(path):
             MACHINE.files.mkdir(path, 0o755)
-            sync_folder(self._settings.dir)
+            sync_directory(self._settings.dir)
 
     def sync(self) -> None:
-        """Make the names in the folder durable, or report the failure."""
+        """Make the names in the directory durable, or report the failure."""
         try:
-            sync_folder(self.path(""))
+            sync_directory(self.path(""))
         except OSError as failure:
             self._on_failed_sync(failure.errno or errno.EIO)
 
@@ -152,7 +152,7 @@ class AofFolder:
             raise ConfigError("The manifest of the append only file could not be written")
         try:
             MACHINE.files.rename(old_path, self.path(filename))
-            sync_folder(self.path(""))
+            sync_directory(self.path(""))
         except OSError as failure:
             raise ConfigError(
                 f"Error trying to move the old AOF file {filename} into dir {self.name}: {failure.strerror}"

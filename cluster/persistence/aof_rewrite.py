@@ -114,11 +114,11 @@ class AofRewriting:
         if self._host.child_is_active():
             return False
         self.is_preparing = False
-        folder = self._aof.folder
+        directory = self._aof.directory
         try:
-            folder.create()
+            directory.create()
         except OSError as failure:
-            text = f"Can't open or create append-only dir {folder.name}: {failure.strerror}"
+            text = f"Can't open or create append-only dir {directory.name}: {failure.strerror}"
             self._host.log("warning", text)
             return self._not_started()
         self._aof.forget_selected_database()
@@ -182,20 +182,20 @@ class AofRewriting:
         """Continue in a new incr file while the child writes the older data."""
         if self._aof.state is AofState.OFF:
             return True
-        folder = self._aof.folder
-        manifest = folder.manifest
+        directory = self._aof.directory
+        manifest = directory.manifest
         if self._aof.state is AofState.WAIT_REWRITE:
             name = temporary_incr_name(self._settings.appendfilename)
-            self._remove_in_background([folder.path(name)])  # A power cut could bring truncated content back.
+            self._remove_in_background([directory.path(name)])  # A power cut could bring truncated content back.
         else:
             manifest = manifest.with_incr(self._settings.appendfilename)
             name = manifest.incrs[-1].name
         try:
-            descriptor = MACHINE.files.open(folder.path(name), _OPEN_FLAGS, 0o644)
+            descriptor = MACHINE.files.open(directory.path(name), _OPEN_FLAGS, 0o644)
         except OSError as failure:
             self._host.log("warning", f"Can't open the append-only file {name}: {failure.strerror}")
             return False
-        if not folder.save(manifest):
+        if not directory.save(manifest):
             MACHINE.files.close(descriptor)
             return False
         self._host.log("notice", f"Creating AOF incr file {name} on background rewrite")
@@ -234,13 +234,13 @@ class AofRewriting:
 
     def _take_rewritten(self, pid: int) -> bool:
         """Make the child's file the base, and the older files history. On an error, log it and return False."""
-        folder = self._aof.folder
+        directory = self._aof.directory
         log = self._host.log
         filename = self._settings.appendfilename
-        manifest = folder.manifest.with_base(filename, as_rdb=self._as_rdb)
+        manifest = directory.manifest.with_base(filename, as_rdb=self._as_rdb)
         assert manifest.base is not None
         temporary = temporary_names(pid)[1]
-        base_path = folder.path(manifest.base.name)
+        base_path = directory.path(manifest.base.name)
         if not self._rename(os.path.join(self._settings.dir, temporary), base_path, temporary, "base"):
             return False
         log("notice", f"Successfully renamed the temporary AOF base file {temporary} into {manifest.base.name}")
@@ -249,19 +249,19 @@ class AofRewriting:
             temporary = temporary_incr_name(filename)
             manifest = manifest.with_incr(filename)
             incr = manifest.incrs[-1]
-            incr_path = folder.path(incr.name)
-            if not self._rename(folder.path(temporary), incr_path, folder.path(temporary), "incr"):
+            incr_path = directory.path(incr.name)
+            if not self._rename(directory.path(temporary), incr_path, directory.path(temporary), "incr"):
                 self._remove_in_background(made)
                 return False
             log("notice", f"Successfully renamed the temporary AOF incr file {temporary} into {incr.name}")
             made.append(incr_path)
         manifest = manifest.with_incrs_rewritten(keep_last=self._aof.descriptor >= 0)
-        if not folder.save(manifest):
+        if not directory.save(manifest):
             self._remove_in_background(made)
             return False
         assert manifest.base is not None
         if self._aof.state is not AofState.OFF:
-            self._aof.current_size = folder.size(manifest.base.name) + self._aof.incr_size
+            self._aof.current_size = directory.size(manifest.base.name) + self._aof.incr_size
             self._aof.rewrite_base_size = self._aof.current_size
             self._aof.base_replaced()
         self.remove_history()
@@ -282,18 +282,18 @@ class AofRewriting:
 
     def remove_history(self) -> None:
         """Remove the history files, unless aof-disable-auto-gc is set."""
-        manifest = self._aof.folder.manifest
+        manifest = self._aof.directory.manifest
         if self._settings.aof_disable_auto_gc or not manifest.history:
             return
         for file in manifest.history:
             self._host.log("notice", f"Removing the history file {file.name} in the background")
-        self._remove_in_background([self._aof.folder.path(file.name) for file in manifest.history])
-        self._aof.folder.save(manifest.without_history())
+        self._remove_in_background([self._aof.directory.path(file.name) for file in manifest.history])
+        self._aof.directory.save(manifest.without_history())
 
     def _remove_temporary_incr(self) -> None:
         name = temporary_incr_name(self._settings.appendfilename)
         self._host.log("notice", f"Removing the temp incr aof file {name} in the background")
-        self._remove_in_background([self._aof.folder.path(name)])
+        self._remove_in_background([self._aof.directory.path(name)])
 
     def _remove_temporary_base(self, pid: int) -> None:
         self._remove_in_background([os.path.join(self._settings.dir, name) for name in temporary_names(pid)])

@@ -92,7 +92,7 @@ class SnapshotScheduler:
     """The identity of the snapshot that this server has written or found at its start. None while that is unknown."""
 
     @property
-    def folder(self) -> str:
+    def directory(self) -> str:
         """The server's ``dir``."""
         return self.settings.dir
 
@@ -111,7 +111,7 @@ class SnapshotScheduler:
 
     def _file_identity(self) -> tuple[int, ...]:
         try:
-            status = MACHINE.files.stat(os.path.join(self.folder, self.settings.dbfilename))
+            status = MACHINE.files.stat(os.path.join(self.directory, self.settings.dbfilename))
         except OSError:
             return ()
         return status.st_ino, status.st_size, status.st_mtime_ns
@@ -152,7 +152,7 @@ class SnapshotScheduler:
         options = attrs.evolve(options, aof_stamp=self.aof_stamp())
         unix_s = clock.system_unix_ms() // 1000
         self.files_begun += 1
-        is_saved = save_file(self.keyspace, self.folder, self.settings.dbfilename, options, unix_s, self.log)
+        is_saved = save_file(self.keyspace, self.directory, self.settings.dbfilename, options, unix_s, self.log)
         self.note_own_file()  # A save can fail after it has replaced the file.
         if not is_saved:
             return False
@@ -172,10 +172,10 @@ class SnapshotScheduler:
         self.dirty_before_bgsave = self.keyspace.dirty
         self.last_bgsave_try_unix_s = now_unix_s
         options = self.options(place or self.place(), family=family, aof_stamp=self.aof_stamp())
-        keyspace, folder, filename = self.keyspace, self.folder, self.settings.dbfilename
+        keyspace, directory, filename = self.keyspace, self.directory, self.settings.dbfilename
 
         def work(reporter: ChildReporter) -> bool:
-            return save_file(keyspace, folder, filename, options, now_unix_s, reporter.log, reporter.progress)
+            return save_file(keyspace, directory, filename, options, now_unix_s, reporter.log, reporter.progress)
 
         child = self.start_child(ChildKind.RDB_DISK, work, "redis-rdb-bgsave")
         if child is None:
@@ -279,7 +279,7 @@ class SnapshotScheduler:
             self.last_bgsave_ok = True
         elif ended.signal:
             self.log("warning", f"Background saving terminated by signal {ended.signal}")
-            remove_temp_file(self.folder, child.pid)
+            remove_temp_file(self.directory, child.pid)
             if not ended.was_killed_on_purpose:
                 self.last_bgsave_ok = False
         else:

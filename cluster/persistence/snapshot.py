@@ -2,8 +2,8 @@
 
 Role        :func:`write_snapshot` converts a keyspace to RDB bytes. :func:`save_file` writes them to a file that
             appears complete or not at all. :class:`KeyspaceSink` and :func:`load_file` load such a file.
-Invariants  A snapshot is written to ``temp-<pid>.rdb``, synced and renamed; then the folder is synced. After any crash,
-            ``dbfilename`` is therefore the old snapshot or the new one.
+Invariants  A snapshot is written to ``temp-<pid>.rdb``, synced and renamed; then the directory is synced. After any
+            crash, ``dbfilename`` is therefore the old snapshot or the new one.
             The keyspace cannot change during iteration: the caller is a forked child, or it blocks the event loop
             (SAVE).
 Spec        rdbSave, rdbSaveRio, rdbLoad in rdb.c. Log texts are Redis's.
@@ -228,9 +228,9 @@ def temp_file_name(pid: int) -> str:
     return f"temp-{pid}.rdb"
 
 
-def remove_temp_file(folder: str, pid: int) -> None:
+def remove_temp_file(directory: str, pid: int) -> None:
     """Remove the incomplete snapshot of a killed process."""
-    remove_quietly(os.path.join(folder, temp_file_name(pid)))
+    remove_quietly(os.path.join(directory, temp_file_name(pid)))
 
 
 class SyncingFile:
@@ -251,7 +251,7 @@ class SyncingFile:
 
 def save_file(
     keyspace: Keyspace,
-    folder: str,
+    directory: str,
     filename: str,
     options: SnapshotOptions,
     unix_s: int,
@@ -260,8 +260,8 @@ def save_file(
 ) -> bool:
     """Write ``folder/filename``. On an error, log it, leave the old file unchanged and return False."""
     temp_name = temp_file_name(MACHINE.process.pid())
-    temp_path = os.path.join(folder, temp_name)
-    final_path = os.path.join(folder, filename)
+    temp_path = os.path.join(directory, temp_name)
+    final_path = os.path.join(directory, filename)
     replacement = Replacement(final_path, temp_path, mode=0o666)
     try:
         with replacement as file:
@@ -270,7 +270,9 @@ def save_file(
     except OSError as problem:
         log(
             "warning",
-            _describe_failure(replacement.step, temp_name, filename, MACHINE.files.abspath(folder), problem.strerror),
+            _describe_failure(
+                replacement.step, temp_name, filename, MACHINE.files.abspath(directory), problem.strerror
+            ),
         )
         return False
     log("notice", "DB saved on disk")
@@ -287,13 +289,13 @@ _STEPS: Final[Mapping[Step, str]] = {
 """The names of the steps in Redis's log."""
 
 
-def _describe_failure(step: Step, temp_name: str, filename: str, folder: str, reason: str | None) -> str:
+def _describe_failure(step: Step, temp_name: str, filename: str, directory: str, reason: str | None) -> str:
     if step == "open":
-        return f"Failed opening the temp RDB file {temp_name} (in server root dir {folder}) for saving: {reason}"
+        return f"Failed opening the temp RDB file {temp_name} (in server root dir {directory}) for saving: {reason}"
     if step == "rename":
         return (
             f"Error moving temp DB file {temp_name} on the final destination {filename} "
-            f"(in server root dir {folder}): {reason}"
+            f"(in server root dir {directory}): {reason}"
         )
     return f"Write error saving DB on disk({_STEPS[step]}): {reason}"
 

@@ -3,8 +3,8 @@
 A node keeps keys in such a file before it erases them, unless another node is known to have them
 (cluster/node/erase_guard/).
 
-Names       ``lost-writes-<time>-<port>.rdb`` is an ordinary snapshot. ``lost-writes-<time>-<port>.aof`` is a folder
-            with an append-only file and its manifest. Servers can share a folder, so the names have the port.
+Names       ``lost-writes-<time>-<port>.rdb`` is an ordinary snapshot. ``lost-writes-<time>-<port>.aof`` is a directory
+            with an append-only file and its manifest. Servers can share a directory, so the names have the port.
 INFO        ``kept_file<number>:name=…,reason=…,state=…,keys=…,missing=…,bytes=…``, oldest first. A node without safety
             snapshots has no such line.
 """
@@ -63,7 +63,7 @@ class State(enum.Enum):
 
 @attrs.frozen
 class SafetySnapshot:
-    """A safety snapshot in the folder of a node."""
+    """A safety snapshot in the directory of a node."""
 
     name: str
     reason: Reason = Reason.UNKNOWN

@@ -1,7 +1,7 @@
 """One Lua interpreter with the sandbox for scripts: it compiles and runs them.
 
 Role        :class:`LuaEngine` owns a lupa.lua51 runtime, which is created on first use. Scripts reach the server
-            through a :class:`ScriptAdapter`. The sandbox is written in Lua (folder ``sandbox``). In the compiled
+            through a :class:`ScriptAdapter`. The sandbox is written in Lua (directory ``sandbox``). In the compiled
             build, script_calls.c runs most calls of commands.
 Sandbox     All scripts share one interpreter, so one script could change what the next one sees. The tables that
             scripts see (``redis``, ``cjson`` and others) are therefore read-only.
@@ -41,9 +41,9 @@ except ImportError:  # The server runs without scripts then.
 if TYPE_CHECKING:
     from cluster.scripting.debugger import DebugSession
 
-_FOLDER: Final = Path(__file__).parent
-_SANDBOX: Final = {path.stem.encode(): path.read_bytes() for path in (_FOLDER / "sandbox").glob("*.lua")}
-_DEBUGGER: Final = (_FOLDER / "debugger.lua").read_bytes()
+_DIRECTORY: Final = Path(__file__).parent
+_SANDBOX: Final = {path.stem.encode(): path.read_bytes() for path in (_DIRECTORY / "sandbox").glob("*.lua")}
+_DEBUGGER: Final = (_DIRECTORY / "debugger.lua").read_bytes()
 MEMORY_MAX_BYTES: Final = 1 << 30
 """Memory limit for scripts. Redis has no limit and crashes when the machine has no memory left."""
 _RESERVE_BYTES: Final = 1 << 20

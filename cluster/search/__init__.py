@@ -1,1 +1,4 @@
-"""Search: indexes over hashes and documents, and queries. A node imports this folder at its first index or command."""
+"""Search: indexes over hashes and documents, and queries.
+
+A node imports this directory at its first index or command.
+"""

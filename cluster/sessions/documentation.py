@@ -19,15 +19,15 @@ _TEXTS_FROM: Final = {"summary": VALKEY_9_1, "complexity": VALKEY_9_1, "replaced
 """The compatibility mode that provides a text which was not recorded."""
 
 
-def recorded_file(folder: Path, stem: str, compat_mode: str) -> bytes:
+def recorded_file(directory: Path, stem: str, compat_mode: str) -> bytes:
     """Read the file that was recorded from the server of a compatibility mode."""
-    return (folder / (f"{stem}.json" if compat_mode == REDIS_7_0 else f"{stem}.{compat_mode}.json")).read_bytes()
+    return (directory / (f"{stem}.json" if compat_mode == REDIS_7_0 else f"{stem}.{compat_mode}.json")).read_bytes()
 
 
-def add_folder(folder: Path) -> None:
-    """Read the documentation in a folder. It is parsed on first use, because most clients never ask for it."""
+def add_directory(directory: Path) -> None:
+    """Read the documentation in a directory. It is parsed on first use, because most clients never ask for it."""
     for compat_mode, texts in _files.items():
-        texts.append(recorded_file(folder, "command_docs", compat_mode))
+        texts.append(recorded_file(directory, "command_docs", compat_mode))
     docs_of.cache_clear()
 
 
@@ -54,4 +54,4 @@ def docs_of(compat_mode: str) -> Docs:
     return docs
 
 
-add_folder(Path(__file__).parent)
+add_directory(Path(__file__).parent)

@@ -16,12 +16,12 @@ from cluster.compat.table import REDIS_7_0, REDIS_8_0, VALKEY_9_1
 
 Record = list[Any]
 
-_FOLDER: Final = Path(__file__).parent
-_OF_REDIS_7_0: Final = (_FOLDER / "command_table.json").read_bytes()
+_DIRECTORY: Final = Path(__file__).parent
+_OF_REDIS_7_0: Final = (_DIRECTORY / "command_table.json").read_bytes()
 _CHANGES: Final = {
     REDIS_7_0: b"[]",
-    REDIS_8_0: (_FOLDER / "command_table.redis-8.0.json").read_bytes(),
-    VALKEY_9_1: (_FOLDER / "command_table.valkey-9.1.json").read_bytes(),
+    REDIS_8_0: (_DIRECTORY / "command_table.redis-8.0.json").read_bytes(),
+    VALKEY_9_1: (_DIRECTORY / "command_table.valkey-9.1.json").read_bytes(),
 }
 
 BACKPORTED_FROM_REDIS_8: Final[dict[str, tuple[str, ...]]] = {

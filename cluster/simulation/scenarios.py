@@ -1,4 +1,4 @@
-"""The table for ``--scenario``. The folder ``stories`` has its rows."""
+"""The table for ``--scenario``. The directory ``stories`` has its rows."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""Stories: lists of steps, as text. A seed draws one (generator.py), and the folder ``stories`` has fixed ones.
+"""Stories: lists of steps, as text. A seed draws one (generator.py), and the directory ``stories`` has fixed ones.
 
     cluster 2 2 2; clients strings
     name master0 =victim; partition victim; wait 500..1500

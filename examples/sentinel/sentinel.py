@@ -27,7 +27,7 @@ class SentinelExample(Example):
     """The servers and Sentinels, with HAProxy in front."""
 
     def start(self, wanted: int | None = None) -> None:
-        self.adopt_folders_of_0_1()
+        self.adopt_directories_of_0_1()
         super().start(wanted)
         pid_file = self.data / "haproxy.pid"
         if not running_pid(pid_file, "haproxy"):
@@ -35,7 +35,7 @@ class SentinelExample(Example):
                 print("HAProxy is not installed: no common port for clients without Sentinel support.")
                 return
             with tempfile.NamedTemporaryFile("w", suffix=".cfg") as configuration:  # HAProxy reads it only once.
-                configuration.write(self.with_real_ports((self.folder / "haproxy.cfg").read_text()))
+                configuration.write(self.with_real_ports((self.directory / "haproxy.cfg").read_text()))
                 configuration.flush()
                 command = ["haproxy", "-D", "-f", configuration.name, "-p", str(pid_file)]
                 done = subprocess.run(command, check=False, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
@@ -50,10 +50,10 @@ class SentinelExample(Example):
     def stop(self) -> None:
         if end(self.data / "haproxy.pid", "haproxy"):
             print("HAProxy stopped")
-        self.adopt_folders_of_0_1()
+        self.adopt_directories_of_0_1()
         super().stop()
 
-    def adopt_folders_of_0_1(self) -> None:
+    def adopt_directories_of_0_1(self) -> None:
         """Stop the daemons that this script started in version 0.1, and prepare their folders for `up`."""
         for port in reversed(self.ports):  # Sentinels first, or they would start a failover.
             conf = self.data / str(port) / "redis.conf"

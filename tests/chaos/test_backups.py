@@ -70,15 +70,15 @@ def test_a_single_redis_server_with_tls_and_users(tmp_path: Path) -> None:
         login = ("--user", "saver", "-a", "secret", *shared_certificates().options(), *PATIENT)
         for delay in (5, 0):  # From its disk, and without.
             server.call("CONFIG", "SET", "repl-diskless-sync-delay", delay)
-            folder = tmp_path / str(delay)
+            directory = tmp_path / str(delay)
 
-            result = hashslot_cli("backup", f"127.0.0.1:{port}", str(folder), *login)
+            result = hashslot_cli("backup", f"127.0.0.1:{port}", str(directory), *login)
 
             assert result.returncode == 0, result
-            assert read_backup(folder) == {b"k": large}
-            assert read_manifest(folder).key_count == 1
-            assert (folder / "functions.dump").read_bytes() == server.call("FUNCTION", "DUMP")
-            assert "user saver on" in (folder / "users.acl").read_text()
+            assert read_backup(directory) == {b"k": large}
+            assert read_manifest(directory).key_count == 1
+            assert (directory / "functions.dump").read_bytes() == server.call("FUNCTION", "DUMP")
+            assert "user saver on" in (directory / "users.acl").read_text()
         with server.raw() as writer:
             writer.send("SET", "k", 1)
             eventually(lambda: b"flags=b" in server.call("CLIENT", "LIST"))

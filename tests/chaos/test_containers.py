@@ -40,7 +40,7 @@ def test_the_compose_file_serves_also_after_all_addresses_were_swapped(container
     compose = yaml.safe_load((EXAMPLES / "compose.yaml").read_text())
     for name, service in compose["services"].items():
         (secret,) = service["secrets"]
-        file = containers.folder / "examples" / "containers" / compose["secrets"][secret]["file"]
+        file = containers.directory / "examples" / "containers" / compose["secrets"][secret]["file"]
         containers.add(
             name, [*ENTRYPOINT, *shlex.split(service["command"].replace(f"/run/secrets/{secret}", str(file)))]
         )
@@ -79,7 +79,7 @@ def test_the_stateful_set_spreads_over_zones_and_replaces_a_pod_without_its_volu
     spec = stateful_set["spec"]
     (pod,) = spec["template"]["spec"]["containers"]
     mount = next(each["mountPath"] for each in pod["volumeMounts"] if each["name"] == "secrets")
-    secrets = containers.folder / "examples" / "containers" / "secrets"
+    secrets = containers.directory / "examples" / "containers" / "secrets"
     for number in range(spec["replicas"]):
         words = [
             word.replace("$(ZONE)", f"zone-{number // 2}").replace(f"{mount}/", f"{secrets}/") for word in pod["args"]

@@ -23,9 +23,9 @@ def wait_for_field(node: Server, name: str, value: str) -> None:
 
 def restart_with(node: Server, tail: bytes) -> None:
     """Kill a node, append bytes to its append-only file, and start it."""
-    folder = Path(node.call("CONFIG", "GET", "dir")[1].decode(), "appendonlydir")
+    directory = Path(node.call("CONFIG", "GET", "dir")[1].decode(), "appendonlydir")
     node.kill9()
-    with max(folder.glob("*.incr.aof"), key=lambda path: path.stat().st_mtime_ns).open("ab") as file:
+    with max(directory.glob("*.incr.aof"), key=lambda path: path.stat().st_mtime_ns).open("ab") as file:
         file.write(tail)
     node.restart()
 

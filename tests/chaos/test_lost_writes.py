@@ -279,7 +279,7 @@ def test_a_master_that_was_cut_off_counts_all_that_it_has_accepted() -> None:
         cluster.partition(master)  # Now a replica takes over.
         cluster.heal()
 
-        (path,) = eventually(lambda: list(master.folder.glob(f"{PREFIX}*.txt")))
+        (path,) = eventually(lambda: list(master.directory.glob(f"{PREFIX}*.txt")))
         eventually(lambda: path.read_bytes().count(b"value") == len(names))
         assert {key.name.decode() for key in parse(path.read_bytes()).keys} == set(names)
 

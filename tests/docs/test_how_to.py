@@ -8,7 +8,7 @@ import shlex
 from cluster.admin.command_line import CommandLineError, parse
 from tests.support.pages import REPOSITORY
 
-FOLDER = REPOSITORY / "docs" / "how-to"
+DIRECTORY = REPOSITORY / "docs" / "how-to"
 
 _CALL = re.compile(r"^ *(?:\$ )?redis-cluster-cli (.*)|`redis-cluster-cli ([^`]*:\d[^`]*)`", re.M)
 """A call in a block of code, or one with an address inside a sentence."""
@@ -19,7 +19,7 @@ _FROM_ELSEWHERE = {"Address already in use", "Not all 16384 slots are covered"}
 def test_the_cli_accepts_every_call() -> None:
     calls = [
         (page.name, re.sub(r"<[^<>]*>", "x", in_block or in_sentence))
-        for page in sorted(FOLDER.glob("*.md"))
+        for page in sorted(DIRECTORY.glob("*.md"))
         for in_block, in_sentence in _CALL.findall(page.read_text().replace("\\\n", " "))
     ]
     refused = []
@@ -34,7 +34,7 @@ def test_the_cli_accepts_every_call() -> None:
 
 
 def test_the_source_has_every_error_text() -> None:
-    first_cells = re.findall(r"^\| (`[A-Zi].*?) \|", (FOLDER / "something-is-wrong.md").read_text(), re.M)
+    first_cells = re.findall(r"^\| (`[A-Zi].*?) \|", (DIRECTORY / "something-is-wrong.md").read_text(), re.M)
     texts = {text for cell in first_cells for text in re.findall(r"`([^`]+)`", cell)}
     source = "".join(path.read_text() for path in (REPOSITORY / "cluster").rglob("*.py"))
 

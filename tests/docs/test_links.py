@@ -18,14 +18,14 @@ _RELATIVE_LINK = re.compile(r"\]\((?![a-z]+:)([^)\s]+)\)")
 
 
 def pages(root: Path) -> Iterator[Path]:
-    """Yield the Markdown files, without those of hidden folders, builds and virtual environments."""
-    for folder, subfolders, files in os.walk(root):
+    """Yield the Markdown files, without those of hidden directories, builds and virtual environments."""
+    for directory, subfolders, files in os.walk(root):
         subfolders[:] = [
             name
             for name in sorted(subfolders)
-            if name[0] != "." and name not in _NOT_SOURCES and not Path(folder, name, "pyvenv.cfg").exists()
+            if name[0] != "." and name not in _NOT_SOURCES and not Path(directory, name, "pyvenv.cfg").exists()
         ]
-        yield from (Path(folder, name) for name in sorted(files) if name.endswith(".md"))
+        yield from (Path(directory, name) for name in sorted(files) if name.endswith(".md"))
 
 
 def prose(page: Path) -> str:

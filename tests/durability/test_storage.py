@@ -67,9 +67,9 @@ def test_an_outdated_file_is_not_trusted_after_any_number_of_starts(monkeypatch:
 def test_a_member_promises_nothing_after_a_change_of_dir() -> None:
     shard = ShardHarness(appendfsync="always", enable_protected_configs=True)
     replica = shard.nodes[1]
-    replica.disk.make_folder("/elsewhere")
-    for folder in ("/elsewhere", replica.settings.dir):
-        replica.command("CONFIG", "SET", "dir", folder)
+    replica.disk.make_directory("/elsewhere")
+    for directory in ("/elsewhere", replica.settings.dir):
+        replica.command("CONFIG", "SET", "dir", directory)
         shard.run(300)
         assert replica.shard.storage is LogIntegrity.LOST
 

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from cluster.files.atomic_files import Replacement, Step, _may_give, sync_folder
+from cluster.files.atomic_files import Replacement, Step, _may_give, sync_directory
 from cluster.keyspace.keyspace import Keyspace
 from cluster.persistence.snapshot import SnapshotOptions, save_file
-from tests.support.disk_faults import fail, is_folder
+from tests.support.disk_faults import fail, is_directory
 
 
 @pytest.fixture
@@ -28,12 +28,12 @@ def _replace(path: Path, *, has_secrets: bool = False) -> Replacement:
     return replacement
 
 
-def test_content_then_name_then_folder_reach_the_disk(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_content_then_name_then_directory_reach_the_disk(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     order: list[str] = []
     fsync, rename = os.fsync, os.rename
 
     def noted_fsync(descriptor: int) -> None:
-        order.append("fsync folder" if is_folder(descriptor) else f"fsync {os.fstat(descriptor).st_size}")
+        order.append("fsync folder" if is_directory(descriptor) else f"fsync {os.fstat(descriptor).st_size}")
         fsync(descriptor)
 
     def noted_rename(source: str, target: str) -> None:
@@ -48,21 +48,21 @@ def test_content_then_name_then_folder_reach_the_disk(path: Path, monkeypatch: p
 
 
 @pytest.mark.parametrize("error", [errno.EINVAL, errno.EBADF, errno.ENOTSUP, errno.ENOSYS])
-def test_a_folder_without_fsync_is_no_error(path: Path, monkeypatch: pytest.MonkeyPatch, error: int) -> None:
-    fail(monkeypatch, "fsync", error, is_folder)
+def test_a_directory_without_fsync_is_no_error(path: Path, monkeypatch: pytest.MonkeyPatch, error: int) -> None:
+    fail(monkeypatch, "fsync", error, is_directory)
     _replace(path)
     assert path.read_bytes() == b"new"
 
 
-def test_a_folder_that_cannot_be_read_is_no_error(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    fail(monkeypatch, "open", errno.EACCES, is_folder)
-    sync_folder(str(path.parent))
+def test_a_directory_that_cannot_be_read_is_no_error(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    fail(monkeypatch, "open", errno.EACCES, is_directory)
+    sync_directory(str(path.parent))
 
 
-def test_a_disk_that_fails_under_a_folder_is_an_error(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    fail(monkeypatch, "fsync", errno.EIO, is_folder)
+def test_a_disk_that_fails_under_a_directory_is_an_error(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    fail(monkeypatch, "fsync", errno.EIO, is_directory)
     with pytest.raises(OSError):
-        sync_folder(str(path.parent))
+        sync_directory(str(path.parent))
 
 
 @pytest.mark.parametrize(("call", "step"), [("open", "open"), ("fsync", "fsync"), ("rename", "rename")])

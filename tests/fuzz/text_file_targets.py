@@ -67,7 +67,7 @@ _USER_LINES: Final = UserLines(Settings())
 
 
 class _Config(Config):
-    """A configuration that touches no file and no folder, and that can return to its default values."""
+    """A configuration that touches no file and no directory, and that can return to its default values."""
 
     def __init__(self) -> None:
         super().__init__(Settings(), Log(Settings(logfile="/dev/null")))

@@ -13,8 +13,8 @@ from tests.support.servers import REPOSITORY, OurNode
 
 
 def named_build() -> str:
-    folder = Path(os.environ.get(BUILD_VARIABLE) or REPOSITORY, "cluster/node/execution")
-    return "compiled" if any(folder.glob("dispatch.*.so")) else "plain"
+    directory = Path(os.environ.get(BUILD_VARIABLE) or REPOSITORY, "cluster/node/execution")
+    return "compiled" if any(directory.glob("dispatch.*.so")) else "plain"
 
 
 @pytest.mark.parametrize("start", ["fork", pytest.param("exec", marks=pytest.mark.exec_nodes)])

@@ -19,19 +19,19 @@ TUTORIAL = "port 7000\ncluster-enabled yes\ncluster-config-file nodes.conf\nclus
 OF_EARLIER_RELEASES = 'save 60 1\nenable-debug-command local\nrepl-diskless-sync-delay 0\nunixsocket "control"\n'
 
 
-def write(folder: Path, files: dict[str, str]) -> None:
+def write(directory: Path, files: dict[str, str]) -> None:
     for name, text in files.items():
-        (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).write_text(text)
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_text(text)
 
 
-def read(folder: Path) -> dict[str, str]:
-    return {str(path.relative_to(folder)): path.read_text() for path in folder.rglob("*") if path.is_file()}
+def read(directory: Path) -> dict[str, str]:
+    return {str(path.relative_to(directory)): path.read_text() for path in directory.rglob("*") if path.is_file()}
 
 
 @pytest.mark.parametrize("set_class", [PersistentNode, PersistentCluster, PersistentSentinel])
 @pytest.mark.parametrize("names", [["dump.rdb"], ["redis.conf"], ["redis.conf", "nodes.conf"]], ids=str)
-def test_the_folders_of_the_tutorial_are_refused(
+def test_the_directories_of_the_tutorial_are_refused(
     set_class: type[PersistentNode], names: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(set_class, "_reserve_ports", lambda _self, count: list(range(7000, 7000 + count)))
@@ -66,21 +66,21 @@ def test_a_directory_is_used_again_and_keeps_other_files(tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize("first", ['dir "/data/7000"\nbind ::1\nport 0\n', "port 7000\nbind ::1\ndir /data/7000\n"])
-def test_the_folders_of_earlier_releases_are_recognised(first: str, tmp_path: Path) -> None:
+def test_the_directories_of_earlier_releases_are_recognised(first: str, tmp_path: Path) -> None:
     write(tmp_path, {"ours/redis.conf": first + OF_EARLIER_RELEASES, "other/redis.conf": first + "save 60 1\n"})
     assert directories.is_own(tmp_path / "ours")
     assert not directories.is_own(tmp_path / "other")
 
 
 @pytest.mark.parametrize(("example", "port"), [("six-node/six_node.py", 7000), ("sentinel/sentinel.py", 7100)])
-def test_the_examples_delete_only_their_own_folders(example: str, port: int, tmp_path: Path) -> None:
+def test_the_examples_delete_only_their_own_directories(example: str, port: int, tmp_path: Path) -> None:
     shutil.copy(REPOSITORY / "examples" / "starter.py", tmp_path)
-    folder = tmp_path / "example"
-    shutil.copytree((REPOSITORY / "examples" / example).parent, folder, ignore=shutil.ignore_patterns("data"))
+    directory = tmp_path / "example"
+    shutil.copytree((REPOSITORY / "examples" / example).parent, directory, ignore=shutil.ignore_patterns("data"))
     files = {f"{port}/redis.conf": TUTORIAL, "notes.txt": "mine"}
     own = f"dir /data\nbind ::1\nport {port + 1}\n{OF_EARLIER_RELEASES}pidfile node.pid\nlogfile node.log\n"
-    write(folder / "data", {**files, f"{port + 1}/redis.conf": own})
+    write(directory / "data", {**files, f"{port + 1}/redis.conf": own})
     # Without stop, the script asks no server on its fixed ports.
     program = f"from {Path(example).stem} import EXAMPLE; EXAMPLE.stop = lambda: None; EXAMPLE.clean()"
-    subprocess.run([sys.executable, "-B", "-c", program], cwd=folder, check=True, timeout=120)
-    assert read(folder / "data") == files
+    subprocess.run([sys.executable, "-B", "-c", program], cwd=directory, check=True, timeout=120)
+    assert read(directory / "data") == files

@@ -1,4 +1,4 @@
-"""The manual's examples of tests, run as they stand there, each with the pytest.ini of its folder."""
+"""The manual's examples of tests, run as they stand there, each with the pytest.ini of its directory."""
 
 from __future__ import annotations
 

@@ -17,7 +17,7 @@ def test_a_password_is_given_and_set() -> None:
         server.call("CONFIG", "SET", "requirepass", "secret")
         server.password = "secret"
         server.hang_up()
-        place = (server.name, server.host, server.port, server.folder)
+        place = (server.name, server.host, server.port, server.directory)
         for one in (server, hashslot.Server(*place, password="secret"), hashslot.Server(*place, "secret")):
             assert (one.call("PING"), one.url) == (b"PONG", f"redis://:secret@{server.address}")
             one.hang_up()

@@ -28,14 +28,14 @@ UNUSED = "def test_of_the_application():\n    pass\n"
 USED = "def test_with_a_server(hashslot_node):\n    assert hashslot_node.call('PING') == b'PONG'\n"
 
 
-def backend_in(folder: Path) -> dict:
-    return runpy.run_path(str(folder / "kit_backend.py"))
+def backend_in(directory: Path) -> dict:
+    return runpy.run_path(str(directory / "kit_backend.py"))
 
 
 @pytest.fixture(scope="module")
 def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    folder = tmp_path_factory.mktemp("wheel")
-    return folder / backend_in(REPOSITORY / "kit")["build_wheel"](str(folder))
+    directory = tmp_path_factory.mktemp("wheel")
+    return directory / backend_in(REPOSITORY / "kit")["build_wheel"](str(directory))
 
 
 @pytest.fixture(scope="module")
@@ -54,8 +54,8 @@ def python(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> str:
 def add_program(path: Path, script: str = "") -> Path:
     """Write a shell script. Without one, write the program that an installer makes for the checkout's server."""
     path.parent.mkdir(parents=True, exist_ok=True)
-    folders = [str(REPOSITORY), str(REPOSITORY / "tools")]
-    server = f"import sys; sys.path[1:1] = {folders}; from redis_cluster_node import main; main()"
+    directories = [str(REPOSITORY), str(REPOSITORY / "tools")]
+    server = f"import sys; sys.path[1:1] = {directories}; from redis_cluster_node import main; main()"
     path.write_text(f"#!/bin/sh\n{script}\n" if script else f"#!{sys.executable}\n{server}\n")
     path.chmod(0o755)
     return path
@@ -68,10 +68,10 @@ def run_in(home: Path, *command: str, **variables: str) -> subprocess.CompletedP
 
 
 def search(home: Path, python: str, name: str = "hashslot", **variables: str) -> str:
-    """Return the path of the program that the kit finds, or its complaint. The machine's own folder is left out."""
+    """Return the path of the program that the kit finds, or its complaint. The machine's own directory is left out."""
     program = (
         "import sys; from hashslot import programs, StartError\n"
-        "programs._TOOL_FOLDERS = [folder for folder in programs._TOOL_FOLDERS if not folder.startswith('/')]\n"
+        "programs._TOOL_DIRECTORIES = [path for path in programs._TOOL_DIRECTORIES if not path.startswith('/')]\n"
         "try: print(programs.find(sys.argv[1]).path)\n"
         "except StartError as failure: print(failure)"
     )
@@ -110,7 +110,9 @@ def test_the_kit_imports_no_library_but_those_of_the_application() -> None:
 def test_uv_builds_anew_after_a_change_of_any_module(project: str, packed: list[str]) -> None:
     keys = tomllib.loads((REPOSITORY / project / "pyproject.toml").read_text())["tool"]["uv"]["cache-keys"]
     watched = {path.resolve() for key in keys for path in (REPOSITORY / project).glob(key["file"])}
-    assert {path.resolve() for folder in packed for path in (REPOSITORY / folder).rglob("*.py")} - watched == set()
+    assert {
+        path.resolve() for directory in packed for path in (REPOSITORY / directory).rglob("*.py")
+    } - watched == set()
 
 
 def test_the_sdist_gives_the_same_wheel(wheel: Path, tmp_path: Path) -> None:
@@ -139,14 +141,14 @@ def test_removing_one_distribution_leaves_the_other_whole(removed: str, tmp_path
 
 
 @pytest.mark.parametrize(
-    ("folder", "variable"),
+    ("directory", "variable"),
     [("bin", None), (".local/bin", None), ("uv", "UV_TOOL_BIN_DIR"), ("pipx", "PIPX_BIN_DIR")],
 )
 @pytest.mark.slow
-def test_the_server_is_found_in_the_folders_of_tools(
-    folder: str, variable: str | None, python: str, tmp_path: Path
+def test_the_server_is_found_in_the_directories_of_tools(
+    directory: str, variable: str | None, python: str, tmp_path: Path
 ) -> None:
-    program = add_program(tmp_path / folder / "redis-cluster-node")
+    program = add_program(tmp_path / directory / "redis-cluster-node")
     assert search(tmp_path, python, **{variable: str(program.parent)} if variable else {}) == str(program)
 
 

@@ -61,10 +61,10 @@ def left_over(project: Path) -> list[str]:
     """Return the remaining directories and processes of the project's servers."""
     left = []
     for notes in (project / "notes").iterdir():
-        folder, *pids = notes.read_text().split("\n")
+        directory, *pids = notes.read_text().split("\n")
         left += [pid for pid in pids if lives(int(pid))]
-        if Path(folder).exists():
-            left.append(folder)
+        if Path(directory).exists():
+            left.append(directory)
     return left
 
 

@@ -128,10 +128,10 @@ def test_the_usual_servers_are_back(hashslot_session_node):
 """
 
 
-def run_pytest(folder: Path, *options: str) -> str:
+def run_pytest(directory: Path, *options: str) -> str:
     done = subprocess.run(
         [sys.executable, "-m", "pytest", "-q", "-ra", "-p", "no:cacheprovider", "--strict-markers", *options],
-        cwd=folder,
+        cwd=directory,
         env={name: value for name, value in os.environ.items() if not name.startswith("PYTEST")},
         capture_output=True,
         text=True,

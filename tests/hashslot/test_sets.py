@@ -17,7 +17,7 @@ from tests.support.waiting import eventually
 @pytest.mark.slow
 def test_a_set_starts_serves_and_leaves_nothing(set_class: type[hashslot.ServerSet]) -> None:
     with set_class() as servers:
-        pids, folder = [node.pid for node in servers.nodes], servers.folder
+        pids, directory = [node.pid for node in servers.nodes], servers.directory
         with servers.client() as client:
             client.set("order:17", "paid")
             servers.reset()
@@ -26,8 +26,8 @@ def test_a_set_starts_serves_and_leaves_nothing(set_class: type[hashslot.ServerS
         # The node serves clients while it ends its start.
         assert eventually(lambda: "Ready to accept connections" in servers.nodes[0].log)
 
-    assert folder is not None
-    assert not folder.exists()
+    assert directory is not None
+    assert not directory.exists()
     for pid in pids:
         with pytest.raises(ProcessLookupError):
             os.kill(pid, 0)
@@ -93,12 +93,12 @@ def test_a_server_that_disconnected_all_clients_can_be_asked() -> None:
 @pytest.mark.slow
 def test_servers_end_with_the_process_that_forked_them() -> None:
     with hashslot.Node() as server:
-        pid, folder = server.nodes[0].pid, server.folder
+        pid, directory = server.nodes[0].pid, server.directory
         fork_server = int(Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[1])
         os.kill(fork_server, signal.SIGKILL)
         eventually(lambda: not lives(pid))
-    assert folder is not None
-    assert not folder.exists()
+    assert directory is not None
+    assert not directory.exists()
     with hashslot.Node() as server:
         assert server.call("PING") == b"PONG"
 

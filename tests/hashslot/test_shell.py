@@ -68,7 +68,7 @@ def test_a_cluster_goes_on_after_the_command_and_takes_faults(shell: Shell) -> N
     started = shell.run("up")
     assert [node["role"] for node in started["nodes"]] == ["master"] * 3 + ["replica"] * 3
     assert started["environment"]["REDIS_URL"] == f"redis://127.0.0.1:{shell.port}"
-    folder = Path(started["nodes"][0]["directory"]).parent
+    directory = Path(started["nodes"][0]["directory"]).parent
     assert all((Path(node["directory"]) / "redis.conf").stat().st_mode & 0o077 == 0 for node in started["nodes"])
 
     killed = shell.run("kill", "master-2")
@@ -88,7 +88,7 @@ def test_a_cluster_goes_on_after_the_command_and_takes_faults(shell: Shell) -> N
     os.kill(killed["nodes"][0]["pid"], signal.SIGKILL)
     assert states(shell.run("status"))[0] == "stopped"
     assert shell.down().count("stopped") == 5
-    assert not folder.exists()
+    assert not directory.exists()
     assert f"No servers were started on port {shell.port}." in shell.fails("status")
 
 
@@ -272,14 +272,14 @@ def test_ctrl_c_during_up_leaves_nothing(tmp_path: Path) -> None:
     server.write_text(f'#!/bin/sh\n[ "$1" != --version ] || exit 0\n{hang}\n')
     server.chmod(0o700)
     words = ["up", "--single", "--port", "0", "--server", str(server), "--directory", "data"]
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as directory:
         # A test run in the background has inherited that SIGINT is ignored.
-        command = ["env", "--default-signal=INT", f"TMPDIR={folder}", *CLI, *words]
-        with subprocess.Popen(command, cwd=folder, stderr=subprocess.PIPE, text=True) as up:
+        command = ["env", "--default-signal=INT", f"TMPDIR={directory}", *CLI, *words]
+        with subprocess.Popen(command, cwd=directory, stderr=subprocess.PIPE, text=True) as up:
             eventually(note.exists, 120)
             up.send_signal(signal.SIGINT)
             assert up.communicate(timeout=120)[1].strip() == "*** Interrupted."
 
         assert not lives(int(note.read_text()))
-        assert os.listdir(f"{folder}/data") == []
-        assert set(os.listdir(folder)) == {"data", f"hashslot-{os.getuid()}", f"hashslot-test-ports-{os.getuid()}"}
+        assert os.listdir(f"{directory}/data") == []
+        assert set(os.listdir(directory)) == {"data", f"hashslot-{os.getuid()}", f"hashslot-test-ports-{os.getuid()}"}

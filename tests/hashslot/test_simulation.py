@@ -30,7 +30,7 @@ on_a_node = hashslot.simulate(seeds=1, servers="node", faults=[])
 
 
 @pytest.fixture(autouse=True)
-def _pages_in_a_temporary_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def _pages_in_a_temporary_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("hashslot.simulated_runs.PAGES", str(tmp_path / "pages"))
 
 

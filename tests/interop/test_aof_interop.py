@@ -96,7 +96,7 @@ def check_aof(node: Server) -> str:
 
 @pytest.mark.parametrize("preamble", ["yes", "no"])
 @pytest.mark.parametrize(("writer", "reader"), DIRECTIONS)
-def test_a_folder_is_read_by_the_other(writer: Kind, reader: Kind, preamble: str) -> None:
+def test_a_directory_is_read_by_the_other(writer: Kind, reader: Kind, preamble: str) -> None:
     directives = {"aof_use_rdb_preamble": preamble, "aof_timestamp_enabled": "yes"}
     with server(writer, **directives) as first, first.client() as client:
         fill(client, 1)
@@ -243,15 +243,15 @@ def test_a_half_written_transaction_goes_as_a_whole() -> None:
 
 def test_the_last_word_of_a_refusal_names_the_offset() -> None:
     node = server("ours", aof_load_truncated="no")
-    folder = node.directory / "appendonlydir"
-    folder.mkdir()
+    directory = node.directory / "appendonlydir"
+    directory.mkdir()
     good = b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n1\r\n"
-    (folder / "appendonly.aof.manifest").write_text("file appendonly.aof.1.incr.aof seq 1 type i\n")
-    (folder / "appendonly.aof.1.incr.aof").write_bytes(good * 3 + b"!!!")
+    (directory / "appendonly.aof.manifest").write_text("file appendonly.aof.1.incr.aof seq 1 type i\n")
+    (directory / "appendonly.aof.1.incr.aof").write_bytes(good * 3 + b"!!!")
     node.start(wait=False)
     assert node.wait_exit() == 1
     assert f"Expected '*', got '!!' (offset {3 * len(good)})" in node.log_text()
-    (folder / "appendonly.aof.1.incr.aof").write_bytes(good * 4 + good[:-4])
+    (directory / "appendonly.aof.1.incr.aof").write_bytes(good * 4 + good[:-4])
     node.start(wait=False)
     assert node.wait_exit() == 1
     assert f"ends at offset {4 * len(good)}" in node.log_text()

@@ -15,11 +15,11 @@ from tests.support.differential.scenario import Stage, stories
 
 pytestmark = pytest.mark.real_redis
 
-_FOLDER = Path(scenario.__file__).parent
+_DIRECTORY = Path(scenario.__file__).parent
 
 
 def _stories(name: str) -> list[pytest.param]:  # type: ignore[valid-type]
-    text = (_FOLDER / name).read_text()
+    text = (_DIRECTORY / name).read_text()
     return [pytest.param(story, id=title) for title, story in stories(text).items()]
 
 

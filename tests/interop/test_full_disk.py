@@ -36,24 +36,24 @@ MISCONF = "^MISCONF "
 class Disk:
     """The disk with a server's files."""
 
-    def __init__(self, folder: Path | None) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path | None) -> None:
+        self._directory = directory
 
     @property
     def directives(self) -> dict[str, str]:
         """The directives that make the server use this disk."""
-        return {} if self._folder is None else {"dir": str(self._folder)}
+        return {} if self._directory is None else {"dir": str(self._directory)}
 
     def files(self, server: Server) -> Path:
-        """Return the folder with the data."""
-        return server.directory if self._folder is None else self._folder
+        """Return the directory with the data."""
+        return server.directory if self._directory is None else self._directory
 
     def fill(self, server: Server, limit_bytes: int = LIMIT_BYTES) -> None:
         """Make the disk full. For ``limit``, no file may become larger than ``limit_bytes``."""
-        if self._folder is None:
+        if self._directory is None:
             resource.prlimit(server.pid, resource.RLIMIT_FSIZE, (limit_bytes, resource.RLIM_INFINITY))
             return
-        with open(self._folder / "ballast", "ab", buffering=0) as ballast:
+        with open(self._directory / "ballast", "ab", buffering=0) as ballast:
             try:
                 while True:
                     ballast.write(bytes(4096))
@@ -62,8 +62,8 @@ class Disk:
 
     def free(self, server: Server) -> None:
         """Make room on the disk again."""
-        if self._folder is not None:
-            (self._folder / "ballast").unlink()
+        if self._directory is not None:
+            (self._directory / "ballast").unlink()
         elif server.running:
             resource.prlimit(server.pid, resource.RLIMIT_FSIZE, (resource.RLIM_INFINITY, resource.RLIM_INFINITY))
 
@@ -81,15 +81,15 @@ def new_disk(tmp_path: Path) -> Iterator[Callable[[str], Disk]]:
         def make(name: str) -> Disk:
             if name == "limit":
                 return Disk(None)
-            folder = tmp_path / "disk"
-            folder.mkdir()
+            directory = tmp_path / "disk"
+            directory.mkdir()
             mounted = subprocess.run(
-                ["mount", "-t", "tmpfs", "-o", "size=1m", "tmpfs", str(folder)], capture_output=True, check=False
+                ["mount", "-t", "tmpfs", "-o", "size=1m", "tmpfs", str(directory)], capture_output=True, check=False
             )
             if mounted.returncode:
                 pytest.skip(f"a file system cannot be mounted here: {mounted.stderr.decode().strip()}")
-            stack.callback(subprocess.run, ["umount", "-l", str(folder)], check=True)
-            return Disk(folder)
+            stack.callback(subprocess.run, ["umount", "-l", str(directory)], check=True)
+            return Disk(directory)
 
         yield make
 

@@ -98,9 +98,9 @@ def test_from_three_shards(three: ClusterFixture, singles: dict[Kind, Server], t
     with ClusterFixture(masters=5) as five:
         tool("restore", five.calm().nodes[0].address, ours)
         assert data(five.nodes) == expected
-    for kind, folder in (("ours", theirs), ("real", ours), ("valkey-9.1", ours)):
+    for kind, directory in (("ours", theirs), ("real", ours), ("valkey-9.1", ours)):
         singles[kind].call("FUNCTION", "FLUSH")
-        tool("restore", singles[kind].address, folder, "--replace")
+        tool("restore", singles[kind].address, directory, "--replace")
         assert data([singles[kind]]) == expected, kind
 
 

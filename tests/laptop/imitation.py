@@ -35,22 +35,22 @@ LINUX_ONLY = {
 }
 """The names that Python 3.11 lacks on macOS, by module."""
 LINUX_FUNCTIONS = ("malloc_trim", "prctl")
-LINUX_FOLDERS = ("/proc/", "/sys/")
+LINUX_DIRECTORIES = ("/proc/", "/sys/")
 _OWN_MODULES = ("__main__", "cluster", "hashslot", "redis_cluster_cli", "redis_cluster_node", "tests")
 _UNIX_PATH_BYTES = 104
 _F_FULLFSYNC = 51
 _PROCESSES = "processes"
 
 
-def make_python(folder: Path, search_path: list[str]) -> Path:
+def make_python(directory: Path, search_path: list[str]) -> Path:
     """Create the virtual environment, with modules from ``search_path``. Return its interpreter."""
     import venv
 
-    venv.create(folder, symlinks=True)
-    (packages,) = folder.glob("lib/*/site-packages")
+    venv.create(directory, symlinks=True)
+    (packages,) = directory.glob("lib/*/site-packages")
     (packages / "imitation.py").symlink_to(__file__)
     (packages / "imitation.pth").write_text("\n".join([*search_path, "import imitation; imitation.begin()"]))
-    return folder / "bin" / "python"
+    return directory / "bin" / "python"
 
 
 def processes_of(python: Path) -> set[int]:
@@ -107,7 +107,7 @@ def _refuse(event: str, arguments: tuple[Any, ...]) -> None:
 
 
 def _refuse_path(path: str | bytes | os.PathLike[str]) -> None:
-    if f"{os.fsdecode(path)}/".startswith((*LINUX_FOLDERS, "\0")):
+    if f"{os.fsdecode(path)}/".startswith((*LINUX_DIRECTORIES, "\0")):
         raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), path)
 
 

@@ -67,8 +67,8 @@ def test_a_node_saves_and_stops_and_its_files_are_loaded(tmp_path: Path) -> None
     files = tmp_path / "appendonlydir"
     with hashslot.Node(directives={"appendonly": "yes"}) as servers:
         stopped = servers.kill()
-        (stopped.folder / files.name).rename(tmp_path / "empty")
-        files.rename(stopped.folder / files.name)
+        (stopped.directory / files.name).rename(tmp_path / "empty")
+        files.rename(stopped.directory / files.name)
         servers.restart(stopped)
         assert servers.client().mget("order:17", "order:18") == [b"paid", b"open"]
 

@@ -96,8 +96,8 @@ def including(path: Path, text: str) -> None:
 
 @row("nesting of `include`")
 def _nesting_of_include() -> None:
-    with TemporaryDirectory() as folder, pytest.raises(ConfigError, match=error_in("nesting of `include`")):
-        path = Path(folder, "a.conf")
+    with TemporaryDirectory() as directory, pytest.raises(ConfigError, match=error_in("nesting of `include`")):
+        path = Path(directory, "a.conf")
         capped(lambda: including(path, f"include {path}\n"))
 
 
@@ -105,11 +105,11 @@ def _nesting_of_include() -> None:
 def _include_lines() -> None:
     """Each file includes the next one twice, so the last one would be read 2**30 times."""
     name = "`include` lines that are followed"
-    with TemporaryDirectory() as folder, pytest.raises(ConfigError, match=error_in(name)):
+    with TemporaryDirectory() as directory, pytest.raises(ConfigError, match=error_in(name)):
         for number in range(30):
-            Path(folder, f"{number}.conf").write_text(f"include {folder}/{number + 1}.conf\n" * 2)
-        Path(folder, "30.conf").touch()
-        loaded(f"include {folder}/0.conf")
+            Path(directory, f"{number}.conf").write_text(f"include {directory}/{number + 1}.conf\n" * 2)
+        Path(directory, "30.conf").touch()
+        loaded(f"include {directory}/0.conf")
 
 
 @raises("`databases`", ConfigError)

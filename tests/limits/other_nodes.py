@@ -85,9 +85,9 @@ def _members() -> None:
 
 @raises("`cluster-token-file`", ConfigError)
 def _token_file() -> None:
-    with TemporaryDirectory() as folder:
-        Path(folder, "token").write_bytes(b"a" * 4097)
-        loaded(f"cluster-token-file {folder}/token")
+    with TemporaryDirectory() as directory:
+        Path(directory, "token").write_bytes(b"a" * 4097)
+        loaded(f"cluster-token-file {directory}/token")
 
 
 @row("extension of a packet")
@@ -183,9 +183,9 @@ def _events() -> None:
 @row("`nodes.conf.events`")
 def _file_of_events() -> None:
     line = events.encode(events.Event(events.Kind.STARTED, 1, events.Party("a")))
-    with TemporaryDirectory() as folder:
-        event_file.write_events(f"{folder}/file", [line, bytes(4 * MIB), line])
-        assert len(event_file.read_events(f"{folder}/file")) == 1
+    with TemporaryDirectory() as directory:
+        event_file.write_events(f"{directory}/file", [line, bytes(4 * MIB), line])
+        assert len(event_file.read_events(f"{directory}/file")) == 1
 
 
 @row("[shared](shared-users.md) users, or libraries")

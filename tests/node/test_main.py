@@ -18,7 +18,7 @@ def test_a_wrapper_that_sets_pythonhome_causes_one_new_start(tmp_path: Path) -> 
         f'exec {os.path.realpath(sys.executable)} "$@"\n'
     )
     wrapper.chmod(0o755)
-    packages = [str(REPOSITORY), *(folder for folder in sys.path if folder.endswith("site-packages"))]
+    packages = [str(REPOSITORY), *(directory for directory in sys.path if directory.endswith("site-packages"))]
     program = f"import sys; sys.executable = {str(wrapper)!r}; from cluster.node.__main__ import main; main()"
     done = subprocess.run(
         [wrapper, "-c", program, "--version"],

@@ -1,4 +1,4 @@
-"""An append only file in a temporary folder, with a host that records its calls."""
+"""An append only file in a temporary directory, with a host that records its calls."""
 
 from __future__ import annotations
 
@@ -82,9 +82,9 @@ class Host:
 
 @attrs.define(eq=False)
 class Harness:
-    """An append only file in a temporary folder, with a clock that the test sets."""
+    """An append only file in a temporary directory, with a clock that the test sets."""
 
-    folder: Path
+    directory: Path
     settings: Settings
     host: Host
     keyspace: Keyspace
@@ -95,10 +95,10 @@ class Harness:
         self.aof.feed([(database, [word.encode() for word in words]) for words in commands])
 
     def text(self, number: int = 1) -> bytes:
-        return (self.folder / "appendonlydir" / f"appendonly.aof.{number}.incr.aof").read_bytes()
+        return (self.directory / "appendonlydir" / f"appendonly.aof.{number}.incr.aof").read_bytes()
 
     def manifest(self) -> list[str]:
-        path = self.folder / "appendonlydir" / "appendonly.aof.manifest"
+        path = self.directory / "appendonlydir" / "appendonly.aof.manifest"
         return [f"{line.split()[1]} {line.split()[5]}" for line in path.read_text().splitlines()]
 
     def kill_rewrite_from_outside(self) -> ChildExit:
@@ -123,9 +123,9 @@ class Harness:
         return ended
 
 
-def make(folder: Path, **settings: object) -> Harness:
+def make(directory: Path, **settings: object) -> Harness:
     values = Settings()
-    values.dir = str(folder)
+    values.dir = str(directory)
     for name, value in settings.items():
         setattr(values, name, value)
     host = Host()
@@ -134,11 +134,11 @@ def make(folder: Path, **settings: object) -> Harness:
         keyspace, values, host.log, lambda _pid, _level, text: host.log("", text), lambda: 0, lambda: None
     )
     aof = AppendOnlyFile(keyspace, values, saver, host)
-    return Harness(folder, values, host, keyspace, saver, aof)
+    return Harness(directory, values, host, keyspace, saver, aof)
 
 
-def opened(folder: Path, **settings: object) -> Harness:
-    bench = make(folder, appendonly=True, **settings)
-    bench.aof.folder.load()
+def opened(directory: Path, **settings: object) -> Harness:
+    bench = make(directory, appendonly=True, **settings)
+    bench.aof.directory.load()
     bench.aof.open_at_start()
     return bench

@@ -54,8 +54,8 @@ def _replacements() -> list[tuple[ModuleType, str, object]]:
     functions = [(home, name, getattr(kernel, name)) for home, names in CHOSEN.items() for name in names]
     functions.append((snapshots, "rdb_runs", snapshots.runs_of(kernel.encode_entries)))
     functions.append((snapshots, "command_runs", snapshots.runs_of(kernel.encode_commands)))
-    folders = ("cluster.native.", "cluster.persistence.", "cluster.keyspace.packed", "tests.persistence.")
-    modules = [module for name, module in sys.modules.items() if name.startswith(folders)]
+    directories = ("cluster.native.", "cluster.persistence.", "cluster.keyspace.packed", "tests.persistence.")
+    modules = [module for name, module in sys.modules.items() if name.startswith(directories)]
     return [
         (module, name, function)
         for home, name, function in functions

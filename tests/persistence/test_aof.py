@@ -140,7 +140,7 @@ def test_no_sync_while_a_child_writes_if_told_so(tmp_path: Path, monkeypatch: py
     assert len(syncs) == 1
 
 
-def test_a_folder_that_is_none_is_no_start(tmp_path: Path) -> None:
+def test_a_directory_that_is_none_is_no_start(tmp_path: Path) -> None:
     (tmp_path / "appendonlydir").write_text("")
     bench = make(tmp_path, appendonly=True)
     with pytest.raises(ConfigError, match="Can't open or create append-only dir appendonlydir: File exists"):

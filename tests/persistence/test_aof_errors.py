@@ -237,7 +237,7 @@ def test_no_rewrite_begins_while_no_file_takes_the_waiting_writes(
     assert (bench.aof.rewrites.failures, bench.aof.rewrites.count) == (FAILURES_BEFORE_LIMIT, 0)
     left[0] = 1 << 20
     bench.aof.retry_write()
-    later_files = [bench.text(file.number) for file in bench.aof.folder.manifest.incrs[1:]]
+    later_files = [bench.text(file.number) for file in bench.aof.directory.manifest.incrs[1:]]
     assert later_files == [b"", b"", SELECT_0 + encode("INCR", "b")]
 
 
@@ -280,23 +280,23 @@ def test_only_a_repair_begins_a_file_behind_a_failed_sync(
     bench.aof.rewrites.kill()
 
 
-def given_folders_that_fail_to_sync(monkeypatch: pytest.MonkeyPatch) -> None:
+def given_directories_that_fail_to_sync(monkeypatch: pytest.MonkeyPatch) -> None:
     fsync = os.fsync
 
-    def refuse_folders(fd: int) -> None:
+    def refuse_directories(fd: int) -> None:
         if stat.S_ISDIR(os.fstat(fd).st_mode):
             raise OSError(errno.EIO, os.strerror(errno.EIO))
         fsync(fd)
 
-    monkeypatch.setattr(os, "fsync", refuse_folders)
+    monkeypatch.setattr(os, "fsync", refuse_directories)
 
 
 def test_a_manifest_whose_name_is_not_synced_promises_nothing(tmp_path: Path) -> None:
     """After a power cut, the former manifest would not name the file with the later writes."""
     bench = opened(tmp_path, appendfsync="always")
     with pytest.MonkeyPatch.context() as patch:
-        given_folders_that_fail_to_sync(patch)
-        bench.aof.folder.save(bench.aof.folder.manifest.with_incr("appendonly.aof"))
+        given_directories_that_fail_to_sync(patch)
+        bench.aof.directory.save(bench.aof.directory.manifest.with_incr("appendonly.aof"))
 
     assert bench.aof.write_error == errno.EIO
     assert not bench.aof.has_synced(bench.aof.position)
@@ -309,6 +309,6 @@ def test_a_manifest_whose_name_is_not_synced_promises_nothing(tmp_path: Path) ->
 def test_a_start_syncs_the_manifest_that_it_has_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The former process may have ended between the rename and the sync."""
     opened(tmp_path)
-    given_folders_that_fail_to_sync(monkeypatch)
+    given_directories_that_fail_to_sync(monkeypatch)
 
     assert opened(tmp_path).aof.write_error == errno.EIO

@@ -147,7 +147,7 @@ def test_save_counts_and_logs_as_redis_does(tmp_path: Path, still_time: FakeCloc
 
 
 @pytest.mark.parametrize("background", [False, True])
-def test_a_folder_that_is_not_there_fails_and_says_so(tmp_path: Path, background: bool) -> None:
+def test_a_directory_that_is_not_there_fails_and_says_so(tmp_path: Path, background: bool) -> None:
     keyspace = given_keyspace()
     saver, lines = given_saver(tmp_path / "missing", keyspace)
 

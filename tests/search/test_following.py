@@ -239,8 +239,8 @@ def test_each_query_finds_what_a_scan_finds(first: list[Step], rounds: list[list
     time = FakeClock()
     with (
         patch.multiple(clock.SOURCE, monotonic_ns=time.monotonic_ns, unix_ns=time.time_ns),
-        TemporaryDirectory() as folder,
-        ServerHarness(dir=folder, logfile=f"{folder}/log", enable_debug_command="yes") as bench,
+        TemporaryDirectory() as directory,
+        ServerHarness(dir=directory, logfile=f"{directory}/log", enable_debug_command="yes") as bench,
     ):
         story = Story(bench, time)
         for number, steps in enumerate((first, *rounds)):
@@ -250,4 +250,4 @@ def test_each_query_finds_what_a_scan_finds(first: list[Step], rounds: list[list
                 for each in steps:
                     story.perform(*each)
             story.check()
-        assert bench.server.statistics.internal_errors == 0, Path(folder, "log").read_text()
+        assert bench.server.statistics.internal_errors == 0, Path(directory, "log").read_text()

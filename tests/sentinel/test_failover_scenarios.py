@@ -548,7 +548,7 @@ def test_a_failover_waits_some_seconds_for_sentinels_that_may_have_forgotten_the
 def test_time_that_the_disk_needs_is_no_stall() -> None:
     """Redis enters TILT after an fsync of more than two seconds, and replaces no master for half a minute."""
     world = ready()
-    world.sentinels[0].disk.sync_ms = 1250  # A save syncs the file and its folder.
+    world.sentinels[0].disk.sync_ms = 1250  # A save syncs the file and its directory.
     world.nodes[0].kill()
 
     world.run_until(lambda: has_new_master(world), 25_000)

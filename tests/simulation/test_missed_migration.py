@@ -72,7 +72,7 @@ class Story:
 @both_moves
 @both_files
 @pytest.mark.parametrize("first", ["replica", "target"])
-def test_a_master_with_a_folder_from_before_the_move_keeps_its_other_keys(files: str, how: str, first: str) -> None:
+def test_a_master_with_a_directory_from_before_the_move_keeps_its_other_keys(files: str, how: str, first: str) -> None:
     story = Story(files, how)
     master, replica = story.master, story.replica
     perform(story.world, "copy-folder node0")

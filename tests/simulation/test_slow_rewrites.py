@@ -105,7 +105,7 @@ def test_appendonly_no_ends_the_rewrite(node: Node) -> None:
 
 def test_the_old_file_is_on_disk_when_the_next_one_begins(node: Node) -> None:
     node.child_ms = 1000
-    path = node.server.aof.folder.path("appendonly.aof.1.incr.aof")
+    path = node.server.aof.directory.path("appendonly.aof.1.incr.aof")
     node.command("BGREWRITEAOF")
 
     count_until(node, (1, 0, 1))

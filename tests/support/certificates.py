@@ -29,17 +29,17 @@ from tests.support.servers import Kind, Server, make_server
 
 @attrs.frozen
 class Certificates:
-    """An authority in a folder, and a certificate with its private key."""
+    """An authority in a directory, and a certificate with its private key."""
 
-    folder: Path
+    directory: Path
     ca: Path
     certificate: Path
     key: Path
 
     def sign(self, name: str) -> Certificates:
         """Return another certificate of the same authority."""
-        sign(self.folder, name, name)
-        return attrs.evolve(self, certificate=self.folder / f"{name}.crt", key=self.folder / f"{name}.key")
+        sign(self.directory, name, name)
+        return attrs.evolve(self, certificate=self.directory / f"{name}.crt", key=self.directory / f"{name}.key")
 
     def directives(self) -> dict[str, str]:
         """Return the directives of a server, as keyword arguments."""
@@ -74,11 +74,11 @@ def shared_certificates() -> Certificates:
     """Return the certificates that all tests of this process share. Their authority keeps its key, to sign others."""
     if shutil.which("openssl") is None:
         pytest.skip("the openssl command is not installed")
-    folder = Path(tempfile.mkdtemp(prefix="hashslot-certificates-"))
-    make_authority(folder, "localhost")
-    ca = folder / "ca.crt"
-    certificates = Certificates(folder, ca, ca, ca).sign("redis")
-    weakref.finalize(certificates, shutil.rmtree, folder, ignore_errors=True)
+    directory = Path(tempfile.mkdtemp(prefix="hashslot-certificates-"))
+    make_authority(directory, "localhost")
+    ca = directory / "ca.crt"
+    certificates = Certificates(directory, ca, ca, ca).sign("redis")
+    weakref.finalize(certificates, shutil.rmtree, directory, ignore_errors=True)
     return certificates
 
 

@@ -24,7 +24,7 @@ from tests.support.wire import RawConnection, ReplyError
 
 PORT: Final = 6379
 VOLUME: Final = "/data"
-"""This word of a command line stands for the node's own folder."""
+"""This word of a command line stands for the node's own directory."""
 _WITH_NAMES: Final = 'mount --bind hosts /etc/hosts && mount --bind nsswitch.conf /etc/nsswitch.conf && exec "$@"'
 _HOSTS_BYTES: Final = 4096
 _KEYS_OF_ALL_SHARDS: Final = ("a", "b", "c")
@@ -35,16 +35,16 @@ def with_names(command: Sequence[str]) -> list[str]:
     return ["unshare", "--mount", "sh", "-c", _WITH_NAMES, "-", *command]
 
 
-def write_names(folder: Path, lines: Sequence[str]) -> None:
-    """Write the hosts file of a folder in place and in one piece, because it is mounted."""
-    with (folder / "hosts").open("r+b", buffering=0) as file:
+def write_names(directory: Path, lines: Sequence[str]) -> None:
+    """Write the hosts file of a directory in place and in one piece, because it is mounted."""
+    with (directory / "hosts").open("r+b", buffering=0) as file:
         os.write(file.fileno(), "\n".join(["127.0.0.1 localhost", *lines]).ljust(_HOSTS_BYTES, "\n").encode())
 
 
-def prepare_names(folder: Path) -> None:
+def prepare_names(directory: Path) -> None:
     """Make the files for `with_names`."""
-    (folder / "nsswitch.conf").write_text("hosts: files\n")
-    (folder / "hosts").touch()
+    (directory / "nsswitch.conf").write_text("hosts: files\n")
+    (directory / "hosts").touch()
 
 
 @attrs.define(eq=False)
@@ -69,11 +69,11 @@ class Container:
 class Containers:
     """The nodes of one network, and a client machine. Leaving the block kills the nodes."""
 
-    def __init__(self, network: Network, folder: Path, password: str) -> None:
-        self.network, self.folder, self.password = network, folder, password
+    def __init__(self, network: Network, directory: Path, password: str) -> None:
+        self.network, self.directory, self.password = network, directory, password
         self.client = network.add_machine()
         self.nodes: list[Container] = []
-        prepare_names(folder)
+        prepare_names(directory)
 
     def __enter__(self) -> Self:
         return self
@@ -83,7 +83,7 @@ class Containers:
 
     def add(self, name: str, command: Sequence[str]) -> Container:
         """Make a node without starting it. The first word of ``command`` is a program of this installation."""
-        volume = self.folder / f"volume-{len(self.nodes)}"
+        volume = self.directory / f"volume-{len(self.nodes)}"
         volume.mkdir()
         words = [str(volume) if word == VOLUME else word for word in command[1:]]
         program = str(Path(sys.executable).with_name(command[0]))
@@ -94,7 +94,7 @@ class Containers:
         for node in nodes:
             self._write_names(starting=node)
             command = node.machine.command(with_names(node.command))
-            node.process = processes.spawn(command, cwd=self.folder, log=node.log)
+            node.process = processes.spawn(command, cwd=self.directory, log=node.log)
 
     def stop(self, *nodes: Container, by: int = signal.SIGTERM) -> list[int]:
         """Send a signal to all of these nodes at once, and return their exit statuses."""
@@ -110,7 +110,7 @@ class Containers:
 
     def _write_names(self, starting: Container | None = None) -> None:
         lines = [f"{node.machine.ip} {node.name}" for node in self.nodes if node.process or node is starting]
-        write_names(self.folder, lines)
+        write_names(self.directory, lines)
 
     # As clients see them ----------------------------------------------------------------------------------------------
 

@@ -23,6 +23,6 @@ def fail(
     monkeypatch.setattr(os, call, failing)
 
 
-def is_folder(file: int | str) -> bool:
-    """Return whether a descriptor or path belongs to a folder."""
+def is_directory(file: int | str) -> bool:
+    """Return whether a descriptor or path belongs to a directory."""
     return stat.S_ISDIR(os.stat(file).st_mode)

@@ -36,9 +36,9 @@ def library() -> Path:
         if in_ci():
             pytest.fail(f"under CI=true this may not be skipped: {reason}")
         pytest.skip(reason)
-    folder = tempfile.TemporaryDirectory(prefix="hashslot-failing-calls-")
-    atexit.register(folder.cleanup)
-    path = Path(folder.name) / "failing_calls.so"
+    directory = tempfile.TemporaryDirectory(prefix="hashslot-failing-calls-")
+    atexit.register(directory.cleanup)
+    path = Path(directory.name) / "failing_calls.so"
     subprocess.run(
         [compiler, "-shared", "-fPIC", "-O1", "-fno-builtin", "-Wall", "-Werror", "-o", path, SOURCE, "-ldl"],
         check=True,

@@ -1,8 +1,8 @@
-"""Unpack the real servers of real_servers.py into the cache folder. This needs no root, and installs nothing.
+"""Unpack the real servers of real_servers.py into the cache directory. This needs no root, and installs nothing.
 
     python -m tests.support.fetch_servers [redis-7.0 …]
 
-Each product gets a folder with `bin` and `lib`, because the machine may lack the libraries. A program uses the
+Each product gets a directory with `bin` and `lib`, because the machine may lack the libraries. A program uses the
 machine's C library if that is new enough, so that it has the same locales as our nodes. Otherwise it gets that of its
 release.
 
@@ -33,7 +33,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import cache
 from pathlib import Path, PurePosixPath
 
-from tests.support.real_servers import PRODUCTS, CondaForge, Debian, Product, folder_of, in_ci, reported_version
+from tests.support.real_servers import PRODUCTS, CondaForge, Debian, Product, directory_of, in_ci, reported_version
 
 DEBIAN_HOSTS: Sequence[str] = ("https://deb.debian.org/debian", "https://archive.debian.org/debian")
 """A release moves from the first host to the second when its support ends."""
@@ -42,8 +42,8 @@ DEBIAN_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 RETRY_PAUSES_S: Sequence[float] = (1, 3, 10)
 TIMEOUT_S = 60
 
-_PROGRAM_FOLDER = re.compile(r"(usr/)?s?bin")
-_LIBRARY_FOLDER = re.compile(r"(usr/)?lib(/\w+-linux-gnu)?")
+_PROGRAM_DIRECTORY = re.compile(r"(usr/)?s?bin")
+_LIBRARY_DIRECTORY = re.compile(r"(usr/)?lib(/\w+-linux-gnu)?")
 _LIBRARY_PACKAGE = re.compile(r"(?:^|, )(z?lib(?!js-)[^ ,:]+)")
 
 
@@ -64,7 +64,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         parser.error(f"no such server: {', '.join(sorted(unknown))}")
     has_failed = False
     for product in map(products.__getitem__, names):
-        if folder_of(product) != product.cached:
+        if directory_of(product) != product.cached:
             continue
         if not _has_source(product):
             print(f"{product}: no package for {platform.system()} on {platform.machine()} is known.", file=sys.stderr)
@@ -117,9 +117,9 @@ def _unpack(product: Product, programs: Path, libraries: Path) -> None:
         with tarfile.open(fileobj=io.BytesIO(archive)) as members:
             for member in members:
                 path = PurePosixPath(member.name)
-                if _PROGRAM_FOLDER.fullmatch(str(path.parent)) and path.name in files:
+                if _PROGRAM_DIRECTORY.fullmatch(str(path.parent)) and path.name in files:
                     _extract(members, member, programs / path.name)
-                elif _LIBRARY_FOLDER.fullmatch(str(path.parent)) and ".so." in path.name:
+                elif _LIBRARY_DIRECTORY.fullmatch(str(path.parent)) and ".so." in path.name:
                     _extract(members, member, libraries / path.name)
     for name, file in product.programs.items():
         if not (programs / file).exists():
@@ -134,7 +134,7 @@ def _unpack(product: Product, programs: Path, libraries: Path) -> None:
 
 
 def _extract(members: tarfile.TarFile, member: tarfile.TarInfo, target: Path) -> None:
-    """Write a file, or a link to a file in the same folder. No path in the archive decides where anything goes."""
+    """Write a file, or a link to a file in the same directory. No path in the archive decides where anything goes."""
     linked = PurePosixPath(member.linkname).name
     if member.issym() and linked == target.name:
         return  # On ARM, lib has a link to the loader in its subfolder.
@@ -147,7 +147,7 @@ def _extract(members: tarfile.TarFile, member: tarfile.TarInfo, target: Path) ->
 
 
 def use_libraries(program: Path, libraries: Path) -> None:
-    """Make a program load its libraries from a folder, and the loader too if the folder has one."""
+    """Make a program load its libraries from a directory, and the loader too if the directory has one."""
     patchelf = shutil.which("patchelf", path=sysconfig.get_path("scripts")) or shutil.which("patchelf")
     if patchelf is None:
         raise FetchError("patchelf is missing: run `make setup`")

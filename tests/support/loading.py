@@ -82,7 +82,7 @@ def tool(
 def saved(server: Server, path: Path) -> Path:
     """Save a server's data, and move its RDB file to ``path``."""
     server.call("SAVE")
-    folder = Path(server.call("CONFIG", "GET", "dir")[1].decode())
-    path.write_bytes((folder / "dump.rdb").read_bytes())
-    (folder / "dump.rdb").unlink()
+    directory = Path(server.call("CONFIG", "GET", "dir")[1].decode())
+    path.write_bytes((directory / "dump.rdb").read_bytes())
+    (directory / "dump.rdb").unlink()
     return path

@@ -1,7 +1,7 @@
 """The real servers that tests and benchmarks compare with: their versions, their places, and why one is missing.
 
 `make redis` unpacks them into ~/.cache/hashslot/servers (see fetch_servers.py). Tests call Redis 7.0 and HAProxy by
-bare name, so programs on PATH serve if the cache has none. HASHSLOT_NEWER_SERVERS names a folder with Redis 8.0 and
+bare name, so programs on PATH serve if the cache has none. HASHSLOT_NEWER_SERVERS names a directory with Redis 8.0 and
 Valkey 9.1 from elsewhere. Programs from elsewhere may have another patch level.
 """
 
@@ -62,7 +62,7 @@ class Product:
 
     @property
     def cached(self) -> Path:
-        """Return the folder of the programs in the cache. It exists only when all of them are complete."""
+        """Return the directory of the programs in the cache. It exists only when all of them are complete."""
         caches = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
         return caches.absolute() / "hashslot" / "servers" / str(self) / "bin"
 
@@ -99,19 +99,19 @@ def in_ci() -> bool:
 def put_on_path() -> None:
     """Put the cached Redis 7.0 and HAProxy at the front of PATH, for this process and its children."""
     cached = [str(product.cached) for product in ON_PATH if product.cached.is_dir()]
-    others = [folder for folder in os.get_exec_path() if folder not in cached]
+    others = [directory for directory in os.get_exec_path() if directory not in cached]
     os.environ["PATH"] = os.pathsep.join(cached + others)
 
 
-def folder_of(product: Product) -> Path:
-    """Return the folder of a product's programs: the one that HASHSLOT_NEWER_SERVERS names, or the cached one."""
+def directory_of(product: Product) -> Path:
+    """Return the directory of a product's programs: the one that HASHSLOT_NEWER_SERVERS names, or the cached one."""
     named = os.environ.get(NEWER_VARIABLE)
     return Path(named).absolute() if named and product in NEWER else product.cached
 
 
 def program(product: Product, name: str) -> str:
     """Return the word that starts a program of a product: its path, or its bare name for those on PATH."""
-    return name if product in ON_PATH else str(folder_of(product) / name)
+    return name if product in ON_PATH else str(directory_of(product) / name)
 
 
 def newer_program(name: str) -> str:

@@ -48,14 +48,14 @@ def test_release(): pass
 }
 
 
-def run_suite(folder: Path, *words: str, ci: str = "") -> str:
+def run_suite(directory: Path, *words: str, ci: str = "") -> str:
     for name, text in SUITE.items():
-        (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).write_text(text)
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_text(text)
     command = [sys.executable, "-P", "-m", "pytest", "-p", "tests.conftest", "-qsrA", "--tb=line", *words]
     environment = os.environ | {"PYTHONPATH": str(REPOSITORY), "CI": ci, "PYTEST_ADDOPTS": ""}
     environment["HYPOTHESIS_STORAGE_DIRECTORY"] = str(REPOSITORY / ".hypothesis")  # Or it parses all modules anew.
-    return subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False).stdout
+    return subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, check=False).stdout
 
 
 def names_with(result: str, output: str) -> set[str]:

@@ -1,8 +1,8 @@
-"""The three tiers of tests, as a pytest plugin. Markers and folders choose the tier of a test.
+"""The three tiers of tests, as a pytest plugin. Markers and directories choose the tier of a test.
 
     pytest                      the tier `test`, which `make test` runs
     pytest --tier test-all      another tier; the option may be given several times
-    pytest tests/chaos          the named files and folders, with the tests of all tiers
+    pytest tests/chaos          the named files and directories, with the tests of all tiers
 
 tests/README.md says which marker a new test needs.
 """
@@ -28,10 +28,16 @@ _TIER_OF_MARKER: Final = {
     "slow": TEST_ALL,
     "story": TEST,
 }
-"""The first marker that a test has decides, before its folder does."""
-_TIER_OF_FOLDER: Final = {"tests/interop/": TEST_ALL, "tests/chaos/": TEST_ALL}
+"""The first marker that a test has decides, before its directory does."""
+_TIER_OF_DIRECTORY: Final = {"tests/interop/": TEST_ALL, "tests/chaos/": TEST_ALL}
 _PROFILES: Final = {frozenset({TEST}): "quick", frozenset({TEST_ALL}): "quarter"}
-_FOLDERS_WITH_SERVERS: Final = ("tests/chaos/", "tests/hashslot/", "tests/interop/", "tests/laptop/", "tests/tools/")
+_DIRECTORIES_WITH_SERVERS: Final = (
+    "tests/chaos/",
+    "tests/hashslot/",
+    "tests/interop/",
+    "tests/laptop/",
+    "tests/tools/",
+)
 _NODE_STARTERS: Final = ("OurNode", "FailingNode", "ClusterFixture", "PlainShard", "make_server", "hashslot")
 _WORKERS_MAX: Final = 12
 
@@ -41,7 +47,7 @@ def tier_of(item: pytest.Item) -> str:
     for marker, tier in _TIER_OF_MARKER.items():
         if item.get_closest_marker(marker):
             return tier
-    return next((tier for folder, tier in _TIER_OF_FOLDER.items() if item.nodeid.startswith(folder)), TEST)
+    return next((tier for directory, tier in _TIER_OF_DIRECTORY.items() if item.nodeid.startswith(directory)), TEST)
 
 
 def tiers_of(item: pytest.Item) -> set[str]:
@@ -70,7 +76,7 @@ def starts_nodes(item: pytest.Item) -> bool:
 def has_servers(item: pytest.Item) -> bool:
     """Return whether a test may start any server, also through another program."""
     needs_program = item.get_closest_marker("real_redis") or item.get_closest_marker("newer_servers")
-    return bool(needs_program) or item.nodeid.startswith(_FOLDERS_WITH_SERVERS) or starts_nodes(item)
+    return bool(needs_program) or item.nodeid.startswith(_DIRECTORIES_WITH_SERVERS) or starts_nodes(item)
 
 
 def chosen_tiers(config: pytest.Config) -> set[str]:

@@ -73,22 +73,22 @@ def matches(shown: str, printed: str, ids: dict[str, str]) -> bool:
 
 
 class Terminal:
-    """A shell in an empty folder, with the programs of this test run."""
+    """A shell in an empty directory, with the programs of this test run."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
         self._ids: dict[str, str] = {}
         self.environment = {
             **{name: value for name, value in os.environ.items() if not _OF_THE_TEST_RUN.fullmatch(name)},
             "PYTHONPATH": os.pathsep.join([str(REPOSITORY), str(REPOSITORY / "tools")]),
-            "PATH": os.pathsep.join([str(folder / ".venv" / "bin"), os.environ["PATH"]]),
+            "PATH": os.pathsep.join([str(directory / ".venv" / "bin"), os.environ["PATH"]]),
         }
         self._add_program(".venv/bin/python", sys.executable)
         self._add_program(".venv/bin/pytest", sys.executable, "-m", "pytest")
         self._add_program(".venv/bin/redis-cluster-cli", sys.executable, "-m", "redis_cluster_cli")
 
     def _add_program(self, name: str, *words: str) -> None:
-        path = self.folder / name
+        path = self.directory / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(f'#!/bin/sh\nexec {shlex.join(words)} "$@"\n')
         path.chmod(0o755)
@@ -102,7 +102,7 @@ class Terminal:
         command = re.sub("^redis-cli ", "redis-cli --no-raw ", command)  # It prints so on a terminal.
         return subprocess.run(
             ["sh", "-c", self.adapt(command)],
-            cwd=self.folder,
+            cwd=self.directory,
             env=self.environment,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
@@ -133,7 +133,7 @@ class Terminal:
         assert blocks, f"{page} has nothing to type"
         for name, text in blocks:
             if name:
-                (self.folder / name).write_text(text)
+                (self.directory / name).write_text(text)
                 continue
             assert text.startswith("$ "), text
             for command, shown in _COMMAND.findall(text):
@@ -143,26 +143,26 @@ class Terminal:
 class ExampleTerminal(Terminal):
     """A shell in a clone that has the Makefile, a finished installation, and one example on reserved ports."""
 
-    def __init__(self, folder: Path, example: str) -> None:
-        super().__init__(folder)
-        self.example = folder / "examples" / example
+    def __init__(self, directory: Path, example: str) -> None:
+        super().__init__(directory)
+        self.example = directory / "examples" / example
         self._lease = lease_ports(2 * len(_PORTS[example]), "127.0.0.1")
         self.ports = {old: self._lease[index] for index, old in enumerate(_PORTS[example])}
         """The reserved port for each port of the example."""
         self.step = len(self.ports)
         """The distance to the example's second choice of ports, which is reserved too."""
-        self.environment["TMPDIR"] = str(folder)  # The example locks its ports there, beside this test's locks.
+        self.environment["TMPDIR"] = str(directory)  # The example locks its ports there, beside this test's locks.
         self.example.mkdir(parents=True)
         for path in (REPOSITORY / "examples" / example).iterdir():
             if path.is_file():
                 (self.example / path.name).write_text(self.adapt(path.read_text()))
         for name in ("Makefile", "pyproject.toml"):
-            shutil.copy(REPOSITORY / name, folder / name)
+            shutil.copy(REPOSITORY / name, directory / name)
         starter = (REPOSITORY / "examples" / "starter.py").read_text()
         starter = starter.replace("STEP = 300", f"STEP = {self.step}").replace("CHOICES = 9", "CHOICES = 2")
-        (folder / "examples" / "starter.py").write_text(starter)
-        (folder / "cluster").mkdir()
-        (folder / ".venv" / ".runtime").touch()
+        (directory / "examples" / "starter.py").write_text(starter)
+        (directory / "cluster").mkdir()
+        (directory / ".venv" / ".runtime").touch()
         self._add_program(".ci/can-compile", "false")
 
     def adapt(self, text: str) -> str:

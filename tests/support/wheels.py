@@ -32,27 +32,29 @@ def run(*command: str, cwd: str | Path = "/", **environment: str) -> subprocess.
     )
 
 
-def copy_sources(folder: Path) -> None:
+def copy_sources(directory: Path) -> None:
     """Copy the sources for a build, which leaves files beside them (build/, egg-info). Without setup.py it is plain."""
     for name in ("pyproject.toml", "README.md", "LICENSE"):
-        shutil.copy(REPOSITORY / name, folder)
+        shutil.copy(REPOSITORY / name, directory)
     for name in ("cluster", "hashslot", "tools"):
-        shutil.copytree(REPOSITORY / name, folder / name, ignore=shutil.ignore_patterns("__pycache__", "*.egg-info"))
+        shutil.copytree(REPOSITORY / name, directory / name, ignore=shutil.ignore_patterns("__pycache__", "*.egg-info"))
 
 
-def build_wheel(folder: Path) -> Path:
+def build_wheel(directory: Path) -> Path:
     """Build the wheel of the Python build."""
-    copy_sources(folder)
-    done = run(sys.executable, "-m", "pip", "wheel", "--no-deps", "--wheel-dir", str(folder / "dist"), str(folder))
+    copy_sources(directory)
+    done = run(
+        sys.executable, "-m", "pip", "wheel", "--no-deps", "--wheel-dir", str(directory / "dist"), str(directory)
+    )
     if done.returncode != 0 and any(text in done.stderr for text in OFFLINE) and not in_ci():
         pytest.skip("the build backend cannot be fetched: no package index within reach")
     assert done.returncode == 0, done.stdout + done.stderr
-    (built,) = (folder / "dist").glob("*.whl")
+    (built,) = (directory / "dist").glob("*.whl")
     return built
 
 
 def install(wheel: Path, home: Path) -> tuple[str, Path]:
-    """Install a wheel into a new environment. Return its interpreter and its site-packages folder.
+    """Install a wheel into a new environment. Return its interpreter and its site-packages directory.
 
     pip and the dependencies come from the environment that runs the tests, because only this project's wheel is tested.
     """

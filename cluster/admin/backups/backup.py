@@ -15,7 +15,7 @@ import attrs
 
 from cluster.admin.address import Address
 from cluster.admin.backups.announcement import announce
-from cluster.admin.backups.directory import NewFolder
+from cluster.admin.backups.directory import NewDirectory
 from cluster.admin.backups.manifest import (
     FORMAT_VERSION,
     FUNCTIONS_NAME,
@@ -53,7 +53,10 @@ def back_up(
     keep: int | None = None,
     allows_shrinking: bool = False,
 ) -> bool:
-    """Save the cluster or the single server at ``contact`` into a new folder. With ``keep``, ``path`` is its parent."""
+    """Save the cluster or the single server at ``contact`` into a new directory.
+
+    With ``keep``, ``path`` is its parent.
+    """
     console = context.console
     if keep is None:
         _report(context, contact, path, *_save(context, contact, path, pause_ms, with_users))
@@ -77,23 +80,23 @@ def _save(
     allows_shrinking: bool = False,
 ) -> tuple[PointInTime, Manifest]:
     console = context.console
-    with interrupted_by_signals(), NewFolder(path) as folder:
+    with interrupted_by_signals(), NewDirectory(path) as directory:
         console.info(f">>> Taking one moment of {contact}")
         moment = catch_moment(context, contact, pause_ms)
         try:
             links = [context.connect(source.address) for _, source in moment.shards]
-            functions = _save_functions(context, links, folder)
+            functions = _save_functions(context, links, directory)
             saved_users = _users_of_masters(context, links) if with_users else {}
         except NodeError as failure:
             raise Refused(f"[ERR] No backup: {cause_of(failure)}.") from None
         lines = [saved_users[name] + b"\n" for name in sorted(saved_users)]
-        users = folder.write(USERS_NAME, lines) if lines else None
-        files = _transfer(context, moment, folder)
+        users = directory.write(USERS_NAME, lines) if lines else None
+        files = _transfer(context, moment, directory)
         shards = tuple(_describe(plan, file) for (plan, _), file in zip(moment.shards, files, strict=True))
         node_ids = tuple(sorted({row.node_id for plan, _ in moment.shards for row in plan.state.rows}))
         manifest = Manifest(FORMAT_VERSION, moment.unix_ms, shards, functions, users, node_ids, allows_shrinking)
-        folder.write(MANIFEST_NAME, [manifest_text(manifest).encode()])
-        folder.publish()
+        directory.write(MANIFEST_NAME, [manifest_text(manifest).encode()])
+        directory.publish()
     if users is not None:
         _name_users_of_other_nodes(context, moment, saved_users)
     return moment, manifest
@@ -141,7 +144,7 @@ def _describe(plan: ShardPlan, file: File) -> ShardFile:
 # Functions and users
 
 
-def _save_functions(context: Context, links: Sequence[Link], folder: NewFolder) -> File | None:
+def _save_functions(context: Context, links: Sequence[Link], directory: NewDirectory) -> File | None:
     """Save the libraries of the master that has the most. Each RDB file has those of its own master too."""
     try:
         # A library is a list of names and values, with its code last. The order of libraries differs between nodes.
@@ -156,7 +159,7 @@ def _save_functions(context: Context, links: Sequence[Link], folder: NewFolder) 
         return None
     if others := [str(other.address) for other, code in zip(links, codes, strict=True) if code != chosen]:
         _warn(context, f"The functions of {', '.join(others)} differ. {FUNCTIONS_NAME} has those of {link.address}.")
-    return None if payload is None else folder.write(FUNCTIONS_NAME, [payload])
+    return None if payload is None else directory.write(FUNCTIONS_NAME, [payload])
 
 
 def _users_of_masters(context: Context, links: Sequence[Link]) -> dict[bytes, bytes]:
@@ -213,7 +216,7 @@ def _warn(context: Context, text: str) -> None:
 # The snapshots
 
 
-def _transfer(context: Context, moment: PointInTime, folder: NewFolder) -> list[File]:
+def _transfer(context: Context, moment: PointInTime, directory: NewDirectory) -> list[File]:
     """Write all snapshots at the same time. The first failure ends all transfers."""
     received = [0] * len(moment.shards)
     results: dict[int, File | Exception] = {}
@@ -226,7 +229,7 @@ def _transfer(context: Context, moment: PointInTime, folder: NewFolder) -> list[
 
     def save(index: int) -> None:
         try:
-            results[index] = folder.write(f"shard-{index + 1}.rdb", counted(index))
+            results[index] = directory.write(f"shard-{index + 1}.rdb", counted(index))
         except Exception as failure:
             results[index] = failure
 

@@ -1,7 +1,7 @@
-"""The folder of a new backup, which appears complete or not at all.
+"""The directory of a new backup, which appears complete or not at all.
 
-Invariants  Files are written into a hidden folder beside the target, synced, and the folder is then renamed.
-            From their creation, only the owner can read folder and files. No existing file is replaced.
+Invariants  Files are written into a hidden directory beside the target, synced, and the directory is then renamed.
+            From their creation, only the owner can read directory and files. No existing file is replaced.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from typing import Self
 
 from cluster.admin.backups.manifest import File
 from cluster.admin.errors import Refused
-from cluster.files.atomic_files import sync_folder
+from cluster.files.atomic_files import sync_directory
 from cluster.machine import MACHINE
 
 
-class NewFolder:
-    """A context manager for the folder. Without :meth:`publish`, leaving the block deletes all that was written."""
+class NewDirectory:
+    """A context manager for the directory. Without :meth:`publish`, leaving the block deletes all that was written."""
 
     def __init__(self, path: str) -> None:
         self._name = path
@@ -68,12 +68,12 @@ class NewFolder:
         return File(name, size, digest.hexdigest())
 
     def publish(self) -> None:
-        """Give the folder its name."""
+        """Give the directory its name."""
         with self._naming_failures():
-            sync_folder(self._temporary)
+            sync_directory(self._temporary)
             MACHINE.files.rename(self._temporary, self.path)
             self._temporary = self.path  # A failure to sync is a failure of the backup.
-            sync_folder(os.path.dirname(self.path))
+            sync_directory(os.path.dirname(self.path))
             self._temporary = ""
 
     @contextlib.contextmanager

@@ -1,7 +1,7 @@
 """The manifest of a backup: its files, their checksums, and the slots whose keys count in each file.
 
 Invariants  Every slot is in ``slots`` of exactly one shard. The backup of a single server has one shard with all slots.
-            A name is that of a file in the folder itself, never a path.
+            A name is that of a file in the directory itself, never a path.
 Keys        A key counts if its slot is in ``slots`` or ``importing`` of its shard. The others are copies that an atomic
             slot migration has hidden. If both ends of an open slot have a key, the owner's copy counts, because clients
             see it.
@@ -31,7 +31,7 @@ _MANIFEST_BYTES_MAX: Final = 64 << 20
 
 @attrs.frozen
 class File:
-    """A file in the folder of a backup."""
+    """A file in the directory of a backup."""
 
     name: str
     size: int
@@ -86,9 +86,9 @@ def manifest_text(manifest: Manifest) -> str:
     return json.dumps(attrs.asdict(manifest), indent=1) + "\n"
 
 
-def read_manifest(folder: str | os.PathLike[str]) -> Manifest:
+def read_manifest(directory: str | os.PathLike[str]) -> Manifest:
     """Read the manifest of a backup. Raises Refused with the cause if it is missing, damaged or too new."""
-    path = os.path.join(folder, MANIFEST_NAME)
+    path = os.path.join(directory, MANIFEST_NAME)
     try:
         with MACHINE.files.open_file(path, "rb") as file:
             return _manifest(json.loads(file.read(_MANIFEST_BYTES_MAX)))
@@ -100,10 +100,10 @@ def read_manifest(folder: str | os.PathLike[str]) -> Manifest:
         raise Refused(f"[ERR] {path} is damaged: {error}") from None
 
 
-def verify(folder: str | os.PathLike[str], manifest: Manifest) -> None:
+def verify(directory: str | os.PathLike[str], manifest: Manifest) -> None:
     """Compare size and checksum of all files with the manifest. Raises Refused for the first difference."""
     for expected in manifest.files:
-        path = os.path.join(folder, expected.name)
+        path = os.path.join(directory, expected.name)
         try:
             with MACHINE.files.open_file(path, "rb") as file:
                 verify_content(path, file, expected)

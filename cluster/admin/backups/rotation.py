@@ -13,7 +13,7 @@ _FEW_KEYS: Final = 10
 
 
 class Backup(NamedTuple):
-    """A backup in the folder."""
+    """A backup in the directory."""
 
     name: str
     manifest: Manifest

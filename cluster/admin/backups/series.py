@@ -1,7 +1,7 @@
-"""``backup --keep``: a folder of backups that are named by their times, of which the last ones stay.
+"""``backup --keep``: a directory of backups that are named by their times, of which the last ones stay.
 
-Invariants  One run at a time uses the folder. A backup gets its final name only after its files were read back.
-            Only such a backup lets older ones be deleted. A folder is deleted only if it has a name that this module
+Invariants  One run at a time uses the directory. A backup gets its final name only after its files were read back.
+            Only such a backup lets older ones be deleted. A directory is deleted only if it has a name that this module
             gives, and holds nothing but the files of a backup of this cluster, or the remains of a killed run.
             rotation.py chooses the backups. None is deleted while a restore reads one of them.
 """
@@ -21,18 +21,18 @@ from cluster.admin.backups.rotation import Backup, Verdict, judge
 from cluster.admin.console import Console
 from cluster.admin.errors import Refused
 from cluster.clock import unix_ms
-from cluster.files.atomic_files import sync_folder
+from cluster.files.atomic_files import sync_directory
 from cluster.machine import MACHINE
 
 _LOCK_NAME: Final = ".backup.lock"
 _INCOMPLETE: Final = ".incomplete"
 _NAME: Final = re.compile(r"backup-\d{8}T\d{6}Z(\.incomplete)?")
-_REMAINS: Final = re.compile(rf"\.{_NAME.pattern}\.\w+\.partial")  # As NewFolder and _delete name them.
+_REMAINS: Final = re.compile(rf"\.{_NAME.pattern}\.\w+\.partial")  # As NewDirectory and _delete name them.
 _FILE: Final = re.compile("|".join([r"shard-\d+\.rdb", *map(re.escape, (FUNCTIONS_NAME, MANIFEST_NAME, USERS_NAME))]))
 
 
 class Series:
-    """A context manager that locks the folder. The caller saves a backup into ``unfinished``."""
+    """A context manager that locks the directory. The caller saves a backup into ``unfinished``."""
 
     def __init__(self, path: str) -> None:
         self._path = path
@@ -53,7 +53,7 @@ class Series:
                 files.lock(descriptor)
             except BlockingIOError:
                 raise Refused(f"[ERR] No backup: another backup into {self._path} is still running.") from None
-            for name in self._folders(_REMAINS):
+            for name in self._directories(_REMAINS):
                 with contextlib.suppress(OSError):
                     self._delete(name)
             unix_s = unix_ms() // 1000
@@ -83,13 +83,13 @@ class Series:
             return self.unfinished
         with self._naming_failures():
             MACHINE.files.rename(self.unfinished, self._at(self._name))
-            sync_folder(self._path)
+            sync_directory(self._path)
         return self._at(self._name)
 
     def prune(self, console: Console, keep: int, manifest: Manifest) -> None:
         """Delete the backups that the last ``keep`` ones displace. ``manifest`` is that of the new backup."""
         with self._naming_failures():
-            names = sorted((name for name in self._folders(_NAME) if name != self._name), reverse=True)
+            names = sorted((name for name in self._directories(_NAME) if name != self._name), reverse=True)
         older, foreign = self._read_backups(console, names)
         verdicts = list(judge(Backup(self._name, manifest), older, keep))
         in_use = next((backup.name for backup in older if self._is_in_use(backup)), None)
@@ -111,7 +111,7 @@ class Series:
         console.result({"kept": kept, "deleted": deleted, "foreign": sorted(foreign, reverse=True)})
 
     def _read_backups(self, console: Console, names: list[str]) -> tuple[list[Backup], list[str]]:
-        """Return the backups that may be judged, and the names of the folders that are no plain backups."""
+        """Return the backups that may be judged, and the names of the directories that are no plain backups."""
         backups, others = [], []
         for name in names:
             manifest = self._manifest_of(name)
@@ -158,8 +158,8 @@ class Series:
     def _at(self, *names: str) -> str:
         return os.path.join(self._path, *names)
 
-    def _folders(self, pattern: re.Pattern[str]) -> list[str]:
-        """Return the names of the folders that match. A link is no folder."""
+    def _directories(self, pattern: re.Pattern[str]) -> list[str]:
+        """Return the names of the directories that match. A link is no directory."""
         files = MACHINE.files
         names = filter(pattern.fullmatch, files.listdir(self._path))
         return [name for name in names if stat.S_ISDIR(files.stat(self._at(name), follow_symlinks=False).st_mode)]
@@ -180,7 +180,7 @@ class Series:
             return False
 
     def _delete(self, name: str) -> None:
-        """Delete a folder. It is renamed first, so that the next run finishes an interrupted deletion."""
+        """Delete a directory. It is renamed first, so that the next run finishes an interrupted deletion."""
         if not self._has_only_our_files(name):
             return
         files, doomed = MACHINE.files, name

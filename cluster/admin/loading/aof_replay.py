@@ -1,6 +1,6 @@
 """A kept append-only file as a snapshot. Only a server can run its commands, so a temporary one loads a copy.
 
-Invariants  The kept folder does not change. The server has no TCP port, and its files are in a private folder.
+Invariants  The kept directory does not change. The server has no TCP port, and its files are in a private directory.
 Limits      The server needs the memory of all keys. It runs without cluster mode, so it hides no key of an atomic slot
             migration.
 """
@@ -36,19 +36,21 @@ _LOG_LINES: Final = 3
 
 
 @contextlib.contextmanager
-def replayed(folder: str) -> Iterator[str]:
+def replayed(directory: str) -> Iterator[str]:
     """Provide the path of a snapshot with the data of an append-only file. Raises Refused and OSError."""
-    manifests = [name for name in os.listdir(folder) if name.endswith(_MANIFEST_SUFFIX)]
+    manifests = [name for name in os.listdir(directory) if name.endswith(_MANIFEST_SUFFIX)]
     if len(manifests) != 1:
-        raise Refused(f"[ERR] {folder} has {len(manifests)} files named *{_MANIFEST_SUFFIX}, and needs one.")
-    with interrupted_by_signals(), tempfile.TemporaryDirectory(dir=MACHINE.files.temporary_folder()) as work:
+        raise Refused(f"[ERR] {directory} has {len(manifests)} files named *{_MANIFEST_SUFFIX}, and needs one.")
+    with interrupted_by_signals(), tempfile.TemporaryDirectory(dir=MACHINE.files.temporary_directory()) as work:
         copy, snapshot = os.path.join(work, "appendonlydir"), os.path.join(work, "dump.rdb")
         os.mkdir(copy)
-        for name in os.listdir(folder):
-            shutil.copyfile(os.path.join(folder, name), os.path.join(copy, name))
+        for name in os.listdir(directory):
+            shutil.copyfile(os.path.join(directory, name), os.path.join(copy, name))
         if log := _load_and_save(work, manifests[0].removesuffix(_MANIFEST_SUFFIX)):
-            raise Refused(f"[ERR] A temporary server cannot turn {folder} into a snapshot. Its log ends with:\n{log}")
-        changed_s = max(os.stat(os.path.join(folder, name)).st_mtime for name in os.listdir(folder))
+            raise Refused(
+                f"[ERR] A temporary server cannot turn {directory} into a snapshot. Its log ends with:\n{log}"
+            )
+        changed_s = max(os.stat(os.path.join(directory, name)).st_mtime for name in os.listdir(directory))
         os.utime(snapshot, (changed_s, changed_s))
         yield snapshot
 

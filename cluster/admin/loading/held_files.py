@@ -64,19 +64,19 @@ class HeldFiles:
 
     def make_private(self, paths: list[str]) -> str:
         """Copy files into temporary files without names. Return the cause if that fails, and else an empty text."""
-        folder, copies = MACHINE.files.temporary_folder(), {}
+        directory, copies = MACHINE.files.temporary_directory(), {}
         try:
-            if sum(self.hold(path).size for path in paths) * _SHARE_OF_FREE_SPACE > MACHINE.files.free_bytes(folder):
-                return f"{folder} has too little room"
+            if sum(self.hold(path).size for path in paths) * _SHARE_OF_FREE_SPACE > MACHINE.files.free_bytes(directory):
+                return f"{directory} has too little room"
             with contextlib.ExitStack() as stack:
                 for path in paths:
-                    copy = copies[path] = stack.enter_context(MACHINE.files.temporary_file(folder))
+                    copy = copies[path] = stack.enter_context(MACHINE.files.temporary_file(directory))
                     shutil.copyfileobj(self.rewound(path), copy)
                     copy.flush()
                     self.require_unchanged(path)
                 self._stack.push(stack.pop_all())
         except OSError as error:
-            return f"{error.filename or folder}: {error.strerror}"
+            return f"{error.filename or directory}: {error.strerror}"
         self._copies |= copies
         return ""
 

@@ -1,4 +1,5 @@
-"""The files that ``restore`` reads: a backup, a folder of bare RDB files, single files, or a node's safety snapshots.
+"""The files that ``restore`` reads: a backup, a directory of bare RDB files, single files, or a node's safety
+snapshots.
 
 Invariants  :meth:`Files.entries` yields each key once. If several files have a key, the copy with the highest rank
             counts, and among equal ranks that of the last file. The names of such keys are kept on disk.
@@ -78,7 +79,7 @@ class Files:
     """The data of a restore."""
 
     files: list[RdbFile]
-    folder: str = ""
+    directory: str = ""
     manifest: Manifest | None = None
     libraries: dict[bytes, bytes] = attrs.field(factory=dict)
     """The sources of the function libraries by their names. ``survey`` finds them."""
@@ -105,7 +106,7 @@ class Files:
         """Open all files. This comes before any reading. Raises Unreadable."""
         for path, _, _ in self._parts():
             with _reading(path):
-                if path not in self.held and _is_kept_folder(path):
+                if path not in self.held and _is_kept_directory(path):
                     with replayed(path) as snapshot:
                         self.held.hold(path, snapshot)
                 self.held.hold(path)
@@ -152,7 +153,7 @@ class Files:
                 yield path, self.manifest, part
 
     def _path_of(self, part: File | None) -> str | None:
-        path = None if part is None else os.path.join(self.folder, part.name)
+        path = None if part is None else os.path.join(self.directory, part.name)
         return None if path in self.skipped else path
 
     def verify(self, on_progress: Callable[[int], None]) -> None:
@@ -314,40 +315,42 @@ def _reading(path: str) -> Iterator[None]:
 
 
 def find_files(paths: Sequence[str]) -> Files:
-    """Return the files of one folder, or the named files. Raises Refused if a part of a backup is missing."""
-    if not any(MACHINE.files.isdir(path) and not _is_kept_folder(path) for path in paths):
+    """Return the files of one directory, or the named files. Raises Refused if a part of a backup is missing."""
+    if not any(MACHINE.files.isdir(path) and not _is_kept_directory(path) for path in paths):
         return Files([_named_file(path) for path in dict.fromkeys(paths)])
     if len(paths) > 1:
         raise UsageError("[ERR] Name one folder, or any number of RDB files.")
-    folder = paths[0]
-    with _reading(folder):
-        names = sorted(MACHINE.files.listdir(folder))
+    directory = paths[0]
+    with _reading(directory):
+        names = sorted(MACHINE.files.listdir(directory))
     if MANIFEST_NAME in names:
-        manifest = read_manifest(folder)
-        files = [_shard_file(os.path.join(folder, shard.file.name), manifest, shard) for shard in manifest.shards]
-        return Files(files, folder, manifest)
+        manifest = read_manifest(directory)
+        files = [_shard_file(os.path.join(directory, shard.file.name), manifest, shard) for shard in manifest.shards]
+        return Files(files, directory, manifest)
     if any(name.endswith(".incr.aof") for name in names):
         raise Refused(
-            f"[ERR] {folder} has an append-only file, whose RDB part lacks the later writes.",
+            f"[ERR] {directory} has an append-only file, whose RDB part lacks the later writes.",
             hint="Start a server on it, and use backup or import.",
         )
     names_of_files = [name for name in names if name.endswith(".rdb") and not _is_kept(name)]
     if not names_of_files and any(map(_is_kept, names)):
-        raise Refused(f"[ERR] {folder} has only files that a node has kept.", hint="Name one of them.")
+        raise Refused(f"[ERR] {directory} has only files that a node has kept.", hint="Name one of them.")
     if not names_of_files:
-        raise Refused(f"[ERR] {folder} has neither {MANIFEST_NAME} nor files whose names end with .rdb.")
+        raise Refused(f"[ERR] {directory} has neither {MANIFEST_NAME} nor files whose names end with .rdb.")
     if _NODES_NAME in names:
-        return _files_of_redis_cli(folder, names_of_files)
-    warning = f"{folder} has no {MANIFEST_NAME}, so nothing tells whether a file is missing."
+        return _files_of_redis_cli(directory, names_of_files)
+    warning = f"{directory} has no {MANIFEST_NAME}, so nothing tells whether a file is missing."
     kept = [f"{name} is ignored: a node has kept it. To load it, name it." for name in names if _is_kept(name)]
-    return Files([RdbFile(os.path.join(folder, name)) for name in names_of_files], folder, warnings=[warning, *kept])
+    return Files(
+        [RdbFile(os.path.join(directory, name)) for name in names_of_files], directory, warnings=[warning, *kept]
+    )
 
 
 def _is_kept(path: str) -> bool:
     return NAME.fullmatch(os.path.basename(os.path.normpath(path))) is not None
 
 
-def _is_kept_folder(path: str) -> bool:
+def _is_kept_directory(path: str) -> bool:
     return _is_kept(path) and os.path.normpath(path).endswith(AOF_SUFFIX) and MACHINE.files.isdir(path)
 
 
@@ -366,20 +369,20 @@ def _named_file(path: str) -> RdbFile:
     return RdbFile(path)
 
 
-def _files_of_redis_cli(folder: str, names: list[str]) -> Files:
+def _files_of_redis_cli(directory: str, names: list[str]) -> Files:
     """Return the files of ``redis-cli --cluster backup``. Slots may have moved during it, so no key is ignored."""
-    path = os.path.join(folder, _NODES_NAME)
-    found, covered = Files([], folder), set[int]()
+    path = os.path.join(directory, _NODES_NAME)
+    found, covered = Files([], directory), set[int]()
     try:
         with _reading(path), MACHINE.files.open_file(path, "rb") as stream:
             masters = [node for node in json.load(stream) if node["replicate"] is None]
         for node in masters:
             name = next((name for name in names if name.endswith(f"-{node['name']}.rdb")), None)
             if name is None:
-                raise Refused(f"[ERR] {folder} lacks the file of the master {node['host']}:{node['port']}.")
+                raise Refused(f"[ERR] {directory} lacks the file of the master {node['host']}:{node['port']}.")
             owned = {slot for ends in node["slots"] for slot in range(ends[0], min(ends[-1], SLOT_COUNT - 1) + 1)}
             ranks = _ranks(owned, map(int, node.get("importing", ())), _STRAY)
-            found.files.append(RdbFile(os.path.join(folder, name), ranks, owned))
+            found.files.append(RdbFile(os.path.join(directory, name), ranks, owned))
             covered |= owned
     except (ValueError, TypeError, LookupError, RecursionError) as error:
         raise Refused(f"[ERR] {path} is damaged: {error!r}") from None

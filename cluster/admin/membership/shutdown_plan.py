@@ -151,7 +151,7 @@ def _files(reports: Sequence[Report]) -> Iterator[Obstacle]:
 def _share_snapshot(one: Report, other: Report) -> bool:
     """Return whether two nodes save to one file, and one of them would load it.
 
-    Containers of one host can have equal paths. Nodes that really share a folder differ in their process ids, and in
+    Containers of one host can have equal paths. Nodes that really share a directory differ in their process ids, and in
     cluster-config-file, which each node locks.
     """
     return (

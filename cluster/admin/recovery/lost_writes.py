@@ -182,22 +182,22 @@ def _find_files(context: Context, servers: Servers) -> list[str]:
     paths: set[str] = set()
     for link in servers.links:
         reply = call(link, "CONFIG", "GET", "dir")
-        folder = os.fsdecode(reply[1]) if isinstance(reply, list) and len(reply) == 2 else ""
-        found = _text_files_in(folder)
+        directory = os.fsdecode(reply[1]) if isinstance(reply, list) and len(reply) == 2 else ""
+        found = _text_files_in(directory)
         paths.update(found)
         lost = info_field(call_text(link, "INFO", "replication"), "lost_writes")
         if lost and not found and read_setting(link, "save-lost-writes") != "no":
             reason = f"{link.address} has lost {lost} writes. Its files are not readable here"
-            context.console.left_out("file", f"{folder}/{PREFIX}*.txt", reason)
+            context.console.left_out("file", f"{directory}/{PREFIX}*.txt", reason)
     return sorted(paths, key=os.path.basename)
 
 
-def _text_files_in(folder: str) -> list[str]:
+def _text_files_in(directory: str) -> list[str]:
     try:
-        names = MACHINE.files.listdir(folder or os.curdir)
+        names = MACHINE.files.listdir(directory or os.curdir)
     except (OSError, ValueError):
         return []
-    return [os.path.join(folder, name) for name in names if name.startswith(PREFIX) and name.endswith(".txt")]
+    return [os.path.join(directory, name) for name in names if name.startswith(PREFIX) and name.endswith(".txt")]
 
 
 # --- comparing --------------------------------------------------------------------------------------------------------

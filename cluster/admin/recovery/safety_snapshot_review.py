@@ -87,7 +87,7 @@ class SafetySnapshotReview:
         paths, elsewhere = find_here(self._listings)
         for path in paths:
             listing = min(self._owners(path), key=lambda owner: owner.file.state is State.QUIET)
-            if listing.is_folder:
+            if listing.is_directory:
                 command = self._command("lost-writes", path)
                 self._pass_over(listing, f"Its comparison loads all its keys into memory here. To do that: {command}")
                 continue

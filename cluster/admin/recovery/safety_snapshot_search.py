@@ -31,7 +31,7 @@ class Listing:
         return self.file.state is State.MISSING
 
     @property
-    def is_folder(self) -> bool:
+    def is_directory(self) -> bool:
         return self.file.name.endswith(AOF_SUFFIX)
 
     def fits(self, path: str) -> bool:
@@ -40,7 +40,7 @@ class Listing:
             size = MACHINE.files.stat(path).st_size
         except OSError:
             return False
-        has_size = self.is_folder or self.file.size_bytes in (0, size)
+        has_size = self.is_directory or self.file.size_bytes in (0, size)
         return has_size and os.path.basename(os.path.normpath(path)) == self.file.name
 
 
@@ -49,23 +49,23 @@ def list_safety_snapshots(links: Sequence[Link]) -> list[Listing]:
     listings = []
     for link in links:
         if files := listed_in(call_text(link, "INFO", "persistence")):
-            folder = read_setting(link, "dir") or ""
-            listings += [Listing(link.address, os.path.join(folder, file.name), file) for file in files]
+            directory = read_setting(link, "dir") or ""
+            listings += [Listing(link.address, os.path.join(directory, file.name), file) for file in files]
     return sorted(listings, key=lambda listing: listing.file.name)
 
 
 def find_here(listings: Sequence[Listing]) -> tuple[list[str], list[Listing]]:
     """Return the paths of the files on this machine, and the files that are or may be elsewhere.
 
-    Nodes on several machines often have the same folder and port, and can keep files in the same millisecond. The CLI
-    cannot tell which of these files is here.
+    Nodes on several machines often have the same directory and port, and can keep files in the same millisecond. The
+    CLI cannot tell which of these files is here.
     """
     here = Counter(listing.path for listing in listings if listing.fits(listing.path))
     return list(here), [listing for listing in listings if here[listing.path] != 1 or not listing.fits(listing.path)]
 
 
 def has_keys(path: str) -> bool:
-    """Return whether a named file is a snapshot or a kept folder, and so no text file with writes."""
+    """Return whether a named file is a snapshot or a kept directory, and so no text file with writes."""
     if NAME.fullmatch(os.path.basename(os.path.normpath(path))):
         return True
     try:

@@ -150,7 +150,7 @@ def _text(lines: list[Line]) -> Text:
 
 
 async def _reports_of_server(path: str) -> AsyncIterator[Report]:
-    """Read the reports that live_web sends. Only this user can enter the folder of the socket."""
+    """Read the reports that live_web sends. Only this user can enter the directory of the socket."""
     reader, writer = await asyncio.open_unix_connection(path)
     try:
         while True:

@@ -96,7 +96,8 @@ class LiveServer(Server):
     """The server of textual-serve, which works under any name by which the browser reaches it."""
 
     def __init__(self, feed: Feed, host: str, port: int, title: str) -> None:
-        # With exec, no shell stands between this process and the view. -P ignores a cluster.py in the working folder.
+        # With exec, no shell stands between this process and the view. -P ignores a cluster.py in the working
+        # directory.
         words = ["exec", sys.executable, "-P", "-m", "cluster.admin.watch.live_screen", feed.path]
         super().__init__(shlex.join(words), host=host, port=port, title=title)
         self._feed = feed

@@ -5,7 +5,7 @@ resharding thousands of renames, each of which costs several times an fsync. A f
 further fsync. So spaces at the end of the last line round the length up, and most saves leave the length as it is.
 
 Larger content is written to a new file, which then replaces the old one. Sometimes that is impossible: the file is a
-mount of its own, the folder is read-only, or the disk has no room for a second file. Then the file is overwritten in
+mount of its own, the directory is read-only, or the disk has no room for a second file. Then the file is overwritten in
 place too. The exception: a power cut at that moment can damage a file of more than one block.
 """
 
@@ -18,7 +18,7 @@ import weakref
 from typing import Final
 
 from cluster.errors import ConfigError
-from cluster.files.atomic_files import may_write_in_place, remove_quietly, sync_folder, write_all, write_in_place
+from cluster.files.atomic_files import may_write_in_place, remove_quietly, sync_directory, write_all, write_in_place
 from cluster.files.text_files import normalized_text
 from cluster.gossip.nodes_conf.parser import LoadedConfig, parse
 from cluster.machine import MACHINE
@@ -160,7 +160,7 @@ class NodesConfFile:
     def _sync_name(self) -> None:
         """Make the file's name outlast a power cut. Until then, the file that it has replaced can return."""
         if not self._is_name_durable:
-            sync_folder(os.path.dirname(self.path))
+            sync_directory(os.path.dirname(self.path))
             self._is_name_durable = True
 
     def close(self) -> None:

@@ -85,20 +85,20 @@ def surplus(
     return None
 
 
-def find_files(folder: str, port: int) -> list[SafetySnapshot]:
+def find_files(directory: str, port: int) -> list[SafetySnapshot]:
     """Return the safety snapshots of the node with this port, and remove notes and parts without a file.
 
     Raises OSError.
     """
-    names = MACHINE.files.listdir(folder)
+    names = MACHINE.files.listdir(directory)
     own = [name for name in names if (match := NAME.match(name)) and match["port"] == str(port)]
-    plain = [name for name in sorted(own) if _kind_of(os.path.join(folder, name)) in (stat.S_IFREG, stat.S_IFDIR)]
-    files = [_read(folder, name) for name in plain if NAME.fullmatch(name)]
+    plain = [name for name in sorted(own) if _kind_of(os.path.join(directory, name)) in (stat.S_IFREG, stat.S_IFDIR)]
+    files = [_read(directory, name) for name in plain if NAME.fullmatch(name)]
     alive = {file.name for file in files}
     for name in own:
         stem, suffix = os.path.splitext(name)
         if suffix in (NOTE, PART) and stem not in alive:
-            remove_quietly(os.path.join(folder, name))
+            remove_quietly(os.path.join(directory, name))
     return files
 
 
@@ -110,15 +110,15 @@ def _kind_of(path: str) -> int:
         return 0
 
 
-def _read(folder: str, name: str) -> SafetySnapshot:
-    path, noted = os.path.join(folder, name), None
+def _read(directory: str, name: str) -> SafetySnapshot:
+    path, noted = os.path.join(directory, name), None
     with contextlib.suppress(OSError), MACHINE.files.open_file(path + NOTE, "rb") as note:
         noted = from_description(note.read(_NOTE_BYTES_MAX).decode("latin-1"))
     return attrs.evolve(noted or SafetySnapshot(name), name=name, size_bytes=size_of(path))
 
 
 def size_of(path: str) -> int:
-    """Return the size of a safety snapshot or folder; 0 if it cannot be read."""
+    """Return the size of a safety snapshot or directory; 0 if it cannot be read."""
     try:
         return sum(MACHINE.files.stat(each).st_size for each in _paths_in(path))
     except OSError:
@@ -126,8 +126,8 @@ def size_of(path: str) -> int:
 
 
 def _paths_in(path: str) -> list[str]:
-    is_folder = _kind_of(path) == stat.S_IFDIR
-    return [os.path.join(path, name) for name in MACHINE.files.listdir(path)] if is_folder else [path]
+    is_directory = _kind_of(path) == stat.S_IFDIR
+    return [os.path.join(path, name) for name in MACHINE.files.listdir(path)] if is_directory else [path]
 
 
 def write_note(path: str, file: SafetySnapshot) -> None:
@@ -137,7 +137,7 @@ def write_note(path: str, file: SafetySnapshot) -> None:
 
 
 def remove(path: str) -> None:
-    """Remove a safety snapshot or folder with its note, as far as the disk allows."""
+    """Remove a safety snapshot or directory with its note, as far as the disk allows."""
     with contextlib.suppress(OSError):
         for each in _paths_in(path):
             remove_quietly(each)

@@ -21,7 +21,7 @@ import attrs
 
 from cluster import clock
 from cluster.errors import reason_of
-from cluster.files.atomic_files import Replacement, sync_folder
+from cluster.files.atomic_files import Replacement, sync_directory
 from cluster.machine import MACHINE
 from cluster.node.erase_guard import directory
 from cluster.node.erase_guard.disk_reserve import DiskReserve
@@ -159,8 +159,8 @@ class EraseGuard:
         file = SafetySnapshot("", Reason.IGNORED_FILE)
         return self._server.settings.save_lost_writes and bool(self._link_snapshot(path, file))
 
-    def keep_aof_folder(self, paths: Sequence[str]) -> bool:
-        """Give the files of an AOF second names in a new folder, which is an alarm. Return whether they are kept."""
+    def keep_aof_directory(self, paths: Sequence[str]) -> bool:
+        """Give the files of an AOF second names in a new directory, which is an alarm. Return whether they are kept."""
         if not self._server.settings.save_lost_writes:
             return False
 
@@ -168,7 +168,7 @@ class EraseGuard:
             MACHINE.files.mkdir(kept, 0o700)
             for path in paths:
                 _link(path, os.path.join(kept, os.path.basename(path)))
-            sync_folder(kept)
+            sync_directory(kept)
 
         file = SafetySnapshot("", Reason.IGNORED_FILE, State.MISSING)
         if kept := self._keep_as(AOF_SUFFIX, file, "the append-only file", link_all):
@@ -183,7 +183,7 @@ class EraseGuard:
         path = self._new_path(suffix)
         try:
             create(path)
-            sync_folder(os.path.dirname(path))
+            sync_directory(os.path.dirname(path))
         except OSError as failure:
             directory.remove(path)
             self._server.log.warning(f"Cannot keep {what} as {path}: {reason_of(failure)}")

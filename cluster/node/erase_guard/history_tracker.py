@@ -108,7 +108,7 @@ class HistoryTracker:
             return
         # The heartbeats of a durable shard move the offset all the time, but its members all know the last write.
         offset = stream.last_write.offset if stream.rules.is_durable else stream.master_repl_offset
-        facts = (aof.folder.manifest.base, aof.current_size, stream.replid, offset)
+        facts = (aof.directory.manifest.base, aof.current_size, stream.replid, offset)
         if facts == self._recorded or not (repl_history := str(self.present())):
             return
         with contextlib.suppress(OSError):
@@ -135,20 +135,20 @@ class HistoryTracker:
             return ReplicationHistory()
 
     def _aof_bytes(self) -> int:
-        folder = self._server.aof.folder
-        return sum(MACHINE.files.stat(folder.path(file.name)).st_size for file in folder.manifest.files)
+        directory = self._server.aof.directory
+        return sum(MACHINE.files.stat(directory.path(file.name)).st_size for file in directory.manifest.files)
 
     def _record_path(self) -> str:
-        return self._server.aof.folder.path(self._server.settings.appendfilename + RECORD_SUFFIX)
+        return self._server.aof.directory.path(self._server.settings.appendfilename + RECORD_SUFFIX)
 
     def _base_mark(self) -> str:
         """Return a word that changes with the base file, also if an operator replaces it. Raises OSError."""
-        folder = self._server.aof.folder
-        base = folder.manifest.base
+        directory = self._server.aof.directory
+        base = directory.manifest.base
         if base is None:
             return "-"
         if self._base[0] != base.name:
-            with MACHINE.files.open_file(folder.path(base.name), "rb") as file:
+            with MACHINE.files.open_file(directory.path(base.name), "rb") as file:
                 size = file.seek(0, os.SEEK_END)
                 file.seek(max(size - _CHECKSUM_BYTES, 0))
                 self._base = base.name, f"{zlib.crc32(os.fsencode(base.name)):08x}-{size}-{file.read().hex()}"

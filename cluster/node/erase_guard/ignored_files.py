@@ -6,7 +6,7 @@ Role        A later save overwrites that snapshot, and a later rewrite deletes t
 Note        ``<appendfilename>.snapshots`` lies beside the manifest. It has a name for the AOF, and the digests of the
             snapshot and of the AOF that need no keeping. A snapshot names the AOF that was beside it, and that AOF's
             end (:class:`Stamp`). So a save does not change the note.
-            The folders of Redis and of Hashslot 0.2 have no note. Times and a sample of keys decide there.
+            The directories of Redis and of Hashslot 0.2 have no note. Times and a sample of keys decide there.
 Units       ``*_s`` are seconds since 1970.
 """
 
@@ -75,7 +75,7 @@ class Note(NamedTuple):
 
 
 class Stamp(NamedTuple):
-    """The words of a snapshot about the AOF in its folder, at the beginning of the save."""
+    """The words of a snapshot about the AOF in its directory, at the beginning of the save."""
 
     aof_name: str = ""
     state: str = ""
@@ -99,7 +99,7 @@ class FileInfo:
 
 
 @attrs.frozen
-class Folder:
+class Directory:
     """The facts about the data files of a node."""
 
     snapshot: FileInfo
@@ -121,43 +121,43 @@ class Folder:
 # The rules ------------------------------------------------------------------------------------------------------
 
 
-def evidence_in_note(folder: Folder) -> Evidence | None:
+def evidence_in_note(directory: Directory) -> Evidence | None:
     """Return what the note proves about the snapshot, or None."""
-    if folder.note is not None and folder.snapshot.digest == folder.note.snapshot_digest:
+    if directory.note is not None and directory.snapshot.digest == directory.note.snapshot_digest:
         return Evidence.NOTED  # The AOF has begun with its successors, or a master has it, or it is kept already.
-    if folder.is_stamp_of_this_aof and folder.stamp.state == AofState.ON.value:
+    if directory.is_stamp_of_this_aof and directory.stamp.state == AofState.ON.value:
         # An operator who puts an own backup back wants its keys, although clients have deleted them.
-        return None if folder.was_snapshot_put_in else Evidence.SAVED_BESIDE_AOF
+        return None if directory.was_snapshot_put_in else Evidence.SAVED_BESIDE_AOF
     return None
 
 
-def evidence_for_snapshot(folder: Folder, compare: Callable[[], Match]) -> Evidence | None:
+def evidence_for_snapshot(directory: Directory, compare: Callable[[], Match]) -> Evidence | None:
     """Return why the data of the AOF has the snapshot's keys or their successors, or None."""
-    snapshot, aof = folder.snapshot, folder.aof
+    snapshot, aof = directory.snapshot, directory.aof
     if snapshot.is_empty:
         return Evidence.EMPTY
-    if evidence := evidence_in_note(folder):
+    if evidence := evidence_in_note(directory):
         return evidence
-    if folder.note is not None:
+    if directory.note is not None:
         # The note knows every snapshot of this AOF. So this one is from a time without the AOF, or from elsewhere.
         return Evidence.SAME_KEYS if compare() is Match.ALL else None
     # After a crash, the AOF has gone on since the save. An old backup looks the same, but has come later.
     has_begun_earlier = snapshot.begun_s is not None and snapshot.begun_s + 1 <= aof.written_s
-    if (has_begun_earlier or snapshot.written_s < aof.written_s) and not folder.was_snapshot_put_in:
+    if (has_begun_earlier or snapshot.written_s < aof.written_s) and not directory.was_snapshot_put_in:
         return Evidence.OLDER
     # After a shutdown, the snapshot is the later file, as after a time without the AOF. Only the keys differ.
     return None if compare() is Match.NO else Evidence.SAME_KEYS
 
 
-def evidence_for_aof(folder: Folder) -> Evidence | None:
+def evidence_for_aof(directory: Directory) -> Evidence | None:
     """Return why the data of the snapshot, if there is one, has the AOF's keys or their successors, or None."""
-    snapshot, aof = folder.snapshot, folder.aof
+    snapshot, aof = directory.snapshot, directory.aof
     if aof.is_empty:
         return Evidence.EMPTY
-    if folder.note is not None:
-        if aof.digest == folder.note.aof_digest:
+    if directory.note is not None:
+        if aof.digest == directory.note.aof_digest:
             return Evidence.NOTED  # An earlier start has judged it, or a master's data has replaced it.
-        is_at_end = folder.is_stamp_of_this_aof and folder.stamp.end == folder.aof_end
+        is_at_end = directory.is_stamp_of_this_aof and directory.stamp.end == directory.aof_end
         return Evidence.SAVED_AT_END_OF_AOF if is_at_end else None
     if snapshot.begun_s is None or snapshot.begun_s < (aof.begun_s or 0):
         return None  # No snapshot was saved since the AOF has begun.
@@ -184,14 +184,14 @@ class IgnoredFiles:
         An AOF that a rewrite has emptied has a later base, or its note names the snapshot.
         """
         server = self._server
-        manifest = server.aof.folder.manifest
+        manifest = server.aof.directory.manifest
         if not manifest.files:
             return MACHINE.files.exists(server.saving.path())
         try:
             if manifest.base_number > 1 or not self._is_aof_untouched():
                 return False
             head = read_head(server.saving.path())
-            return head.is_snapshot and not head.is_empty and evidence_in_note(self._folder()) is None
+            return head.is_snapshot and not head.is_empty and evidence_in_note(self._directory()) is None
         except OSError:
             return False
 
@@ -207,41 +207,43 @@ class IgnoredFiles:
         """Keep the file that the start has ignored, unless a rule finds its keys. Call this before any write."""
         server = self._server
         server.saving.saver.note_own_file()
-        if not server.aof.folder.manifest.files:
+        if not server.aof.directory.manifest.files:
             return
         try:
-            folder = self._folder()
+            directory = self._directory()
         except OSError as failure:
             server.log.warning(f"Cannot examine the data file that this start has ignored: {reason_of(failure)}")
             return
-        self._note = folder.note
+        self._note = directory.note
         if server.settings.appendonly:
-            self._review_snapshot(folder)
+            self._review_snapshot(directory)
         else:
-            self._review_aof(folder)
+            self._review_aof(directory)
 
-    def _review_snapshot(self, folder: Folder) -> None:
+    def _review_snapshot(self, directory: Directory) -> None:
         server, path = self._server, self._server.saving.path()
-        if evidence_in_note(folder) is not None:
+        if evidence_in_note(directory) is not None:
             return
-        is_settled = server.aof_adapter.has_loaded_snapshot or evidence_for_snapshot(folder, self._compare) is not None
+        is_settled = (
+            server.aof_adapter.has_loaded_snapshot or evidence_for_snapshot(directory, self._compare) is not None
+        )
         if not is_settled:
             server.log.warning(f"This start ignores {path}, which may have keys that the append-only file lacks.")
             is_settled = server.erase_guard.keep_snapshot_file(path)
-        self._write_note(snapshot_digest=folder.snapshot.digest if is_settled else _NONE)
+        self._write_note(snapshot_digest=directory.snapshot.digest if is_settled else _NONE)
 
-    def _review_aof(self, folder: Folder) -> None:
+    def _review_aof(self, directory: Directory) -> None:
         server = self._server
-        if evidence_for_aof(folder) is None:
+        if evidence_for_aof(directory) is None:
             server.log.warning(
                 "This start ignores the append-only file, because appendonly is no. "
                 "That file may have writes which the loaded data lacks."
             )
-            manifest = server.aof.folder.path(manifest_name(server.settings.appendfilename))
-            if not server.erase_guard.keep_aof_folder([manifest, *self._aof_paths()]):
+            manifest = server.aof.directory.path(manifest_name(server.settings.appendfilename))
+            if not server.erase_guard.keep_aof_directory([manifest, *self._aof_paths()]):
                 self._note = None  # No later snapshot may claim to have the data of this AOF.
                 return
-        self._write_note(aof_digest=folder.aof.digest)
+        self._write_note(aof_digest=directory.aof.digest)
 
     # While the node runs ----------------------------------------------------------------------------------------
 
@@ -269,7 +271,7 @@ class IgnoredFiles:
     # The files --------------------------------------------------------------------------------------------------
 
     def _note_path(self) -> str:
-        return self._server.aof.folder.path(self._server.settings.appendfilename + NOTE_SUFFIX)
+        return self._server.aof.directory.path(self._server.settings.appendfilename + NOTE_SUFFIX)
 
     def _read_note(self) -> Note | None:
         try:
@@ -291,13 +293,13 @@ class IgnoredFiles:
             self._note = note
 
     def _aof_paths(self) -> list[str]:
-        folder = self._server.aof.folder
-        return [folder.path(file.name) for file in folder.manifest.files]
+        directory = self._server.aof.directory
+        return [directory.path(file.name) for file in directory.manifest.files]
 
     def _aof_end(self) -> str:
         """Return a word that changes with each write to the AOF, and with each rewrite. Raises OSError."""
         aof = self._server.aof
-        manifest = aof.folder.manifest
+        manifest = aof.directory.manifest
         size = sum(MACHINE.files.stat(path).st_size for path in self._aof_paths()[-1:])
         return f"{manifest.base_number}.{manifest.incr_number}.{size + aof.buffer_bytes}"
 
@@ -306,7 +308,7 @@ class IgnoredFiles:
         signs = (SAVED_POSITION_FIELD, LEDGER_FIELD, WRITTEN_FIELD)
         return all(head.is_empty and head.aux.keys().isdisjoint(signs) for head in map(read_head, self._aof_paths()))
 
-    def _folder(self) -> Folder:
+    def _directory(self) -> Directory:
         """Collect the facts. The manifest must list a file. Raises OSError."""
         path, aof_paths = self._server.saving.path(), self._aof_paths()
         head, snapshot = SnapshotHead(), FileInfo(content_digest([]))
@@ -315,7 +317,7 @@ class IgnoredFiles:
             snapshot = _facts_of([path], head, is_empty=head.is_empty)
         aof_heads = [read_head(each) for each in aof_paths]
         aof = _facts_of(aof_paths, aof_heads[0], is_empty=all(each.is_empty for each in aof_heads))
-        return Folder(snapshot, aof, self._aof_end(), _stamp_of(head), self._read_note())
+        return Directory(snapshot, aof, self._aof_end(), _stamp_of(head), self._read_note())
 
     def _compare(self) -> Match:
         return compare(self._server.saving.path(), self._server.keyspace)

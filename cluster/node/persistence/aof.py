@@ -190,7 +190,7 @@ async def load_at_start(server: Server) -> bool:
     began = clock.monotonic_s()
     slices = load_slices(server)
     try:
-        server.aof.folder.upgrade()
+        server.aof.directory.upgrade()
         if server.ignored_files.must_load_snapshot():
             return await _begin_with_snapshot(server)
         while True:
@@ -236,7 +236,7 @@ def _load_now(server: Server, client: Client) -> bool:
     server.loader.drop_data()
     slices = load_slices(server)
     try:
-        aof.folder.load()
+        aof.directory.load()
         aof.rewrites.remove_history()
         while True:
             server.loader.rest_in_load(next(slices), client)

@@ -48,13 +48,13 @@ class LoadResult(enum.Enum):
 
 def load_slices(server: Server) -> Generator[int, None, LoadResult]:
     """Load all files; yield after each slice how many commands and keys it had. Raises ConfigError."""
-    folder = server.aof.folder
-    folder.upgrade()
-    files = folder.manifest.files
+    directory = server.aof.directory
+    directory.upgrade()
+    files = directory.manifest.files
     if not files:
         return LoadResult.NOT_EXIST
     try:
-        sizes = [folder.exact_size(file.name) for file in files]
+        sizes = [directory.exact_size(file.name) for file in files]
     except OSError:
         return LoadResult.FAILED  # The files of the manifest must exist.
     if not sum(sizes):
@@ -75,7 +75,7 @@ class AofLoader:
     def __init__(self, server: Server, progress: Loading) -> None:
         self._server = server
         self._progress = progress
-        self._folder = server.aof.folder
+        self._directory = server.aof.directory
         self._logged = LoggedCommands(server)
         self.commands = 0
         self.result = LoadResult.OK
@@ -116,7 +116,7 @@ class AofLoader:
 
     def _size(self, name: str) -> int:
         try:
-            return MACHINE.files.stat(self._folder.path(name)).st_size
+            return MACHINE.files.stat(self._directory.path(name)).st_size
         except OSError:
             return 0
 
@@ -124,7 +124,7 @@ class AofLoader:
 
     def _file(self, name: str) -> Iterator[int]:
         log = self._server.log
-        path = self._folder.path(name)
+        path = self._directory.path(name)
         self._logged.begin_file(name)
         self.result = LoadResult.OK
         try:

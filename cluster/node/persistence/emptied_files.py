@@ -57,16 +57,16 @@ def was_emptied(server: Server) -> bool:
 
 
 def _has_commands(server: Server) -> bool:
-    folder = server.aof.folder
-    return any(folder.size(file.name) for file in folder.manifest.incrs)
+    directory = server.aof.directory
+    return any(directory.size(file.name) for file in directory.manifest.incrs)
 
 
 def _head_of_base(server: Server) -> bytes:
-    folder = server.aof.folder
-    if folder.manifest.base is None:
+    directory = server.aof.directory
+    if directory.manifest.base is None:
         return b""
     try:
-        with MACHINE.files.open_file(folder.path(folder.manifest.base.name), "rb") as file:
+        with MACHINE.files.open_file(directory.path(directory.manifest.base.name), "rb") as file:
             return file.read(_HEAD_BYTES)
     except OSError:
         return b""

@@ -92,8 +92,8 @@ def _is_snapshot_older_than_nodes_conf(server: Server) -> bool:
 
 
 def _aof_paths(server: Server) -> list[str]:
-    folder = server.aof.folder
-    return [folder.path(file.name) for file in folder.manifest.files]
+    directory = server.aof.directory
+    return [directory.path(file.name) for file in directory.manifest.files]
 
 
 def _digests(paths: Iterable[str]) -> tuple[str, str]:

@@ -236,7 +236,7 @@ async def _load_data(server: Server) -> bool:
     """Load the AOF if it is on and has begun, else the snapshot; return False if the node must not start."""
     try:
         # Read the manifest even if the AOF is off: if it is turned on later, its file numbers continue.
-        server.aof.folder.load()
+        server.aof.directory.load()
     except ConfigError as failure:
         server.log.warning(str(failure))
         return False

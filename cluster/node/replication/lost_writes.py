@@ -3,8 +3,8 @@
 Steps       Ask the new master where the histories part, and which keys have changed there since. Then write the file
             (cluster/recovery/lost_writes_file.py) and log a summary. All this runs beside the synchronisation, which
             waits for it at most DELAY_MS.
-Limits      A file has at most FILE_BYTES_MAX, and a server keeps at most FILES_MAX of them. Servers can share a folder,
-            so the names have the port. A full disk costs the file, and is logged.
+Limits      A file has at most FILE_BYTES_MAX, and a server keeps at most FILES_MAX of them. Servers can share a
+            directory, so the names have the port. A full disk costs the file, and is logged.
 Off         With ``save-lost-writes no``, the writes are only counted and logged.
 """
 
@@ -242,11 +242,11 @@ def _describe(key: Key, count: int, master: NewMaster, dropped: set[Key]) -> Los
 
 def _write(path: str, header: list[bytes], lost: LostStream) -> None:
     """Write the file, and delete this server's oldest ones. Raises OSError, and leaves no part of the file then."""
-    folder, own_name = os.path.split(path)
+    directory, own_name = os.path.split(path)
     port = _port_in(own_name)
-    names = sorted(name for name in MACHINE.files.listdir(folder) if port and _port_in(name) == port)
+    names = sorted(name for name in MACHINE.files.listdir(directory) if port and _port_in(name) == port)
     for name in names[: 1 - FILES_MAX]:
-        MACHINE.files.unlink(os.path.join(folder, name))
+        MACHINE.files.unlink(os.path.join(directory, name))
     checksum = hashlib.sha256()
     descriptor = MACHINE.files.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     try:

@@ -27,12 +27,12 @@ def save_replaced_data(server: Server) -> bool:
         log.warning("No copy of the replaced data is saved, because rdb-del-sync-files is on.")
         return False
     with contextlib.suppress(OSError):
-        if unix_s - MACHINE.files.stat(os.path.join(saver.folder, name)).st_mtime < KEPT_S:
+        if unix_s - MACHINE.files.stat(os.path.join(saver.directory, name)).st_mtime < KEPT_S:
             log.warning(f"No copy of the replaced data is saved, because {name} has one of the last hour.")
             return False
-    if save_file(server.keyspace, saver.folder, name, saver.options(None), unix_s, saver.log):
+    if save_file(server.keyspace, saver.directory, name, saver.options(None), unix_s, saver.log):
         log.warning(f"A copy of the replaced data is saved in {name}.")
-        server.erase_guard.note_saved(os.path.join(saver.folder, name))
+        server.erase_guard.note_saved(os.path.join(saver.directory, name))
         return True
     log.warning("No copy of the replaced data could be saved.")
     return False

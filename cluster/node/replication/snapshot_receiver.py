@@ -24,7 +24,7 @@ import trio
 
 from cluster import clock
 from cluster.errors import RdbError
-from cluster.files.atomic_files import remove_quietly, sync_folder
+from cluster.files.atomic_files import remove_quietly, sync_directory
 from cluster.keyspace.keyspace import Keyspace
 from cluster.machine import MACHINE
 from cluster.node.execution.threads import in_thread
@@ -352,13 +352,13 @@ def _stream_database(server: Server, parser: RdbParser) -> int:
 class _TemporaryFile:
     """The file of a snapshot that is being received."""
 
-    def __init__(self, folder: str, make_room: Callable[[int | None], bool]) -> None:
-        self._folder = folder
+    def __init__(self, directory: str, make_room: Callable[[int | None], bool]) -> None:
+        self._directory = directory
         self._make_room = make_room
         self.size_bytes = 0
         for attempt in range(5):
             name = f"temp-{clock.system_unix_ms() // 1000 + attempt}.{MACHINE.process.pid()}.rdb"
-            self._path = os.path.join(folder, name)
+            self._path = os.path.join(directory, name)
             try:
                 flags = os.O_CREAT | os.O_WRONLY | os.O_EXCL | os.O_CLOEXEC
                 self._descriptor = MACHINE.files.open(self._path, flags, 0o644)
@@ -392,11 +392,11 @@ class _TemporaryFile:
 
     def rename_to(self, name: str) -> str:
         """Give the complete file its final name, durably; return the path."""
-        final_path = os.path.join(self._folder, name)
+        final_path = os.path.join(self._directory, name)
         MACHINE.files.rename(self._path, final_path)
         MACHINE.files.close(self._descriptor)
         self._descriptor = -1
-        sync_folder(os.path.dirname(final_path))
+        sync_directory(os.path.dirname(final_path))
         return final_path
 
     def discard(self) -> None:

@@ -16,9 +16,9 @@ _FROM_NODE: Final = frozenset(
     | {"shutdown", "subscribe", "unsubscribe"}
 )
 _ONLY_OF_NODES: Final = frozenset({"client|no-touch", "client|capa", "client|import-source"})
-_FOLDER: Final = Path(__file__).parent
+_DIRECTORY: Final = Path(__file__).parent
 _TABLES: Final = {
-    compat_mode: documentation.recorded_file(_FOLDER, "command_table", compat_mode) for compat_mode in COMPAT_MODES
+    compat_mode: documentation.recorded_file(_DIRECTORY, "command_table", compat_mode) for compat_mode in COMPAT_MODES
 }
 _TAKES_COORDINATED: Final = "sentinel|failover"
 
@@ -39,7 +39,7 @@ def sentinel_records(compat_mode: str, *, is_strict: bool = False) -> list[Any]:
 
 def build_command_table(handlers: Mapping[str, Handler], compat_mode: str, *, is_strict: bool = False) -> CommandTable:
     """Return the command table. Commands without a handler in ``handlers`` use the node's."""
-    documentation.add_folder(_FOLDER)
+    documentation.add_directory(_DIRECTORY)
     of_node = load_command_table(compat_mode)
     rows = []
     for record in sentinel_records(compat_mode, is_strict=is_strict):

@@ -1,6 +1,6 @@
 """The Lua libraries that Redis adds for scripts: cjson, cmsgpack, struct, bit.
 
-They are written in Lua, one file each in this folder. Their calls do not leave the interpreter. Scripts therefore
+They are written in Lua, one file each in this directory. Their calls do not leave the interpreter. Scripts therefore
 cannot reach Python through them, and values need no conversion. ``support.lua`` makes them behave like the C functions
 of Redis. The compiled build gives cjson two functions in C for usual documents (cluster/native/script_json.c).
 """

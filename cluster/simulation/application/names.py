@@ -1,6 +1,6 @@
 """The replacing of functions and methods during a run.
 
-Rows        Each module of this folder has a table ``NAMES``. A key such as ``threading:Thread.start`` names a place.
+Rows        Each module of this directory has a table ``NAMES``. A key such as ``threading:Thread.start`` names a place.
             Its value makes the replacement from the real thing. A row waits until its module is imported.
 Switches    A replacement calls the real thing unless a thread of an application calls it. So a reference to it that
             outlasts the run does no harm.

@@ -12,7 +12,7 @@ import signal
 from typing import Final
 
 from cluster.simulation.checkers.rule import Rule
-from cluster.simulation.checkers.syncs import LOG_FOLDER, log_paths
+from cluster.simulation.checkers.syncs import LOG_DIRECTORY, log_paths
 from cluster.simulation.machines.node import DIR, NODES_CONF, Node
 
 RESTART_MS: Final = 300
@@ -57,7 +57,7 @@ def _closes_hole(node: Node, output: str) -> bool:
     if node.server.shard.outlives_disk_errors():
         node.disk.replace_files(DIR, {NODES_CONF: node.disk.read(NODES_CONF) or b""})
         return True
-    paths, damaged = log_paths(node), f"{LOG_FOLDER}/{hole['name']}"
+    paths, damaged = log_paths(node), f"{LOG_DIRECTORY}/{hole['name']}"
     for path in paths[paths.index(damaged) :]:
         file = node.disk.find(path)
         del file.data[int(hole["offset"]) if path == damaged else 0 :]

@@ -7,8 +7,8 @@ Floors      A *floor* is the page of the oldest such state in the server's state
             The target of an atomic slot migration promises the moved items before the source deletes them.
             A power cut lowers ``written`` to ``synced``. A hole in the file (syncs.py) keeps ``synced`` from rising.
 Start       With ``appendonly yes`` and a manifest, ``written`` counts. Otherwise the server must load its snapshot.
-Edits       A copy of the folder promises what the files did at the time of the copy, unless slots have moved since. A
-            file whose end is cut off promises what lies before the cut. Other edits promise only written values.
+Edits       A copy of the directory promises what the files did at the time of the copy, unless slots have moved since.
+            A file whose end is cut off promises what lies before the cut. Other edits promise only written values.
 At once     The snapshot has the items of an atomic slot migration at their release. No save of older data outlasts
             FLUSHALL.
 Save points A server that counts no change has all acknowledged writes in its snapshot.
@@ -242,7 +242,7 @@ class Files(Rule):
         return copy.files == _data_files(node) and copy.grants == self.world.checker.migrations.grant_count
 
     def copied(self, node: Node) -> None:
-        """Hear that an operator copies the folder of a server."""
+        """Hear that an operator copies the directory of a server."""
         if self.shows_data(node):
             floors = self._logs[node].written, self._snapshots[node].floor_at_start()
             self._copies[node] = Copy(_data_files(node), *floors, self.world.checker.migrations.grant_count)

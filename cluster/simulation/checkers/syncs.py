@@ -33,15 +33,15 @@ if TYPE_CHECKING:
     from cluster.simulation.world import World
 
 FSYNC_MS: Final = 2000
-LOG_FOLDER: Final = f"{DIR}/appendonlydir"
-MANIFEST: Final = f"{LOG_FOLDER}/{manifest_name('appendonly.aof')}"
+LOG_DIRECTORY: Final = f"{DIR}/appendonlydir"
+MANIFEST: Final = f"{LOG_DIRECTORY}/{manifest_name('appendonly.aof')}"
 _MULTI: Final = b"*1\r\n$5\r\nmulti\r\n"
 _EXEC: Final = b"*1\r\n$4\r\nexec\r\n"
 
 
 @functools.lru_cache(64)
 def _paths_in(manifest: bytes | None) -> list[str]:
-    return [f"{LOG_FOLDER}/{file.name}" for file in parse_manifest(manifest).files] if manifest else []
+    return [f"{LOG_DIRECTORY}/{file.name}" for file in parse_manifest(manifest).files] if manifest else []
 
 
 def log_paths(node: Node, *, is_synced: bool = False) -> list[str]:
@@ -121,7 +121,7 @@ class Syncs(Rule):
 
     def _keeps_log(self, node: Node) -> bool:
         """Return whether the server appends to files that no operator has touched."""
-        is_touched = node.settings.dir != DIR or any(path.startswith(LOG_FOLDER) for path in node.disk.edited)
+        is_touched = node.settings.dir != DIR or any(path.startswith(LOG_DIRECTORY) for path in node.disk.edited)
         return node.server.aof.state is AofState.ON and not is_touched
 
     def after_iteration(self, node: Node) -> None:
@@ -131,7 +131,7 @@ class Syncs(Rule):
             if self._keeps_log(node):
                 self._check_names(node)
             return
-        facts = aof.position, aof.buffer_bytes, aof.folder.manifest, aof.state
+        facts = aof.position, aof.buffer_bytes, aof.directory.manifest, aof.state
         if not self._keeps_log(node):
             watch.unsynced.clear()
         elif facts != watch.checked or (watch.unsynced and aof.has_synced(watch.unsynced[0].position)):

@@ -4,7 +4,7 @@ Use         ``world.cli.call("fix", contact(node))`` returns the exit status. Or
             ``tool.start(…)`` and later ``tool.wait()``. ``kill``, ``crash_later`` and the disk work as elsewhere.
 Steps       A *step* is a request that changes something, or that reads keys. Gaps between steps are where races are.
 Limits      Partitions of a simulation leave this machine out; :meth:`Cli.cut_off` cuts its links. It gets no Ctrl-C.
-            No story may name a kept ``.aof`` folder to a command, because the CLI reads that with a real server.
+            No story may name a kept ``.aof`` directory to a command, because the CLI reads that with a real server.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class Cli(Host):
         self.before_step: Callable[[Node, bytes], None] | None = None
         """Called with the receiver and the bytes of each step, before these arrive."""
         self.last_backup: tuple[str, dict[Item, Value]] | None = None
-        """The folder of the last backup, and the values in it."""
+        """The directory of the last backup, and the values in it."""
 
     @property
     def status(self) -> int | None:

@@ -88,7 +88,7 @@ class Node(Host):
         self._owes_shutdown = False
         self._written: Configuration = {}
         self._idle: dict[int, list[Connection]] = {}
-        self.disk.make_folder(DIR)
+        self.disk.make_directory(DIR)
 
     @property
     def checker(self) -> Rule:

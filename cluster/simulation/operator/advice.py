@@ -97,7 +97,7 @@ _ADVICE: Final[dict[str, Callable[[World, str], None]]] = {
 
 
 def _empty_replaced_nodes(world: World) -> None:
-    """Empty the folder of each node that says that an empty node has replaced it. Such a node never serves again."""
+    """Empty the directory of each node that says that an empty node has replaced it. Such a node never serves again."""
     for node in world.present:
         if node.is_ready and node.in_cluster and field_of(node, "cluster_members_state") == "replaced":
             node.kill()

@@ -36,16 +36,16 @@ from cluster.simulation.steps.flow import PATIENCE_MS, Steps, Wait
 from cluster.simulation.world import World
 
 SERIES: Final = "/backups"
-"""The folder of ``backup --keep``."""
+"""The directory of ``backup --keep``."""
 
 
-def _exists(world: World, folder: str) -> bool:
-    return world.cli.disk.read(f"{folder}/manifest.json") is not None
+def _exists(world: World, directory: str) -> bool:
+    return world.cli.disk.read(f"{directory}/manifest.json") is not None
 
 
 def _series(world: World) -> list[str]:
-    """Return the folders of the complete backups of ``backup --keep``, the oldest first."""
-    names = world.cli.disk.make_folder(SERIES).names
+    """Return the directories of the complete backups of ``backup --keep``, the oldest first."""
+    names = world.cli.disk.make_directory(SERIES).names
     return sorted(f"{SERIES}/{name}" for name in names if name.endswith("Z") and _exists(world, f"{SERIES}/{name}"))
 
 
@@ -56,13 +56,13 @@ def _has_restored(cli: Cli) -> bool:
     return cli.has_printed("[ERR] Restored") and all(any(text in line for text in harmless) for line in left_out)
 
 
-def _servers_with(world: World, folder: str, count: int) -> list[ExternalServer]:
+def _servers_with(world: World, directory: str, count: int) -> list[ExternalServer]:
     """Restore a backup into a new single server, or into a new cluster of ``count`` masters."""
     servers, cli = [ExternalServer(world, in_cluster=count > 1) for _ in range(count)], world.cli.beside()
     if count > 1 and cli.call("create", *map(contact, servers)):
         world.fail(f"create fails: {cli.lines[-3:]}")
-    if cli.call("restore", contact(servers[0]), folder) and not _has_restored(cli):
-        world.fail(f"the backup {folder} cannot be restored: {cli.lines[-3:]}")
+    if cli.call("restore", contact(servers[0]), directory) and not _has_restored(cli):
+        world.fail(f"the backup {directory} cannot be restored: {cli.lines[-3:]}")
     return servers
 
 
@@ -73,7 +73,7 @@ def _definitions(node: Node, users: bytes | None = None) -> set[bytes]:
 
 
 class Backup(Job):
-    """``backup``. The folder must outlast a power cut, and must hold one moment of the run.
+    """``backup``. The directory must outlast a power cut, and must hold one moment of the run.
 
     It has each library and user that all masters have had before and after the run, and none that no node has had.
     """
@@ -83,7 +83,7 @@ class Backup(Job):
 
     def __init__(self, world: World, options: Words) -> None:
         super().__init__(world)
-        self._options, self._folder = options, ""
+        self._options, self._directory = options, ""
         self._moments: list[dict[Item, list[Value]]] = []
         self._changes: object = None
         self._children: set[tuple[Node, int]] = set()
@@ -97,10 +97,10 @@ class Backup(Job):
         return [(node.is_master, _definitions(node)) for node in self.world.present if node.is_ready]
 
     def words(self) -> Words:
-        self._folder = SERIES if "--keep" in self._options else f"/backup-{self.world.now_ms}"
+        self._directory = SERIES if "--keep" in self._options else f"/backup-{self.world.now_ms}"
         self._moments, self._changes = [], None
         self._earlier, self._seen = _series(self.world), self._look_at_definitions()
-        return "backup", self.contact(), self._folder, *self._options
+        return "backup", self.contact(), self._directory, *self._options
 
     def watch(self) -> None:
         """Note each moment. If a node forks between two of them, its snapshot can have values of both."""
@@ -128,18 +128,18 @@ class Backup(Job):
         world, disk = self.world, self.cli.disk
         may_prune = "--keep" in self._options and (has_succeeded or self.cli.status != 1)
         keep = int(self._options[-1]) if may_prune else len(self._earlier) + 1
-        if gone := [folder for folder in self._earlier[::-1][: keep - 1] if not _exists(world, folder)]:
+        if gone := [directory for directory in self._earlier[::-1][: keep - 1] if not _exists(world, directory)]:
             world.fail(f"backup has deleted {gone}, which too few newer backups replace")
         if not has_succeeded:
-            if self.cli.status == 1 and _exists(world, self._folder) and not self.cli.has_printed("not all users"):
-                world.fail(f"backup has failed, and has left {self._folder}")
+            if self.cli.status == 1 and _exists(world, self._directory) and not self.cli.has_printed("not all users"):
+                world.fail(f"backup has failed, and has left {self._directory}")
             return
         self._seen = self._seen + self._look_at_definitions() if self.is_undisturbed() else []
         disk.lose_power()
-        if self._folder == SERIES:
-            self._folder = max(_series(world), default=SERIES)
-        if not _exists(world, self._folder):
-            world.fail(f"{self._folder} is gone after a power cut")
+        if self._directory == SERIES:
+            self._directory = max(_series(world), default=SERIES)
+        if not _exists(world, self._directory):
+            world.fail(f"{self._directory} is gone after a power cut")
         if self.is_undisturbed():
             self._saved = {
                 item: value for item, value in canary_keys_in(world).items() if item not in self.writer.written
@@ -147,15 +147,15 @@ class Backup(Job):
 
     def carry_out(self) -> None:
         super().carry_out()
-        (server,) = _servers_with(self.world, self._folder, 1)
+        (server,) = _servers_with(self.world, self._directory, 1)
         content = content_of(self.world, [server])
-        self._check_definitions(_definitions(server, self.cli.disk.read(f"{self._folder}/{USERS_NAME}") or b""))
+        self._check_definitions(_definitions(server, self.cli.disk.read(f"{self._directory}/{USERS_NAME}") or b""))
         server.kill()
         if misfit := min((self._misfits(content, moment) for moment in self._moments), key=len):
             self.world.fail(f"the backup holds no moment of its run. At the nearest one, {misfit[0]}")
         if wrong := differences(self._saved, content):
             self.world.fail(f"the backup has other ballast than the masters: {wrong[:3]}")
-        self.cli.last_backup = self._folder, content
+        self.cli.last_backup = self._directory, content
 
     def _check_definitions(self, saved: set[bytes]) -> None:
         if masters := [found for is_master, found in self._seen if is_master]:
@@ -175,14 +175,14 @@ class Backup(Job):
 def backup_of_nothing(world: World, _nodes: list[Node]) -> None:
     """Let cron run ``backup --keep 1`` while the masters are empty. The last backup has keys, and must stay."""
     if world.cli.last_backup is not None and not any(node.key_count for node in world.present if node.is_master):
-        folder, content = world.cli.last_backup
+        directory, content = world.cli.last_backup
         world.cli.call("backup", contact(owner_of(world, world.slots[0])), SERIES, "--keep", 1)
-        if any(content[item] for item in content if item in world.cli.canary_keys) and not _exists(world, folder):
-            world.fail(f"a backup without keys has displaced {folder}")
+        if any(content[item] for item in content if item in world.cli.canary_keys) and not _exists(world, directory):
+            world.fail(f"a backup without keys has displaced {directory}")
 
 
 class Restore(Load):
-    """``restore`` of a folder or a file, with ``--replace``, ``--overwrite``, ``--missing`` or none of them."""
+    """``restore`` of a directory or a file, with ``--replace``, ``--overwrite``, ``--missing`` or none of them."""
 
     first_write = ">>> Restoring to"
 
@@ -223,7 +223,7 @@ def restore(world: World, _nodes: list[Node], rule: str = "", part: str = "all")
     """Restore ``all`` keys of the last backup, those that ``--match`` a pattern, or those of some ``--slots``."""
     if world.cli.last_backup is None:
         return
-    folder, saved = world.cli.last_backup
+    directory, saved = world.cli.last_backup
     content: Content = {item: saved.get(item) for item in (*world.clients.items, *world.cli.canary_keys)}
     options: list[str | int] = [rule] if rule else []
     sample = world.rng.choice(world.clients.items)
@@ -235,7 +235,7 @@ def restore(world: World, _nodes: list[Node], rule: str = "", part: str = "all")
     elif part == "--slots":
         options += [part, sample.slot]
         content = {item: value for item, value in content.items() if item.slot == sample.slot}
-    Restore(world, folder, content, options).carry_out()
+    Restore(world, directory, content, options).carry_out()
 
 
 def cron_backup(world: World, _nodes: list[Node], text: str) -> Iterator[Wait]:

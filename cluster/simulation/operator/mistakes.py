@@ -29,7 +29,7 @@ class _Mistakes:
         self._owners = list(dict.fromkeys(owner_of(world, slot) for slot in world.slots))
         self._in_cluster = self._owners[0].in_cluster
         self._contact = contact(self._rng.choice(self._running) if self._in_cluster else self._owners[0])
-        self._folder = world.cli.last_backup[0] if world.cli.last_backup else ""
+        self._directory = world.cli.last_backup[0] if world.cli.last_backup else ""
         self._filled = sorted({item.slot for item, value in canary_keys_in(world).items() if value is not None})
         """The slots with keys that no client deletes."""
 
@@ -75,13 +75,13 @@ class _Mistakes:
         yield "import", self._contact, "--from", contact(self._rng.choice(self._running)), "--replace"
 
     def overwrite_backup(self) -> Iterator[Words]:
-        if self._folder:
-            yield "backup", self._contact, self._folder
+        if self._directory:
+            yield "backup", self._contact, self._directory
 
     def restore_damaged_backup(self) -> Iterator[Words]:
-        if self._folder:
+        if self._directory:
             disk, copy = self._world.cli.disk, f"/damaged-{self._world.now_ms}"
-            files = {path.replace(self._folder, copy): data for path, data in disk.files(self._folder).items()}
+            files = {path.replace(self._directory, copy): data for path, data in disk.files(self._directory).items()}
             path = self._rng.choice([path for path in files if path.endswith(".rdb")])
             data, middle = files[path], len(files[path]) * 3 // 4
             flipped = data[:middle] + bytes([data[middle] ^ 1]) + data[middle + 1 :]
@@ -90,15 +90,15 @@ class _Mistakes:
             yield "restore", self._contact, copy, "--replace"
 
     def restore_one_shard_as_all(self) -> Iterator[Words]:
-        if self._folder:
+        if self._directory:
             shard = self._rng.choice(json.loads(self._read("manifest.json"))["shards"])
             if any(all(not first <= slot <= last for first, last in shard["slots"]) for slot in self._filled):
-                yield "restore", self._contact, f"{self._folder}/{shard['file']['name']}", "--replace"
+                yield "restore", self._contact, f"{self._directory}/{shard['file']['name']}", "--replace"
 
     def add_stranger(self) -> Iterator[Words]:
         """Yield commands that add a node of another cluster, which has keys and claims a slot."""
         owner = self._rng.choice(self._owners)
-        if self._folder and self._filled and self._in_cluster and not owner.settings.cluster_members:
+        if self._directory and self._filled and self._in_cluster and not owner.settings.cluster_members:
             stranger = ExternalServer(self._world, in_cluster=True, snapshot=self._read("shard-1.rdb"))
             if stranger.key_count:
                 yield "add-node", contact(stranger), self._contact, "--master-id", owner.node_id
@@ -109,7 +109,7 @@ class _Mistakes:
             stranger.kill()
 
     def _read(self, name: str) -> bytes:
-        return self._world.cli.disk.read(f"{self._folder}/{name}") or b""
+        return self._world.cli.disk.read(f"{self._directory}/{name}") or b""
 
 
 _OF_LEFTOVERS: Final = (_Mistakes.ignore_open_slot, _Mistakes.ignore_outage)

@@ -33,10 +33,10 @@ def tear_file(node: Node, size_bytes: int) -> None:
             node.disk.write(path, content[: max(len(content) - size_bytes, 1)].rstrip(b"\r\n"))
 
 
-def copy_folder(node: Node) -> None:
+def copy_directory(node: Node) -> None:
     """Copy the node's files, as a snapshot of its volume does."""
     node.world.checker.files.copied(node)
-    node.disk.make_folder(_COPY)
+    node.disk.make_directory(_COPY)
     node.disk.replace_files(_COPY, {_COPY + path: content for path, content in node.disk.files(DIR).items()})
 
 
@@ -74,7 +74,7 @@ STEPS: Final[Steps] = {
     "repair-disk": for_each(Node.repair_disk),
     "lose-unsynced": for_each(lose_unsynced),
     "tear-file": for_each(tear_file),
-    "copy-folder": for_each(copy_folder),
+    "copy-folder": for_each(copy_directory),
     "put-back": for_each(put_back),
     "erase": for_each(erase),
 }

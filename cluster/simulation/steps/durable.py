@@ -75,8 +75,11 @@ def rejoin(world: World, nodes: list[Node]) -> Iterator[Wait]:
 
 
 def change_dir(node: Node) -> None:
-    """Let a process write its further files to another folder. Its next start finds the files that it leaves behind."""
-    node.disk.make_folder(_OTHER_DIR)
+    """Let a process write its further files to another directory.
+
+    Its next start finds the files that it leaves behind.
+    """
+    node.disk.make_directory(_OTHER_DIR)
     node.disk.edited.add(DIR)
     node.order("CONFIG", "SET", "dir", _OTHER_DIR)
 

@@ -14,7 +14,7 @@ from cluster.simulation.world import WAIT_MS_MAX, World
 
 _REPEAT_MS: Final = 100
 _SNAPSHOT: Final = f"{DIR}/dump.rdb"
-_LOG_FOLDER: Final = f"{DIR}/appendonlydir"
+_LOG_DIRECTORY: Final = f"{DIR}/appendonlydir"
 _BASE: Final = "appendonly.aof.1.base.rdb"
 
 
@@ -78,7 +78,9 @@ def _put_in_place(node: Node, snapshot: bytes) -> None:
     node.disk.write(_SNAPSHOT, snapshot)
     if node.settings.appendonly:
         files = {_BASE: snapshot, "appendonly.aof.manifest": f"file {_BASE} seq 1 type b\n".encode()}
-        node.disk.replace_files(_LOG_FOLDER, {f"{_LOG_FOLDER}/{name}": content for name, content in files.items()})
+        node.disk.replace_files(
+            _LOG_DIRECTORY, {f"{_LOG_DIRECTORY}/{name}": content for name, content in files.items()}
+        )
 
 
 STEPS: Final[Steps] = {

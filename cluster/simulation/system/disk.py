@@ -1,12 +1,12 @@
 """A simulated disk. It forgets what was not synced when the power fails, fills up, fails, and can be slow.
 
 Power cut   A file keeps its synced content. Of bytes that were appended later it keeps none, all, or a first part. Of
-            the changes of names since the last sync of their folder, a first part lasts, as in a journal. A file that
-            is renamed over another one has its content on disk first, as with ext4 and btrfs, unless
+            the changes of names since the last sync of their directory, a first part lasts, as in a journal. A file
+            that is renamed over another one has its content on disk first, as with ext4 and btrfs, unless
             ``flushes_at_rename`` is off.
 Failed sync As in Linux, the changed pages count as clean afterwards. Readers still see them, and the next sync succeeds
             without writing them. After a power cut they have their former content, or zeros. A further change of such
-            a page saves the whole page. A failed sync of a folder loses nothing.
+            a page saves the whole page. A failed sync of a directory loses nothing.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from cluster.simulation.system.descriptors import os_error
 
 
 class Inode:
-    """A file or a folder."""
+    """A file or a directory."""
 
     def __init__(self, number: int, mode: int, now_ns: int) -> None:
         self.number = number
@@ -39,7 +39,7 @@ class Inode:
         self.synced_names: dict[str, Inode] = {}
 
     @property
-    def is_folder(self) -> bool:
+    def is_directory(self) -> bool:
         return stat.S_ISDIR(self.mode)
 
     def status(self) -> os.stat_result:
@@ -55,7 +55,7 @@ class Inode:
 
 
 Change: TypeAlias = tuple[Inode, str, Inode | None]
-"""A folder, a name in it, and what the name stands for from now on."""
+"""A directory, a name in it, and what the name stands for from now on."""
 
 
 class Disk:
@@ -103,33 +103,35 @@ class Disk:
         return inode
 
     def write(self, path: str, content: bytes | None) -> None:
-        """Put a new file in place, with its folders. None removes the file."""
+        """Put a new file in place, with its directories. None removes the file."""
         self.edited.add(path)
-        folder = self.make_folder(os.path.dirname(path))
+        directory = self.make_directory(os.path.dirname(path))
         inode = None
         if content is not None:
             inode = self.new_inode(stat.S_IFREG | 0o644)
             inode.data, inode.synced_data = bytearray(content), content
-        self.change_names([(folder, os.path.basename(path), inode)])
-        self.sync(folder)
+        self.change_names([(directory, os.path.basename(path), inode)])
+        self.sync(directory)
 
-    def make_folder(self, path: str) -> Inode:
-        """Return a folder, which is created if it is missing."""
-        folder = self._root
+    def make_directory(self, path: str) -> Inode:
+        """Return a directory, which is created if it is missing."""
+        directory = self._root
         for name in filter(None, path.split("/")):
-            if name not in folder.names:
-                self.change_names([(folder, name, self.new_inode(stat.S_IFDIR | 0o755))])
-                self.sync(folder)
-            folder = folder.names[name]
-        return folder
+            if name not in directory.names:
+                self.change_names([(directory, name, self.new_inode(stat.S_IFDIR | 0o755))])
+                self.sync(directory)
+            directory = directory.names[name]
+        return directory
 
-    def files(self, folder: str) -> dict[str, bytes]:
-        """Return the content of all files below a folder, by their paths."""
-        return {path: bytes(one.data) for path, one in self._walk(self.find(folder), folder) if not one.is_folder}
+    def files(self, directory: str) -> dict[str, bytes]:
+        """Return the content of all files below a directory, by their paths."""
+        return {
+            path: bytes(one.data) for path, one in self._walk(self.find(directory), directory) if not one.is_directory
+        }
 
-    def replace_files(self, folder: str, files: dict[str, bytes]) -> None:
-        """Replace all files below a folder by a result of :meth:`files`."""
-        for path in self.files(folder) | files:
+    def replace_files(self, directory: str, files: dict[str, bytes]) -> None:
+        """Replace all files below a directory by a result of :meth:`files`."""
+        for path in self.files(directory) | files:
             self.write(path, files.get(path))
 
     def lose_power(self, rng: Random | None = None) -> None:
@@ -154,11 +156,11 @@ class Disk:
     # -- the kernel's side --------------------------------------------------------------------------------
 
     def find(self, path: str) -> Inode:
-        """Return a file or a folder. Raises OSError."""
+        """Return a file or a directory. Raises OSError."""
         inode = self._root
         for name in filter(None, path.split("/")):
             if name not in inode.names:
-                raise os_error(errno.ENOENT if inode.is_folder else errno.ENOTDIR)
+                raise os_error(errno.ENOENT if inode.is_directory else errno.ENOTDIR)
             inode = inode.names[name]
         return inode
 
@@ -167,8 +169,8 @@ class Disk:
 
     def change_names(self, changes: list[Change]) -> None:
         self._journal.append(changes)
-        for folder, name, inode in changes:
-            _put(folder.names, name, inode)
+        for directory, name, inode in changes:
+            _put(directory.names, name, inode)
 
     def sync(self, inode: Inode) -> None:
         inode.synced_data = self.written_back(inode)
@@ -202,8 +204,8 @@ class Disk:
         return slice(page * self.page_bytes, (page + 1) * self.page_bytes)
 
     def _commit(self, count: int) -> None:
-        for folder, name, inode in itertools.chain(*self._journal[:count]):
-            _put(folder.synced_names, name, inode)
+        for directory, name, inode in itertools.chain(*self._journal[:count]):
+            _put(directory.synced_names, name, inode)
         del self._journal[:count]
 
 

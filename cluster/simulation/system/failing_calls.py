@@ -1,7 +1,8 @@
 """Single system calls that fail, are short or are late. The machine is sound before and after such a call.
 
-Counted     Writes to files, syncs of files and folders, renames, and sends to other machines that find room. The calls
-            of all processes of a machine count, so a plan outlasts a restart. Pipes and local connections never fail.
+Counted     Writes to files, syncs of files and directories, renames, and sends to other machines that find room. The
+            calls of all processes of a machine count, so a plan outlasts a restart. Pipes and local connections never
+            fail.
 """
 
 from __future__ import annotations

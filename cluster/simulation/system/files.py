@@ -29,7 +29,7 @@ _PIECE_MS: Final = 100
 
 
 class OpenFile(Descriptor):
-    """A file or a folder, with the position of its reader or writer."""
+    """A file or a directory, with the position of its reader or writer."""
 
     def __init__(self, inode: Inode, flags: int) -> None:
         super().__init__()
@@ -38,7 +38,7 @@ class OpenFile(Descriptor):
         self.position = 0
 
     def read(self, size: int) -> bytes:
-        if self.inode.is_folder:
+        if self.inode.is_directory:
             raise os_error(errno.EISDIR)
         data = bytes(self.inode.data[self.position : self.position + size])
         self.position += len(data)
@@ -54,15 +54,15 @@ class SimulatedFiles(Files):
     def __init__(self, process: SimulatedProcess) -> None:
         self.process = process
         self._disk = process.host.disk
-        self.folder = "/"
+        self.directory = "/"
         """The working directory."""
 
     def _find(self, path: Path) -> Inode:
         return self._disk.find(self.abspath(os.fsdecode(path)))
 
     def _place(self, path: Path) -> tuple[Inode, str]:
-        folder, name = os.path.split(self.abspath(os.fsdecode(path)))
-        return self._disk.find(folder), name
+        directory, name = os.path.split(self.abspath(os.fsdecode(path)))
+        return self._disk.find(directory), name
 
     def file(self, descriptor: int) -> OpenFile:
         file = self.process.get(descriptor)
@@ -99,10 +99,10 @@ class SimulatedFiles(Files):
         return data
 
     def open(self, path: Path, flags: int, mode: int = 0o777) -> int:
-        folder, name = self._place(path)
-        if flags & os.O_CREAT and name not in folder.names:
+        directory, name = self._place(path)
+        if flags & os.O_CREAT and name not in directory.names:
             self._change()
-            self._disk.change_names([(folder, name, self._disk.new_inode(stat.S_IFREG | mode & 0o755))])
+            self._disk.change_names([(directory, name, self._disk.new_inode(stat.S_IFREG | mode & 0o755))])
         elif flags & os.O_CREAT and flags & os.O_EXCL:
             raise os_error(errno.EEXIST)
         inode = self._find(path)
@@ -184,7 +184,7 @@ class SimulatedFiles(Files):
         megabytes = max(len(inode.data) - len(inode.synced_data), 0) >> 20
         self.process.sleep((self._disk.sync_ms + megabytes * self._disk.sync_ms_per_mb) / 1000)
         self._meet_failure("sync", on_error=lambda: self._disk.fail_sync(inode))
-        self._change(lambda: self._disk.sync(inode), is_seen=inode.is_folder)
+        self._change(lambda: self._disk.sync(inode), is_seen=inode.is_directory)
 
     def sync_data(self, descriptor: int) -> None:
         self.fsync(descriptor)
@@ -210,10 +210,10 @@ class SimulatedFiles(Files):
 
     def rename(self, source: Path, target: Path) -> None:
         def move() -> None:
-            inode, (folder, name) = self._find(source), self._place(target)
-            if name in folder.names and self._disk.flushes_at_rename:
+            inode, (directory, name) = self._find(source), self._place(target)
+            if name in directory.names and self._disk.flushes_at_rename:
                 inode.synced_data = self._disk.written_back(inode)
-            self._disk.change_names([(*self._place(source), None), (folder, name, inode)])
+            self._disk.change_names([(*self._place(source), None), (directory, name, inode)])
 
         self._meet_failure("rename")
         self._change(move, is_seen=True)
@@ -239,21 +239,21 @@ class SimulatedFiles(Files):
     def listdir(self, path: str) -> list[str]:
         return list(self._find(path).names)
 
-    def free_bytes(self, folder: str) -> int:
+    def free_bytes(self, directory: str) -> int:
         return _ROOM_BYTES if self._disk.free_bytes is None else self._disk.free_bytes
 
-    def temporary_folder(self) -> str:
+    def temporary_directory(self) -> str:
         return "/"
 
-    def temporary_file(self, folder: str) -> BinaryIO:
+    def temporary_file(self, directory: str) -> BinaryIO:
         return self.open_file(self.process.add(OpenFile(self._disk.new_inode(stat.S_IFREG), os.O_RDWR)), "r+b")
 
     def chdir(self, path: Path) -> None:
         self._find(path)
-        self.folder = self.abspath(os.fsdecode(path))
+        self.directory = self.abspath(os.fsdecode(path))
 
     def getcwd(self) -> str:
-        return self.folder
+        return self.directory
 
     def realpath(self, path: str) -> str:
         return self.abspath(path)

@@ -256,7 +256,7 @@ class SimulatedProcess(Process):
     def fork(self, run: Callable[[], int], keep: Collection[int], title: str) -> int:
         self.before_effect()
         child = SimulatedProcess(self.host)
-        child.steps, child.files.folder = [], self.files.folder
+        child.steps, child.files.directory = [], self.files.directory
         for fd in keep:
             child.descriptors[fd] = self.get(fd)
             child.descriptors[fd].users += 1

@@ -177,7 +177,7 @@ OPERATIONS: Final = {
     "there-and-back": _move(f"migrate; {_MOVED}; hurry 200 60; wait 250; migrate back; {_MOVED}", weight=3),
     "cancelled-move": _move(f"migrate; {_IN_A_MOVE}; send source CLUSTER CANCELSLOTMIGRATIONS; {_MOVED}"),
     "flushed-move": _move(f"migrate; {_IN_A_MOVE}; flush source|target; {_MOVED}", "!blow"),
-    # The source returns with its folder from before the move. At first it hears only its own shard.
+    # The source returns with its directory from before the move. At first it hears only its own shard.
     "forgotten-move": _move(
         "name master-of-any-replica =m; copy-folder m; migrate-from m; heal; stop m; put-back m;"
         "partition shard-of-m; start m; until m ready; wait 200; mend; call-operator",

@@ -30,7 +30,7 @@ def failure_text(run: Run) -> str:
 
 
 def save_page(run: Run, path: Path, title: str) -> str:
-    """Write the page of a recorded run into a folder that git ignores. Return its path, or the obstacle."""
+    """Write the page of a recorded run into a directory that git ignores. Return its path, or the obstacle."""
     if run.recording is None:
         return "none, because the failure has not repeated"
     try:

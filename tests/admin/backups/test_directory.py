@@ -1,4 +1,4 @@
-"""The folder of a backup and its manifest."""
+"""The directory of a backup and its manifest."""
 
 from __future__ import annotations
 
@@ -8,23 +8,23 @@ from pathlib import Path
 
 import pytest
 
-from cluster.admin.backups.directory import NewFolder
+from cluster.admin.backups.directory import NewDirectory
 from cluster.admin.backups.manifest import MANIFEST_NAME, Manifest, ShardFile, manifest_text, read_manifest, verify
 from cluster.admin.errors import Refused
 
 
 def write_backup(path: Path) -> Manifest:
-    with NewFolder(str(path)) as folder:
-        shard = ShardFile(folder.write("shard-1.rdb", [b"ab", b"c"]), ((0, 16383),), keys={0: 3})
+    with NewDirectory(str(path)) as directory:
+        shard = ShardFile(directory.write("shard-1.rdb", [b"ab", b"c"]), ((0, 16383),), keys={0: 3})
         manifest = Manifest(1, 5, (shard,))
-        folder.write(MANIFEST_NAME, [manifest_text(manifest).encode()])
+        directory.write(MANIFEST_NAME, [manifest_text(manifest).encode()])
         assert not (path / MANIFEST_NAME).exists()
-        folder.publish()
+        directory.publish()
     return manifest
 
 
 @pytest.mark.parametrize("exists", [False, True])
-def test_a_new_or_empty_folder_gets_files_that_only_the_owner_can_read(tmp_path: Path, exists: bool) -> None:
+def test_a_new_or_empty_directory_gets_files_that_only_the_owner_can_read(tmp_path: Path, exists: bool) -> None:
     if exists:
         (tmp_path / "b").mkdir(0o755)
 
@@ -49,11 +49,11 @@ def test_an_unfit_target_stays_as_it_is(tmp_path: Path, name: str, cause: str) -
 
 
 def test_an_empty_name_is_refused() -> None:
-    with pytest.raises(Refused, match="name of the folder is empty"), NewFolder(""):
+    with pytest.raises(Refused, match="name of the folder is empty"), NewDirectory(""):
         pass
 
 
-def test_an_empty_folder_in_an_unwritable_one_gets_advice(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_empty_directory_in_an_unwritable_one_gets_advice(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "b").mkdir()
     monkeypatch.setattr(os, "access", lambda path, _mode: not tmp_path.samefile(path))  # Root can write everywhere.
 

@@ -1,4 +1,4 @@
-"""``backup --keep`` with a running node: the backups that count, and the folders that are never deleted."""
+"""``backup --keep`` with a running node: the backups that count, and the directories that are never deleted."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.admin.backups.directory import NewFolder
+from cluster.admin.backups.directory import NewDirectory
 from cluster.admin.backups.series import Series
 from tests.support import disk_faults
 from tests.support.clusters import ClusterFixture
@@ -40,7 +40,7 @@ def run(node: Server, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Run
     return back_up
 
 
-def folders(parent: Path) -> list[Path]:
+def directories(parent: Path) -> list[Path]:
     return sorted(path for path in parent.iterdir() if path.name != ".backup.lock")
 
 
@@ -50,44 +50,44 @@ def copy_for_day(backup: Path, day: int, end: str = "") -> Path:
 
 def test_the_last_whole_backups_stay_and_nothing_is_printed(run: Run, tmp_path: Path) -> None:
     assert run(3) == (0, "")
-    (first,) = folders(tmp_path)
+    (first,) = directories(tmp_path)
     *_, whole, damaged = (copy_for_day(first, day) for day in (1, 2, 3, 4))
     incomplete = copy_for_day(first, 5, ".incomplete")
     shutil.copytree(first, tmp_path / f".{incomplete.name}.0a1b.partial")
     (damaged / "shard-1.rdb").write_bytes(b"REDIS")
 
     assert run(3) == (0, f"*** WARNING: {damaged} is damaged, and does not count.\n")
-    *older, second = folders(tmp_path)
+    *older, second = directories(tmp_path)
     assert older == [whole, damaged, incomplete, first]
     assert run(2) == (0, "")
-    assert folders(tmp_path)[:-1] == [second]
-    assert main(["restore", "--check", str(folders(tmp_path)[-1])]) == 0
+    assert directories(tmp_path)[:-1] == [second]
+    assert main(["restore", "--check", str(directories(tmp_path)[-1])]) == 0
 
 
 def test_only_backups_of_this_cluster_are_deleted(run: Run, node: Server, tmp_path: Path) -> None:
     run(1)
-    (first,) = folders(tmp_path)
+    (first,) = directories(tmp_path)
     other, annotated, unreadable = (copy_for_day(first, day) for day in (1, 2, 3))
     manifest = other / "manifest.json"
     manifest.write_text(manifest.read_text().replace(node.call("CLUSTER", "MYID").decode(), "0" * 40))
     (annotated / "notes.txt").touch()
     (unreadable / "manifest.json").write_text("{")
     (tmp_path / "backup-20000104T000000Z").symlink_to(copy_for_day(first, 5, "-keep"))
-    foreign = set(folders(tmp_path)) - {first}
+    foreign = set(directories(tmp_path)) - {first}
 
     assert run(1) == (0, "")
-    assert set(folders(tmp_path)[:-1]) == foreign
+    assert set(directories(tmp_path)[:-1]) == foreign
 
 
 def test_backups_of_a_clock_that_was_ahead_displace_no_others(run: Run, tmp_path: Path) -> None:
     run(2)
-    ahead = folders(tmp_path)[0].rename(tmp_path / "backup-29990101T000000Z")
+    ahead = directories(tmp_path)[0].rename(tmp_path / "backup-29990101T000000Z")
     manifest = ahead / "manifest.json"
     manifest.write_text(manifest.read_text().replace('"created_unix_ms": ', '"created_unix_ms": 3'))
 
     warning = f"*** WARNING: {ahead} is newer than this machine's clock. It stays, and does not count.\n"
     assert [run(2) for _ in range(3)] == [(0, warning)] * 3
-    assert folders(tmp_path)[2:] == [ahead]
+    assert directories(tmp_path)[2:] == [ahead]
 
 
 def test_a_single_server_keeps_its_own_backups(run: Run, tmp_path: Path) -> None:
@@ -98,7 +98,7 @@ def test_a_single_server_keeps_its_own_backups(run: Run, tmp_path: Path) -> None
         )
         assert [run(1, address=single.address) for _ in range(2)] == [(0, warning), (0, "")]
 
-    assert sorted('"node_id": ""' in (path / "manifest.json").read_text() for path in folders(tmp_path)) == [
+    assert sorted('"node_id": ""' in (path / "manifest.json").read_text() for path in directories(tmp_path)) == [
         False,
         True,
     ]
@@ -109,12 +109,12 @@ def test_no_backup_is_deleted_while_a_restore_reads_one(run: Run, node: Server, 
         assert run(1) == (0, f"*** WARNING: A restore reads {used}, so this run deletes no backup.\n")
 
     run(1)
-    (used,) = folders(tmp_path)
+    (used,) = directories(tmp_path)
     for path in used.iterdir():
         path.chmod(0o400)
     tool("restore", node.address, used, "--replace", before=Before("FLUSHALL", "SYNC", cron))
-    assert len(folders(tmp_path)) == 2
-    assert run(1) == (0, "") and len(folders(tmp_path)) == 1
+    assert len(directories(tmp_path)) == 2
+    assert run(1) == (0, "") and len(directories(tmp_path)) == 1
 
 
 def test_an_emptied_cluster_keeps_its_backups_until_the_operator_accepts_that(
@@ -122,27 +122,29 @@ def test_an_emptied_cluster_keeps_its_backups_until_the_operator_accepts_that(
 ) -> None:
     node.call("SET", "a", 1)
     run(2), run(2)
-    good = folders(tmp_path)
+    good = directories(tmp_path)
     node.call("FLUSHALL")
     for _ in range(3):
         status, output = run(2)
         assert status == 1 and f"{good[0]}: this old backup was not deleted: it has 1 keys" in output
-    assert folders(tmp_path)[:-2] == good
-    assert run(2, "--allow-shrink") == (0, "") and len(folders(tmp_path)) == 2
+    assert directories(tmp_path)[:-2] == good
+    assert run(2, "--allow-shrink") == (0, "") and len(directories(tmp_path)) == 2
 
 
 def test_a_run_that_fails_deletes_nothing(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def fails(text: str, *options: str, keep: int = 1) -> list[str]:
         status, output = run(keep, *options)
         assert status == 1 and text in output and old.exists()
-        return [path.suffix for path in folders(tmp_path) if path != old]
+        return [path.suffix for path in directories(tmp_path) if path != old]
 
-    def publish_damaged(folder: NewFolder, publish: Callable[[NewFolder], None] = NewFolder.publish) -> None:
-        publish(folder)
-        Path(folder.path, "shard-1.rdb").write_bytes(b"REDIS")
+    def publish_damaged(
+        directory: NewDirectory, publish: Callable[[NewDirectory], None] = NewDirectory.publish
+    ) -> None:
+        publish(directory)
+        Path(directory.path, "shard-1.rdb").write_bytes(b"REDIS")
 
     run(1)
-    (old,) = folders(tmp_path)
+    (old,) = directories(tmp_path)
     assert fails("at least 1", keep=0) == []
     with Series(str(tmp_path)):
         assert fails("is still running") == []
@@ -150,6 +152,6 @@ def test_a_run_that_fails_deletes_nothing(run: Run, tmp_path: Path, monkeypatch:
         disk_faults.fail(patch, "fsync", errno.ENOSPC)
         assert fails("No space left") == []
     with monkeypatch.context() as patch:
-        patch.setattr(NewFolder, "publish", publish_damaged)
+        patch.setattr(NewDirectory, "publish", publish_damaged)
         assert fails("has 5 bytes") == []
     assert fails("not all users", "--user", "saver", "-a", "secret") == [".incomplete"]

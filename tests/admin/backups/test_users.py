@@ -21,11 +21,11 @@ def test_users_that_the_backup_lacks_are_named(tmp_path: Path, capsys: pytest.Ca
         first.call("ACL", "SETUSER", "saver", "on", ">secret", "+@all", "-acl")
         second.call("ACL", "SETUSER", "saver", "on", ">secret", "+@all", "-acl")
 
-        def left_out(folder: str, *options: str) -> list[str]:
+        def left_out(directory: str, *options: str) -> list[str]:
             capsys.readouterr()
-            status = main(["backup", first.address, str(tmp_path / folder), "--json", "--pause", "20000", *options])
+            status = main(["backup", first.address, str(tmp_path / directory), "--json", "--pause", "20000", *options])
             names = [each["name"] for each in json.loads(capsys.readouterr().out).get("left_out", [])]
-            assert status == bool(names) and (tmp_path / folder / "manifest.json").exists()
+            assert status == bool(names) and (tmp_path / directory / "manifest.json").exists()
             return names
 
         assert left_out("different") == ["app", "reader"]

@@ -198,7 +198,7 @@ def test_replace_works_on_a_target_above_its_maxmemory(servers: Servers, file: P
     assert functions(target) == functions(servers.source)
 
 
-def test_an_empty_file_and_the_folder_of_an_append_only_file_are_refused(file: Path) -> None:
+def test_an_empty_file_and_the_directory_of_an_append_only_file_are_refused(file: Path) -> None:
     increment = file.with_name("appendonly.aof.1.incr.aof")
     increment.touch()
     for path, cause in ((file.parent, "has an append-only file"), (increment, "is empty")):

@@ -143,7 +143,7 @@ def test_overwrite_takes_all_values_of_the_file_and_deletes_no_key(
     assert single.call("MGET", "both", "only-file", "only-own") == [b"file", b"file", b"own"]
 
 
-def test_the_folder_of_a_node_is_restored_without_its_safety_snapshots(
+def test_the_directory_of_a_node_is_restored_without_its_safety_snapshots(
     source: Server, single: Server, tmp_path: Path
 ) -> None:
     source.call("SET", "a", "old"), saved(source, tmp_path / NAME)
@@ -155,20 +155,20 @@ def test_the_folder_of_a_node_is_restored_without_its_safety_snapshots(
 def test_a_kept_append_only_file_is_compared_and_restored(
     single: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    folder = (tmp_path / NAME).with_suffix(".aof")
+    directory = (tmp_path / NAME).with_suffix(".aof")
     with OurNode(appendonly="yes", appendfilename="my.aof", databases=20) as writer:
         run(writer, [("MSET", "a", 1, "gone", 1), ("INCR", "a"), ("DEL", "gone"), ("SELECT", 19), ("SET", "far", 1)])
-        shutil.copytree(Path(writer.call("CONFIG", "GET", "dir")[1].decode(), "appendonlydir"), folder)
+        shutil.copytree(Path(writer.call("CONFIG", "GET", "dir")[1].decode(), "appendonlydir"), directory)
     (work := tmp_path / "work").mkdir()
     monkeypatch.setenv("TMPDIR", str(work))
 
-    output = tool("lost-writes", single.address, f"{folder}/")
+    output = tool("lost-writes", single.address, f"{directory}/")
     assert '"a": missing' in output and '"far" in database 19: missing' in output and "gone" not in output
-    tool("restore", single.address, folder, "--missing", "--match", "a")
+    tool("restore", single.address, directory, "--missing", "--match", "a")
     assert single.call("GET", "a") == b"2"
-    next(folder.glob("*.incr.aof")).write_bytes(b"nonsense\r\n")
+    next(directory.glob("*.incr.aof")).write_bytes(b"nonsense\r\n")
     with pytest.raises(Refused, match="Bad file format"):
-        tool("lost-writes", single.address, folder)
+        tool("lost-writes", single.address, directory)
     assert list(work.iterdir()) == []
 
 

@@ -220,7 +220,7 @@ def test_small_saves_overwrite_and_leave_nothing_of_what_was_longer(
 def test_a_file_that_cannot_be_replaced_is_written_in_place(
     path: Path, monkeypatch: pytest.MonkeyPatch, error: int, sizes: tuple[int, int]
 ) -> None:
-    """The file is a mount of its own, its folder is read-only, or the disk has no room for a second file."""
+    """The file is a mount of its own, its directory is read-only, or the disk has no room for a second file."""
     file = NodesConfFile(path)
     file.lock()
     file.save("a" * sizes[0], fsync=True)

@@ -245,7 +245,7 @@ def test_the_old_file_stays_when_the_new_one_cannot_be_put_there(in_directory: P
 def test_a_file_that_cannot_be_replaced_is_written_in_place(
     in_directory: Path, monkeypatch: pytest.MonkeyPatch, error: int
 ) -> None:
-    """The file is a mount of its own, its folder belongs to root, or the disk has no room for a second file."""
+    """The file is a mount of its own, its directory belongs to root, or the disk has no room for a second file."""
     path = in_directory / "x.conf"
     for before, after in ((b"long\n" * 2000, b"short\n"), (b"short\n", b"long\n" * 2000)):
         path.write_bytes(before)

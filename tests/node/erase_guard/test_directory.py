@@ -1,4 +1,4 @@
-"""The limits of safety snapshots, and what a start finds in the folder."""
+"""The limits of safety snapshots, and what a start finds in the directory."""
 
 from __future__ import annotations
 
@@ -99,7 +99,7 @@ def test_a_start_leaves_links_and_pipes_alone(tmp_path: Path) -> None:
     assert find_files(str(tmp_path), 7000) == []
 
 
-def test_a_folder_that_an_operator_has_replaced_by_a_link_loses_only_that_link(tmp_path: Path) -> None:
+def test_a_directory_that_an_operator_has_replaced_by_a_link_loses_only_that_link(tmp_path: Path) -> None:
     (tmp_path / "archive").mkdir()
     (tmp_path / "archive" / "appendonly.aof.manifest").touch()
     link = tmp_path / new_name(0, 7000, ".aof")

@@ -14,9 +14,9 @@ import pytest
 from cluster.node.erase_guard import ignored_files
 from cluster.node.erase_guard.ignored_files import (
     NOTE_SUFFIX,
+    Directory,
     Evidence,
     FileInfo,
-    Folder,
     Match,
     Note,
     evidence_for_aof,
@@ -29,8 +29,8 @@ from tests.durability.harness import ShardHarness
 from tests.support.servers import OurNode, RealRedis, StartFailure
 
 DUMP = f"{DIR}/dump.rdb"
-AOF_FOLDER = f"{DIR}/appendonlydir"
-NOTE = f"{AOF_FOLDER}/appendonly.aof{NOTE_SUFFIX}"
+AOF_DIRECTORY = f"{DIR}/appendonlydir"
+NOTE = f"{AOF_DIRECTORY}/appendonly.aof{NOTE_SUFFIX}"
 
 
 class Story:
@@ -102,7 +102,7 @@ def test_a_crash_before_the_manifest_names_the_new_base_loses_nothing() -> None:
     story.send("SET order paid")
     story.restart(appendonly=True)
     story.stop("kill")
-    for path in story.node.disk.files(AOF_FOLDER):
+    for path in story.node.disk.files(AOF_DIRECTORY):
         story.node.disk.write(path, b"REDIS00" if path.endswith(".rdb") else None)
     story.start()
     story.restart("cut_power")
@@ -200,7 +200,7 @@ def test_a_master_that_has_lost_its_aof_does_not_give_its_replica_an_old_snapsho
         master.command(*request.split())
         world.run(1500)
     master.kill()
-    for path in master.disk.files(AOF_FOLDER):
+    for path in master.disk.files(AOF_DIRECTORY):
         master.disk.write(path, None)
     if has_replica_restarted:  # It then reports the offset 0.
         replica.kill()
@@ -219,7 +219,7 @@ def test_a_member_that_has_lost_its_aof_elects_no_master_with_its_old_snapshot()
     master.command("SET", "order", "paid", wait_ms=100)
     master.kill()
     witness.kill()
-    for path in witness.disk.files(AOF_FOLDER):
+    for path in witness.disk.files(AOF_DIRECTORY):
         witness.disk.write(path, None)
     witness.start()
     absent.start()
@@ -370,20 +370,20 @@ def test_a_large_snapshot_is_compared_by_a_sample_and_its_size(
 
 def test_a_sample_is_enough_only_without_a_note() -> None:
     aof = FileInfo("aof", False, 10, 20, 20)
-    folder = Folder(FileInfo("snapshot", False, 30, 30, 30), aof)
-    assert evidence_for_snapshot(folder, lambda: Match.SAMPLE) is Evidence.SAME_KEYS
-    assert evidence_for_snapshot(attrs.evolve(folder, note=Note("name")), lambda: Match.SAMPLE) is None
+    directory = Directory(FileInfo("snapshot", False, 30, 30, 30), aof)
+    assert evidence_for_snapshot(directory, lambda: Match.SAMPLE) is Evidence.SAME_KEYS
+    assert evidence_for_snapshot(attrs.evolve(directory, note=Note("name")), lambda: Match.SAMPLE) is None
 
 
 def test_a_copied_aof_that_has_begun_after_the_snapshot_is_kept() -> None:
     snapshot = FileInfo("snapshot", False, 30, 90, 90, is_copy=True)
-    assert evidence_for_aof(Folder(snapshot, attrs.evolve(snapshot, begun_s=40))) is None
-    assert evidence_for_aof(Folder(snapshot, attrs.evolve(snapshot, begun_s=20))) is Evidence.COPIED_TOGETHER
+    assert evidence_for_aof(Directory(snapshot, attrs.evolve(snapshot, begun_s=40))) is None
+    assert evidence_for_aof(Directory(snapshot, attrs.evolve(snapshot, begun_s=20))) is Evidence.COPIED_TOGETHER
 
 
 @pytest.mark.real_redis
 @pytest.mark.parametrize("appendonly", ["yes", "no"])
-def test_nothing_is_kept_in_the_folder_of_a_redis_that_has_shut_down(appendonly: str) -> None:
+def test_nothing_is_kept_in_the_directory_of_a_redis_that_has_shut_down(appendonly: str) -> None:
     with RealRedis(appendonly="yes", save="3600 1") as real:
         for request in ("SET a 1", "RPUSH l x y", "HSET h f v", "ZADD z 1.5 m", "SADD s 1 2", "XADD x * f v"):
             real.call(*request.split())

@@ -85,7 +85,7 @@ def test_an_initiator_claims_slots_that_have_left_its_shard(monkeypatch: pytest.
     assert values(story.initiator, expected) == expected
 
 
-def test_a_master_with_an_old_folder_wipes_its_shard(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_master_with_an_old_directory_wipes_its_shard(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
         stale_keys, "note_lost_slots", lambda ctx, _claimant, slots, **_: ctx.emit(DeleteKeysInSlots(tuple(slots)))
     )

@@ -37,7 +37,7 @@ _CLEAN: tuple[Request, ...] = ((b"FLUSHALL",), (b"SCRIPT", b"FLUSH"), (b"FUNCTIO
 
 
 @pytest.fixture(autouse=True)
-def _own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def _own_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 

@@ -70,13 +70,13 @@ def bugs() -> None:
 
 @pytest.fixture(scope="module")
 def loader() -> Iterator[ServerHarness]:
-    folder = tempfile.mkdtemp(prefix="hashslot-aof-")
+    directory = tempfile.mkdtemp(prefix="hashslot-aof-")
     with ServerHarness() as loader:
-        loader.server.settings.dir = folder
+        loader.server.settings.dir = directory
         loader.server.report_exception = bugs  # type: ignore[method-assign]
-        (Path(folder) / "appendonlydir").mkdir()
+        (Path(directory) / "appendonlydir").mkdir()
         yield loader
-    shutil.rmtree(folder)
+    shutil.rmtree(directory)
 
 
 def load(loader: ServerHarness, data: bytes, *, truncated: bool) -> tuple[LoadResult, bytes]:
@@ -87,7 +87,7 @@ def load(loader: ServerHarness, data: bytes, *, truncated: bool) -> tuple[LoadRe
     server.statistics.internal_errors = 0
     path = Path(server.settings.dir) / "appendonlydir" / "appendonly.aof.1.incr.aof"
     path.write_bytes(data)
-    server.aof.folder.manifest = Manifest().with_incr("appendonly.aof")
+    server.aof.directory.manifest = Manifest().with_incr("appendonly.aof")
     slices = load_slices(server)
     try:
         while True:

@@ -30,9 +30,9 @@ def server() -> Iterator[OurNode]:
         yield node
 
 
-def snapshot(tool: RawConnection, folder: Path) -> dict[bytes, Any]:
-    (folder / "b.rdb").write_bytes(b"".join(iter(lambda: tool.call(*READ), b"")))
-    return read_rdb(folder / "b.rdb")
+def snapshot(tool: RawConnection, directory: Path) -> dict[bytes, Any]:
+    (directory / "b.rdb").write_bytes(b"".join(iter(lambda: tool.call(*READ), b"")))
+    return read_rdb(directory / "b.rdb")
 
 
 def wait_for_one_postponed_client(server: OurNode) -> None:

@@ -54,12 +54,12 @@ REQUESTS: list[tuple[Any, ...]] = [
 
 def lose_program(server: OurNode, monkeypatch: pytest.MonkeyPatch) -> None:
     """Start a server from a copy of the package, and delete that. Python logs every import."""
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as directory:
         package = Path(package_path().split(":")[0])
-        shutil.copytree(package / "cluster", Path(folder) / "cluster")
+        shutil.copytree(package / "cluster", Path(directory) / "cluster")
         for library in package.glob("*.so"):  # The compiled build has some beside the package.
-            shutil.copy(library, folder)
-        environment = {**server.environment(), "PYTHONPATH": folder, "PYTHONPROFILEIMPORTTIME": "1"}
+            shutil.copy(library, directory)
+        environment = {**server.environment(), "PYTHONPATH": directory, "PYTHONPROFILEIMPORTTIME": "1"}
         monkeypatch.setattr(server, "environment", lambda: environment)
         server.start()
 

@@ -81,7 +81,7 @@ steps = st.one_of(
 )
 
 
-def perform(engine: SentinelEngine, step: tuple[Any, ...], folder: Path) -> None:
+def perform(engine: SentinelEngine, step: tuple[Any, ...], directory: Path) -> None:
     operations = engine.operations
     match step:
         case ("monitor", name, host, port):
@@ -89,7 +89,7 @@ def perform(engine: SentinelEngine, step: tuple[Any, ...], folder: Path) -> None
         case ("set", *words):
             operations.set_options("m", words)
         case ("script", option):
-            script = folder / 'a "script"'
+            script = directory / 'a "script"'
             script.touch(0o700)
             operations.set_options("m", [option, str(script)])
             script.unlink()
@@ -106,14 +106,14 @@ def perform(engine: SentinelEngine, step: tuple[Any, ...], folder: Path) -> None
 @settings(max_examples=examples(100), deadline=None)
 @given(st.booleans(), st.lists(steps, min_size=4, max_size=25))
 def test_a_sentinel_starts_from_the_file_that_it_wrote(has_names: bool, story: list[tuple[Any, ...]]) -> None:
-    with tempfile.TemporaryDirectory() as folder:
-        path = Path(folder, "sentinel.conf")
+    with tempfile.TemporaryDirectory() as directory:
+        path = Path(directory, "sentinel.conf")
         names = ["sentinel resolve-hostnames yes", "sentinel announce-hostnames yes"] if has_names else []
         path.write_text("\n".join([MONITOR, "sentinel deny-scripts-reconfig no", *names]))
         engine, config = start(path)
         for step in story:
             with contextlib.suppress(CommandError):
-                perform(engine, step, Path(folder))
+                perform(engine, step, Path(directory))
 
         state = restarted(path, config)
 

@@ -34,16 +34,16 @@ FAILED_TEST = "FAILED "
 
 def find(mutation: Mutation, seconds: float) -> tuple[str, float]:
     """Run seeds or a test with this mutation. Return the failure, or nothing, and the seconds that it took."""
-    with tempfile.TemporaryDirectory(prefix="hashslot-mutation-") as folder:
+    with tempfile.TemporaryDirectory(prefix="hashslot-mutation-") as directory:
         # The bytecode saves seconds. Its temporary files, which other processes write, can vanish during the copy.
-        shutil.copytree(ROOT / "cluster", Path(folder, "cluster"), ignore=shutil.ignore_patterns("*.pyc.*"))
-        mutation.apply(Path(folder))
+        shutil.copytree(ROOT / "cluster", Path(directory, "cluster"), ignore=shutil.ignore_patterns("*.pyc.*"))
+        mutation.apply(Path(directory))
         began_s = _child_seconds()
         if mutation.test:
-            failure = _run_test(Path(folder), mutation.test)
+            failure = _run_test(Path(directory), mutation.test)
         else:
-            failure = _simulate(folder, seconds * FIRST_SHARE, "--scenario", mutation.scenario, str(mutation.seed))
-            failure = failure or _simulate(folder, seconds * (1 - FIRST_SHARE))
+            failure = _simulate(directory, seconds * FIRST_SHARE, "--scenario", mutation.scenario, str(mutation.seed))
+            failure = failure or _simulate(directory, seconds * (1 - FIRST_SHARE))
         return failure, _child_seconds() - began_s
 
 
@@ -69,9 +69,9 @@ def _passes(seed: str, scenario: str) -> bool:
         return simulator.main([*OPTIONS, "--seed", seed, "--scenario", scenario]) == 0
 
 
-def _run_test(folder: Path, test: str) -> str:
+def _run_test(directory: Path, test: str) -> str:
     """Run a test with the package in ``folder``. Return the failure, or nothing."""
-    path = shlex.join([str(folder), ".", "tools"])
+    path = shlex.join([str(directory), ".", "tools"])
     ended = subprocess.run(
         [sys.executable, "-m", "pytest", "-q", "--tb=no", "-p", "no:cacheprovider", "-o", f"pythonpath={path}", test],
         cwd=ROOT,
@@ -95,7 +95,7 @@ def _child_seconds() -> float:
     return used.ru_utime + used.ru_stime
 
 
-def _simulate(folder: str, seconds: float, *options: str) -> str:
+def _simulate(directory: str, seconds: float, *options: str) -> str:
     """Run seeds with the package in ``folder`` for a time. Return the failure, or nothing."""
     limit_s = round(seconds) + 1
     command = [sys.executable, "-m", "cluster.simulation", *OPTIONS, "--for", "1e9", *options]
@@ -103,7 +103,7 @@ def _simulate(folder: str, seconds: float, *options: str) -> str:
     environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
     ended = subprocess.run(
         ["sh", "-c", f'ulimit -t {limit_s}; exec "$@"', "sh", *command],
-        cwd=folder,
+        cwd=directory,
         env=environment,
         capture_output=True,
         text=True,

@@ -103,7 +103,7 @@ class Browser:
 
 @contextmanager
 def running_browser(profile: Path) -> Iterator[Browser]:
-    """Start the browser with an empty profile in this folder, and end it after the block."""
+    """Start the browser with an empty profile in this directory, and end it after the block."""
     program, driver = shutil.which("chromium"), shutil.which("chromedriver")
     assert program and driver, f"This test needs a browser. On Debian, as root: apt-get install {' '.join(PACKAGES)}"
     with subprocess.Popen([driver, "--port=0"], stdout=subprocess.PIPE, text=True) as process:

@@ -48,9 +48,9 @@ class Run:
         close_worlds()
         return [(suspect.kind, suspect.request.text) for suspect in self.recording.suspects()]
 
-    def page(self, folder: Path, failure: str = "") -> Path:
+    def page(self, directory: Path, failure: str = "") -> Path:
         close_worlds()
-        write_page(self.recording, path := folder / "run.html", title="A <b>run</b>", failure=failure)
+        write_page(self.recording, path := directory / "run.html", title="A <b>run</b>", failure=failure)
         return path
 
 

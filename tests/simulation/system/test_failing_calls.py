@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from cluster import clock
-from cluster.files.atomic_files import Replacement, sync_folder
+from cluster.files.atomic_files import Replacement, sync_directory
 from cluster.gossip.transport.sockets import listen_on
 from cluster.machine import MACHINE
 from cluster.simulation.system.failing_calls import Call, Outcome
@@ -166,12 +166,12 @@ def test_neither_a_power_cut_nor_a_rename_writes_the_pages_of_a_failed_sync(host
     assert kept == {b"", b"\0", b"\0\0"}
     host.disk.replace_files("", {"/log": b"", "/other": b"old"})
     host.fail_call("sync", "error")
-    run(host, append(b"ab"), sync, rename, lambda: sync_folder("/"))
+    run(host, append(b"ab"), sync, rename, lambda: sync_directory("/"))
     assert host.disk.read("/other", is_synced=True) == b"\0\0"
 
 
 @pytest.mark.parametrize(("syncs", "kept"), [(1, "/log"), (2, "/other")])
-def test_a_new_name_outlasts_a_failed_sync_of_its_folder_only_with_a_second_sync(
+def test_a_new_name_outlasts_a_failed_sync_of_its_directory_only_with_a_second_sync(
     host: Host, syncs: int, kept: str
 ) -> None:
     host.fail_call("sync", "error")

@@ -15,7 +15,7 @@ import pytest
 import trio
 
 from cluster import clock
-from cluster.files.atomic_files import Replacement, sync_folder
+from cluster.files.atomic_files import Replacement, sync_directory
 from cluster.gossip.transport.sockets import listen_on, open_connection
 from cluster.machine import MACHINE
 from cluster.machine.files import Files
@@ -91,9 +91,9 @@ def test_a_power_cut_keeps_what_was_synced_and_any_first_part_of_the_rest(host: 
     assert kept == {b"ab", b"abc", b"abcd"}
 
 
-@pytest.mark.parametrize(("syncs_folder", "kept"), [(False, None), (True, b"ab")])
-def test_a_new_name_needs_a_sync_of_its_folder(host: Host, syncs_folder: bool, kept: bytes | None) -> None:
-    run(host, lambda: (append(b"ab", syncs=True), syncs_folder and sync_folder("/")))
+@pytest.mark.parametrize(("syncs_directory", "kept"), [(False, None), (True, b"ab")])
+def test_a_new_name_needs_a_sync_of_its_directory(host: Host, syncs_directory: bool, kept: bytes | None) -> None:
+    run(host, lambda: (append(b"ab", syncs=True), syncs_directory and sync_directory("/")))
     host.disk.lose_power()
     assert host.disk.read("/log") == kept
 

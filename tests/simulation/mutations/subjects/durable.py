@@ -206,9 +206,11 @@ MUTATIONS = [
     Mutation(
         "durable-trusts-old-file",
         "cluster/durability/storage.py",
-        "LogIntegrity.LOST if self._folder is None else min(self._proven, _configured(shard.ctx.settings))\n"
-        "        if self._proven is not shard.storage:",
-        "_configured(shard.ctx.settings)\n        if self._proven is not shard.storage:",
+        "        self._proven = (\n"
+        "            LogIntegrity.LOST if self._directory is None else min(self._proven, "
+        "_configured(shard.ctx.settings))\n"
+        "        )\n",
+        "        self._proven = _configured(shard.ctx.settings)\n",
         "a member trusts its old file while the first rewrite runs",
         "durable-storage",
     ),

@@ -139,7 +139,7 @@ MUTATIONS = [
     Mutation(
         "durable-trusts-former-dir",
         "cluster/durability/storage.py",
-        "if self._folder not in (None, shard.ctx.settings.dir):",
+        "if self._directory not in (None, shard.ctx.settings.dir):",
         "if False:",
         "a member trusts the file that it has left behind in another folder",
         "durable-files",

@@ -159,7 +159,7 @@ MUTATIONS = [
         "ctx.emit(stale_keys.DeleteKeysInSlots(tuple(slots_with_my_keys)))",
         "a master with a folder from before a move deletes the keys that its successor serves",
         test="tests/simulation/test_missed_migration.py"
-        "::test_a_master_with_a_folder_from_before_the_move_keeps_its_other_keys",
+        "::test_a_master_with_a_directory_from_before_the_move_keeps_its_other_keys",
     ),
     Mutation(
         "promotion-keeps-moved-keys",

@@ -218,7 +218,7 @@ MUTATIONS = [
         "old-files-removed-early",
         _REWRITE,
         "self._aof.descriptor >= 0)\n",
-        "self._aof.descriptor >= 0)\n        [_unlink(folder.path(old.name)) for old in manifest.history]\n",
+        "self._aof.descriptor >= 0)\n        [_unlink(directory.path(old.name)) for old in manifest.history]\n",
         "a rewrite deletes the old files while the manifest still lists them",
         "storage-stories",
         11,
@@ -235,7 +235,7 @@ MUTATIONS = [
     Mutation(
         "folder-not-synced",
         "cluster/files/atomic_files.py",
-        "        sync_folder(os.path.dirname(self._path))\n",
+        "        sync_directory(os.path.dirname(self._path))\n",
         "",
         "a power cut brings back the former manifest or snapshot",
         "storage-stories",
@@ -253,7 +253,7 @@ MUTATIONS = [
     Mutation(
         "received-name-not-synced",
         _RECEIVER,
-        "        sync_folder(os.path.dirname(final_path))\n",
+        "        sync_directory(os.path.dirname(final_path))\n",
         "",
         "a power cut brings back the snapshot that a received one has replaced",
         "storage-files",
@@ -369,7 +369,7 @@ MUTATIONS = [
     Mutation(
         "old-temporary-file-reused",
         _REWRITE,
-        "self._remove_in_background([folder.path(name)])  # A power",
+        "self._remove_in_background([directory.path(name)])  # A power",
         "pass  # A power",
         "a power cut brings back the writes of a rewrite that was given up",
         "storage-stories",
@@ -432,7 +432,7 @@ MUTATIONS = [
     Mutation(
         "start-does-not-sync-folder",
         _AOF,
-        "folder.sync()  # A process",
+        "directory.sync()  # A process",
         "pass  # A process",
         "a start trusts a manifest whose name its killed predecessor has not synced",
         "storage-files",
