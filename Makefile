@@ -155,7 +155,7 @@ test-sanitizer: $(VENV)/.development  ## the tests of the C with gcc's address s
 explore: $(VENV)/.development redis  ## all tests with random examples that no run has had before; what fails becomes an example for good
 	$(PYTEST) --tier test --tier test-all --hypothesis-profile=explore $(PYTEST_ARGS)
 
-simulate: $(VENV)/.development  ## simulated clusters with faults, for MINUTES=5; docs/reference/simulator.md explains the output
+simulate: $(VENV)/.development  ## simulated clusters with faults, for MINUTES=5; docs/contributing/simulator.md explains the output
 	$(BIN)/python -m cluster.simulation --for $(MINUTES) --seed $(SEED)
 
 .PHONY: fault-matrix

@@ -174,7 +174,7 @@ class Settings:
     # --- General
     compatible_with: str = attrs.field(
         default=REDIS_7_0, on_setattr=_choose_compat_mode
-    )  # the server to answer like; see dialects.md
+    )  # the server to answer like; see compatibility-modes.md
     strict_compatibility: bool = False  # refuse the commands and options that the server of compatible-with lacks
     extended_redis_compatibility: bool = False  # be called Redis in HELLO, INFO and errors
     daemonize: bool = False  # run in the background
@@ -313,7 +313,7 @@ class Settings:
     cluster_port: int = 0  # port of the bus; 0: port + 10000
     cluster_token: tuple[bytes, ...] = ()  # secret that every link of the bus must prove; see cluster-token.md
     cluster_token_file: TokenFile | None = None  # file with that secret; CONFIG SET reads it again
-    cluster_members: tuple[str, ...] = ()  # nodes that form the cluster by themselves; see forming.md
+    cluster_members: tuple[str, ...] = ()  # nodes that form the cluster by themselves; see bootstrap.md
     cluster_replicas: int = 0  # replicas of each master in the shards that these members form
     cluster_even_zones: bool = True  # a member that returns takes its master's role if that evens the zones
     cluster_stop_wait: int = -1  # seconds a member serves on after SIGTERM if its shard needs it; -1: 7 with an AOF

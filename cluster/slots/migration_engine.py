@@ -1,4 +1,4 @@
-"""The engine for atomic slot migrations, which speaks Valkey's protocol. See docs/reference/whole-moves.md.
+"""The engine for atomic slot migrations, which speaks Valkey's protocol. See docs/reference/slot-migration.md.
 
 Usage       While ``is_busy``, each event-loop iteration ends with ``while effects := moves.advance(now_ms):
             perform(effects)``, before cluster state is saved and the stream is marked or sent. An event-loop iteration

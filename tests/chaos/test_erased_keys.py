@@ -1,4 +1,4 @@
-"""The steps of docs/how-to/bring-back-erased-keys.md, with the files that real nodes keep."""
+"""The steps of docs/how-to/recover-from-a-safety-snapshot.md, with the files that real nodes keep."""
 
 from __future__ import annotations
 

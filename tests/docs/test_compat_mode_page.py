@@ -1,4 +1,4 @@
-"""docs/reference/dialect-table.md lists the table of compatibility modes.
+"""docs/reference/compatibility-table.md lists the table of compatibility modes.
 
 ``make reference`` brings the page up to date.
 """
@@ -11,7 +11,7 @@ from cluster.compat.families import Family
 from cluster.compat.table import COMPAT_MODES
 from tests.support.pages import REPOSITORY, cells, with_generated
 
-DOCUMENT = REPOSITORY / "docs" / "reference" / "dialect-table.md"
+DOCUMENT = REPOSITORY / "docs" / "reference" / "compatibility-table.md"
 TABLE = REPOSITORY / "cluster" / "compat" / "table.py"
 PLACEHOLDER = re.compile(r"%(\(\w+\))?b|\{[\w.]*\}")
 

@@ -34,7 +34,7 @@ def test_the_cli_accepts_every_call() -> None:
 
 
 def test_the_source_has_every_error_text() -> None:
-    first_cells = re.findall(r"^\| (`[A-Zi].*?) \|", (DIRECTORY / "something-is-wrong.md").read_text(), re.M)
+    first_cells = re.findall(r"^\| (`[A-Zi].*?) \|", (DIRECTORY / "troubleshooting.md").read_text(), re.M)
     texts = {text for cell in first_cells for text in re.findall(r"`([^`]+)`", cell)}
     source = "".join(path.read_text() for path in (REPOSITORY / "cluster").rglob("*.py"))
 

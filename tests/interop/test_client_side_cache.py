@@ -1,4 +1,4 @@
-"""The client-side cache of redis-py under each setting, set up as docs/reference/dialects.md says."""
+"""The client-side cache of redis-py under each setting, set up as docs/reference/compatibility-modes.md says."""
 
 from __future__ import annotations
 

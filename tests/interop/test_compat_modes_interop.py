@@ -21,7 +21,7 @@ from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.newer_servers
 
-_PAGE = (Path(__file__).parents[2] / "docs" / "reference" / "dialects.md").read_text()
+_PAGE = (Path(__file__).parents[2] / "docs" / "reference" / "compatibility-modes.md").read_text()
 
 
 @pytest.fixture(scope="module", params=[REDIS_8_0, VALKEY_9_1])

@@ -1,6 +1,7 @@
 """Comparison of the newer compatibility modes with Redis 8.0 and Valkey 9.1: random requests, scripts and stories.
 
-The requests are those of the comparisons with Redis 7.0. docs/reference/dialects.md lists the allowed differences.
+The requests are those of the comparisons with Redis 7.0. docs/reference/compatibility-modes.md lists the allowed
+differences.
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ def collate_alike(both: BothServers) -> None:
 
 
 class CompatModePair(GrammarPair):
-    """Two servers with the differences that docs/reference/dialects.md lists."""
+    """Two servers with the differences that docs/reference/compatibility-modes.md lists."""
 
     def connect(self) -> None:
         collate_alike(self)

@@ -160,14 +160,14 @@ def _hello_message() -> None:
     assert parse_hello(",".join(fields)) is None
 
 
-@row("open [moves of slots](whole-moves.md) at one master")
+@row("open [moves of slots](slot-migration.md) at one master")
 def _open_migrations() -> None:
     copies = Mock(**{"refusal.return_value": b""})
     owners = Mock(**{"open_slots_error.return_value": b""})
     migrations = MigrationEngine(
         Settings(), owners, copies, Mock(**{"is_loading.return_value": False}), random.Random(0)
     )
-    with pytest.raises(CommandError, match=error_in("open [moves of slots](whole-moves.md) at one master")):
+    with pytest.raises(CommandError, match=error_in("open [moves of slots](slot-migration.md) at one master")):
         capped(lambda: migrations.start([(1 << slot, "a" * 40) for slot in range(257)], 0))
 
 

@@ -1,6 +1,6 @@
 """Three rules about who keeps data are made wrong, so that nodes erase the only copy of some keys.
 
-The steps of docs/how-to/bring-back-erased-keys.md must then bring back every erased key, with its value.
+The steps of docs/how-to/recover-from-a-safety-snapshot.md must then bring back every erased key, with its value.
 """
 
 from __future__ import annotations
