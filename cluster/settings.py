@@ -129,7 +129,7 @@ class Settings:
     )  # addresses to listen on; `-` before one: may be missing
     bind_source_addr: str = ""  # address that outgoing connections are made from, where the machine has it
     port: int = 6379  # TCP port for clients; 0: none
-    metrics_port: int = 0  # HTTP port for /metrics, /live and /ready; 0: off; see metrics.md
+    metrics_port: int = 0  # HTTP port for /metrics, /live and /ready; 0: off; see monitoring.md
     protected_mode: bool = True  # refuse clients from other machines while there is no password
     tcp_backlog: int = 511  # length of the listen queue
     unixsocket: str = ""  # path of a Unix socket for clients

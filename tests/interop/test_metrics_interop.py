@@ -118,7 +118,7 @@ def test_a_cluster_has_the_metrics_of_the_rules_and_the_manual() -> None:
         assert (found["hashslot_forming"], get(secure, "/ready")[0]) == (1, 503)
     names = {name.partition("{")[0] for name in found}
     assert set(re.findall(r"\b(?:redis|hashslot)_\w+", RULES.read_text())) <= names
-    manual = (ROOT / "docs" / "reference" / "metrics.md").read_text()
+    manual = (ROOT / "docs" / "reference" / "monitoring.md").read_text()
     assert set(re.findall(r"^\| `(hashslot_\w+)", manual, re.MULTILINE)) == {n for n in names if "hashslot_" in n}
 
 

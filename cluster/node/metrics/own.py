@@ -1,4 +1,7 @@
-"""The metrics that redis_exporter lacks. Their names begin with ``hashslot_``; docs/reference/metrics.md lists them."""
+"""The metrics that redis_exporter lacks.
+
+Their names begin with ``hashslot_``; docs/reference/monitoring.md lists them.
+"""
 
 from __future__ import annotations
 

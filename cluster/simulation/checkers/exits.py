@@ -2,7 +2,8 @@
 
 Disks       As Redis, a server ends if its disk fails at its start, under ``appendfsync always``, or as a replica with
             ``replica-ignore-disk-write-errors no``.
-Damage      It also refuses to start from a damaged file. An operator then does what docs/how-to/failures.md says.
+Damage      It also refuses to start from a damaged file. An operator then does what docs/how-to/troubleshooting.md
+says.
 """
 
 from __future__ import annotations
