@@ -13,7 +13,7 @@ DIRECTORY = REPOSITORY / "docs" / "how-to"
 _CALL = re.compile(r"^ *(?:\$ )?redis-cluster-cli (.*)|`redis-cluster-cli ([^`]*:\d[^`]*)`", re.M)
 """A call in a block of code, or one with an address inside a sentence."""
 _FROM_ELSEWHERE = {"Address already in use", "Not all 16384 slots are covered"}
-"""The system words the first message, and the tool puts the number into the second."""
+"""The system words the first message, and the CLI puts the number into the second."""
 
 
 def test_the_cli_accepts_every_call() -> None:
@@ -34,8 +34,8 @@ def test_the_cli_accepts_every_call() -> None:
 
 
 def test_the_source_has_every_error_text() -> None:
-    first_cells = re.findall(r"^\| (`[A-Zi].*?) \|", (DIRECTORY / "troubleshooting.md").read_text(), re.M)
-    texts = {text for cell in first_cells for text in re.findall(r"`([^`]+)`", cell)}
+    labels = re.findall(r"^(?:\||###) (`[A-Zi][^|\n]*)", (DIRECTORY / "troubleshooting.md").read_text(), re.M)
+    texts = {text for label in labels for text in re.findall(r"`([^`]+)`", label)}
     source = "".join(path.read_text() for path in (REPOSITORY / "cluster").rglob("*.py"))
 
     assert len(texts) > 30
