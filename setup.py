@@ -46,7 +46,7 @@ COMPILED = {
         "cluster/node/clients/*.py",
         "cluster/node/execution/*.py",
         "cluster/node/memory/*.py",
-        # Every pass runs through these.
+        # Every event-loop iteration runs through these.
         "cluster/clock.py",
         "cluster/compat/table.py",
         "cluster/durability/commits.py",

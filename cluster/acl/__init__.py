@@ -1,9 +1,7 @@
-"""Access control: users, their rules, the check of a request, ACL LOG and the ACL file.
+"""Access control lists, following acl.c of Redis 7.0.15. This package does no I/O and reads no clock.
 
-``catalog`` holds the commands and categories that rules can name. ``selectors`` and ``users`` hold the rules.
-``describe`` writes rules in Redis's canonical form. ``checks`` decides about one request. ``access`` joins them; the
-server holds it as ``server.acl``.
-
-Everything follows acl.c of Redis 7.0.15. Nothing here uses sockets, clocks or files: ``file`` converts between users
-and the text of an ACL file.
+* Entry point: access.py (``server.acl``).
+* Users and rules: users.py, passwords.py, selectors.py, catalog.py, databases.py, errors.py.
+* Permission checks: checks.py, key_names.py, log.py.
+* Text formats: describe.py, file.py.
 """

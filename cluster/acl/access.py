@@ -1,8 +1,9 @@
 """Users and permissions of one server: ``server.acl``.
 
-Invariants  The user ``default`` always exists and is always the same object, because connections that have not logged
-            in refer to it. A change to a user is applied completely or not at all.
-Source      acl.c of Redis 7.0.15.
+The user ``default`` always exists and is always the same object, because connections that have not logged in refer to
+it. A change to a user is applied completely or not at all.
+
+Source: acl.c of Redis 7.0.15.
 """
 
 from __future__ import annotations

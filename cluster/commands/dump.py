@@ -3,8 +3,7 @@
 RESTORE is replicated with an absolute expiry time, or as DEL if the value has already expired. A payload that only
 Redis or only Valkey accepts is replicated in the format of Redis 7.0, followed by the expiry times of its fields.
 
-Source      cluster.c of Redis 7.0.
-Units       Milliseconds; expiry times are Unix time.
+Source: cluster.c of Redis 7.0. Units: milliseconds; expiry times are Unix time.
 """
 
 from __future__ import annotations

@@ -1,9 +1,10 @@
 """The commands for hash fields that expire: HEXPIRE, HTTL, HPERSIST, HSETEX, HGETEX, HGETDEL and their relatives.
 
-Invariants  A write first deletes those of its fields that have expired, so replicas find what the master found.
-            Replicas get only what has changed, in a form that Redis and Valkey both accept. A command that involves no
-            expiry time reaches them as HSET or HDEL, which Redis 7.0 knows too.
-Units       Unix ms.
+A write first deletes those of its fields that have expired, so replicas find what the master found. Replicas get only
+what has changed, in a form that Redis and Valkey both accept. A command that involves no expiry time reaches them as
+HSET or HDEL, which Redis 7.0 knows too.
+
+Units: Unix ms.
 """
 
 from __future__ import annotations

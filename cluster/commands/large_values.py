@@ -1,12 +1,15 @@
 """Moving a large collection to another node in small pieces, so that neither node is busy for long.
 
-Role        :func:`steps` is the source's side. It yields requests for the target, and gets their answers; MIGRATE sends
-            them. :class:`PartialValue` is the target's side.
-Requests    ``RESTORE-ASKING key 0 <command> PIECE <elements so far> <argument> ...`` has the arguments of an RPUSH,
-            SADD, HMSET or ZADD. ``RESTORE-ASKING key <ttl> <elements> COMPLETE [REPLACE]`` stores the value.
-Invariants  Until it is complete, the target's copy belongs to the connection. No client, replica or file sees it.
-            The source's copy is deleted only after the target has confirmed the number of elements.
-            A target that refuses these requests gets the value in one piece, as from Redis.
+:func:`steps` is the source's side. It yields requests for the target, and gets their answers; MIGRATE sends them.
+:class:`PartialValue` is the target's side.
+
+``RESTORE-ASKING key 0 <command> PIECE <elements so far> <argument>
+...`` has the arguments of an RPUSH, SADD, HMSET or ZADD. ``RESTORE-ASKING key <ttl> <elements> COMPLETE [REPLACE]``
+stores the value.
+
+Until it is complete, the target's copy belongs to the connection. No client, replica or file sees it. The source's copy
+is deleted only after the target has confirmed the number of elements. A target that refuses these requests gets the
+value in one piece, as from Redis.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The rows of the commands that Redis 8 has from its modules for JSON and search.
+"""Table entries for the commands that Redis 8 has from its modules for JSON and search.
 
 The handlers live in cluster/documents/ and cluster/search/, which a node imports at the first call. The handler of
-JSON.SET is the function ``json_set`` of the Python module that its row names.
+JSON.SET is the function ``json_set`` of the Python module that its entry names.
 """
 
 from __future__ import annotations

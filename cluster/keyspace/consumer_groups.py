@@ -1,17 +1,17 @@
 """Consumer groups of a stream: how far each group has read, and which deliveries are not acknowledged yet.
 
-Role        A :class:`Group` has a :class:`Pending` for each entry that was delivered and not acknowledged. The consumer
-            that got the entry last refers to the same object. Both keep these objects in a :class:`PendingList`, by
-            entry id.
-Invariants  Each pending entry of a group is in the list of exactly one consumer of the group, as the same object. A
-            consumer's list contains nothing else.
-            A pending entry stores the name of its consumer, not the consumer. A group thus has no reference cycles and
-            is freed with its last reference.
-Released    An entry that XNACK released has no consumer in Redis 8.8. Here it belongs to the consumer RELEASED, which
-            replies hide, so that the formats of Redis 7.0 carry it. Its delivery time is its rank among such entries.
-            An entry of that consumer with a real delivery time belongs to a client that uses the same name.
-Source      stream.h and t_stream.c of Redis 7.0.15.
-Units       ``*_ms``: Unix milliseconds.
+A :class:`Group` has a :class:`Pending` for each entry that was delivered and not acknowledged. The consumer that got
+the entry last refers to the same object. Both keep these objects in a :class:`PendingList`, by entry id.
+
+Each pending entry of a group is in the list of exactly one consumer of the group, as the same object. A consumer's list
+contains nothing else. A pending entry stores the name of its consumer, not the consumer. A group thus has no reference
+cycles and is freed with its last reference.
+
+An entry that XNACK released has no consumer in Redis 8.8. Here it belongs to the consumer RELEASED, which replies hide,
+so that the formats of Redis 7.0 carry it. Its delivery time is its rank among such entries. An entry of that consumer
+with a real delivery time belongs to a client that uses the same name.
+
+Source: stream.h and t_stream.c of Redis 7.0.15. Units: ``*_ms``: Unix milliseconds.
 """
 
 from __future__ import annotations

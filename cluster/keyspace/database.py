@@ -1,4 +1,4 @@
-"""A numbered database: the door to its keys, values and expiry times.
+"""A numbered database: its keys, values and expiry times.
 
 The table (cluster.native.table) finds keys and knows their expiry and last use. This module decides what follows from
 that: it hides or deletes expired keys, counts hits and changes, and calls the observers of the keyspace (keyspace.py).
@@ -198,7 +198,7 @@ class Database:
     # Reading ------------------------------------------------------------------------------------------------
 
     def look_ahead(self, request: list[bytes], first: int, step: int = 1) -> int:
-        """Let the processor load the memory for the keys of a request: its arguments from ``first`` on.
+        """Prefetch the memory for the keys of a request: its arguments from ``first`` on.
 
         Return the index of the argument before which to call this again. Only the compiled build does it.
         """

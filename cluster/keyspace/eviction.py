@@ -1,9 +1,10 @@
 """The choice of the key to evict when memory is short, by maxmemory-policy.
 
-Role        :class:`Evictor` returns one victim after another. The tables approximate LRU and LFU as Redis does: they
-            look at a few random keys, and remember the best candidates. They also know the key that expires first.
-            Nothing is deleted here. While slots are hidden, this module takes the samples, to leave their keys out.
-Spec        evict.c (evictionPoolPopulate, performEvictions).
+:class:`Evictor` returns one victim after another. The tables approximate LRU and LFU as Redis does: they look at a few
+random keys, and remember the best candidates. They also know the key that expires first. Nothing is deleted here. While
+slots are hidden, this module takes the samples, to leave their keys out.
+
+Source: evict.c (evictionPoolPopulate, performEvictions).
 """
 
 from __future__ import annotations

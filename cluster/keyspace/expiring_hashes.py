@@ -1,10 +1,11 @@
 """Hashes whose fields can expire.
 
-Role        A hash becomes an :class:`ExpiringHash` with its first expiry time, so other hashes cost nothing more. The
-            class stores times and knows no clock: keyspace.field_expiry hides and deletes the expired fields.
-Invariants  Only existing fields have times. The times are in a dict as long as the fields are.
-Spec        t_hash.c of Redis 7.4 (listpackEx, hashTypeSetEx).
-Units       Unix ms.
+A hash becomes an :class:`ExpiringHash` with its first expiry time, so other hashes cost nothing more. The class stores
+times and knows no clock: keyspace.field_expiry hides and deletes the expired fields.
+
+Only existing fields have times. The times are in a dict as long as the fields are.
+
+Source: t_hash.c of Redis 7.4 (listpackEx, hashTypeSetEx). Units: Unix ms.
 """
 
 from __future__ import annotations

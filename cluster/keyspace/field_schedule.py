@@ -1,10 +1,12 @@
 """The schedule of a database's hashes with expiring fields: which hash has the next field to delete.
 
-Invariants  A hash has an entry while one of its fields has an expiry time. No field expires before the entry's time.
-            An entry may outlive its key while the hash waits to be freed, so readers compare it with the stored value.
-Decisions   A hash owns its entry, and the entry leaves the schedule when it is freed. The many ways in which a key is
-            deleted, replaced or evicted therefore need no check for expiring fields.
-Units       Unix ms.
+A hash has an entry while one of its fields has an expiry time. No field expires before the entry's time. An entry may
+outlive its key while the hash waits to be freed, so readers compare it with the stored value.
+
+A hash owns its entry, and the entry leaves the schedule when it is freed. The many ways in which a key is deleted,
+replaced or evicted therefore need no check for expiring fields.
+
+Units: Unix ms.
 """
 
 from __future__ import annotations

@@ -1,13 +1,16 @@
 """Geohashes: places on the earth as 52-bit integers, their distances, and the squares that cover a search area.
 
-Role        The arithmetic of the GEO commands. A geohash interleaves ``step`` bits of the latitude (even bits) and of
-            the longitude. Places near each other therefore tend to have similar hashes, and a square of the map is a
-            range of scores in a sorted set.
-Invariants  All floating-point operations are those of Redis in the same order, because replies and scores show every
-            bit. C returns inf and NaN where Python raises an exception: see :func:`_cos` and :func:`distance_m`.
-Squares     A map of ``step`` bits has 2 ** step columns from west to east, and as many rows from south to north.
-Source      geohash.c, geohash_helper.c, decodeGeohash and scoresOfGeoHashBox in geo.c.
-Units       Degrees; distances in metres (``*_m``).
+This is the arithmetic of the GEO commands. A geohash interleaves ``step`` bits of the latitude (even bits) and of the
+longitude. Places near each other therefore tend to have similar hashes, and a square of the map is a range of scores in
+a sorted set.
+
+All floating-point operations are those of Redis in the same order, because replies and scores show every bit. C returns
+inf and NaN where Python raises an exception: see :func:`_cos` and :func:`distance_m`.
+
+A map of ``step`` bits has 2 ** step columns from west to east, and as many rows from south to north.
+
+Source: geohash.c, geohash_helper.c, decodeGeohash and scoresOfGeoHashBox in geo.c. Units: degrees; distances in metres
+(``*_m``).
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
 """Hash values: fields and their values.
 
-Role        One class for both of Redis's encodings. A compact hash ("listpack") keeps its fields in the order in which
-            they were added; a large one ("hashtable") has no order. The change is one-way and follows
-            hash-max-listpack-*.
-Invariants  The fields are in a dict. A hash in the other encoding has a native table when it is large.
-Spec        t_hash.c (hashTypeSet, hashTypeTryConversion), debug.c (xorObjectDigest).
-Units       Limits in bytes.
+One class implements both of Redis's encodings. A compact hash ("listpack") keeps its fields in the order in which they
+were added; a large one ("hashtable") has no order. The change is one-way and follows hash-max-listpack-*.
+
+The fields are in a dict. A hash in the other encoding has a native table when it is large.
+
+Source: t_hash.c (hashTypeSet, hashTypeTryConversion), debug.c (xorObjectDigest). Units: limits in bytes.
 """
 
 from __future__ import annotations

@@ -1,11 +1,13 @@
 """Hidden slots: their keys are being imported, or wait for their deletion.
 
-Role        The keys stay in the ordinary tables, so that snapshots, files and replicas have them. :class:`HiddenSlots`
-            counts and samples the other keys of a table. Commands that name a key need nothing of this: the node
-            redirects them.
-Parking     Expiry and eviction park each hidden key that is in their way (``Table.park``). After a slot is shown again,
-            the sweep unparks all keys in steps. Hiding and showing therefore take no time for each key.
-Units       Sets of slots are numbers with one bit for each slot.
+The keys stay in the ordinary tables, so that snapshots, files and replicas have them. :class:`HiddenSlots` counts and
+samples the other keys of a table. Commands that name a key need nothing of this: the node redirects them.
+
+Expiry and eviction "park" each hidden key that they encounter, which excludes it from their candidates
+(``Table.park``). After a slot is shown again, the sweep unparks all keys in steps. Hiding and showing therefore take no
+time for each key.
+
+Units: sets of slots are integer bitmaps.
 """
 
 from __future__ import annotations

@@ -1,11 +1,14 @@
 """HyperLogLog: estimates the number of distinct elements with 16384 registers of 6 bits, in the same bytes as Redis.
 
-Role        A HyperLogLog is a string value: a header of 16 bytes (``HYLL``, the encoding, three zero bytes, the cached
-            cardinality) and the registers. The dense encoding stores all registers, the sparse one stores runs of equal
-            registers. The functions change such a ``bytearray`` in place and produce the same bytes as Redis.
-Invariants  A register never decreases. If the highest bit of the cached cardinality is set, the cache is stale.
-Speed       The loops over all registers or runs are in cluster/native/registers.py.
-Spec        hyperloglog.c. The estimator is Otmar Ertl's (arXiv:1702.01284).
+A HyperLogLog is a string value: a header of 16 bytes (``HYLL``, the encoding, three zero bytes, the cached cardinality)
+and the registers. The dense encoding stores all registers, the sparse one stores runs of equal registers. The functions
+change such a ``bytearray`` in place and produce the same bytes as Redis.
+
+A register never decreases. If the highest bit of the cached cardinality is set, the cache is stale.
+
+The loops over all registers or runs are in cluster/native/registers.py.
+
+Source: hyperloglog.c. The estimator is Otmar Ertl's (arXiv:1702.01284).
 """
 
 from __future__ import annotations

@@ -1,12 +1,15 @@
 """The keyspace: all databases of a server, and the state that they share.
 
-Role        Keeps the clock, the counters and the observers of the databases (database.py). Collects the effects to
-            replicate.
-Invariants  ``Keyspace.expiry_policy`` says whether commands see or delete expired keys.
-            ``Keyspace.used`` holds every database that has keys.
-Decisions   Effects are collected only while a replica, a backlog or an append-only file receives them. A master without
-            these spends no time on replication.
-Units       ``*_ms``: Unix milliseconds. The caller sets ``now_ms`` before each batch of commands.
+It holds the clock, the counters and the observers of the databases (database.py), and collects the effects to
+replicate.
+
+``Keyspace.expiry_policy`` says whether commands see or delete expired keys. ``Keyspace.used`` holds every database that
+has keys.
+
+Effects are collected only while a replica, a backlog or an append-only file receives them. A master without these
+spends no time on replication.
+
+Units: ``*_ms``: Unix milliseconds. The caller sets ``now_ms`` before each batch of commands.
 """
 
 from __future__ import annotations

@@ -1,20 +1,21 @@
 """List values: elements in order, fast to add and remove at both ends, and packed in between.
 
-Role        Both ends are Python lists of up to ``2 * NODE_ELEMENTS`` elements; a short list has nothing else.
-            Further elements move inwards into nodes. The elements of a node share one bytes object and take five bytes
-            more than their own length; an object of its own would take 41 or more. Nodes with long elements stay
-            lists, and so does the node that was changed last, because the next change often concerns it too.
-Invariants  Both ends have their outermost element last, so that a push or a pop moves no other element.
-            ``_sizes[i]`` is the number of elements of ``_nodes[i]``, never 0. ``_inner_count`` is the sum of these
-            sizes.
-            An end may be empty although the list is not. A pop then takes the next node, or the other end.
-Costs       Push and pop take O(1). Access by index takes a bisection over the nodes and the unpacking of one node;
-            after a change, the positions of the nodes are computed again. A search compares bytes in packed nodes, and
-            unpacks only nodes that may match.
-Format      marshal packs a node, in its fixed old version 2: bytes with a tag and a length. Packed nodes never leave
-            the process.
-Spec        t_list.c, quicklist.c; debug.c (xorObjectDigest).
-Units       Elements; bytes where the name says so.
+Both ends are Python lists of up to ``2 * NODE_ELEMENTS`` elements; a short list has nothing else. Further elements move
+inwards into nodes. The elements of a node share one bytes object and take five bytes more than their own length; an
+object of its own would take 41 or more. Nodes with long elements stay lists, and so does the node that was changed
+last, because the next change often concerns it too.
+
+Both ends have their outermost element last, so that a push or a pop moves no other element. ``_sizes[i]`` is the number
+of elements of ``_nodes[i]``, never 0. ``_inner_count`` is the sum of these sizes. An end may be empty although the list
+is not. A pop then takes the next node, or the other end.
+
+Push and pop take O(1). Access by index takes a bisection over the nodes and the unpacking of one node; after a change,
+the positions of the nodes are computed again. A search compares bytes in packed nodes, and unpacks only nodes that may
+match.
+
+marshal packs a node, in its fixed old version 2: bytes with a tag and a length. Packed nodes never leave the process.
+
+Source: t_list.c, quicklist.c; debug.c (xorObjectDigest). Units: elements; bytes where the name says so.
 """
 
 from __future__ import annotations

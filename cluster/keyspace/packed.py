@@ -1,10 +1,11 @@
 """Small collections in the serialized form in which the table of the compiled build has them.
 
-Role        An unpacked collection takes several times the memory, because each element is an object. The usual commands
-            read and change packed ones in C (native/packed.c). For the others, :class:`Database` unpacks the value, and
-            packs it again when the command has ended. The Python build packs nothing.
-Layout      A byte with the type code of the RDB format and flags, then the value as in an RDB file, not compressed.
-            A list has one node.
+An unpacked collection takes several times the memory, because each element is an object. The usual commands read and
+change packed ones in C (native/packed.c). For the others, :class:`Database` unpacks the value, and packs it again when
+the command has ended. The Python build packs nothing.
+
+A packed value is a byte with the type code of the RDB format and flags, then the value as in an RDB file, not
+compressed. A list has one node.
 """
 
 from __future__ import annotations

@@ -1,12 +1,13 @@
 """Idempotent producers of a stream (XADD with IDMP): which message became which entry.
 
-Layout      The state is a consumer group named PRODUCERS_GROUP, which XINFO hides. Files, payloads and replicas of
-            Redis 7.0 therefore carry it. The group has read every possible id and has no pending entries.
-            Any other group with that name belongs to a client.
-            Each consumer's name is one fact: a record, ``<entry id> <length of producer> <producer><message>``, or
-            the stream's own limits, ``limits <seconds> <records of a producer>``. Other names mean nothing.
-            A long name of a producer is replaced by its hash, because each record repeats the name.
-Invariants  The group is the truth. :class:`Producers` is an index, which is built again after others change the group.
+The state is a consumer group named PRODUCERS_GROUP, which XINFO hides. Files, payloads and replicas of Redis 7.0
+therefore carry it. The group has read every possible id and has no pending entries. Any other group with that name
+belongs to a client. Each consumer's name encodes either a record,
+``<entry id> <length of producer> <producer><message>``, or the stream's own limits,
+``limits <seconds> <records of a producer>``. Other names mean nothing. A long name of a producer is replaced by its
+hash, because each record repeats the name.
+
+The group is authoritative. :class:`Producers` is an index, which is built again after others change the group.
 """
 
 from __future__ import annotations

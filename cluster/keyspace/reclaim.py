@@ -1,17 +1,21 @@
 """Freeing of large containers in small steps, so that no client waits for it.
 
-Role        Dropping the last reference to a table of a million members takes 100 ms. Large containers are therefore
-            passed to :meth:`Reclaimer.free_later`: by the code that replaces them (FLUSHALL), or by their own
-            ``__del__``, which covers every way in which a value can end (DEL, SET over it, RENAME, expiry, a failed
-            load). Native tables put theirs into ``ABANDONED`` instead; see native/members.py. The node's periodic work
-            then calls :meth:`Reclaimer.drain` for about a millisecond at a time.
-Invariants  A container passed to this module has no other user. Elements are released one at a time; a large container
-            inside an element comes back through its own ``__del__``. If a container raises an exception, it is given up
-            and the next one is freed.
-Memory      The waiting containers count as used memory. New data takes their place: :meth:`Reclaimer.keep_pace` frees
-            as many bytes as commands add. So they cannot pile up, and a command that only deletes never waits.
-Decision    No thread frees the containers, because it would hold the interpreter's lock meanwhile.
-Units       µs; elements; bytes.
+Dropping the last reference to a table of a million members takes 100 ms. Large containers are therefore passed to
+:meth:`Reclaimer.free_later`: by the code that replaces them (FLUSHALL), or by their own ``__del__``, which covers every
+way in which a value can end (DEL, SET over it, RENAME, expiry, a failed load). Native tables put theirs into
+``ABANDONED`` instead; see native/members.py. The node's periodic work then calls :meth:`Reclaimer.drain` for about a
+millisecond at a time.
+
+A container passed to this module has no other user. Elements are released one at a time; a large container inside an
+element comes back through its own ``__del__``. If a container raises an exception, it is given up and the next one is
+freed.
+
+The waiting containers count as used memory. New data takes their place: :meth:`Reclaimer.keep_pace` frees as many bytes
+as commands add. So they cannot pile up, and a command that only deletes never waits.
+
+No thread frees the containers, because it would hold the GIL meanwhile.
+
+Units: µs; elements; bytes.
 """
 
 from __future__ import annotations

@@ -1,14 +1,15 @@
 """Set values.
 
-Role        One class for both of Redis's encodings. A small set of integers ("intset") is a sorted array. Any other set
-            ("hashtable") is a mapping whose values are unused. The change is one-way: it happens with the first member
-            that is no integer, or with more members than set-max-intset-entries.
-Invariants  The array's items are 2, 4 or 8 bytes wide, as the widest member so far required. Redis does the same, which
-            shows in DUMP.
-            A hashtable of up to SMALL_MEMBERS members is a dict, a larger one may be a native table.
-            A loaded array may have more members than an intset is allowed. It stays an array until the set is changed
-            or scanned, but is reported as a hashtable.
-Spec        t_set.c (setTypeAdd), intset.c, debug.c (xorObjectDigest).
+One class implements both of Redis's encodings. A small set of integers ("intset") is a sorted array. Any other set
+("hashtable") is a mapping whose values are unused. The change is one-way: it happens with the first member that is no
+integer, or with more members than set-max-intset-entries.
+
+The array's items are 2, 4 or 8 bytes wide, as the widest member so far required. Redis does the same, which shows in
+DUMP. A hashtable of up to SMALL_MEMBERS members is a dict, a larger one may be a native table. A loaded array may have
+more members than an intset is allowed. It stays an array until the set is changed or scanned, but is reported as a
+hashtable.
+
+Source: t_set.c (setTypeAdd), intset.c, debug.c (xorObjectDigest).
 """
 
 from __future__ import annotations

@@ -1,12 +1,12 @@
 """Sorted set values: members and their scores.
 
-Role        One class for both of Redis's encodings, "listpack" and "skiplist". The change is one-way and follows
-            zset-max-listpack-*.
-Invariants  Both encodings have the scores in a ranked table.
-            No score is NaN. As in Redis, a score of -0 becomes 0 when a compact set gets it, and stays -0 if it came in
-            a listpack: old Redis versions wrote such scores.
-Spec        t_zset.c (zsetAdd, zsetConvert, zzlInsertAt), debug.c (xorObjectDigest).
-Units       Limits in bytes.
+One class implements both of Redis's encodings, "listpack" and "skiplist". The change is one-way and follows
+zset-max-listpack-*.
+
+Both encodings have the scores in a ranked table. No score is NaN. As in Redis, a score of -0 becomes 0 when a compact
+set gets it, and stays -0 if it came in a listpack: old Redis versions wrote such scores.
+
+Source: t_zset.c (zsetAdd, zsetConvert, zzlInsertAt), debug.c (xorObjectDigest). Units: limits in bytes.
 """
 
 from __future__ import annotations

@@ -1,12 +1,13 @@
 """Stream values: entries in the order of their ids, and the consumer groups that read them.
 
-Role        Adds, deletes, trims and finds entries, and maintains the counters that XINFO reports. Entries are stored in
-            nodes (cluster/native/stream_nodes.py). Bisection finds the node of an id.
-Invariants  ``length`` is the number of live entries.
-            Each node has a live entry. Redis can keep a trimmed node without one, which Redis 8.8 refuses to load.
-            Ids of live entries are not greater than ``last_id``, unless XSETID was replicated from another server.
-            A stream may be empty; its key stays.
-Source      t_stream.c, stream.h; rax.c for the number of nodes of the tree; debug.c (xorObjectDigest).
+A stream adds, deletes, trims and finds entries, and maintains the counters that XINFO reports. Entries are stored in
+nodes (cluster/native/stream_nodes.py). Bisection finds the node of an id.
+
+``length`` is the number of live entries. Each node has a live entry. Redis can keep a trimmed node without one, which
+Redis 8.8 refuses to load. Ids of live entries are not greater than ``last_id``, unless XSETID was replicated from
+another server. A stream may be empty; its key stays.
+
+Source: t_stream.c, stream.h; rax.c for the number of nodes of the tree; debug.c (xorObjectDigest).
 """
 
 from __future__ import annotations

@@ -1,18 +1,18 @@
 """The innermost functions of requests. The compiled build has them in C, in the other files of this directory.
 
-Role        ``scan`` reads the complete requests at the start of a chunk that are spelled as every client library spells
-            them. ``bulk``, ``bulk_array``, ``bulk_strings``, ``integer`` and ``format_double`` encode most replies.
-            ``key_slot`` computes the hash slot of a key.
-            ``receive``, ``send_reply`` and ``ready_sockets`` serve the client sockets; only the last one lets other
-            threads run in the compiled build (sockets.c). The other functions and the types in C have their
-            references in the other modules of this directory.
-Invariants  This module is the reference: the C returns the same for the same arguments, and has the same constants.
-            The scanner never disagrees with the exact parser: that parser returns the same arguments for the same
-            bytes. The scanner stops before the first request that is incomplete, large or unusual (a sign, a leading
-            zero, another line end, inline).
-            In C, an argument that equals the one at the same place in the request before is the same object. A pipeline
-            often repeats a command, a key or a field, and Python then computes its hash once.
-Source      networking.c (processMultibulkBuffer), crc16.c.
+``scan`` reads the complete requests at the start of a chunk that are spelled as every client library spells them.
+``bulk``, ``bulk_array``, ``bulk_strings``, ``integer`` and ``format_double`` encode most replies. ``key_slot`` computes
+the hash slot of a key. ``receive``, ``send_reply`` and ``ready_sockets`` serve the client sockets; only the last one
+lets other threads run in the compiled build (sockets.c). The other functions and the types in C have their references
+in the other modules of this directory.
+
+This module is the reference: the C returns the same for the same arguments, and has the same constants. The scanner
+never disagrees with the exact parser: that parser returns the same arguments for the same bytes. The scanner stops
+before the first request that is incomplete, large or unusual (a sign, a leading zero, another line end, inline). In C,
+an argument that equals the one at the same place in the request before is the same object. A pipeline often repeats a
+command, a key or a field, and Python then computes its hash once.
+
+Source: networking.c (processMultibulkBuffer), crc16.c.
 """
 
 from __future__ import annotations

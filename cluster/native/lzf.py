@@ -1,12 +1,14 @@
 """LZF, the compression of strings in RDB files and DUMP payloads.
 
-Format      A control byte ``000LLLLL`` announces L+1 literal bytes; ``LLLooooo oooooooo`` copies L+2 bytes from o+1
-            bytes back; ``111ooooo LLLLLLLL oooooooo`` copies L+9 bytes. A copy has at most 264 bytes and a distance of
-            at most 8192. The uncompressed length is stored outside. Redis: lzf_c.c, lzf_d.c.
-Invariants  :func:`decompress` never produces more than the stated length. It refuses a length that the compressed bytes
-            could not reach (a copy of 264 bytes takes 3). The size of the input therefore limits the memory.
-Decision    Python looks three bytes up in a dict. C computes an index into a table from them, as liblzf does. Their
-            outputs differ slightly. Both search in growing steps where nothing repeats.
+A control byte ``000LLLLL`` announces L+1 literal bytes; ``LLLooooo oooooooo`` copies L+2 bytes from o+1 bytes back;
+``111ooooo LLLLLLLL oooooooo`` copies L+9 bytes. A copy has at most 264 bytes and a distance of at most 8192. The
+uncompressed length is stored outside. Redis: lzf_c.c, lzf_d.c.
+
+:func:`decompress` never produces more than the stated length. It refuses a length that the compressed bytes could not
+reach (a copy of 264 bytes takes 3). The size of the input therefore limits the memory.
+
+Python looks three bytes up in a dict. C computes an index into a table from them, as liblzf does. Their outputs differ
+slightly. Both search in growing steps where nothing repeats.
 """
 
 from __future__ import annotations

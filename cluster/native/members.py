@@ -1,11 +1,13 @@
 """The members of large sets, hashes and sorted sets. The compiled build has them in C (members.c, ranking.c).
 
-Role        :class:`MemberTable` finds, scans and draws members in constant time. :class:`RankedTable` also has them in
-            the order of their scores, and of their bytes where scores are equal.
-            This module is the reference: the C returns the same for the same calls.
-Order       Scans follow the hashes of the members; see scan_order.py.
-Freeing     Freeing a million members takes too long for one request. A large table that is no longer used leaves its
-            contents in ``ABANDONED``, and keyspace/reclaim.py frees them in steps.
+:class:`MemberTable` finds, scans and samples members in constant time. :class:`RankedTable` also has them in the order
+of their scores, and of their bytes where scores are equal. This module is the reference: the C returns the same for the
+same calls.
+
+Scans follow the hashes of the members; see scan_order.py.
+
+Freeing a million members takes too long for one request. A large table that is no longer used leaves its contents in
+``ABANDONED``, and keyspace/reclaim.py frees them in steps.
 """
 
 from __future__ import annotations
@@ -148,7 +150,7 @@ class MemberTable(Generic[V]):
         return other
 
     def look_ahead(self, requests: list[list[bytes]], first: int, place: int) -> None:
-        """Let the processor load the memory for the members of requests that run soon, from ``first`` on.
+        """Prefetch the memory for the members of requests that run soon, from ``first`` on.
 
         Each is the argument at ``place``. Only the compiled build does it.
         """

@@ -1,9 +1,10 @@
 """Partial sorting with Redis's order of equal elements. The compiled build has it in partial_sort.c.
 
-Role        Redis sorts only the part of a result that it returns, with the quicksort of Bentley and McIlroy. This sort
-            is not stable: its choice of pivots decides which of several equal elements come first. If there are equal
-            elements, :func:`first_of` chooses the same pivots.
-Source      pqsort.c.
+Redis sorts only the part of a result that it returns, with the quicksort of Bentley and McIlroy. This sort is not
+stable: its choice of pivots decides which of several equal elements come first. If there are equal elements,
+:func:`first_of` chooses the same pivots.
+
+Source: pqsort.c.
 """
 
 from __future__ import annotations

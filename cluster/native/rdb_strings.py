@@ -1,7 +1,7 @@
 """Lengths, integers and strings as they stand in RDB files. rdb_strings.c is the C.
 
-Lengths     ``00LLLLLL``; ``01LLLLLL LLLLLLLL``; 0x80 + 4 bytes and 0x81 + 8 bytes, both big-endian. ``11EEEEEE``
-            announces an encoded string (8, 16 or 32 bit integer, or LZF).
+``00LLLLLL``; ``01LLLLLL LLLLLLLL``; 0x80 + 4 bytes and 0x81 + 8 bytes, both big-endian. ``11EEEEEE`` announces an
+encoded string (8, 16 or 32 bit integer, or LZF).
 """
 
 from __future__ import annotations

@@ -1,13 +1,16 @@
 """The order in which scans go through keys and members. The compiled build has it in C (index.h).
 
-Position    The position of a name is the lowest 30 bits of its hash, in reverse order. Python chooses the seed of that
-            hash when the process starts, so clients cannot prepare names that collide.
-Cursor      A cursor is a position. A step returns the next names from there on, and the position of the name behind
-            them. No write changes the position of a name. So a scan returns each name that stays, and none twice,
-            even if another table replaces the first one meanwhile.
-Buckets     The lowest bits of a hash choose its bucket, so a bucket has one range of positions. Buckets are added and
-            removed one at a time (linear hashing).
-Spec        dict.c (dictScan). Redis's cursor names a whole bucket, so it repeats names when a table shrinks.
+The position of a name is the lowest 30 bits of its hash, in reverse order. Python chooses the seed of that hash when
+the process starts, so clients cannot prepare names that collide.
+
+A cursor is a position. A step returns the next names from there on, and the position of the name behind them. No write
+changes the position of a name. So a scan returns each name that stays, and none twice, even if another table replaces
+the first one meanwhile.
+
+The lowest bits of a hash choose its bucket, so a bucket has one range of positions. Buckets are added and removed one
+at a time (linear hashing).
+
+Source: dict.c (dictScan). Redis's cursor names a whole bucket, so it repeats names when a table shrinks.
 """
 
 from __future__ import annotations

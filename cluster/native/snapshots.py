@@ -1,7 +1,7 @@
 """Many keys or elements of a snapshot in one call, and packed values.
 
-Role        The C reads and writes the usual keys, and leaves each other key to its caller in ``cluster/persistence``.
-            The references leave more keys to the caller: they read only simple strings, write no key and pack no value.
+The C reads and writes the usual keys, and leaves each other key to its caller in ``cluster/persistence``. The
+references leave more keys to the caller: they read only simple strings, write no key and pack no value.
 """
 
 from __future__ import annotations

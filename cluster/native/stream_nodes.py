@@ -1,14 +1,15 @@
 """The nodes of a stream, each with about a hundred entries. The compiled build has them in C (stream_nodes.c).
 
-Role        A node holds consecutive entries, the deleted ones included. The first entry defines the master's id and
-            fields. Clients see where nodes end, because trimming with ``~`` removes whole nodes. A node therefore knows
-            the size of its listpack in Redis.
-Invariants  This module is the reference: the C does the same. Positions of entries ascend, but are other numbers in C,
-            where a node is stored as in a file.
-            The ids of live entries ascend. The ids of all entries ascend only while ``is_sorted``: XSETID may set the
-            last id below that of a deleted entry.
-Source      streamAppendItem in t_stream.c, lpEncode* in listpack.c of Redis 7.0.15.
-Units       Bytes of a listpack. An id is an integer of 128 bits: see cluster/keyspace/stream_ids.py.
+A node holds consecutive entries, the deleted ones included. The first entry defines the master's id and fields. Clients
+see where nodes end, because trimming with ``~`` removes whole nodes. A node therefore knows the size of its listpack in
+Redis.
+
+This module is the reference: the C does the same. Positions of entries ascend, but are other numbers in C, where a node
+is stored as in a file. The ids of live entries ascend. The ids of all entries ascend only while ``is_sorted``: XSETID
+may set the last id below that of a deleted entry.
+
+Source: streamAppendItem in t_stream.c, lpEncode* in listpack.c of Redis 7.0.15. Units: bytes of a listpack. An id is an
+integer of 128 bits: see cluster/keyspace/stream_ids.py.
 """
 
 from __future__ import annotations

@@ -1,16 +1,22 @@
 """The table of a database's keys: their values, expiry times and last uses. The compiled build has it in C (table.c).
 
-Role        :class:`Table` finds, samples, scans, expires and evicts keys in constant time. All tables of a keyspace
-            share a :class:`KeyClock`: the time, and how uses of keys are recorded.
-            This module is the reference: table.c returns the same for the same calls, except for random choices.
-Values      Strings are ``bytes`` or ``int``. In C, short ones are a part of the key's entry, and each call returns
-            a new object. Any other object is stored as it is, and can change in place.
-Memory      A table counts its keys and values. It remembers the keys whose objects it has lent: stored, or returned by
-            a method that takes a key. ``memory_bytes`` asks these for their size again, so read it between commands.
-Expiry      A key lives through the millisecond of its expiry time, as with keyIsExpired in Redis's db.c.
-Parking     A parked key keeps its expiry time, but the methods that choose among expiring keys pass it over.
-Order       SCAN follows the hashes of the keys; see scan_order.py.
-Units       Unix ms; bytes.
+:class:`Table` finds, samples, scans, expires and evicts keys in constant time. All tables of a keyspace share a
+:class:`KeyClock`: the time, and how uses of keys are recorded. This module is the reference: table.c returns the same
+for the same calls, except for random choices.
+
+Strings are ``bytes`` or ``int``. In C, short ones are a part of the key's entry, and each call returns a new object.
+Any other object is stored as it is, and can change in place.
+
+A table counts its keys and values. It remembers the keys whose objects it has exposed to callers: stored, or returned
+by a method that takes a key. ``memory_bytes`` asks these for their size again, so read it between commands.
+
+A key lives through the millisecond of its expiry time, as with keyIsExpired in Redis's db.c.
+
+A parked key keeps its expiry time, but the methods that choose among expiring keys skip it.
+
+SCAN follows the hashes of the keys; see scan_order.py.
+
+Units: Unix ms; bytes.
 """
 
 from __future__ import annotations
@@ -584,7 +590,7 @@ class Table:
         return list(islice(self._large, count))
 
     def look_ahead(self, requests: list[list[bytes]], first: int) -> int:
-        """Let the processor load the memory for the keys of requests that run soon, from ``first`` on.
+        """Prefetch the memory for the keys of requests that run soon, from ``first`` on.
 
         Return the index of the request before which to call it again. Only the compiled build does it.
         """

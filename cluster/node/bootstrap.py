@@ -1,7 +1,7 @@
 """Connects the bootstrap engine (cluster/bootstrap/) with the bus, the resolver, the log and CLUSTER INFO.
 
-Lookups     Each runs in a thread that the node does not wait for at its stop. A name has one lookup at a time, and at
-            most LOOKUPS_MAX run together. So a resolver that hangs costs a fixed number of threads.
+Each DNS lookup runs in a thread that does not delay shutdown. A name has one lookup at a time, and at most LOOKUPS_MAX
+run together. So a resolver that hangs costs a fixed number of threads.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ class BootstrapAdapter:
         return "; ".join(filter(None, (own or "the cluster is down", engine.reason, engine.cause_of_outage())))
 
     def _log_trouble(self) -> None:
-        """Log a trouble that has lasted for LOG_MS. The engine logs its own reasons, if it runs."""
+        """Log a problem that has lasted for LOG_MS. The engine logs its own reasons, if it runs."""
         ctx, trouble = self._ctx, self.engine.reason if self._bus.cannot_save else self.trouble()
         if not trouble:
             self._logged, self._calm_ms = "", ctx.now_ms
@@ -89,7 +89,7 @@ class BootstrapAdapter:
         self.zones.tick(self.engine.stage)
         replication = self._server.replication
         if replication.state.is_replaced and replication.state.link_up:
-            replication.link_lost()  # The link has begun before a node info has named this node as replaced.
+            replication.link_lost()  # The link was opened before a peer reported that this node has been replaced.
         for replica in replication.feed.replicas:
             replica.member_ip = (self._address_of(replica.announced.node_id) or ("", 0))[0]
         names, self.engine.discovery.lookups = self.engine.discovery.lookups, []
@@ -112,7 +112,7 @@ class BootstrapAdapter:
     async def _look_up(self, name: str) -> None:
         network, found = MACHINE.network, []
         async with self._threads:
-            with contextlib.suppress(OSError, RuntimeError):  # The second: the system has no thread left.
+            with contextlib.suppress(OSError, RuntimeError):  # RuntimeError: the system has no thread left.
                 found = await MACHINE.loop.in_thread(
                     lambda: network.getaddrinfo(host_bytes(name), None), abandon_on_cancel=True
                 )

@@ -1,6 +1,6 @@
 """The start of cluster mode, and the adapter through which the cluster engine uses the rest of the node.
 
-Order of a start (clusterInit): lock nodes.conf, load it or create a node id, bind the bus port. The bus sends nothing
+Startup order (clusterInit): lock nodes.conf, load it or create a node id, bind the bus port. The bus sends nothing
 until the data is loaded. Units: monotonic ms unless the name says otherwise.
 """
 
@@ -150,7 +150,7 @@ class ClusterAdapter(ReplicationStatus):
             busy.defer(change)
 
     def _release_clients_during_script(self) -> None:
-        """Send the clients of a replaced master away at once, because its busy script may never end."""
+        """Release the clients of a demoted master at once, because its busy script may never end."""
         server = self._server
         busy = server.dispatcher.busy_request
         if busy is not None and not server.replication.state.is_replica:
@@ -199,7 +199,7 @@ class ClusterAdapter(ReplicationStatus):
     def refuse_replicas(self, everyone: bool, addresses: frozenset[tuple[str, int]]) -> None:
         self._server.replication.engine.refuse_replicas(everyone, addresses)
         if self._server.events is not None:
-            self._server.events.look_soon()  # This master has begun or ended to wait for its data.
+            self._server.events.look_soon()  # This master has started or stopped waiting for its data.
 
 
 async def start_cluster(server: Server, nursery: trio.Nursery) -> None:
@@ -263,7 +263,8 @@ def join_cluster(server: Server) -> None:
         if server.events is not None:
             server.events.note_start()
         if server.migrations is not None:
-            is_copy = server.engine.loaded_files.is_copy  # An operator may be restoring a backup from before a move.
+            # An operator may be restoring a backup from before a migration.
+            is_copy = server.engine.loaded_files.is_copy
             is_backup = _is_restored_master(server.engine)
             server.migrations.engine.files_loaded(
                 lambda: not is_copy or save_replaced_data(server), is_backup=is_backup
@@ -275,7 +276,7 @@ def join_cluster(server: Server) -> None:
         if server.sharing is not None:
             server.sharing.start()
         if server.migrations is not None and server.migrations.engine.is_busy:
-            server.migrations.advance()  # No request may see the keys of an open move.
+            server.migrations.advance()  # No request may see the keys of an unfinished migration.
             server.migrations.wake()
 
 

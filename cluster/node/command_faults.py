@@ -1,4 +1,4 @@
-"""The faults that hit the next commands of an application: an error, a late reply, a lost reply.
+"""Injects faults into an application's next commands: an error, a late reply, a lost reply.
 
 A transaction counts as one command: a fault hits its EXEC, also for the names and keys of the queued commands.
 """

@@ -1,4 +1,4 @@
-"""The conditions of a server that the checks read, computed when state changes and not for each request.
+"""Caches the server state that request checks depend on, so that it is not recomputed for every request.
 
 Invariant: ``is_ordinary`` is False whenever the state of the server could refuse or delay a request, except as
 ``is_read_only`` and ``min_replicas`` say. Code that changes such state calls :meth:`Conditions.refresh`.
@@ -107,6 +107,6 @@ class Conditions:
         return ExpiryPolicy.DELETE_ON_WRITE if is_replica or server.settings.import_mode else ExpiryPolicy.DELETE
 
     def obey_master(self, obeys: bool) -> None:
-        """Take note that commands from the master or from the source of an import run now, or that they have ended."""
+        """Record whether the running commands come from the master or from a migration's source."""
         self._obeys_master = obeys
         self._server.keyspace.expiry_policy = self._expiry_policy()

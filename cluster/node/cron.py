@@ -263,7 +263,7 @@ class Cron:
             server.reactor.output.drop_for_its_output(client)
 
     def _reclaim(self) -> None:
-        """Free the memory of deleted large values, a little in each event-loop iteration of the loop."""
+        """Free the memory of deleted large values, a little in each event-loop iteration."""
         if RECLAIMER.drain(_RECLAIM_US) and not (self._reclaiming and self._reclaiming.is_pending):
             self._reclaiming = self._server.timers.call_at(clock.monotonic_ms() + _RECLAIM_PAUSE_MS, self._reclaim)
 

@@ -39,9 +39,7 @@ class EventLoop:
         self._kept_alive_ms = 0
 
     def begin(self) -> None:
-        """Read the clocks for the commands of an event-loop iteration, and let the cluster engine detect a stall of the
-        process.
-        """
+        """Read the clocks for this iteration's commands, and let the cluster engine detect a process stall."""
         server = self._server
         server.statistics.iterations += 1
         self._keyspace.now_ms = clock.unix_ms()
@@ -102,7 +100,7 @@ class EventLoop:
             server.replication.perform(effects)
 
     def replicate(self, effects: list[tuple[int, list[bytes]]]) -> None:
-        """Hand the effects of one unit of execution to the AOF, to the replicas, and to the targets of moves."""
+        """Hand the effects of one unit of execution to the AOF, to the replicas, and to migration targets."""
         if self.export_writes is not None:
             self.export_writes(effects)
         if self._aof.wants_effects:
@@ -115,7 +113,7 @@ class EventLoop:
     def replicate_requests(self, requests: list[tuple[int, list[bytes]]], encoded: bytes | None = None) -> None:
         """Hand over requests that are each a unit of execution, and are propagated as they are.
 
-        ``encoded`` is the client's input if it contains exactly these requests, in their usual spelling.
+        ``encoded`` is the client's input if it contains exactly these requests, in their canonical RESP form.
         """
         if self.export_writes is not None:
             self.export_writes(requests)

@@ -1,10 +1,11 @@
 """Faults on demand: the faults that DEBUG FAULT causes in a node, for tests of its clients.
 
-Role        Refuses connections to chosen peers, refuses clients, and delays requests. Gives the cluster engine facts
-            that it would otherwise detect after a node timeout. :meth:`Faults.heal` ends all faults.
-            Also keeps the record of commands. The record and the time of set_time.py go on after ``heal``.
-Invariants  While there are faults or a record, ``is_active`` is set and all checks are made. On the Unix socket,
-            DEBUG and the client named hashslot-control are never refused or delayed, so that a test can end faults.
+A node can refuse connections to chosen peers, refuse clients, and delay requests. It can also tell the cluster engine
+at once about failures that it would otherwise detect after a node timeout. :meth:`Faults.heal` ends all faults. Command
+recording and the clock of set_time.py are not affected by ``heal``.
+
+While there are faults or a record, ``is_active`` is set and all checks are made. On the Unix socket, DEBUG and the
+client named hashslot-control are never refused or delayed, so that a test can end faults.
 """
 
 from __future__ import annotations
@@ -108,7 +109,7 @@ class Faults:
         self.of_commands.waiting.append(fault)
 
     def _inform_engine(self, name: bytes, node_ids: list[str]) -> None:
-        """Give the cluster engine a fact that it would otherwise detect after a node timeout."""
+        """Tell the cluster engine about a failure that it would otherwise detect only after a node timeout."""
         engine, bus = self._server.engine, self._server.bus
         if engine is None or bus is None:
             raise LookupError(name)

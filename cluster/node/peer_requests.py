@@ -1,8 +1,11 @@
-"""``server.peer_requests``: requests to the client ports of other nodes, on connections that are used again.
+"""``server.peer_requests``: requests to the client ports of other nodes, over pooled connections.
 
-Invariants  A connection carries one request at a time. After an error or a cancellation it is closed.
-Login       As for replication. Without that, ``requirepass`` serves if no stranger can join the cluster and receive it.
-Units       Monotonic ms.
+A connection carries one request at a time. After an error or a cancellation it is closed.
+
+Connections authenticate with the replication credentials. Without those they use ``requirepass``, but only if no
+untrusted node can join the cluster and so learn the password.
+
+Units: monotonic ms.
 """
 
 from __future__ import annotations

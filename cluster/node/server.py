@@ -1,4 +1,4 @@
-"""The server of a node: builds its parts. Commands see it as ``client.server``, and name the part that they need."""
+"""Builds and holds the components of a node. Command handlers reach them through ``client.server``."""
 
 from __future__ import annotations
 

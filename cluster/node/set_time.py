@@ -1,9 +1,10 @@
 """The time that a test gives a node, by DEBUG FAULT TIME or at the node's start.
 
-Role        Sets ``clock.SHIFT``. A setting is two words: ``RUNS`` and the lead over the system's clock in ms, or
-            ``STOPS`` and a Unix time in µs.
-Invariants  Only the data's time changes. The timeouts of blocked clients run in real time, so that they end under a
-            stopped clock too. A step forward shortens them by its length.
+This module sets ``clock.SHIFT``. A setting is two words: ``RUNS`` and the lead over the system's clock in ms, or
+``STOPS`` and a Unix time in µs.
+
+Only the data's time changes. The timeouts of blocked clients run in real time, so that they end under a stopped clock
+too. A step forward shortens them by its length.
 """
 
 from __future__ import annotations

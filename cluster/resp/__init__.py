@@ -1,1 +1,5 @@
+"""The RESP2 and RESP3 wire protocol.
 
+* Parsing: parser.py (requests from clients), replies.py (replies from other servers).
+* Encoding: encode.py, doubles.py, quoting.py.
+"""

@@ -1,14 +1,16 @@
 """The incremental request parser.
 
-Role        :class:`RequestParser` defines which bytes are a valid request. :class:`FastParser` leaves requests in their
-            usual spelling to the kernel's ``scan``, which returns the same arguments for them.
-Decision    hiredis does not parse requests. It accepts some that Redis refuses, and a client could make it allocate
-            unlimited memory.
-Invariants  The requests and the error do not depend on how the stream is divided into chunks. No input raises an
-            exception.
-            A header alone never allocates memory: an incomplete bulk string takes only as much as has arrived.
-            After an error nothing more is parsed. The client gets the error, and its connection is closed.
-Source      networking.c (processInlineBuffer, processMultibulkBuffer), sds.c (sdssplitargs), util.c (string2ll).
+:class:`RequestParser` defines which bytes are a valid request. :class:`FastParser` leaves requests in their usual
+spelling to the kernel's ``scan``, which returns the same arguments for them.
+
+hiredis does not parse requests. It accepts some that Redis refuses, and a client could make it allocate unlimited
+memory.
+
+The requests and the error do not depend on how the stream is divided into chunks. No input raises an exception. A
+header alone never allocates memory: an incomplete bulk string takes only as much as has arrived. After an error nothing
+more is parsed. The client gets the error, and its connection is closed.
+
+Source: networking.c (processInlineBuffer, processMultibulkBuffer), sds.c (sdssplitargs), util.c (string2ll).
 
 Two properties of Redis are kept. Redis searches line ends with strchr, so a NUL byte hides all line ends behind it.
 Such a header or inline line is never complete and ends as too big. A header ends with a CR and any byte, and the two

@@ -1,8 +1,9 @@
 """A parser of the replies of other servers, with limits for their size and nesting.
 
-Decision    hiredis is faster, but it has no limits. It reserves the memory for an array when it reads the header: the
-            13 bytes ``*2000000000`` would take 16 GB. This parser takes memory only for bytes that have arrived.
-Invariants  The pieces in which the bytes arrive do not change a reply. The time is proportional to the size.
+hiredis is faster, but it has no limits. It reserves the memory for an array when it reads the header: the 13 bytes
+``*2000000000`` would take 16 GB. This parser takes memory only for bytes that have arrived.
+
+The pieces in which the bytes arrive do not change a reply. The time is proportional to the size.
 """
 
 from __future__ import annotations

@@ -1,1 +1,7 @@
-"""Scripting in Lua: the interpreter, its sandbox, and the functions that Redis offers to scripts."""
+"""Scripting in Lua: the interpreter, its sandbox, and the functions that Redis offers to scripts.
+
+* Interpreter: engine.py (start here), adapter.py, sandbox/, call_sites.py.
+* The API for scripts: api.py, conversion.py, environment.py, libraries/.
+* Function libraries and shebang flags: functions.py, flags.py.
+* SCRIPT DEBUG: debugger.py.
+"""

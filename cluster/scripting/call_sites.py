@@ -2,8 +2,8 @@
 
 Lua 5.1 reserves no stack space for copies of the parameters before ``...``. Functions with more than a few are refused.
 
-Format      Lua 5.1 binary chunks (ldump.c, lundump.c) of a little-endian machine. The bytecode always comes from the
-            compiler here, never from a client.
+The check reads Lua 5.1 binary chunks (ldump.c, lundump.c) of a little-endian machine. The bytecode always comes from
+the compiler here, never from a client.
 """
 
 from __future__ import annotations

@@ -1,12 +1,15 @@
 """The Lua debugger: a session in which a client steps through its script.
 
-Role        :class:`DebugSession` decides where a script stops, reads the client's commands and writes the output.
-            debugger.lua calls it for every line of the script. That file contains what only Lua can do: read variables
-            and the stack, and run code. A :class:`Console` transports the bytes; the script waits while it does.
-Invariants  Nothing here calls into Lua. Nothing here uses sockets or the clock.
-Format      The client sends arrays of bulk strings, one command per read; further bytes of a read are dropped. It
-            receives arrays of simple strings, one for each command and one whenever the script stops.
-Source      eval.c (ldb*), script_lua.c, redis-cli.c.
+:class:`DebugSession` decides where a script stops, reads the client's commands and writes the output. debugger.lua
+calls it for every line of the script. That file contains what only Lua can do: read variables and the stack, and run
+code. A :class:`Console` transports the bytes; the script waits while it does.
+
+Nothing here calls into Lua. Nothing here uses sockets or the clock.
+
+The client sends arrays of bulk strings, one command per read; further bytes of a read are dropped. It receives arrays
+of simple strings, one for each command and one whenever the script stops.
+
+Source: eval.c (ldb*), script_lua.c, redis-cli.c.
 """
 
 from __future__ import annotations

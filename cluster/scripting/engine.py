@@ -1,17 +1,21 @@
 """One Lua interpreter with the sandbox for scripts: it compiles and runs them.
 
-Role        :class:`LuaEngine` owns a lupa.lua51 runtime, which is created on first use. Scripts reach the server
-            through a :class:`ScriptAdapter`. The sandbox is written in Lua (directory ``sandbox``). In the compiled
-            build, script_calls.c runs most calls of commands.
-Sandbox     All scripts share one interpreter, so one script could change what the next one sees. The tables that
-            scripts see (``redis``, ``cjson`` and others) are therefore read-only.
-Busy        A busy script stays interruptible: Lua's count hook calls back every 100,000 instructions
-            (sandbox/hooks.lua), and the server then decides whether the script may continue.
-Invariants  Scripts never get a Python object as a value, except for functions, which look like C functions to them. A
-            function called from Lua raises only ``_FAILURE``, and never calls into Lua. Lua must always have memory
-            left while a function called from Lua runs, and while arguments are passed to Lua. If an allocation failed
-            there, Lua would jump over Python's frames. Hence the reserve, see :meth:`has_room_for`.
-Source      script_lua.c, function_lua.c.
+:class:`LuaEngine` owns a lupa.lua51 runtime, which is created on first use. Scripts reach the server through a
+:class:`ScriptAdapter`. The sandbox is written in Lua (directory ``sandbox``). In the compiled build, script_calls.c
+runs most calls of commands.
+
+All scripts share one interpreter, so one script could change what the next one sees. The tables that scripts see
+(``redis``, ``cjson`` and others) are therefore read-only.
+
+A busy script stays interruptible: Lua's count hook calls back every 100,000 instructions (sandbox/hooks.lua), and the
+server then decides whether the script may continue.
+
+Scripts never get a Python object as a value, except for functions, which look like C functions to them. A function
+called from Lua raises only ``_FAILURE``, and never calls into Lua. Lua must always have memory left while a function
+called from Lua runs, and while arguments are passed to Lua. If an allocation failed there, Lua would jump over Python's
+frames. Hence the reserve, see :meth:`has_room_for`.
+
+Source: script_lua.c, function_lua.c.
 """
 
 from __future__ import annotations

@@ -1,11 +1,12 @@
 """The function libraries of FUNCTION LOAD.
 
-Role        :class:`FunctionStore` holds the libraries of one server. A :class:`Collection` is a set of libraries
-            without duplicate names of libraries or functions. To load a library, the store runs its code, which
-            registers its functions.
-Invariants  If a library cannot be loaded, nothing changes. Names of libraries are case-sensitive. Functions are found
-            in any case; within a library, names that differ only in case are allowed.
-Source      functions.c, function_lua.c.
+:class:`FunctionStore` holds the libraries of one server. A :class:`Collection` is a set of libraries without duplicate
+names of libraries or functions. To load a library, the store runs its code, which registers its functions.
+
+If a library cannot be loaded, nothing changes. Names of libraries are case-sensitive. Functions are found in any case;
+within a library, names that differ only in case are allowed.
+
+Source: functions.c, function_lua.c.
 """
 
 from __future__ import annotations

@@ -1,13 +1,13 @@
 """Clients blocked on keys (BLPOP and similar commands), and the order in which they are served.
 
-Role        A blocking command that finds no data adds its client to this table. While the table has clients, it
-            observes the keyspace. A changed key with blocked clients becomes *ready*. After the command, transaction or
-            script that changed it, :meth:`BlockingTable.serve` serves these clients. Each client served is a unit of
-            its own for replication.
-Invariants  The table holds exactly the clients blocked on keys. Clients are served in the order in which they blocked
-            on the key, keys in the order in which they became ready. Without blocked clients none of this code is
-            called.
-Source      blocked.c (handleClientsBlockedOnKeys, blockForKeys), timeout.c.
+A blocking command that finds no data adds its client to this table. While the table has clients, it observes the
+keyspace. A changed key with blocked clients becomes *ready*. After the command, transaction or script that changed it,
+:meth:`BlockingTable.serve` serves these clients. Each client served is a unit of its own for replication.
+
+The table holds exactly the clients blocked on keys. Clients are served in the order in which they blocked on the key,
+keys in the order in which they became ready. Without blocked clients none of this code is called.
+
+Source: blocked.c (handleClientsBlockedOnKeys, blockForKeys), timeout.c.
 """
 
 from __future__ import annotations
@@ -311,7 +311,7 @@ class BlockingTable:
     def _redirect_waiter(self, waiter: KeyWaiter, cluster: ClusterState) -> None:
         closed = self._server.pauses.closed_slots
         if closed and closed >> key_slot(waiter.keys[0]) & 1:
-            return  # The target of the move would send the client back.
+            return  # The target of the migration would send the client back.
         is_readonly = reads_from_replica(waiter.client, waiter.keys[0])
         outcome = route_blocked(cluster, waiter.keys[0], is_readonly_session=is_readonly, is_write=waiter.is_write)
         if outcome is not None:

@@ -1,10 +1,11 @@
 """The Pub/Sub subscriptions of a server, and the delivery of messages to subscribers (pubsub.c).
 
-Role        There are three kinds of subscription: to a channel, to a pattern of channel names, and to a shard channel.
-            A shard channel belongs to a hash slot; its subscriptions end when the slot moves to another shard. PUBLISH,
-            keyspace events and the cluster bus deliver messages here. Subscribers get them in the order of publication.
-Invariants  The table and the :class:`Subscriptions` of each client always agree. A client without subscriptions has
-            None instead. Names without subscribers are not in the table.
+There are three kinds of subscription: to a channel, to a pattern of channel names, and to a shard channel. A shard
+channel belongs to a hash slot; its subscriptions end when the slot moves to another shard. PUBLISH, keyspace events and
+the cluster bus deliver messages here. Subscribers get them in the order of publication.
+
+The table and the :class:`Subscriptions` of each client always agree. A client without subscriptions has None instead.
+Names without subscribers are not in the table.
 """
 
 from __future__ import annotations

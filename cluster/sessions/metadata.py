@@ -8,7 +8,7 @@ Redis does at start.
         docs={"summary": "…", "since": "7.4.0", "group": "string", "complexity": "O(1)"},
     ))
 
-Source      setImplicitACLCategories, populateCommandLegacyRangeSpec in server.c.
+Source: setImplicitACLCategories, populateCommandLegacyRangeSpec in server.c.
 """
 
 from __future__ import annotations

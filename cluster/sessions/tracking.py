@@ -1,13 +1,13 @@
 """Client-side caching: invalidation messages for keys that clients have cached (tracking.c).
 
-Role        In the default mode the table remembers which keys a tracking client has read. When such a key changes, the
-            client gets one invalidation message. In broadcasting mode clients name prefixes instead. They get all
-            changes below their prefixes, once per turn of the event loop. The table observes the keyspace while a
-            client tracks or a key is remembered.
-Invariants  A client with a :class:`Tracking` record is in ``clients``. A client gets the invalidations of its own
-            command after the reply.
-            Entries of clients that disconnected or stopped tracking stay until their key changes.
-Source      Redis 7.0.15, tracking.c, ``call`` and ``processCommand`` in server.c.
+In the default mode the table remembers which keys a tracking client has read. When such a key changes, the client gets
+one invalidation message. In broadcasting mode clients name prefixes instead. They get all changes below their prefixes,
+once per event-loop iteration. The table observes the keyspace while a client tracks or a key is remembered.
+
+A client with a :class:`Tracking` record is in ``clients``. A client gets the invalidations of its own command after the
+reply. Entries of clients that disconnected or stopped tracking stay until their key changes.
+
+Source: Redis 7.0.15, tracking.c, ``call`` and ``processCommand`` in server.c.
 
 An invalidation names a key only if both the tracking client and the target of its REDIRECT may access that key. This
 never leaves a cache stale: where a client may have cached a key that cannot be named, it is told to drop all keys.
@@ -65,7 +65,7 @@ class Tracking:
 
 
 class _Broadcast:
-    """The clients of one prefix, and the keys below it that changed in this turn of the event loop."""
+    """The clients of one prefix, and the keys below it that changed in this event-loop iteration."""
 
     __slots__ = ("clients", "keys", "locations")
 

@@ -52,7 +52,7 @@ def cluster_cancelslotmigrations(client: Session, argv: list[bytes]) -> bytes | 
 
 
 def _ordered(client: Session, migrations: MigrationAdapter) -> bytes | None:
-    """Answer an order when the working replicas have its entries; in a durable shard, when a majority has them."""
+    """Reply once the healthy replicas, or a durable shard's majority, have the command's ledger entries."""
     migrations.wake()
     if client.server.shard.holds_reply(client) or client.in_exec:
         return OK
@@ -62,7 +62,7 @@ def _ordered(client: Session, migrations: MigrationAdapter) -> bytes | None:
 
 @command("cluster|getslotmigrations")
 def cluster_getslotmigrations(client: Session, argv: list[bytes]) -> bytes:
-    """List the open moves, then the ended ones. In both groups, the latest is first."""
+    """List the open migrations, then the ended ones. In both groups, the latest is first."""
     engine, myself = _migrations(client).engine, cluster_state(client).myself
     my_id = (myself.master or myself).node_id
     reports = []

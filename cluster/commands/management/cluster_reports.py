@@ -171,7 +171,7 @@ class Reporter:
 
 
 def topology(client: Session, state: ClusterState, *, as_shards: bool) -> bytes:
-    """Return the reply of CLUSTER SLOTS or SHARDS. It is kept for as long as the facts that it shows are the same.
+    """Return the reply of CLUSTER SLOTS or SHARDS. It is cached until the state that it shows changes.
 
     ``routing_version`` stands for the slots and the replicas of all nodes.
     """

@@ -1,9 +1,10 @@
 """CLUSTER SETSLOT. Replicas follow it, so that a failover keeps the slot open and their reads find moved keys.
 
-Stream      As Valkey, a master lets its replicas run the command first. Redis refuses it on a replica. So under other
-            settings, or beside a replica of Redis, the master sends ``PING "hashslot-setslot <slots> <action> <node>"``
-            and does not wait. The stream has this note before the keys that move afterwards.
-Source      clusterCommandSetSlot in cluster_legacy.c of Valkey 9.1.
+As in Valkey, a master lets its replicas run the command first. Redis refuses it on a replica. So under other settings,
+or beside a replica of Redis, the master sends ``PING "hashslot-setslot <slots> <action> <node>"`` and does not wait.
+The stream has this message before the keys that move afterwards.
+
+Source: clusterCommandSetSlot in cluster_legacy.c of Valkey 9.1.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""CLUSTER SYNCSLOTS: the greeting of the source of an atomic slot migration, and the records of Valkey's masters and
-files.
+"""CLUSTER SYNCSLOTS: the handshake of an atomic slot migration, and Valkey's replicated migration records.
 
-The messages on an established link do not come here: node/migration/import_link.py reads them.
-Source: cluster_migrateslots.c of Valkey, for the error texts.
+The messages on an established link do not come here: node/migration/import_link.py reads them. Source:
+cluster_migrateslots.c of Valkey, for the error texts.
 """
 
 from __future__ import annotations

@@ -5,8 +5,7 @@ It is replicated as DEL of exactly the keys that the target acknowledged, even i
 The keys move in slices, and this server serves other clients while it waits for the target. Only writes to the slots of
 the keys under way wait. In Redis, and here in a transaction or script, all clients wait until the end.
 
-Source      cluster.c of Redis 7.0.
-Units       Milliseconds; expiry times are Unix time.
+Source: cluster.c of Redis 7.0. Units: milliseconds; expiry times are Unix time.
 """
 
 from __future__ import annotations

@@ -2,8 +2,8 @@
 
 This module parses arguments and builds replies and Redis's error texts. The decisions are in cluster.replication.
 
-Source      replication.c of Redis 7.0 (replicaofCommand, roleCommand, waitCommand, replconfCommand, syncCommand,
-            failoverCommand).
+Source: replication.c of Redis 7.0 (replicaofCommand, roleCommand, waitCommand, replconfCommand, syncCommand,
+failoverCommand).
 """
 
 from __future__ import annotations

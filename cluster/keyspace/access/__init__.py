@@ -1,1 +1,4 @@
-"""The door to the collections: handlers get one object for a hash, list, set or sorted set, packed or not."""
+"""Accessors through which handlers read and modify a collection, whatever its encoding.
+
+collection.py has the base class of hashes.py, lists.py, sets.py and sorted_sets.py.
+"""

@@ -1,10 +1,12 @@
 """The base of the objects through which a command reads or changes the collection at one key.
 
-Role        ``Database.hash_to_read`` and its relatives look the key up, count the hit or the miss, and check the type.
-            The object is empty if the key is missing. Its first element creates the key, and its last one removes it.
-Packed      The table in C answers for a packed collection (keyspace/packed.py). A method without such a shortcut, or a
-            change that does not fit, unpacks the collection.
-Invariants  An object serves one command, and only until another object changes the same key.
+``Database.hash_to_read`` and its relatives look the key up, count the hit or the miss, and check the type. The object
+is empty if the key is missing. Its first element creates the key, and its last one removes it.
+
+The table in C answers for a packed collection (keyspace/packed.py). A method without such a shortcut, or a change that
+does not fit, unpacks the collection.
+
+An object serves one command, and only until another object changes the same key.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """New connections: whether to accept them, their addresses, and unfinished TLS handshakes.
 
-Source      networking.c (acceptCommonHandler, clientAcceptHandler).
+Source: networking.c (acceptCommonHandler, clientAcceptHandler).
 """
 
 from __future__ import annotations

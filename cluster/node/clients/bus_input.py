@@ -1,11 +1,11 @@
-"""The reactor's part in reading the cluster bus: it sends the output of each batch, and lingers for publications.
+"""Reads the cluster bus efficiently under heavy Pub/Sub traffic, and flushes client output after each batch.
 
-Lingering   A publication is a PUBLISH or SPUBLISH that another node passes on. While publications follow one another
-            closely, the task of the bus waits for the next ones in a poller, and does not return to trio. The reactor
-            does the same for requests. One wait through trio takes longer than delivering several publications.
-Invariants  Lingering delays no client: the wait ends when any socket of the reactor is ready.
-            No wait begins after BURST_NS, so the other trio tasks then run.
-Units       Monotonic ns.
+One wait through trio costs more than delivering several messages. So while PUBLISH or SPUBLISH messages from other
+nodes arrive in quick succession, the bus task "lingers": it polls for the next ones directly instead of yielding to
+trio. This delays no client, because the poll returns as soon as any of the reactor's sockets is ready. After BURST_NS,
+the task yields so that other tasks can run.
+
+Units: monotonic ns.
 """
 
 from __future__ import annotations
@@ -45,7 +45,8 @@ class BusInput:
         while self._reactor.call_and_flush(read_batch):
             self._published_ns = clock.monotonic_ns()
             if self._share.has_time():
-                continue  # With one batch for each turn of busy clients, publications would pile up at their sender.
+                # With one batch for each time slice of busy clients, publications would pile up at their sender.
+                continue
             if not may_linger or self._published_ns - began_ns >= BURST_NS:
                 return
             if not self._reactor.is_idle() or not self._linger(bus_fd):

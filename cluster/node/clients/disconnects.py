@@ -1,7 +1,7 @@
-"""Disconnects clients that break a rule of the connection, and logs why.
+"""Disconnects clients that violate the protocol or a limit, and logs why.
 
-Source      networking.c (afterErrorReply, setProtocolError, processInputBuffer, securityWarningCommand).
-            Redis logs what such a client sent. It can hold a password, so it is not shown here.
+Source: networking.c (afterErrorReply, setProtocolError, processInputBuffer, securityWarningCommand). Redis logs what
+such a client sent. It can hold a password, so it is not shown here.
 """
 
 from __future__ import annotations

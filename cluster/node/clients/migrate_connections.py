@@ -139,7 +139,7 @@ class MigrateConnections:
 
 
 class Exchange:
-    """Requests to one target and their answers, while the server works on.
+    """Requests to one target and their answers, while the server keeps serving clients.
 
     The reactor reads the answers. A thread connects, sends what the kernel does not take at once, and does all work of
     a connection with TLS. After ``close`` or a failure the listener is not called again.

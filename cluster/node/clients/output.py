@@ -1,10 +1,10 @@
 """The writing side of the reactor: sends replies and the replication stream, and applies the limits of output buffers.
 
-Invariants  A client with unsent output is registered for writing.
-            Output written outside an event-loop iteration (cron, bus) is sent soon, without waiting for a client's
-            request.
-Turns       When the time slice is used up, large replies wait for a later pass (time_slices.py). The replication stream
-            never does.
+A client with unsent output is registered for writing. Output written outside an event-loop iteration (cron, bus) is
+sent soon, without waiting for a client's request.
+
+When the time slice is used up, large replies wait for a later iteration (time_slices.py). The replication stream never
+does.
 """
 
 from __future__ import annotations
@@ -157,7 +157,7 @@ class Output:
             self._keep_unsent(client, data, sent)
 
     def _lose_output(self, client: Client) -> None:
-        """Disconnect a client whose connection is broken. Its requests that were put off run before that."""
+        """Disconnect a client whose connection is broken. Its deferred requests run before that."""
         if client.blocked is not PUT_OFF or client.close_after_reply:
             self._reactor.disconnect(client)
         else:

@@ -1,10 +1,9 @@
-"""Pauses of clients' requests: CLIENT PAUSE, a manual failover, a shutdown, a backup, MIGRATE, and atomic slot
-migrations.
+"""Client pauses, for CLIENT PAUSE, manual failover, shutdown, backups, MIGRATE and atomic slot migration.
 
-The checks block a client whose request must wait as "postponed". The request goes through the checks again when a
-pause may have ended. While writes are paused, no key expires and none is evicted.
+A client whose request must wait is blocked as "postponed", and the request is checked again when a pause may have
+ended. While writes are paused, keys neither expire nor are evicted.
 
-Source      networking.c (pauseClients, checkClientPauseTimeoutAndReturnIfPaused).      Units  monotonic ms.
+Source: networking.c (pauseClients, checkClientPauseTimeoutAndReturnIfPaused). Units: monotonic ms.
 """
 
 from __future__ import annotations
@@ -159,7 +158,7 @@ class ClientPauses:
     def holds_keyless(self, row: Command) -> bool:
         """Return whether a command is a write without keys that can change the paused slots or the functions.
 
-        CLUSTER FLUSHSLOT refuses the slots of a move by itself.
+        CLUSTER FLUSHSLOT refuses the slots of a migration by itself.
         """
         return self.paused_slots != 0 and row.is_write and not row.has_keys and row.name != b"cluster|flushslot"
 

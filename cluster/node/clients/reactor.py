@@ -1,21 +1,24 @@
-"""The reactor: one trio task that serves all client sockets in passes, through one poller.
+"""The reactor: one trio task that serves all client sockets through one poller.
 
 An event-loop iteration reads every ready client, runs its requests to completion, and collects the replies. Before
 sleeping, the server saves and replicates the changes; then each client's replies leave in one ``send``, and the other
 trio tasks (bus, replication link, cron) run. Commands never await, so execution is atomic and in order, as in Redis.
 
-One task    A trio task for each client would serve about half as many requests per second as one task that waits for
-            one epoll set.
-Lingering   After an event-loop iteration, the reactor first waits for the next requests by itself, for up to LINGER_S.
-            Waiting through trio takes about as long as serving a request. It does not linger while another task has
-            work to do, nor with maxmemory-clients, for which it must know when nothing was ready.
-Resting     A replica reads a busy stream from its master once in LINGER_S, and before any client's request. Without
-            that, it would wake up for every few commands, and need more time for that than to run them.
-            It never rests while the socket has more data.
-Turns       Passes run in turns (time_slices.py). While requests are put off (run_queue.py), the reactor alternates: it
-            reads all ready clients into the run queue, then serves the urgent ones, then the others for one turn.
-Invariants  Only this module and output.py touch the sockets of sessions.
-            Clients that use TLS are in a table of their own, so that the others need no check for it.
+A trio task for each client would serve about half as many requests per second as one task that waits for one epoll set.
+
+After an iteration, the reactor "lingers": it polls directly for up to LINGER_S, because waiting through trio takes
+about as long as serving a request. It does not linger while another task has work to do, nor with maxmemory-clients,
+for which it must know when nothing was ready.
+
+A replica reads a busy stream from its master once in LINGER_S, and before any client's request. Without that, it would
+wake up for every few commands, and need more time for that than to run them. It never delays a read while the socket
+has more data.
+
+Iterations run in time slices (time_slices.py). While there are deferred requests (run_queue.py), the reactor reads all
+ready clients into the run queue, serves the urgent ones, and then serves the others for one slice.
+
+Only this module and output.py touch the sockets of sessions. Clients that use TLS are in a table of their own, so that
+the others need no check for it.
 """
 
 from __future__ import annotations
@@ -118,7 +121,7 @@ class Reactor:
         self.poller.close()
 
     def watch(self, fd: int, read: Callable[[], None]) -> None:
-        """Call ``read`` when another server's socket is readable, before that pass serves its clients."""
+        """Call ``read`` when another server's socket is readable, before that iteration serves its clients."""
         self._watched[fd] = read
         self.poller.register(fd, READ)
 
@@ -145,16 +148,16 @@ class Reactor:
             self.poller.unregister(fd)
 
     def rest(self, fd: int) -> None:
-        """Do not wake up for a watched socket for LINGER_S, so that more arrives for the next read.
+        """Stop polling a watched socket for LINGER_S, so that more data accumulates for the next read.
 
-        A client's request ends the rest: the watched socket is read before it.
+        A client's request ends the delay early, and the watched socket is read before that request runs.
         """
         if not self.tasks_at_work and self._resting_fd < 0:
             self.poller.modify(fd, 0)
             self._resting_fd = fd
 
     def _end_rest(self, events: list[tuple[int, int]], *, lingered: bool) -> list[tuple[int, int]]:
-        """Watch the resting socket again.
+        """Resume polling the master's socket.
 
         Return the events of the next event-loop iteration, which reads that socket first.
         """
@@ -199,7 +202,7 @@ class Reactor:
                     events = self._end_rest(events, lingered=lingers)
             if not events and not is_run_queue_next:
                 self._served_fd = -1  # epoll's ready list is empty, and in order of arrival from now on.
-                time_slices.end(slice_began_ns)  # A long turn has ended below.
+                time_slices.end(slice_began_ns)  # A long slice has ended below.
                 self._is_asleep = True
                 await MACHINE.loop.wait_readable(poller_fd)
                 self._is_asleep = False
@@ -229,7 +232,7 @@ class Reactor:
                 slice_began_ns = self._begin_time_slice()
 
     def _serve_relays(self, events: list[tuple[int, int]]) -> list[tuple[int, int]]:
-        """Serve the sockets of relays, which need no pass; return the other events."""
+        """Serve the sockets of relays, which need no event-loop iteration; return the other events."""
         others = []
         for event in events:
             relayed = self._relayed.get(event[0])
@@ -244,7 +247,7 @@ class Reactor:
         return others
 
     def _begin_time_slice(self) -> int:
-        """Begin a sequence of passes, after the other trio tasks have run. Return the time."""
+        """Begin a sequence of event-loop iterations, after the other trio tasks have run. Return the time."""
         self._slice_ns = SHORT_TIME_SLICE_NS if self.tasks_at_work else TIME_SLICE_NS
         now_ns = clock.monotonic_ns()
         self._time_slices.begin(now_ns)
@@ -334,7 +337,7 @@ class Reactor:
                 to_write.append(client)
             size = len(data)
             received += size
-            # Short reads skip the look at the clock: they take little time, and there are at most EVENTS_MAX of them.
+            # Short reads skip reading the clock: they take little time, and there are at most EVENTS_MAX of them.
             if size > SHORT_READ_BYTES:
                 client.read_bytes = min(max(client.parser.missing_bulk_bytes, READ_BYTES), READ_BYTES_MAX)
                 if client.read_bytes != READ_BYTES:
@@ -387,7 +390,7 @@ class Reactor:
         """Serve the other ready clients while a command of ``busy`` still runs. The input of ``busy`` waits."""
         time_slices = self._time_slices
         was_in_iteration, was_over, ends_ns = self._in_iteration, time_slices.is_over, time_slices.ends_ns
-        # A request that is put off could not end the command.
+        # A deferred request could not end the command.
         time_slices.is_over, time_slices.ends_ns = False, NEVER_NS
         while self._run_queue.has_clients:
             self._serve_run_queue()
@@ -508,7 +511,7 @@ class Reactor:
         self._slice_ns = SHORT_TIME_SLICE_NS
 
     def call_soon(self, callback: Callable[[], None]) -> None:
-        """Call ``callback`` between two passes. A signal handler may call this."""
+        """Call ``callback`` between two event-loop iterations. A signal handler may call this."""
         self.let_tasks_run()
         if self._token is not None:
             self._token.run_sync_soon(callback)
@@ -565,7 +568,7 @@ class Reactor:
     def _end_input(self, client: Client) -> None:
         """Disconnect a client that has closed its sending side, but only after its held replies.
 
-        A client that is passed on gets all its replies: its relay closes that side at a graceful shutdown or failover.
+        A proxied client gets all its replies: its relay closes that side at a graceful shutdown or failover.
         """
         if client.is_proxied and not client.held_bytes and (client.out or client.unsent):
             self._server.sessions.cancel_wait(client)

@@ -1,11 +1,10 @@
-"""The run queue of clients whose requests are put off, because a time slice was over (time_slices.py).
+"""The FIFO queue of clients whose requests were deferred because a time slice expired (time_slices.py).
 
-Order       Clients get their turns in the order in which they were put off. While the run queue has clients, new
-            requests join its end, and so does the rest of a pipeline that has used up a time slice. So no client
-            starves.
-Urgent      Replicas go first, and so do the few short requests by which a Sentinel or a probe tests the node.
-Invariants  The reactor does not read from a client in the run queue. So its input stays bounded, and its requests run
-            even if it has closed the connection.
+While the queue is not empty, new requests join its end, as does the rest of a pipeline that has used up a slice, so no
+client starves. Replicas and the short health checks of Sentinels and probes have priority.
+
+The reactor does not read from a queued client. This bounds the client's input, and lets its requests run even if it has
+closed the connection.
 """
 
 from __future__ import annotations
@@ -56,7 +55,7 @@ class RunQueue:
         self.has_clients = False
 
     def add(self, client: Client) -> None:
-        """Put off the requests in a client's ``queued``."""
+        """Defer the requests in a client's ``queued``."""
         client.blocked = PUT_OFF
         (self._urgent if _is_urgent(client) else self._others).append(client)
         self.has_clients = True

@@ -121,7 +121,7 @@ class Sessions:
             blocked.timer = self._server.timers.call_at(blocked.deadline_ms, lambda: self._time_out(session, blocked))
 
     def cancel_wait(self, session: Session) -> None:
-        """End the wait of a client that leaves, without a reply. A client in the line keeps its place."""
+        """End the wait of a client that leaves, without a reply. A client in the run queue keeps its place."""
         if session.blocked is PUT_OFF:
             return
         blocked, session.blocked = session.blocked, None

@@ -1,14 +1,15 @@
-"""The time-slicing rule: between two pieces of work, a node serves its bus and its replicas when they are due.
+"""Cooperative time slicing, which keeps a busy node responsive to the cluster bus and to its replicas.
 
-Reason      Other nodes and Sentinels replace a master that does not answer, however much it works. Only one single
-            command may keep a node from answering. A transaction or a script counts as one.
-Turns       The reactor, the timers and the link to the master work in turns. After WORK_NS, a time slice begins no
-            further piece of work: no request, timer, command of the master, or large reply. The event-loop iteration
-            ends as usual.
-Breaks      A break follows such a time slice. No turn begins during it, so only the other trio tasks run: the bus, its
-            ticks and the cron. Then the tasks that have waited for a time slice get one, in order.
-Replicas    Replicas and Sentinels talk to the client port. run_queue.py lets their requests go first.
-Units       Monotonic ns.
+Other nodes and Sentinels fail over a master that does not answer. If master A ran a long pipeline of slow commands
+without interruption, B and C would mark it as failed although it is only busy. Therefore only a single command may
+block a node. A transaction or script counts as one command, together with the blocked clients that it serves.
+
+The reactor, the timers and the link to the master work in time slices. After WORK_NS, a slice starts no further
+request, timer, replicated command or large reply, and the event-loop iteration ends as usual. A break of BREAK_ROUNDS
+scheduler rounds follows, in which only other trio tasks run, such as the bus and the cron. Then the waiting tasks get
+their slices in order. Replicas and Sentinels use the client port, so run_queue.py gives them priority.
+
+Units: monotonic ns.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ NEVER_NS: Final = 1 << 61
 
 
 class TimeSlices:
-    """The turns of one server. A task ends its time slice before it awaits anything."""
+    """The time slices of one server. A task ends its time slice before it awaits anything."""
 
     def __init__(self) -> None:
         self.ends_ns: int = NEVER_NS
@@ -41,28 +42,28 @@ class TimeSlices:
         self._order = trio.StrictFIFOLock()
 
     def begin(self, now_ns: int) -> None:
-        """Begin a time slice. While a break is owed, it is over at once: a task calls :meth:`wait` before."""
+        """Begin a time slice. It expires at once if a break is due, so a task calls :meth:`wait` first."""
         self.ends_ns = now_ns + WORK_NS
         self.is_over = self.owes_break
 
     def end(self, now_ns: int) -> None:
-        """End the open turn."""
+        """End the current time slice."""
         if now_ns > self.ends_ns:
             self.owes_break = True
         self.ends_ns = NEVER_NS
         self.is_over = False
 
     def is_used_up(self) -> bool:
-        """Read the clock, and return whether the open turn has had its time."""
+        """Read the clock, and return whether the current time slice has expired."""
         return self.ends_ns != NEVER_NS and clock.monotonic_ns() > self.ends_ns
 
     async def wait(self) -> None:
-        """Wait for the break that is owed, and for the turns of the tasks that are ahead."""
+        """Wait for any break that is due, and for the time slices of the tasks ahead in the queue."""
         if await self._take_break():
             await self._take_break()  # The tasks that have come during the break go first.
 
     async def _take_break(self) -> bool:
-        """Wait for the tasks that are ahead, then take a break if one is still owed. Return whether it was."""
+        """Wait for the tasks that are ahead, then take a break if one is still due. Return whether it was."""
         async with self._order:
             was_owed = self.owes_break
             if was_owed:
@@ -72,7 +73,7 @@ class TimeSlices:
         return was_owed
 
     def run_at_once(self, work: Callable[[], None]) -> None:
-        """Give a time slice to work that cannot wait. During a break, that turn is over from its beginning."""
+        """Give a time slice to work that cannot wait. During a break, the slice starts out expired."""
         self.begin(clock.monotonic_ns())
         try:
             work()

@@ -1,6 +1,6 @@
 """The effects of changed ACL users on connected clients, and loading and saving users (acl.c).
 
-Invariants  Users come from ``user`` lines of redis.conf or from aclfile, never from both.
+Users come from ``user`` lines of redis.conf or from aclfile, never from both.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """The command line of redis-cluster-node, with the syntax of redis-server's.
 
-Role        Turns ``[conf] [--directive value ...] [-]`` into configuration text that is appended to the file. The text
-            is checked when it is loaded, so its errors look like a file's.
-Source      ``main``, ``checkForSentinelMode``, ``version`` and ``usage`` in server.c; ``getAbsolutePath`` in util.c.
+This module turns ``[conf] [--directive value ...] [-]`` into configuration text that is appended to the file. The text
+is checked when it is loaded, so its errors look like a file's.
+
+Source: ``main``, ``checkForSentinelMode``, ``version`` and ``usage`` in server.c; ``getAbsolutePath`` in util.c.
 """
 
 from __future__ import annotations

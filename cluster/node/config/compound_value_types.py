@@ -1,6 +1,6 @@
 """The types of values with several parts: those of save, bind, replicaof, client-output-buffer-limit and others.
 
-Source      config.c: ``setConfig*Option``, ``getConfig*Option``, ``rewriteConfig*Option``; notify.c; util.c.
+Source: config.c: ``setConfig*Option``, ``getConfig*Option``, ``rewriteConfig*Option``; notify.c; util.c.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """The text of redis.conf: its lines and quoting, reading files, and the text of a fatal error.
 
-Source      ``sdscatrepr`` in sds.c; ``loadServerConfig`` and ``loadServerConfigFromString`` in
-            config.c.
-Bytes       Files, command line and arguments are bytes. ``decode_text`` and ``encode_text`` lose none of them, whatever
-            the encoding.
+Source: ``sdscatrepr`` in sds.c; ``loadServerConfig`` and ``loadServerConfigFromString`` in config.c.
+
+Files, command line and arguments are bytes. ``decode_text`` and ``encode_text`` lose none of them, whatever the
+encoding.
 """
 
 from __future__ import annotations
@@ -66,9 +66,7 @@ def fatal(reason: str, line: ConfigLine | None = None) -> ConfigError:
 
 
 def with_version(error: ConfigError, compat_mode: CompatMode) -> ConfigError:
-    """Return an error of :func:`fatal` with the version of a compatibility mode, which is only known while the file is
-    read.
-    """
+    """Add the compatibility mode's version to an error from :func:`fatal`. The mode is known only during parsing."""
     return ConfigError(str(error).replace(_heading(COMPAT_MODES[REDIS_7_0]), _heading(compat_mode), 1))
 
 

@@ -1,11 +1,12 @@
 """The live configuration: loading it, CONFIG GET, CONFIG SET and CONFIG REWRITE.
 
-Role        The only writer of Settings. Loading raises ConfigError with the text for standard error. CONFIG SET and
-            REWRITE raise CommandError with the reply. No input causes any other exception.
-Invariants  CONFIG SET changes all its directives or none. It checks and sets every new value, then calls the listeners.
-            If a value or a listener refuses, the old values are restored, and the listeners already called are called
-            again.
-Source      ``loadServerConfig*``, ``configSetCommand``, ``configGetCommand``, ``rewriteConfig`` in config.c.
+This module is the only writer of Settings. Loading raises ConfigError with the text for standard error. CONFIG SET and
+REWRITE raise CommandError with the reply. No input causes any other exception.
+
+CONFIG SET changes all its directives or none. It checks and sets every new value, then calls the listeners. If a value
+or a listener refuses, the old values are restored, and the listeners already called are called again.
+
+Source: ``loadServerConfig*``, ``configSetCommand``, ``configGetCommand``, ``rewriteConfig`` in config.c.
 """
 
 from __future__ import annotations

@@ -1,9 +1,10 @@
 """CONFIG REWRITE: writes new values into a configuration file, with as few changes as possible.
 
-Role        ``ConfText`` holds the old file's lines, and the directive of each. A new value replaces an old line of its
-            directive if there is one. Otherwise it is appended to the file, under a comment that names CONFIG
-            REWRITE. Comments and the order of lines stay; unknown directives become comments.
-Source      ``rewriteConfig*`` in config.c.
+``ConfText`` holds the old file's lines, and the directive of each. A new value replaces an old line of its directive if
+there is one. Otherwise it is appended to the file, under a comment that names CONFIG REWRITE. Comments and the order of
+lines stay; unknown directives become comments.
+
+Source: ``rewriteConfig*`` in config.c.
 """
 
 from __future__ import annotations

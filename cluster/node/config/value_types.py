@@ -1,10 +1,12 @@
 """The types of directives' values: parsing, the text of CONFIG GET, and the lines of CONFIG REWRITE.
 
-Role        Each type is a class. ``parse`` takes the arguments that follow the directive's name. It returns the value
-            that Settings holds, or raises ConfigError with the reason exactly as Redis words it.
-Source      config.c: ``*ConfigSet``, ``*ConfigGet``, ``*ConfigRewrite``; ``memtoull`` in util.c.
-Numbers     Redis holds numbers in C integers: a memory value wraps at 2**64, and a signed one may turn negative and
-            then fail its bounds. The same is computed here, because error texts depend on it.
+Each type is a class. ``parse`` takes the arguments that follow the directive's name. It returns the value that Settings
+holds, or raises ConfigError with the reason exactly as Redis words it.
+
+Source: config.c: ``*ConfigSet``, ``*ConfigGet``, ``*ConfigRewrite``; ``memtoull`` in util.c.
+
+Redis holds numbers in C integers: a memory value wraps at 2**64, and a signed one may turn negative and then fail its
+bounds. The same is computed here, because error texts depend on it.
 """
 
 from __future__ import annotations

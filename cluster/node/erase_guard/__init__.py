@@ -1,4 +1,8 @@
-"""Safety snapshots: a node keeps the keys that it erases, unless another node is known to have them.
+"""Writes a safety snapshot before the node discards keys that no other node is known to have.
 
-Start at guard.py.
+* Entry point: guard.py (``server.erase_guard``).
+* Deciding whether a snapshot is needed: evidence.py, full_sync.py, former_master.py, ignored_files.py,
+  history_tracker.py.
+* Writing and retention: writing.py, directory.py, disk_reserve.py.
+* Reporting keys that the cluster has lost: files.py, comparison.py.
 """

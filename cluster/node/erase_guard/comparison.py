@@ -31,7 +31,7 @@ _PAUSE_S: Final = 0.001
 
 
 class NotNow(Exception):
-    """A signal that this node has no present copy of its shard's data."""
+    """Raised when this node has no up-to-date copy of its shard's data."""
 
 
 class Key(NamedTuple):
@@ -53,7 +53,7 @@ class Finding:
 class Comparison:
     """One comparison, with its connections. Leaving the block closes them.
 
-    The methods raise NotNow, and OSError if a master does not tell.
+    The methods raise NotNow, and OSError if a master does not answer.
     """
 
     def __init__(self, server: Server) -> None:

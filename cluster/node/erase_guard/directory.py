@@ -1,8 +1,9 @@
-"""The safety snapshots in a node's ``dir``: their names, their notes, and their limits.
+"""Naming, metadata and retention of the safety snapshots in a node's ``dir``.
 
-Notes       ``<name>.note`` has the file's line of INFO, so that a restart changes no verdict. A file without a note is
-            unchecked. A snapshot is ``<name>.part`` until it is complete.
-Limits      The files give way to those that Redis has too. :func:`surplus` has the rules.
+A snapshot is named ``<name>.part`` until it is complete. The sidecar file ``<name>.note`` stores its INFO line, so the
+result of its comparison with the cluster survives a restart. Without a sidecar, the snapshot counts as unchecked.
+
+The regular data files have priority for disk space. :func:`surplus` selects the safety snapshots to delete.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ _NOTE_BYTES_MAX: Final = 1024
 
 
 def new_name(unix_ms: int, port: int, suffix: str) -> str:
-    """Return the name of a file that is kept at this time."""
+    """Return the name of a safety snapshot taken at this time."""
     seconds, milliseconds = divmod(unix_ms, 1000)
     return f"{PREFIX}{time.strftime(_TIME, time.gmtime(seconds))}.{milliseconds:03}-{port}{suffix}"
 
@@ -52,7 +53,7 @@ def _age_s(file: SafetySnapshot, unix_s: int) -> int:
 
 
 def by_worth(files: Iterable[SafetySnapshot]) -> list[SafetySnapshot]:
-    """Return the files in the order in which they go: quiet ones by age, then the others by size.
+    """Return the files in deletion order: quiet ones by age, then the others by size.
 
     So the small files of a master that restarts empty again and again never displace the first, full one.
     """
@@ -66,7 +67,7 @@ def _is_quiet(file: SafetySnapshot) -> bool:
 def surplus(
     files: Iterable[SafetySnapshot], unix_s: int, free_bytes: int, next_bytes: int
 ) -> tuple[SafetySnapshot, str] | None:
-    """Return the file that must go next, with the cause; None within all limits.
+    """Return the file to delete next, with the cause; None within all limits.
 
     ``next_bytes``: see disk_reserve.py.
     """

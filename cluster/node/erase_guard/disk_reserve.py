@@ -1,4 +1,4 @@
-"""The room that a node's next snapshot or rewrite needs on the disk. Safety snapshots leave that much free.
+"""Estimates the disk space for the next RDB save or AOF rewrite. Safety snapshots leave that much free.
 
 The data in memory is an upper bound, but can be ten times too large. So the estimate begins with the last file.
 """
@@ -43,5 +43,5 @@ class DiskReserve:
             self.note_file(aof.current_size)
 
     def needed_bytes(self) -> int:
-        """Return the room for the next file."""
+        """Return the disk space needed for the next file."""
         return next_file_bytes(self._server.keyspace.table_bytes(), *self._last)

@@ -1,4 +1,4 @@
-"""The evidence that a caller states at the erase guard: why the keys that it erases are not the only copy."""
+"""The reasons that a caller can give the erase guard for why discarding keys loses no data."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import enum
 
 
 class Weight(enum.Enum):
-    """The consequence of a piece of evidence."""
+    """What the erase guard does for a given kind of evidence."""
 
     PROOF = enum.auto()
     """The node keeps nothing."""

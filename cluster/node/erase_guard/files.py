@@ -1,8 +1,8 @@
-"""The safety snapshots of a running node: it compares each with the cluster, reports the outcome, and obeys the limits.
+"""Tracks a node's safety snapshots: compares them with the cluster, reports missing keys, and enforces retention.
 
-States      A file begins as unchecked or as quiet (evidence.py). The comparison makes an unchecked file quiet, or an
-            alarm. An alarm ends when the file is deleted, or when the cluster has its keys again. A quiet file stays
-            quiet, because clients go on deleting keys.
+A snapshot starts as unchecked, or as quiet (no alert) if the evidence allows that (evidence.py). The comparison makes
+an unchecked snapshot quiet, or raises an alarm if keys are missing from the cluster. The alarm clears when the file is
+deleted or the keys are back. A quiet snapshot never raises an alarm later, because clients may have deleted its keys.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class _Watch:
     reader: BinaryIO | None = None
 
     def stop(self) -> None:
-        """End the task. The descriptor closes at once, because an open file keeps its room on the disk."""
+        """End the task. The descriptor closes at once, because an open file still occupies disk space."""
         self.scope.cancel()
         if self.reader is not None:
             self.reader.close()
@@ -71,7 +71,7 @@ class SafetySnapshots:
         return "".join(f"{INFO_FIELD}{number}:{file.describe()}\r\n" for number, file in enumerate(self.all()))
 
     def add(self, path: str, file: SafetySnapshot) -> None:
-        """Take a complete file, or another state for one, and compare it unless it is quiet."""
+        """Register a finished snapshot or update its state, and compare it with the cluster unless it is quiet."""
         if file.name in self._watches:
             self._watches[file.name].stop()
         watch = self._watches[file.name] = _Watch(attrs.evolve(file, size_bytes=directory.size_of(path)), path)

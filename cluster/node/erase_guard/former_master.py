@@ -1,4 +1,4 @@
-"""The evidence of a replica that leaves its master: that master still has the replica's keys, if it is alive."""
+"""Checks whether a replica's former master is alive, and so still has the keys that the replica discards."""
 
 from __future__ import annotations
 
@@ -47,7 +47,10 @@ class FormerMaster:
         return Evidence.LIVING_MASTER if master.slot_count else Evidence.LINKED_MASTER
 
     def note_arrival(self) -> None:
-        """Forget the former master, because the stream of another has begun. The former one may copy that master."""
+        """Forget the former master, because the stream of another has begun.
+
+        The former one may resync from that master.
+        """
         self._evidence = Evidence.NONE
 
     def evidence(self) -> Evidence:

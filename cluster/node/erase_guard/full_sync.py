@@ -1,7 +1,8 @@
-"""The old data set of a replica during a full synchronisation: the evidence about it, and the wait for its file.
+"""Saves a replica's data set before a full sync replaces it, unless the master is known to have that data.
 
-The first bytes of the master's snapshot name its replication history. If they give no proof, a child writes the old
-data set while the rest arrives. The replica replaces its data only when that child has ended.
+The master's RDB starts with its replication history. If that history does not cover the replica's data, a child process
+writes a safety snapshot while the transfer continues, and the replica loads the new data only after the child has
+exited.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ class OldData:
     """The data set that one snapshot of the master is about to replace."""
 
     def __init__(self, server: Server, address: tuple[str, int], place: Span, lost_writes: LostWrites | None) -> None:
-        """``place`` is that of the snapshot. ``lost_writes`` is the account of a former master."""
+        """``place`` is the snapshot's replication ID and offset; ``lost_writes`` is a demoted master's report."""
         self._server = server
         self._address = address
         self._place = place

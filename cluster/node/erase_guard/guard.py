@@ -1,11 +1,14 @@
-"""``server.erase_guard``: the erase guard through which a node erases keys on its own.
+"""``server.erase_guard``: writes a safety snapshot before the node discards keys that may exist nowhere else.
 
-Rule        A node that saves its data erases keys on its own only if another node is known to have them or their
-            successors. Otherwise it first keeps them in a file. So an operator can undo a wrong decision.
-Callers     Each states its evidence (evidence.py): lost slots and a reset (node/cluster_mode.py), the end of a move
-            (node/migration/trimming.py), a full synchronisation (full_sync.py), and an ignored file (ignored_files.py).
-            What clients delete, expiry and eviction do not pass here.
-Invariants  No method raises an error of the disk. If no file can be kept, the log says so, and the caller goes on.
+Suppose that master A restarts from an old backup, and replica B resyncs from it. B has the only copy of the newer keys.
+If B has persistence enabled, it first saves them to a file, from which an operator can recover them. No file is needed
+if another node is known to have the same keys or newer versions of them.
+
+Each caller passes its evidence for that (evidence.py). The callers handle lost slots and resets (node/cluster_mode.py),
+finished migrations (node/migration/trimming.py), full syncs (full_sync.py), and files ignored at startup
+(ignored_files.py). Deletion by clients, expiry and eviction bypass the guard.
+
+Disk errors are logged and never raised, so the caller proceeds even if no snapshot could be written.
 """
 
 from __future__ import annotations
@@ -64,7 +67,7 @@ class EraseGuard:
         return settings.save_lost_writes and bool(settings.save or settings.appendonly)
 
     def start(self) -> None:
-        """Take up the files that earlier processes have kept."""
+        """Register the safety snapshots left by earlier runs."""
         with contextlib.suppress(OSError):
             for file in directory.find_files(self._server.settings.dir, self._port):
                 if not self.files.has(file.name):
@@ -81,7 +84,7 @@ class EraseGuard:
         return bool(self._writings)
 
     def before_erasing(self, reason: Reason, evidence: Evidence, slots: tuple[int, ...] = ()) -> None:
-        """Keep the keys of these slots, or all keys, unless the evidence suffices. The caller erases them at once."""
+        """Save the keys of these slots, or all keys, unless the evidence suffices. The caller erases them at once."""
         if (writing := self.begin_keeping(reason, evidence, slots)) is not None:
             writing.block(HEAD_START_MS)
 
@@ -143,7 +146,7 @@ class EraseGuard:
             self._server.log.warning(f"Cannot keep {file.keys} keys in {writing.path}: {failure}. They may be lost.")
 
     def note_saved(self, path: str) -> None:
-        """Note a snapshot of the present data set. If these keys must be kept, a link to it suffices."""
+        """Note a snapshot of the present data set. If these keys need a safety snapshot, a hard link to it suffices."""
         self._saved = self.history_tracker.version, path
 
     def process_ends(self) -> None:
@@ -155,12 +158,12 @@ class EraseGuard:
     # Files that the start has ignored -----------------------------------------------------------------------
 
     def keep_snapshot_file(self, path: str) -> bool:
-        """Give a snapshot a second name, and compare it with the cluster. Return whether it is kept."""
+        """Hard-link an RDB file as a safety snapshot, and compare it with the cluster. Return True on success."""
         file = SafetySnapshot("", Reason.IGNORED_FILE)
         return self._server.settings.save_lost_writes and bool(self._link_snapshot(path, file))
 
     def keep_aof_directory(self, paths: Sequence[str]) -> bool:
-        """Give the files of an AOF second names in a new directory, which is an alarm. Return whether they are kept."""
+        """Hard-link the files of an AOF into a new directory, and raise an alarm. Return True on success."""
         if not self._server.settings.save_lost_writes:
             return False
 
@@ -213,7 +216,7 @@ class EraseGuard:
             return True
 
     def make_room(self, error_number: int | None) -> bool:
-        """Give up a safety snapshot if another write has failed on a full disk. Return whether to repeat that write."""
+        """Delete a safety snapshot if another write has failed on a full disk. Return whether to repeat that write."""
         if error_number not in _FULL:
             return False
         if self.files.give_way():
@@ -244,7 +247,7 @@ def _exists(path: str) -> bool:
 
 
 def _link(path: str, second_path: str) -> None:
-    """Give a file a second name, or copy it if the file system has no links. Raises OSError."""
+    """Hard-link a file, or copy it if the file system has no links. Raises OSError."""
     try:
         MACHINE.files.link(MACHINE.files.realpath(path), second_path)
     except OSError:

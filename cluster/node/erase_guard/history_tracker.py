@@ -1,10 +1,11 @@
-"""The replication history of this node's data set (replication/history.py), and its way across restarts.
+"""Tracks the replication history of this node's data set (replication/history.py), and persists it.
 
-Snapshots   A snapshot has its replication history in an auxiliary field. Those of other servers name only their place.
-AOF         The append-only file stays as Redis writes it. The record ``<appendfilename>.origin`` beside it names the
-            replication history of the file at some size. The cron renews the record, and a shutdown leaves an exact
-            one. After a crash, the file's further bytes tell about how much further the stream has gone.
-Invariants  The record is never synced. If it is missing, damaged or of other files, the replication history is empty.
+A snapshot has its replication history in an auxiliary field. Those of other servers have only a replication ID and
+offset. AOF         The append-only file stays as Redis writes it. The sidecar record ``<appendfilename>.origin`` beside
+it names the replication history of the file at some size. The cron renews the record, and a shutdown leaves an exact
+one. After a crash, the file's further bytes tell about how much further the stream has gone.
+
+The record is never fsynced. If it is missing, damaged or of other files, the replication history is empty.
 """
 
 from __future__ import annotations
@@ -64,7 +65,7 @@ class HistoryTracker:
     def present(self) -> ReplicationHistory:
         """Return the replication history of the data set.
 
-        Its place is the earliest known one, because most nodes have that.
+        Its position is the earliest known one, because most nodes have that.
         """
         stream = self._stream
         place, ancestors = self._loaded.place if self.is_as_loaded else None, stream.ancestors
@@ -142,7 +143,7 @@ class HistoryTracker:
         return self._server.aof.directory.path(self._server.settings.appendfilename + RECORD_SUFFIX)
 
     def _base_mark(self) -> str:
-        """Return a word that changes with the base file, also if an operator replaces it. Raises OSError."""
+        """Return a fingerprint that changes with the base file, also if an operator replaces it. Raises OSError."""
         directory = self._server.aof.directory
         base = directory.manifest.base
         if base is None:

@@ -1,13 +1,14 @@
-"""The data file that a start does not load: ``dump.rdb`` beside an append-only file (AOF), or the AOF with it off.
+"""Preserves the data file that startup ignores: ``dump.rdb`` if the AOF is loaded, or the AOF if it is disabled.
 
-Role        A later save overwrites that snapshot, and a later rewrite deletes that AOF. So the start keeps the file,
-            unless a rule of :func:`evidence_for_snapshot` or :func:`evidence_for_aof` finds its keys, or their
-            successors, in the loaded data.
-Note        ``<appendfilename>.snapshots`` lies beside the manifest. It has a name for the AOF, and the digests of the
-            snapshot and of the AOF that need no keeping. A snapshot names the AOF that was beside it, and that AOF's
-            end (:class:`Stamp`). So a save does not change the note.
-            The directories of Redis and of Hashslot 0.2 have no note. Times and a sample of keys decide there.
-Units       ``*_s`` are seconds since 1970.
+A later save or rewrite would destroy the ignored file. It is therefore kept as a safety snapshot, unless
+:func:`evidence_for_snapshot` or :func:`evidence_for_aof` shows that the loaded data has its keys or newer versions.
+
+The sidecar file ``<appendfilename>.snapshots`` (the "note") holds an identifier for the AOF, and the digests of the RDB
+and AOF that are safe to discard. Each RDB records the identifier and the end of the AOF at the time of the save
+(:class:`Stamp`), so saving need not update the sidecar. Directories written by Redis or Hashslot 0.2 have no sidecar,
+and timestamps and a sample of keys decide there.
+
+Units: ``*_s`` are Unix seconds.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ _NONE: Final = "-"
 
 
 class Evidence(enum.Enum):
-    """The reasons for which an ignored file needs no keeping."""
+    """The reasons why an ignored file needs no safety snapshot."""
 
     EMPTY = "it has no keys"
     NOTED = "the note names it"
@@ -67,7 +68,7 @@ class Match(enum.Enum):
 
 
 class Note(NamedTuple):
-    """The content of the note."""
+    """The content of the sidecar file."""
 
     aof_name: str
     snapshot_digest: str = _NONE
@@ -75,7 +76,7 @@ class Note(NamedTuple):
 
 
 class Stamp(NamedTuple):
-    """The words of a snapshot about the AOF in its directory, at the beginning of the save."""
+    """The identifier and end position of the AOF, as an RDB file records them when its save begins."""
 
     aof_name: str = ""
     state: str = ""
@@ -84,7 +85,7 @@ class Stamp(NamedTuple):
 
 @attrs.frozen
 class FileInfo:
-    """The facts about a snapshot, or about all files of an AOF."""
+    """The metadata of a snapshot, or of all files of an AOF."""
 
     digest: str = ""
     is_empty: bool = True
@@ -100,7 +101,7 @@ class FileInfo:
 
 @attrs.frozen
 class Directory:
-    """The facts about the data files of a node."""
+    """The metadata of the data files of a node."""
 
     snapshot: FileInfo
     aof: FileInfo
@@ -124,7 +125,7 @@ class Directory:
 def evidence_in_note(directory: Directory) -> Evidence | None:
     """Return what the note proves about the snapshot, or None."""
     if directory.note is not None and directory.snapshot.digest == directory.note.snapshot_digest:
-        return Evidence.NOTED  # The AOF has begun with its successors, or a master has it, or it is kept already.
+        return Evidence.NOTED  # The AOF started from newer data, or a master or a safety snapshot has this data.
     if directory.is_stamp_of_this_aof and directory.stamp.state == AofState.ON.value:
         # An operator who puts an own backup back wants its keys, although clients have deleted them.
         return None if directory.was_snapshot_put_in else Evidence.SAVED_BESIDE_AOF
@@ -132,7 +133,7 @@ def evidence_in_note(directory: Directory) -> Evidence | None:
 
 
 def evidence_for_snapshot(directory: Directory, compare: Callable[[], Match]) -> Evidence | None:
-    """Return why the data of the AOF has the snapshot's keys or their successors, or None."""
+    """Return why the data of the AOF has the snapshot's keys or newer versions of them, or None."""
     snapshot, aof = directory.snapshot, directory.aof
     if snapshot.is_empty:
         return Evidence.EMPTY
@@ -150,13 +151,13 @@ def evidence_for_snapshot(directory: Directory, compare: Callable[[], Match]) ->
 
 
 def evidence_for_aof(directory: Directory) -> Evidence | None:
-    """Return why the data of the snapshot, if there is one, has the AOF's keys or their successors, or None."""
+    """Return why the data of the snapshot, if there is one, has the AOF's keys or newer versions, or None."""
     snapshot, aof = directory.snapshot, directory.aof
     if aof.is_empty:
         return Evidence.EMPTY
     if directory.note is not None:
         if aof.digest == directory.note.aof_digest:
-            return Evidence.NOTED  # An earlier start has judged it, or a master's data has replaced it.
+            return Evidence.NOTED  # An earlier start has checked it, or a master's data has replaced it.
         is_at_end = directory.is_stamp_of_this_aof and directory.stamp.end == directory.aof_end
         return Evidence.SAVED_AT_END_OF_AOF if is_at_end else None
     if snapshot.begun_s is None or snapshot.begun_s < (aof.begun_s or 0):
@@ -248,7 +249,7 @@ class IgnoredFiles:
     # While the node runs ----------------------------------------------------------------------------------------
 
     def stamp(self) -> str:
-        """Return the words for a snapshot that begins now, or nothing."""
+        """Return the encoded :class:`Stamp` for a snapshot that begins now, or nothing."""
         if self._note is None:
             return ""
         state = AofState.ON if self._server.aof.state is AofState.ON else AofState.OFF
@@ -258,7 +259,7 @@ class IgnoredFiles:
             return ""
 
     def aof_begun(self) -> None:
-        """Note that a new AOF has the whole data set, and so the successors of the node's own snapshot."""
+        """Note that a new AOF has the whole data set, and so supersedes the node's own snapshot."""
         saving = self._server.saving
         self._write_note(snapshot_digest=_NONE if saving.saver.was_file_replaced() else content_digest([saving.path()]))
 
@@ -297,7 +298,7 @@ class IgnoredFiles:
         return [directory.path(file.name) for file in directory.manifest.files]
 
     def _aof_end(self) -> str:
-        """Return a word that changes with each write to the AOF, and with each rewrite. Raises OSError."""
+        """Return a fingerprint that changes with each write to the AOF, and with each rewrite. Raises OSError."""
         aof = self._server.aof
         manifest = aof.directory.manifest
         size = sum(MACHINE.files.stat(path).st_size for path in self._aof_paths()[-1:])
@@ -309,7 +310,7 @@ class IgnoredFiles:
         return all(head.is_empty and head.aux.keys().isdisjoint(signs) for head in map(read_head, self._aof_paths()))
 
     def _directory(self) -> Directory:
-        """Collect the facts. The manifest must list a file. Raises OSError."""
+        """Collect the files' metadata. The manifest must list a file. Raises OSError."""
         path, aof_paths = self._server.saving.path(), self._aof_paths()
         head, snapshot = SnapshotHead(), FileInfo(content_digest([]))
         if MACHINE.files.exists(path):

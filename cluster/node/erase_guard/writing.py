@@ -28,7 +28,7 @@ class Writing:
         """Fork the child. Raises OSError."""
         self._server = server
         self.path = path
-        # The file names no place in a stream or a durable shard: a node that loads it has a backup.
+        # The file names no position in a stream or a durable shard: a node that loads it has a backup.
         options = server.saving.saver.options(
             None, saved_position="", repl_history="", key_save_delay_us=0, slots=slots
         )

@@ -1,1 +1,7 @@
-"""Running commands: dispatch, the checks before a command runs, and scripts."""
+"""Command execution, from a parsed request to its reply (Redis's processCommand and call).
+
+* Request path, in order: dispatch.py, checks.py, handlers.py.
+* Cluster routing and statistics: slot_maps.py, open_slots.py, slot_usage.py.
+* Lua scripts: scripts.py, script_checks.py, script_calls.py, script_debugging.py, busy_request.py.
+* Memory prefetching and blocking I/O: lookahead.py, threads.py.
+"""

@@ -2,7 +2,7 @@
 
 The order decides which error a client gets when several apply. Each check asks the part concerned (the ACL, routing,
 the disk, replication, the pauses) and words the refusal. A check that does not apply costs one test of a field: of the
-row, of the client, or of the server's conditions (cluster.node.conditions).
+command table entry, of the client, or of the server's conditions (cluster.node.conditions).
 """
 
 from __future__ import annotations
@@ -95,7 +95,7 @@ class CommandChecks:
         self._disk_error_logged_ms = -DISK_ERROR_LOG_INTERVAL_MS
 
     def look_up(self, client: Client, argv: list[bytes]) -> Command | None:
-        """Return the row of a request's command, None if the client was disconnected. Raises CommandError."""
+        """Return the command table entry for a request, or None if the client was disconnected. Raises CommandError."""
         row = self._rows.get(argv[0])
         if row is not None and row.subcommands is not None and len(argv) > 1:
             row = self._subrows[row].get(argv[1])
@@ -114,22 +114,23 @@ class CommandChecks:
     def admit(self, client: Client, row: Command, argv: list[bytes]) -> bool:
         """Return True if a request may run now, False if it must wait. Raises CommandError for a refused request.
 
-        The result is False too if a check has sent the client away.
-        Each request passes here. So the phases stand in one function, and a usual request calls only ``serves``.
+        The result is False too if a check has disconnected the client. This is the hot path, so all phases are inlined
+        and a typical request calls only ``serves``.
         """
         server = self._server
         conditions = self._conditions
         transaction = client.transaction
 
-        # 1. Flags. A script counts with its declared flags and EXEC with its queue, so that each is judged as a whole.
+        # 1. Flags. A script counts with its declared flags and EXEC with its queue, so that each is checked as a whole.
         flags = self._flags_of(row, argv) if row.runs_script else row.flags
         if row.is_exec and transaction is not None:
             for queued_row, queued_argv in transaction.queue:
                 flags |= self._flags_of(queued_row, queued_argv) & _OF_ANY_QUEUED
         is_write = flags & Flag.WRITE != 0
 
-        # 2. Rights. They come first, so that a client without them is told nothing about the node, and evicts no key.
-        # A node that lags behind the shared records would judge by outdated users, so the request waits before that.
+        # 2. Permissions. They come first, so that a client without them is told nothing about the node, and evicts no
+        # key. A node that lags behind the shared records would check against outdated users, so the request waits
+        # before that.
         if not conditions.is_ordinary and server.sharing is not None and server.sharing.holds(client, row, argv):
             return self._postpone(client, argv)
         if not client.authenticated and not flags & Flag.NO_AUTH and not server.acl.default.needs_no_password:
@@ -139,9 +140,9 @@ class CommandChecks:
         if not client.user.is_unrestricted:
             self._check_permission(client, row, argv)
 
-        # 3. Place. A request for another node is redirected whatever the state of this one: a replica answers MOVED,
-        # not READONLY. The wait for an atomic slot migration comes first, because its switch decides which node serves
-        # the slot.
+        # 3. Routing. A request for another node is redirected whatever the state of this one: a replica answers MOVED,
+        # not READONLY. The wait for an atomic slot migration comes first, because its ownership transfer decides which
+        # node serves the slot.
         if not conditions.is_ordinary and self._waits_for_move(client, row, argv):
             return self._postpone(client, argv)
         # A replica runs all that its master sends, for any slot.
@@ -195,7 +196,7 @@ class CommandChecks:
         return True
 
     def _admit_guest(self, client: Client, row: Command, argv: list[bytes]) -> bool:
-        """Refuse a client without a login, unless it may use the plain port as a Sentinel."""
+        """Refuse an unauthenticated client, unless it may use the plain port as a Sentinel."""
         plain = self._server.plain if client.is_plain else None
         refusal = errors.NOAUTH if plain is None else plain.sentinel.refusal_of_guest(client, row, argv)
         if refusal is not None:
@@ -256,11 +257,11 @@ class CommandChecks:
         return (
             pauses.holds(may_replicate=may_replicate)
             or (may_replicate and pauses.holds_slots and self._waits_for_migrate(client, row, argv))
-            or (row.name == b"cluster|setslot" and pauses.holds_stream())  # Its note would lengthen the stream.
+            or (row.name == b"cluster|setslot" and pauses.holds_stream())  # It would lengthen the stream.
         )
 
     def _waits_for_move(self, client: Client, row: Command, argv: list[bytes]) -> bool:
-        """Return whether a request must wait for the switch of an atomic slot migration.
+        """Return whether a request must wait for a slot migration's ownership transfer.
 
         Raises CommandError after too long a wait.
 

@@ -1,9 +1,11 @@
-"""The way from a client's bytes to its reply. Each request passes checks.py, and then runs in handlers.py.
+"""Dispatches a client's requests: each is validated by checks.py and then executed by handlers.py.
 
-Invariants  One request runs to completion before the next; its effects are handed to replication as one unit.
-Batches     Consecutive writes that are propagated as they are wait in a batch. The batch is handed over before any
-            other effect, before a command that uses more than its keys, and when the client's requests end.
-Turns       When the time slice is over, a client's further requests are put off (clients/time_slices.py, run_queue.py).
+One request runs to completion before the next; its effects are handed to replication as one unit.
+
+Consecutive writes that are propagated as they are wait in a batch. The batch is handed over before any other effect,
+before a command that uses more than its keys, and when the client's requests end.
+
+When the time slice is over, a client's further requests are deferred (clients/time_slices.py, run_queue.py).
 """
 
 from __future__ import annotations
@@ -129,9 +131,9 @@ class Dispatcher:
     ) -> int:
         """Run parsed requests in order. The rest waits when the client gets blocked, and is dropped when it closes.
 
-        ``encoded`` is the client's input if it contains exactly these requests, in their usual spelling.
-        After ``at_least`` requests, the end of the time slice stops the run. Return the index of the first request that
-        is then left to the caller, or -1 if none is.
+        ``encoded`` is the client's input if it contains exactly these requests, in their canonical RESP form. After
+        ``at_least`` requests, the end of the time slice stops the run. Return the index of the first request that is
+        then left to the caller, or -1 if none is.
         """
         self.slots.refresh()
         left = -1
@@ -161,7 +163,7 @@ class Dispatcher:
         self._server.run_queue.add(client)
 
     def resume(self, client: Client, *, together: bool = False) -> None:
-        """Run the requests that a client sent while it was blocked, or that were put off.
+        """Run the requests that a client sent while it was blocked, or that were deferred.
 
         ``together`` runs them as pipelines. That is faster, unless one after the other blocks the client.
         """

@@ -1,14 +1,16 @@
 """Runs the handler of one command, and records the call: its duration and failure, the slow log, MONITOR.
 
-Role        Commands of clients, transactions, scripts, the master and the AOF run in :meth:`Handlers.call`.
-Timing      Reading the clock takes a tenth of a quick command's time. Therefore consecutive calls of the same quick
-            command form a series, which is timed as a whole. Each call counts with the average.
-            In a pipeline of other short requests, the end of one call is also the beginning of the next.
-Turns       Each reading of the clock also shows whether the time slice is over (clients/time_slices.py). A quick
-            command can be slow, such as LPOP with a large count. So a series looks after its second call, and then
-            after every 32.
-Invariants  An exception other than CommandError is a bug in this program: the log shows its traceback, and the
-            caller gets INTERNAL_ERROR.
+Commands of clients, transactions, scripts, the master and the AOF run in :meth:`Handlers.call`.
+
+Reading the clock takes a tenth of a quick command's time. Therefore consecutive calls of the same quick command form a
+series, which is timed as a whole. Each call counts with the average. In a pipeline of other short requests, the end of
+one call is also the beginning of the next.
+
+Each reading of the clock also shows whether the time slice is over (clients/time_slices.py). A quick command can be
+slow, such as LPOP with a large count. So a series reads the clock after its second call, and then after every 32.
+
+An exception other than CommandError is a bug in this program: the log shows its traceback, and the caller gets
+INTERNAL_ERROR.
 """
 
 from __future__ import annotations

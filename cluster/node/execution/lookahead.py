@@ -1,7 +1,7 @@
-"""Lets the processor load the memory that a pipeline needs before its requests run. Only the compiled build does it.
+"""Prefetches the keys of a pipeline into the CPU cache, in the compiled build only.
 
-Reason      In a large data set, a lookup spends most of its time waiting for memory. If several lookups begin together,
-            they wait together.
+In a large data set, a lookup spends most of its time waiting for memory. If several lookups begin together, their cache
+misses overlap.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ FEW: Final = 4
 
 
 def look_ahead(requests: list[list[bytes]], first: int, table: Table) -> int:
-    """Load the memory for the next requests. Return the index of the request before which to call it again."""
+    """Prefetch the keys for the next requests. Return the index of the request before which to call it again."""
     following: int = table.look_ahead(requests, first)
     if following - first >= FEW:
         words, last = requests[first], requests[following - 1]

@@ -1,4 +1,4 @@
-"""Routing for requests to a slot that is being moved: in a cluster with several databases, and in scripts.
+"""Routing for requests to a slot that is being migrated: in a cluster with several databases, and in scripts.
 
 Source: getNodeByQuery in cluster.c of Valkey 9.1.
 """

@@ -1,11 +1,12 @@
 """The commands that a script runs by redis.call, with a session of their own (scriptCall in script.c).
 
-Role        :class:`ScriptCalls` looks up the command, makes the checks that concern scripts, runs it, and adds its
-            effects to the script's unit. The checks read the same conditions and maps of slots as those of a client's
-            request. Their order and their error texts differ, as in Redis.
-Invariants  No command blocks, and none runs another script. Whether the script may write is checked before its first
-            write only; later writes are not refused for those reasons. In a slot that is being moved, the declared keys
-            were routed before the script began, and stay on this node until its end.
+:class:`ScriptCalls` looks up the command, makes the checks that concern scripts, runs it, and adds its effects to the
+script's unit. The checks read the same conditions and maps of slots as those of a client's request. Their order and
+their error texts differ, as in Redis.
+
+No command blocks, and none runs another script. Whether the script may write is checked before its first write only;
+later writes are not refused for those reasons. In a slot that is being migrated, the declared keys were routed before
+the script began, and stay on this node until its end.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Checks of a script's declared flags before it runs (scriptPrepareForRun, scriptFlagsToCmdFlags in script.c).
 
-Role        :func:`flags_of_script` gives the command flags to check before a script runs. :func:`check_declared`
-            refuses what the script's shebang line forbids. A script without such a line is checked when it writes.
+:func:`flags_of_script` gives the command flags to check before a script runs. :func:`check_declared` refuses what the
+script's shebang line forbids. A script without such a line is checked when it writes.
 """
 
 from __future__ import annotations

@@ -1,10 +1,11 @@
 """The Lua debugger's sessions: SCRIPT DEBUG, and EVAL for a client that turned it on (ldbStartSession in eval.c).
 
-Role        Stops the script at the client's wish, and talks with the debugger's client over the client's own socket.
-            After SCRIPT DEBUG YES, a forked child runs the script, and its changes are lost with the child. After SYNC,
-            the server itself runs the script, and serves no other client meanwhile.
-Invariants  The client's connection ends with the session. A signal that ends the server ends a synchronous session: the
-            script then runs to its end, as after the client left. Children are killed when the server ends.
+A session pauses the script on request, and talks to the client over the client's own socket. After SCRIPT DEBUG YES, a
+forked child runs the script, and its changes are lost with the child. After SYNC, the server itself runs the script,
+and serves no other client meanwhile.
+
+The client's connection ends with the session. A signal that ends the server ends a synchronous session: the script then
+runs to its end, as after the client left. Children are killed when the server ends.
 """
 
 from __future__ import annotations

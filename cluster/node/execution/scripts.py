@@ -1,14 +1,17 @@
 """Scripts and functions of one server: their cache, running them, and ending them.
 
-Role        :class:`Scripting` keeps the cache of scripts and the function libraries, and runs one script at a time.
-            script_checks.py decides whether a script may run, script_calls.py runs its commands.
-Invariants  One script runs at a time. Its effects are one unit, like those of a transaction. The time that commands
-            see does not change while it runs. The interpreter and the session are created for the first script.
-Busy        Lua calls back every so many instructions (:meth:`Scripting.interrupt`). Once a script has run for
-            busy-reply-threshold, each such call serves the other clients and the cluster bus for a moment. So the node
-            stays reachable, and its peers do not mark it as failing. Clients get BUSY, except for the commands that may
-            end the script. busy_request.py has the rules for a role change during that time.
-Source      script.c, eval.c; networking.c (processEventsWhileBlocked).
+:class:`Scripting` keeps the cache of scripts and the function libraries, and runs one script at a time.
+script_checks.py decides whether a script may run, script_calls.py runs its commands.
+
+One script runs at a time. Its effects are one unit, like those of a transaction. The time that commands see does not
+change while it runs. The interpreter and the session are created for the first script.
+
+Lua calls back every so many instructions (:meth:`Scripting.interrupt`). Once a script has run for busy-reply-threshold,
+each such call serves the other clients and the cluster bus for a moment. So the node stays reachable, and its peers do
+not mark it as failing. Clients get BUSY, except for the commands that may end the script. busy_request.py has the rules
+for a role change during that time.
+
+Source: script.c, eval.c; networking.c (processEventsWhileBlocked).
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Work in threads: waiting for a disk or another server, while the event loop serves clients.
 
 The work may use no data of the server, because commands change it meanwhile. It must wait, not compute: a thread that
-computes in Python takes the interpreter from the event loop. If the system has no thread left, the event loop does the
-work itself, and clients wait.
+computes in Python takes the GIL from the event loop. If the system has no thread left, the event loop does the work
+itself, and clients wait.
 """
 
 from __future__ import annotations

@@ -1,1 +1,6 @@
-"""Memory of the process: measuring it, the limits ``maxmemory`` and ``maxmemory-clients``, the garbage collector."""
+"""Memory accounting and limits.
+
+* Accounting: meter.py, overview.py.
+* ``maxmemory`` and ``maxmemory-clients``: eviction.py, client_eviction.py.
+* Releasing memory: garbage_collector.py, trimming.py.
+"""

@@ -1,12 +1,15 @@
 """Client eviction (``maxmemory-clients``): disconnects the largest clients while all clients together use too much.
 
-Role        :class:`ClientUsage` is the memory of one client, ``tot-mem`` in CLIENT LIST. While there is a limit, the
-            checks update the client's usage before each request. It is also updated when input stays
-            unfinished or output unsent, and once a second. Clients are evicted before keys.
-Invariants  ``_total`` is the sum of ``_noted``, which has all normal and Pub/Sub clients. Clients with CLIENT NO-EVICT
-            count, but are not evicted. The connections to the master and to replicas neither count nor are evicted.
-Costs       None without a limit. With a limit, the usage of one client is computed for each request.
-Spec        networking.c (getClientMemoryUsage, evictClients), server.c (updateClientMemUsageAndBucket).
+:class:`ClientUsage` is the memory of one client, ``tot-mem`` in CLIENT LIST. While there is a limit, the checks update
+the client's usage before each request. It is also updated when input stays unfinished or output unsent, and once a
+second. Clients are evicted before keys.
+
+``_total`` is the sum of ``_noted``, which has all normal and Pub/Sub clients. Clients with CLIENT NO-EVICT count, but
+are not evicted. The connections to the master and to replicas neither count nor are evicted.
+
+Without a limit, there is no overhead. With a limit, the usage of one client is computed for each request.
+
+Source: networking.c (getClientMemoryUsage, evictClients), server.c (updateClientMemUsageAndBucket).
 """
 
 from __future__ import annotations

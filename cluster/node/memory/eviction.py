@@ -1,18 +1,22 @@
 """The limit ``maxmemory``: evicts keys while the server uses too much memory, and refuses commands that need more.
 
-Role        The checks call :meth:`MemoryLimit.check` before each command. A timer continues an eviction that has used
-            up its time, or that follows a lower limit. Scripts use ``is_out_of_memory``, the result at the beginning
-            of the running command.
-Measuring   The tables know the memory of the data at any time. Clients and buffers are added up from time to time
-            (meter.py), which takes at most a fiftieth of the total.
-Credit      Far below the limit, writes skip the check on credit: a number of input bytes whose data fits into the free
-            memory. A command that can add much more than its input, such as SETRANGE or COPY, ends the credit. Without
-            credit, each write is checked. The next input renews the credit if enough memory is free.
-Overshoot   Evictions have a time limit, and a command can add more than is evicted in that time. That limit ends
-            when the memory has grown by ``_OVERSHOOT_BYTES`` since evictions fell behind. Redis has no such bound.
-Not counted The buffers of replicas beyond the backlog's size, and of the AOF. Evictions would only make them larger.
-            Deleted values that wait to be freed cause no eviction and no refusal. Above the limit, commands free them.
-Spec        evict.c (performEvictions, getMaxmemoryState, evictionTimeLimitUs).
+The checks call :meth:`MemoryLimit.check` before each command. A timer continues an eviction that has used up its time,
+or that follows a lower limit. Scripts use ``is_out_of_memory``, the result at the beginning of the running command.
+
+The tables know the memory of the data at any time. Clients and buffers are added up from time to time (meter.py), which
+takes at most a fiftieth of the total.
+
+Far below the limit, writes skip the check on credit: a number of input bytes whose data fits into the free memory. A
+command that can add much more than its input, such as SETRANGE or COPY, ends the credit. Without credit, each write is
+checked. The next input renews the credit if enough memory is free.
+
+Evictions have a time limit, and a command can add more than is evicted in that time. That limit ends when the memory
+has grown by ``_OVERSHOOT_BYTES`` since evictions fell behind. Redis has no such bound.
+
+The AOF buffer, and replica buffers beyond the backlog size, do not count, because evictions would only enlarge them.
+Deleted values that wait to be freed cause no eviction and no refusal. Above the limit, commands free them.
+
+Source: evict.c (performEvictions, getMaxmemoryState, evictionTimeLimitUs).
 """
 
 from __future__ import annotations

@@ -1,15 +1,16 @@
 """Python's garbage collector, limited so that its pauses stay short.
 
-Role        Reference counts free memory. Only reference cycles need the collector, and requests are written to make
-            none. Strings and packed collections are no work for it, but streams, pending entries and large collections
-            are objects. A full collection with 300,000 small streams blocks the server for 0.2 s.
-Method      Python automatically collects only new objects. It examines the last ``YOUNG_CONTAINERS`` containers, which
-            takes about 1 ms. This also finds cycles that a busy server makes by mistake. Once a second,
-            :meth:`Collector.tick` does the same and then *freezes* all objects, which costs nothing. Collections ignore
-            frozen objects, but reference counts still free them. Every five minutes there is a full collection, if it
-            is expected to be short.
-Limits      If a cycle becomes garbage more than a second after its creation, it is frozen. With much data, it stays
-            until MEMORY PURGE, which examines all objects, however long this takes.
+Reference counts free memory. Only reference cycles need the collector, and requests are written to make none. Strings
+and packed collections are no work for it, but streams, pending entries and large collections are objects. A full
+collection with 300,000 small streams blocks the server for 0.2 s.
+
+Python automatically collects only new objects. It examines the last ``YOUNG_CONTAINERS`` containers, which takes about
+1 ms. This also finds cycles that a busy server makes by mistake. Once a second, :meth:`Collector.tick` does the same
+and then *freezes* all objects, which costs nothing. Collections ignore frozen objects, but reference counts still free
+them. Every five minutes there is a full collection, if it is expected to be short.
+
+If a cycle becomes garbage more than a second after its creation, it is frozen. With much data, it stays until MEMORY
+PURGE, which examines all objects, however long this takes.
 """
 
 from __future__ import annotations

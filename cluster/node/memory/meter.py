@@ -1,11 +1,11 @@
-"""The used memory of a server: what ``used_memory`` shows and ``maxmemory`` limits.
+"""Computes ``used_memory``, which ``maxmemory`` limits, without querying an allocator.
 
-Counted     Keys and values, by their tables (native/table.py); clients and their buffers; the buffers of replication,
-            the append-only file and the cluster bus; the sources of scripts; tracked keys; the ACL log; search
-            indexes; deleted values that wait to be freed (keyspace/reclaim.py). No allocator is asked.
-Not counted The program itself, Lua and OpenSSL, as in Redis. Replies that leave at the end of the event-loop iteration:
-messages about
-            evicted keys would evict more keys.
+It counts keys and values (native/table.py), clients and their buffers, the buffers of replication, the AOF and the
+cluster bus, script sources, tracked keys, the ACL log, search indexes, and values awaiting lazy freeing
+(keyspace/reclaim.py).
+
+As in Redis, it excludes the program itself, Lua and OpenSSL. It also excludes replies that are sent at the end of the
+current event-loop iteration, because notifications about evicted keys would otherwise cause more evictions.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The memory of the server and its purposes, as INFO and MEMORY STATS report them."""
+"""The breakdown of memory usage that INFO and MEMORY STATS report."""
 
 from __future__ import annotations
 

@@ -1,11 +1,13 @@
-"""The return of free memory to the system, which Redis leaves to jemalloc.
+"""Returns free memory to the operating system, which Redis leaves to jemalloc.
 
-Role        Python returns the memory of small objects by itself. C's allocator keeps that of larger ones until it is
-            asked. :class:`Trimmer` asks when the resident memory that holds no data has grown by much.
-Costs       Trimming blocks the server for longer the more free blocks there are. It takes at most a fiftieth of the
-            time.
-Limits      Only whole pages return, and nothing is moved: a page stays while one key is on it.
-Units       Bytes; monotonic µs.
+Python returns the memory of small objects by itself. C's allocator keeps that of larger ones until it is asked.
+:class:`Trimmer` asks when the resident memory that holds no data has grown by much.
+
+Trimming blocks the server for longer the more free blocks there are. It takes at most a fiftieth of the time.
+
+Only whole pages return, and nothing is moved: a page stays while one key is on it.
+
+Units: bytes; monotonic µs.
 """
 
 from __future__ import annotations

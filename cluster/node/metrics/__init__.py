@@ -1,1 +1,8 @@
-"""The HTTP port of ``metrics-port``. Except for readiness.py, a node imports this directory only if that port is on."""
+"""The HTTP endpoints /metrics, /live and /ready.
+
+Except for readiness.py, a node imports this package only if ``metrics-port`` is set.
+
+* HTTP: port.py, answers.py.
+* Prometheus metrics: page.py, exporter.py, exporter_names.py, own.py, last_backup.py.
+* Readiness probe: readiness.py.
+"""

@@ -75,7 +75,7 @@ def _add_shard(page: Page, server: Server, state: ClusterState) -> None:
     assert server.events is not None
     lost_s = server.events.shard_lost_unix_s()
     page.add("hashslot_shard_lost_timestamp_seconds", "Last takeover without a complete copy, or 0.", lost_s)
-    # The slots name a shard also when all its nodes have new ids. A move of slots begins a new series.
+    # The slots name a shard also when all its nodes have new ids. A slot migration begins a new series.
     if (bits := state.myself.slot_bits) and not server.loader.is_loading:
         shard = labels(first_slot=(bits & -bits).bit_length() - 1, slots=bits.bit_count())
         keys = sum(database.count_visible() for database in server.keyspace.used.values())

@@ -1,7 +1,7 @@
 """The text of one scrape, in Prometheus's format 0.0.4.
 
-Invariants  A metric has at most SERIES_MAX series, and no two of them have the same labels. Prometheus refuses a
-            scrape for invalid UTF-8, and clients choose some values of labels.
+A metric has at most SERIES_MAX series, and no two of them have the same labels. Prometheus refuses a scrape for invalid
+UTF-8, and clients choose some values of labels.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
 """The sockets of ``metrics-port``: each connection brings one request, gets its answer, and is closed.
 
-Role        The reactor polls these sockets, so they are served whenever clients are: also during a load, and beside
-            a busy script.
-Invariants  No call blocks. A new connection beyond the limit replaces the oldest one, so idle connections cannot keep
-            a probe out.
+The reactor polls these sockets, so they are served whenever clients are: also during a load, and beside a busy script.
+
+No call blocks. A new connection beyond the limit replaces the oldest one, so idle connections cannot keep a probe out.
 """
 
 from __future__ import annotations

@@ -1,10 +1,9 @@
-"""The decision of /ready.
+"""Decides whether the node passes the readiness probe, /ready.
 
-Invariants  A node that has restarted is not ready before it has the shard's data, and counts for its majority.
-            A node stays ready when another shard fails, or when its master is gone. Otherwise one failure would take
-            all nodes out of a load balancer.
-            A spare (bootstrap/spares.py) is ready, although it serves no slot. Otherwise it would block rolling
-            updates. A node that has loaded its data is not ready before it has built its indexes (search/progress.py).
+A node that has restarted is not ready before it has the shard's data, and counts for its majority. A node stays ready
+when another shard fails, or when its master is gone. Otherwise one failure would take all nodes out of a load balancer.
+A spare (bootstrap/spares.py) is ready, although it serves no slot. Otherwise it would block rolling updates. A node
+that has loaded its data is not ready before it has built its indexes (search/progress.py).
 """
 
 from __future__ import annotations

@@ -1,1 +1,8 @@
-"""Atomic slot migrations on a node: the adapter of the engine, its links, and the deletion of moved keys."""
+"""The I/O side of atomic slot migration. The protocol is in cluster/slots/migration_engine.py.
+
+* Entry point: adapter.py (``server.migrations``).
+* Source: export_link.py, snapshot_child.py, slot_writes.py, byte_queue.py, cached_keys.py.
+* Target: import_link.py, import_stream.py, headroom.py.
+* Both sides: ledger_records.py, held_replies.py, libraries.py, trimming.py.
+* Valkey as the target: target_types.py, valkey_replicas.py.
+"""

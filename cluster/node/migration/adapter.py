@@ -1,11 +1,11 @@
-"""The adapter of the engine for atomic slot migrations (cluster/slots/migration_engine.py): connects it with passes,
-links and keys.
+"""Connects the slot migration engine (cluster/slots/migration_engine.py) to the event loop, sockets and keyspace.
 
-Order       :meth:`MigrationAdapter.advance` runs at the end of an event-loop iteration, before nodes.conf, the
-            append-only file and the stream are written. :meth:`MigrationAdapter.flush` runs after them, and only then
-            do bytes leave on a link.
-Invariants  Without an open move, no timer runs, and the bus calls nothing here.
-Units       Monotonic milliseconds. Sets of slots are numbers with one bit for each slot.
+:meth:`MigrationAdapter.advance` runs at the end of an event-loop iteration, before nodes.conf, the append-only file and
+the stream are written. :meth:`MigrationAdapter.flush` runs after them, and only then do bytes leave on a link.
+
+While no migration is in progress, no timer runs, and the bus calls nothing here.
+
+Units: monotonic milliseconds. Sets of slots are integer bitmaps.
 """
 
 from __future__ import annotations
@@ -132,7 +132,7 @@ class MigrationAdapter:
         self._server.reactor.request_flush()
 
     def role_changes(self, *, is_master: bool) -> None:
-        """Hold the requests for hidden slots at a promotion, and hold none on a replica, until the engine has run."""
+        """On promotion, hold requests for hidden slots until the engine has run. A replica holds none."""
         if self.engine.is_busy:
             self._server.pauses.pause_slots(0, self.engine.restriction.hidden if is_master else 0)
             self._has_new_role = True
@@ -150,7 +150,7 @@ class MigrationAdapter:
             for effect in effects:
                 attempt(server.report_exception, self._perform, effect)
         if server.plain is not None and self._has_acted:
-            server.plain.on_slots_change()  # The copy of a move changes no map of slots.
+            server.plain.on_slots_change()  # Copying a migration's keys changes no slot map.
         if self._has_new_role:
             self._has_new_role = False
             self._restrict(self.engine.restriction)

@@ -1,9 +1,9 @@
-"""The invalidation of the keys that clients have cached from slots which the shard has granted (CLIENT TRACKING).
+"""Invalidates client-side caches (CLIENT TRACKING) when the shard hands slots over to a migration's target.
 
 The target changes these keys before the source has deleted its copies, and it can create keys that a client has cached
-as missing. So the deletions would tell too late, and too little. The work runs in slices.
+as missing. Invalidating only on deletion would therefore be late and incomplete. The work runs in slices.
 
-Units: monotonic ms. Sets of slots are numbers with one bit for each slot.
+Units: monotonic ms. Sets of slots are integer bitmaps.
 """
 
 from __future__ import annotations

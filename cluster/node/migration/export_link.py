@@ -1,13 +1,16 @@
 """The source's links in atomic slot migrations: the connections to the targets, and the order of their output.
 
-Order       A link sends its first messages, libraries, the snapshot, and then writes and messages as they arose.
-            Only ACK and ABORT overtake the snapshot. Writes and messages leave with the flush of their pass.
-Invariants  The fork of a snapshot and the beginning of the collection of writes are one step, between two commands.
-            The child's output is read only while the socket takes it. Writes wait in memory, up to the limit of the
-            class replica in client-output-buffer-limit.
-Decisions   A snapshot does not wait for BGSAVE or for a rewrite of the append-only file, and they do not wait for it.
-            Slots without keys need no child. A fork costs the same for them, and is the slowest step of their move.
-Units       Monotonic milliseconds; bytes.
+A link sends its first messages, libraries, the snapshot, and then writes and messages as they arose. Only ACK and ABORT
+overtake the snapshot. Writes and messages leave at the end of their event-loop iteration.
+
+The fork of a snapshot and the beginning of the collection of writes are one step, between two commands. The child's
+output is read only while the socket takes it. Writes wait in memory, up to the limit of the class replica in
+client-output-buffer-limit.
+
+A snapshot does not wait for BGSAVE or for a rewrite of the append-only file, and they do not wait for it. Slots without
+keys need no child. A fork costs the same for them, and is the slowest step of their migration.
+
+Units: monotonic milliseconds; bytes.
 """
 
 from __future__ import annotations
@@ -49,7 +52,7 @@ _SYNCSLOTS: Final = (b"CLUSTER", b"SYNCSLOTS")
 
 
 class ExportLinks:
-    """The links of one server to the targets of its moves. Only :meth:`flush` lets messages and writes leave."""
+    """The links of one server to the targets of its migrations. Only :meth:`flush` lets messages and writes leave."""
 
     def __init__(self, server: Server) -> None:
         self._server = server
@@ -335,7 +338,7 @@ class _Connection:
             try:
                 self._ready.send(self._socket.send, extra_bytes)
             except OSError as problem:
-                self._read()  # The target may have told its cause.
+                self._read()  # The target may have sent an error.
                 self._lose(problem)
 
     async def _collect(self, child: ChildProcess) -> None:
@@ -398,7 +401,7 @@ class _Connection:
     # The end ------------------------------------------------------------------------------------------------
 
     def _lose(self, problem: Exception) -> None:
-        """End a connection that has failed. Valkey closes it without a word when it gives up an import."""
+        """End a connection that has failed. Valkey closes it silently when it gives up an import."""
         may_have_cause = self.link.reply and not self.link.is_extended
         advice = " (CLUSTER GETSLOTMIGRATIONS at the target may tell why)" if may_have_cause else ""
         self._end(lost=f"Connection lost to target: {text_of(problem)}{advice}")

@@ -1,6 +1,4 @@
-"""The memory that the target of an atomic slot migration has for the keys: below maxmemory, and by evictions of its own
-keys.
-"""
+"""Estimates how much data a migration's target can accept within maxmemory, counting keys that it can evict."""
 
 from __future__ import annotations
 
@@ -19,7 +17,7 @@ _ALL_SLOTS: Final = (1 << SLOT_COUNT) - 1
 def room_bytes(server: Server) -> int | None:
     """Return an estimate of the data that this node can import, or None without a limit.
 
-    The target refuses a larger move at once, because the move would evict all that it can and then fail.
+    The target refuses a larger migration at once, because the migration would evict all that it can and then fail.
     """
     limit = server.memory_limit
     if not server.settings.maxmemory:

@@ -1,7 +1,9 @@
-"""The replies to an operator's commands in an ordinary shard. They wait until the working replicas have their entries.
+"""Delays the reply to a migration command until the healthy replicas have its migration ledger entries.
 
-Limit       After WAIT_MS the reply is OK all the same, because this master carries the order out.
-Units       Monotonic milliseconds.
+This applies to non-durable shards. After WAIT_MS the reply is OK regardless, because the master executes the command in
+any case.
+
+Units: monotonic ms.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ WAIT_MS: Final = 1000
 
 
 class HeldReplies:
-    """The clients that wait for the reply to an order."""
+    """The clients that wait for the reply to a migration command."""
 
     def __init__(self, server: Server, replica_acks: ReplicaProgress) -> None:
         self._server = server
@@ -30,7 +32,7 @@ class HeldReplies:
         """Each client with its test for the acknowledgements; None until the entries are in the stream."""
 
     def hold(self, client: Session) -> None:
-        """Block a client whose order the engine has accepted."""
+        """Block a client whose command the engine has accepted."""
         self.waiting[client] = None
         deadline_ms = clock.monotonic_ms() + WAIT_MS
         blocked = BlockedState("wait", deadline_ms, lambda: OK, lambda: self._forget(client))

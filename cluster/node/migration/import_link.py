@@ -1,11 +1,14 @@
-"""The links of atomic slot migrations at their target: connections of sources, which began as those of clients.
+"""The target's end of a slot migration link, which starts as a client connection from the source.
 
-Role        The reactor keeps the socket, and hands its input to the link. import_stream.py runs the commands. For all
-            other parts, the connection is a blocked client, so it has no timeout and CLIENT KILL ends it.
-Waiting     A link is not read while it has commands left, or while it must wait: in a pause of writes, a busy script
-            or a load, and for a working replica that is far behind. TCP then slows the source down.
-Invariants  After the reply to its greeting, the source gets only the engine's messages. A closed link runs nothing.
-Units       Monotonic milliseconds.
+The reactor keeps the socket, and hands its input to the link. import_stream.py runs the commands. For all other parts,
+the connection is a blocked client, so it has no timeout and CLIENT KILL ends it.
+
+A link is not read while it has commands left, or while it must wait: in a pause of writes, a busy script or a load, and
+for a healthy replica that is far behind. TCP then slows the source down.
+
+After the reply to its handshake, the source gets only the engine's messages. A closed link runs nothing.
+
+Units: monotonic milliseconds.
 """
 
 from __future__ import annotations
@@ -46,7 +49,7 @@ class ImportLinks:
         self._connections: dict[Link, _Connection] = {}
 
     def adopt(self, session: Session, link: Link) -> None:
-        """Make a client's connection the link. Call this in the handler of its greeting."""
+        """Make a client's connection the link. Call this in the handler of its handshake command."""
         self._connections[link] = _Connection(self._server, cast(Client, session), link)
 
     def has(self, link: Link) -> bool:
@@ -149,7 +152,7 @@ class _Connection:
         return bool(data)
 
     def _behind_greeting(self, data: bytes) -> bytes:
-        """Return the commands that began in the same read as the greeting. The client's own parser has them."""
+        """Return the commands that began in the same read as the handshake. The client's own parser has them."""
         client = self._client
         requests = [*client.queued, *client.parser.feed(data)]
         client.queued.clear()
@@ -168,7 +171,7 @@ class _Connection:
         if server.replication.state.is_replica:
             link.lost = link.lost or "The target has become a replica"
         elif not self._has_begun or self._must_wait():
-            link.heard_ms = clock.monotonic_ms()  # The source is not silent.
+            link.heard_ms = clock.monotonic_ms()  # The source is responsive.
             server.reactor.set_aside(self._client)
             server.timers.call_at(link.heard_ms + WAIT_MS, self._work)
             return
@@ -206,7 +209,7 @@ class _Connection:
         try:
             return self._stream.run_slice()
         except Exception:
-            self._server.report_exception()  # A bug in this program ends the move, not the node.
+            self._server.report_exception()  # A bug in this program ends the migration, not the node.
             link.failure = "Internal error at the target"
             return False
 

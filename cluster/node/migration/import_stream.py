@@ -1,12 +1,16 @@
 """The commands of a link at the target of an atomic slot migration: parses, checks and runs them.
 
-Role        They run as a master's stream does: without routing and limits, and expired keys are shown. Unlike such a
-            stream, they go to this node's replicas and append-only file.
-Invariants  Only writes to the link's slots run, and FUNCTION LOAD, and only if the link's user may run them. Anything
-            else ends the move, and so does an error. No library of the target is replaced (libraries.py).
-Memory      Before each write, the target evicts its own keys as far as its policy allows. Without room, the move ends.
-Transactions  MULTI and EXEC only enclose their commands, which run at once. No client sees the keys, and a move that
-            ends early drops them. A message of the engine inside a transaction ends the move.
+They run as a master's stream does: without routing and limits, and expired keys are shown. Unlike such a stream, they
+go to this node's replicas and append-only file.
+
+Only writes to the link's slots run, and FUNCTION LOAD, and only if the link's user may run them. Anything else ends the
+migration, and so does an error. No library of the target is replaced (libraries.py).
+
+Before each write, the target evicts its own keys as far as its policy allows. If that is not enough, the migration
+ends.
+
+MULTI and EXEC only enclose their commands, which run at once. No client sees the keys, and a migration that ends early
+drops them. A message of the engine inside a transaction ends the migration.
 """
 
 from __future__ import annotations
@@ -142,7 +146,7 @@ class ImportStream:
         return True
 
     def _make_room(self, size_bytes: int, words: int) -> bool:
-        """Make room for writes of this size below maxmemory, or end the move and return False."""
+        """Make room for writes of this size below maxmemory, or end the migration and return False."""
         server = self._server
         needed_bytes = size_bytes + words * _WORD_BYTES + RESERVE_BYTES
         if server.settings.maxmemory and not server.memory_limit.make_room_for(needed_bytes):

@@ -1,11 +1,14 @@
-"""The way of the ledger (cluster/slots/ledger.py) through the stream, the append-only file and snapshots.
+"""Stores the migration ledger (cluster/slots/ledger.py) in the replication stream, the AOF and RDB snapshots.
 
-Stream      An entry travels as ``PING "hashslot-move <entry>"``, which servers without a ledger ignore. Only
-            the PING of a master or of a file counts. A damaged entry is logged and skipped.
-Snapshots   One aux field has all entries, a line for each.
-Valkey      Its masters send CLUSTER SYNCSLOTS ESTABLISH and FINISH, and its snapshots list the open imports.
-            This node turns both into entries.
-Order       A replica hides the keys of an entry before its next command runs.
+An entry travels as ``PING "hashslot-move <entry>"``, which servers without a ledger ignore. Only the PING of a master
+or of a file counts. A damaged entry is logged and skipped.
+
+In a snapshot, one aux field has all entries, a line for each.
+
+Valkey's masters send CLUSTER SYNCSLOTS ESTABLISH and FINISH, and its snapshots list the open imports. This node turns
+both into entries.
+
+A replica hides the keys of an entry before its next command runs.
 """
 
 from __future__ import annotations
@@ -120,7 +123,7 @@ class LedgerRecords:
             migrations.wake()
 
     def shard_left(self) -> None:
-        """Drop the ledger, as after CLUSTER RESET. The append-only file gets an end for each open move."""
+        """Drop the ledger, as after CLUSTER RESET. The append-only file gets an end for each open migration."""
         if (migrations := self._server.migrations) is not None:
             for entry in migrations.engine.ledger.open.values():
                 ended = entry._replace(phase=Phase.FAILED, message="The node was reset")

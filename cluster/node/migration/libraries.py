@@ -1,10 +1,12 @@
 """The libraries of functions in an atomic slot migration: the target gets those that it lacks, and keeps its own.
 
-Reason      The target's library may be the newer one, and it serves the target's other slots.
-Source      A target of 0.1 or of Valkey runs FUNCTION LOAD as it comes. So the source first asks for the target's
-            libraries, and sends that command only for a missing one. It offers the others with the message LIBRARY,
-            which these targets ignore.
-Target      The target treats both forms alike, and ignores the REPLACE of a source of 0.1.
+The target's library may be the newer one, and it serves the target's other slots.
+
+A target that is Hashslot 0.1 or Valkey runs FUNCTION LOAD as it comes. So the source first asks for the target's
+libraries, and sends that command only for a missing one. It offers the others with the message LIBRARY, which these
+targets ignore.
+
+A current target treats both forms alike, and ignores the REPLACE of a 0.1 source.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ def offer(link: Link, code: bytes) -> bytes:
 
 
 async def ask_for_libraries(server: Server, host: str, port: int) -> dict[bytes, bytes] | None:
-    """Return the code of the target's libraries by name, or None if the target does not tell. Raises OSError."""
+    """Return the code of the target's libraries by name, or None if the target does not answer. Raises OSError."""
     with await PeerConnection.open(server, host, port, uses_tls=server.settings.tls_replication) as target:
         (reply,) = await target.ask((b"FUNCTION", b"LIST", b"WITHCODE"))
     if not isinstance(reply, list):

@@ -1,9 +1,10 @@
-"""The writes to slots that move away: each effect goes to the link of its keys' slot.
+"""Forwards each write to a migrating slot over that slot's migration link.
 
-Invariants  A link gets all writes to its slots from the fork of its snapshot on, or it ends.
-            A link gets no MULTI and no EXEC, because no client of the target sees the slots before the move's end.
-Functions   A library that is loaded during a move is offered to the target (libraries.py). Deletions of libraries are
-            not sent, because the target may need the libraries for its other slots.
+A link gets all writes to its slots from the fork of its snapshot on, or it ends. A link gets no MULTI and no EXEC,
+because no client of the target sees the slots before the migration ends.
+
+A library that is loaded during a migration is offered to the target (libraries.py). Deletions of libraries are not
+sent, because the target may need the libraries for its other slots.
 """
 
 from __future__ import annotations
@@ -49,7 +50,7 @@ class _Receiver:
                 link.lost = link.lost or LATE_WRITE
         elif not link.is_extended and row is not None and (kind := _unportable_type(row, argv)) is not None:
             link.failure = link.failure or type_refusal(argv[1], kind)
-        elif link.is_extended or row is None or row.is_write:  # Valkey would want the right for a read.
+        elif link.is_extended or row is None or row.is_write:  # Valkey would require read permission.
             if database != self._database:
                 self._database = database
                 self._write(encode_select(database))

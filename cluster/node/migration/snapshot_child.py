@@ -1,8 +1,9 @@
 """The forked child that writes the snapshot of an atomic slot migration, and its connection to the parent.
 
-Frames      The child's output consists of frames that end where a command ends. The link can therefore send a message
-            between two frames. The last frame tells the outcome.
-Invariants  The child waits while the parent does not read, and ends when the parent is gone.
+The child's output consists of frames that end where a command ends. The link can therefore send a message between two
+frames. The last frame tells the outcome.
+
+The child waits while the parent does not read, and ends when the parent is gone.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The added types that a target of Valkey lacks. At an unknown command it closes the link without a word."""
+"""Detects data types that a Valkey target lacks, since it silently closes the link on an unknown command."""
 
 from __future__ import annotations
 

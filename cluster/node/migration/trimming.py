@@ -1,10 +1,10 @@
-"""The deletion of the keys of doomed slots, in slices between which the node serves its clients.
+"""Incrementally deletes the keys that a finished or aborted slot migration leaves behind.
 
 Replicas and the append-only file get UNLINK with several keys of one slot. WATCH and client-side caching see the
 deletion. Subscribers get no keyspace event, because the keys live on in another shard. A large value frees itself in
 steps (keyspace.reclaim).
 
-Units: monotonic ms and µs. Sets of slots are numbers with one bit for each slot.
+Units: monotonic ms and µs. Sets of slots are integer bitmaps.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _AGAIN_MS: Final = 1000
 
 
 class Trimming:
-    """The deletion of doomed keys on one master."""
+    """Deletes the keys that slot migrations have left behind on a master."""
 
     def __init__(self, server: Server) -> None:
         self._server = server
@@ -41,9 +41,10 @@ class Trimming:
         self._timer: Timer | None = None
 
     def doom(self, slots: int, unconfirmed: int = 0) -> None:
-        """Delete the keys of these slots, in place of the previous ones. Then tell the engine.
+        """Delete the keys of these slots, replacing any earlier request. Then tell the engine.
 
-        The keys of the ``unconfirmed`` ones among them may be the only copy, so the node first keeps them in a file.
+        The keys of the ``unconfirmed`` ones among them may be the only copy, so the node first writes a safety
+        snapshot.
         """
         if slots == self._doomed:
             return

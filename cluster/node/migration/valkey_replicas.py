@@ -1,8 +1,9 @@
-"""The source's wait for the replicas of a target of Valkey, which does not wait for them itself.
+"""Makes a migration's source wait for the replicas of a Valkey target, which does not wait for them itself.
 
-Method      The source reads ``INFO replication`` on a second connection, until the working replicas have acknowledged
-            the offset of the first reply. A replica works if it is online, and was heard within a node timeout.
-Limit       If the target does not tell, the move goes on, as one from Valkey would.
+The source reads ``INFO replication`` on a second connection, until the healthy replicas have acknowledged the offset of
+the first reply. A replica is healthy if it is online, and was heard within a node timeout.
+
+If the target does not report them, the migration continues, as one from Valkey would.
 """
 
 from __future__ import annotations
@@ -24,13 +25,13 @@ _REPLICA: Final = re.compile(rb"^slave\d+:.*,state=online,offset=(\d{1,19}),lag=
 
 
 def have_acknowledged(info: bytes, offset: int, node_timeout_ms: int) -> bool:
-    """Return whether all working replicas in a reply to INFO have this offset."""
+    """Return whether all healthy replicas in a reply to INFO have this offset."""
     silence_s = max(node_timeout_ms // 1000, 2)  # A replica acknowledges once a second, and ``lag`` is rounded.
     return all(int(acked) >= offset or int(lag_s) > silence_s for acked, lag_s in _REPLICA.findall(info))
 
 
 async def wait_for_replicas(server: Server, host: str, port: int) -> None:
-    """Return when the replicas of the master at this address have its present stream, or if it does not tell."""
+    """Wait until the replicas of the master at this address have caught up, unless it does not report them."""
     settings, offset = server.settings, None
     try:
         with await PeerConnection.open(server, host, port, uses_tls=settings.tls_replication) as target:

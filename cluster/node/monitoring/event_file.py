@@ -1,8 +1,9 @@
 """The file with a node's last events: a line for each (cluster/history/events.py).
 
-Name        That of nodes.conf, and ``.events``. So nodes that share a directory have different files.
-Writing     In place and without fsync. So it needs no second file on a full disk, and never delays the fsync of a vote.
-            An interrupted write damages single lines, which their checksums show.
+Its name is that of nodes.conf plus ``.events``, so nodes that share a directory have different files.
+
+It is written in place and without fsync, so it needs no second file on a full disk, and never delays the fsync of a
+vote. An interrupted write damages single lines, which their checksums show.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """The events of a node in cluster mode: connects the observer (cluster/history/) with the bus, the log and the file.
 
-All that becomes an event is also saved in nodes.conf. So the observer looks after each save, in a task of its own, when
-the messages of that pass have left. A thread writes the file. A failure to read or write it costs only events.
+All that becomes an event is also saved in nodes.conf. So the observer checks for changes after each save, in a task of
+its own, when the messages of that event-loop iteration have been sent. A thread writes the file. A failure to read or
+write it costs only events.
 """
 
 from __future__ import annotations
@@ -66,7 +67,7 @@ class EventLog:
         nursery.start_soon(self._write_forever)
 
     def look_soon(self) -> None:
-        """Let the observer look when the present pass has ended."""
+        """Schedule a check for new events after the current event-loop iteration."""
         self._must_look.set()
 
     def look(self) -> None:

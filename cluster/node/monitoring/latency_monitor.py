@@ -1,8 +1,9 @@
 """The latency monitor: the slow events that LATENCY reports (latency.c).
 
-Events      ``command``, ``fast-command``, ``fork``, ``expire-cycle``: recorded if they took at least
-            latency-monitor-threshold. Only the worst sample of a second is kept, and the last 160 samples of an event.
-Units       samples: Unix seconds and milliseconds.
+The events ``command``, ``fast-command``, ``fork`` and ``expire-cycle`` are recorded if they took at least
+latency-monitor-threshold. Only the worst sample of a second is kept, and the last 160 samples of an event.
+
+Units: Unix seconds and milliseconds.
 """
 
 from __future__ import annotations

@@ -1,12 +1,15 @@
 """The server's log, in Redis's line format: ``pid:role dd Mon yyyy hh:mm:ss.mmm level message``.
 
-Role        Writes one line at a time to ``logfile`` or standard output, and to syslog if asked. Reads ``loglevel`` and
-            ``logfile`` from the live settings at every line, so CONFIG SET loglevel works at once.
-Format      role: M master, S replica, C child (also: not yet started), X sentinel. level: ``.`` debug, ``-`` verbose,
-            ``*`` notice, ``#`` warning. Times are local, as in Redis.
-Invariants  The file is opened for each line: a log that was rotated away is simply created anew. Logging never
-            raises; a line that cannot be written is lost, as in Redis.
-Source      ``serverLogRaw`` and ``redisAsciiArt`` in server.c.
+Lines go to ``logfile`` or standard output, and to syslog if asked. ``loglevel`` and ``logfile`` are read from the live
+settings at every line, so CONFIG SET loglevel works at once.
+
+The roles are M master, S replica, C child (also: not yet started), X sentinel. The levels are ``.`` debug, ``-``
+verbose, ``*`` notice, ``#`` warning. Times are local, as in Redis.
+
+The file is opened for each line: a log that was rotated away is simply created anew. Logging never raises; a line that
+cannot be written is lost, as in Redis.
+
+Source: ``serverLogRaw`` and ``redisAsciiArt`` in server.c.
 """
 
 from __future__ import annotations

@@ -1,10 +1,12 @@
 """The append only file of a running node: its threads and children, loading it, and turning it on and off.
 
-Role        :class:`ServerAofAdapter` gives cluster.persistence.aof what it needs of the server. It starts and stops the
-            AOF for CONFIG SET and when the node's role changes. The loader is in aof_loading.py.
-Invariants  No request runs through this module: Passes.replicate feeds the file, and it is flushed before the loop
-            sleeps. If the data set cannot be loaded completely, the process ends instead of serving a part of it.
-Spec        aof.c (loadAppendOnlyFiles), bio.c, replication.c (restartAOFAfterSYNC).
+:class:`ServerAofAdapter` gives cluster.persistence.aof what it needs of the server. It starts and stops the AOF for
+CONFIG SET and when the node's role changes. The loader is in aof_loading.py.
+
+No request runs through this module: EventLoop.replicate feeds the file, and it is flushed before the loop sleeps. If
+the data set cannot be loaded completely, the process ends instead of serving a part of it.
+
+Source: aof.c (loadAppendOnlyFiles), bio.c, replication.c (restartAOFAfterSYNC).
 """
 
 from __future__ import annotations

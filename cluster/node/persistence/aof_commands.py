@@ -1,9 +1,10 @@
 """The runner of the commands that an append only file holds.
 
-Role        :class:`LoggedCommands` runs a batch of them, as they were logged: without checks and without effects.
-            It keeps back the commands of a transaction until its end. cluster.node.persistence.aof_loading reads the
-            files and decides what a failure means. Every command of a load runs through this module, so it is compiled.
-Source      loadSingleAppendOnlyFile in aof.c; log texts are Redis's.
+:class:`LoggedCommands` runs a batch of them, as they were logged: without checks and without effects. It keeps back the
+commands of a transaction until its end. cluster.node.persistence.aof_loading reads the files and decides what a failure
+means. Every command of a load runs through this module, so it is compiled.
+
+Source: loadSingleAppendOnlyFile in aof.c; log texts are Redis's.
 """
 
 from __future__ import annotations

@@ -1,11 +1,13 @@
 """The loader of the append only file: it runs the commands of the manifest's files in order.
 
-Role        :func:`load_slices` is a generator, so that its caller can serve clients between slices (they get LOADING).
-            It returns a :class:`LoadResult`; details are in the log.
-Invariants  Commands run as they were logged: without checks and without effects; expired keys stay. If the last file
-            ends inside a command or a transaction, and aof-load-truncated is on, that part is cut off. Any other damage
-            ends the load, with the offset in the log.
-Spec        loadAppendOnlyFiles, loadSingleAppendOnlyFile in aof.c; log texts are Redis's.
+:func:`load_slices` is a generator, so that its caller can serve clients between slices (they get LOADING). It returns a
+:class:`LoadResult`; details are in the log.
+
+Commands run as they were logged: without checks and without effects; expired keys stay. If the last file ends inside a
+command or a transaction, and aof-load-truncated is on, that part is cut off. Any other damage ends the load, with the
+offset in the log.
+
+Source: loadAppendOnlyFiles, loadSingleAppendOnlyFile in aof.c; log texts are Redis's.
 """
 
 from __future__ import annotations

@@ -1,16 +1,16 @@
-"""The node's side of ``redis-cluster-cli backup``: a snapshot of a paused moment, for one connection.
+"""The node's side of ``redis-cluster-cli backup``: streams a point-in-time snapshot to one connection.
 
-Requests    ``REPLCONF BACKUP-BEGIN <ms>`` pauses writes for at most that time. The node replies first and forks then,
-            so that a slow fork prolongs the pause of no other node.
-            ``REPLCONF BACKUP RESUME`` ends the pause. In a durable shard, its reply waits for a majority.
-            ``REPLCONF BACKUP READ`` returns the next bytes of an RDB file, and an empty string at its end.
-            ``REPLCONF BACKUP DONE`` reports a complete backup, for its metric (node/metrics/last_backup.py).
-Invariants  The file has the data set as it was at BEGIN, or RESUME is refused.
-            A MIGRATE deletes no key during the pause. Otherwise, clients could change the key on a target that has
-            not paused yet, and the backup would keep this node's older copy.
-            The pause is independent of all others. Pause and child end with the connection, or after ``repl-timeout``
-            without a request. The child runs beside other children, and waits while the client does not read.
-Units       Monotonic milliseconds.
+``REPLCONF BACKUP-BEGIN <ms>`` pauses writes for at most that time. The node replies first and forks then, so that a
+slow fork prolongs the pause of no other node. ``REPLCONF BACKUP RESUME`` ends the pause. In a durable shard, its reply
+waits for a majority. ``REPLCONF BACKUP READ`` returns the next bytes of an RDB file, and an empty string at its end.
+``REPLCONF BACKUP DONE`` reports a complete backup, for its metric (node/metrics/last_backup.py).
+
+The file has the data set as it was at BEGIN, or RESUME is refused. A MIGRATE deletes no key during the pause.
+Otherwise, clients could change the key on a target that has not paused yet, and the backup would keep this node's older
+copy. The pause is independent of all others. Pause and child end with the connection, or after ``repl-timeout`` without
+a request. The child runs beside other children, and waits while the client does not read.
+
+Units: monotonic milliseconds.
 """
 
 from __future__ import annotations
@@ -164,7 +164,7 @@ class _Backup:
 
         def work(reporter: ChildReporter) -> bool:
             try:
-                other_end.recv(1)  # Other nodes of this machine may still need the processors for their forks.
+                other_end.recv(1)  # Other nodes of this machine may still need the CPUs for their forks.
                 write_snapshot(keyspace, other_end.sendall, options, unix_s, reporter.progress)
             except ConnectionError:
                 return False  # The parent is gone, or needs no snapshot.

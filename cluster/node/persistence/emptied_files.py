@@ -1,8 +1,8 @@
-"""The start's answer to one question: do the loaded files prove that a data set without keys is right?
+"""Decides at startup whether an empty data set was emptied on purpose or may have lost its keys.
 
-They prove it only up to their offset. A crash can have lost later writes, and the files can be of an older volume.
-An append-only file has its offset in the record of node/erase_guard/history_tracker.py. Without that record, its
-commands are final. See cluster/persistence/write_marker.py for the mark in the files.
+The loaded files prove the former only up to their offset. A crash can have lost later writes, and the files can be of
+an older volume. An append-only file has its offset in the record of node/erase_guard/history_tracker.py. Without that
+record, its commands are final. See cluster/persistence/write_marker.py for the marker in the files.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _OFFSET: Final = re.compile(re.escape(WRITTEN_ANNOTATION + OFFSET_ANNOTATION) + 
 
 
 def note_load(server: Server) -> None:
-    """Take the mark of an append-only file, and the offset of emptied files, at the end of the start's load."""
+    """Take the write marker of an append-only file, and the offset of emptied files, after the initial load."""
     mark, state, cluster = server.saving.saver.write_marker, server.replication.state, server.cluster
     if server.aof_adapter.has_loaded_aof:
         head = _head_of_base(server)

@@ -70,7 +70,7 @@ def content_digest(paths: Iterable[str]) -> str:
 
 
 def _is_copy(path: str) -> bool:
-    """Return whether a snapshot came to its place later than a save would have ended."""
+    """Return whether a snapshot was copied into place, which shows in a timestamp later than its save."""
     try:
         with MACHINE.files.open_file(path, "rb") as file:
             status, found = MACHINE.files.fstat(file.fileno()), _CREATION_TIME.search(file.read(END_BYTES))

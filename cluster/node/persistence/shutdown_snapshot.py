@@ -1,9 +1,10 @@
-"""The snapshot that carries a node without persistence over a stop of the whole cluster.
+"""The one-time snapshot that lets a node without persistence survive a cluster-wide shutdown.
 
-Role        Such a node never saves again, so after a later crash it would load old data. The node therefore renames
-            the snapshot at the first change of its data. A note beside the snapshot tells the next start to do so.
-Invariants  Only a snapshot that the CLI's ``shutdown`` has ordered is renamed. The note names its size and time.
-            A node keeps its snapshots as soon as it has loaded another one, or another client has ordered one.
+Such a node never saves again, so after a later crash it would load stale data. It therefore renames the snapshot on the
+first write after the restart. A sidecar file with the snapshot's size and time tells it to do so.
+
+This applies only to snapshots requested by the CLI's ``shutdown``. Once the node has loaded any other snapshot, or
+another client has requested one, it leaves its snapshots in place.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ _OUTDATED: Final = ".outdated"
 
 
 class ShutdownSnapshot:
-    """The lifetime of the snapshot that a stop of the whole cluster leaves on one server."""
+    """The lifetime of the snapshot that a cluster-wide shutdown leaves on one server."""
 
     def __init__(self, server: Server) -> None:
         self._server = server
@@ -38,7 +39,7 @@ class ShutdownSnapshot:
         return not (settings.save or settings.appendonly or self._has_other_snapshots)
 
     def note_start(self) -> None:
-        """Find out whether the snapshot on disk stems from a stop of the whole cluster."""
+        """Find out whether the snapshot on disk stems from a cluster-wide shutdown."""
         path = self._server.saving.path()
         if _has_note(path):
             self._noted = path

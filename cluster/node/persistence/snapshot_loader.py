@@ -267,7 +267,7 @@ class SnapshotLoader:
         """
         delay_s = self._delay_s(keys)
         if delay_s:
-            # A short sleep can take twice as long as ordered. The next ones are shortened by that.
+            # A short sleep can take twice as long as requested. The next ones are shortened by that.
             self._owed_s += delay_s
             began_s = clock.monotonic_s()
             await trio.sleep(max(self._owed_s, 0))

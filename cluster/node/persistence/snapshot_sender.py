@@ -1,8 +1,7 @@
 """Sends snapshots to replicas: from a child's pipe, or from the snapshot file.
 
-Invariants  About RELAY_BYTES_MAX of a snapshot, at most, wait in one replica's output: the child's output is read more
-            slowly instead. The end of a snapshot is reported to replication exactly once, after its last byte was
-            handed out.
+About RELAY_BYTES_MAX of a snapshot, at most, wait in one replica's output: the child's output is read more slowly
+instead. The end of a snapshot is reported to replication exactly once, after its last byte was handed out.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""The new connections of the plain port: whether each is served here, is passed on, waits or is refused.
+"""Decides whether a new connection to the plain port is served locally, proxied, kept waiting or refused.
 
-Invariants  Only the serving master has plain sessions, and only it accepts a connection that is passed on. So there
-            are no chains of relays.
-            A waiting connection is not read. Its requests stay in the kernel.
-            Only the time without a master counts as a wait, not the time behind other connections.
-Units       Monotonic ms.
+Only the serving master has plain sessions, and only it accepts a proxied connection. So there are no chains of relays.
+A waiting connection is not read. Its requests stay in the kernel. Only the time without a master counts as a wait, not
+the time behind other connections.
+
+Units: monotonic ms.
 """
 
 from __future__ import annotations
@@ -95,7 +95,7 @@ class Admission:
     # Limits -------------------------------------------------------------------------------------------------
 
     def __len__(self) -> int:
-        """Return the number of connections that wait or are passed on."""
+        """Return the number of connections that wait or are proxied."""
         return len(self._queue) + len(self._openings) + len(self._port.closing.relays)
 
     def info(self) -> list[tuple[str, int]]:
@@ -110,7 +110,7 @@ class Admission:
     def has_room(self, others: int) -> bool:
         """Return whether maxclients and the limit of open files allow a new connection beside ``others``.
 
-        A connection that waits or is passed on is one client with two descriptors.
+        A connection that waits or is proxied is one client with two descriptors.
         """
         files = MACHINE.process.descriptor_limit()
         used = others + 2 * len(self) + self._port.closing.lingering_count
@@ -128,14 +128,17 @@ class Admission:
     # New connections ----------------------------------------------------------------------------------------
 
     def admit(self, sock: socket.socket, address: str) -> None:
-        """Serve a new connection, pass it on, or let it wait."""
+        """Serve a new connection, proxy it, or let it wait."""
         now_ms = clock.monotonic_ms()
         self._queue[_Waiting(sock, address or address_of(sock, "", peer=True), now_ms)] = None
         attempt(self._server.report_exception, self._advance, now_ms)
         self._set_timer(now_ms)
 
     def _advance(self, now_ms: int) -> None:
-        """Place some of the oldest connections, up to the first that must wait. So thousands delay no heartbeat."""
+        """Dispatch a bounded batch of the oldest connections, so that a long queue does not delay heartbeats.
+
+        Stop at the first connection that must keep waiting.
+        """
         for _ in range(ACCEPTS_MAX):
             if not self._queue or not self._place(next(iter(self._queue)), now_ms):
                 return

@@ -1,7 +1,8 @@
-"""The end of the plain port's open connections: when a session or a relay closes.
+"""Decides when to close the plain port's sessions and proxied connections.
 
-Invariants  A close lets the replies to the requests that have run leave first, for up to DRAIN_MS.
-Units       Monotonic ms.
+Pending replies are drained first, for up to DRAIN_MS.
+
+Units: monotonic ms.
 """
 
 from __future__ import annotations
@@ -70,10 +71,10 @@ class Closing:
                     self._dismiss(client, may_wait=True)
 
     def review_passing_nodes(self, now_ms: int) -> None:
-        """Close the sessions that a node passes on, at the moment at which that node fails.
+        """Close the sessions that a node proxies as soon as that node fails.
 
         The kernel of a hung process answers TCP's probes, so a BLPOP of such a session would go on taking elements. A
-        node that loads its data is silent on the bus, but passes connections on. So later sessions stay.
+        node that loads its data is unresponsive on the bus, but still proxies connections. So later sessions stay.
         """
         cluster = self._server.cluster
         if cluster is None:
@@ -161,7 +162,7 @@ class Closing:
         return bool(self.relays or self._leaving or self._lingering)
 
     def close(self) -> None:
-        """Close the connections that are passed on, because the process ends."""
+        """Close the connections that are proxied, because the process ends."""
         for relay in list(self.relays):
             relay.close()
         while self._lingering:

@@ -1,10 +1,12 @@
-"""The local ports of a node's connections to the master.
+"""Reuses local ports for proxied connections, to avoid ephemeral port exhaustion.
 
-Role        The side that closes first keeps its port in TIME_WAIT for a minute, and that is usually the passing node.
-            The kernel does not choose such a port, but Linux lets a socket that asks for the port use it again. So
-            short connections share a few ports, and leave the others to replication and the cluster bus.
-Limits      That needs TCP timestamps, which are on by default. A connection whose port is refused takes a new one.
-Units       Monotonic ms.
+The side that closes first keeps its port in TIME_WAIT for a minute, and that is usually the proxying node. The kernel
+does not choose such a port, but Linux lets a socket that asks for the port use it again. So short connections share a
+few ports, and leave the others to replication and the cluster bus.
+
+That needs TCP timestamps, which are on by default. A connection whose port is refused takes a new one.
+
+Units: monotonic ms.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
-"""The opening of a relay's connection to the master: TCP, TLS, the login, and the request of proxied.py.
+"""Opens a relay's connection to the master: TCP, TLS, authentication, and the request of proxied.py.
 
-Invariants  No byte of the client is read before the master has agreed. So a failed attempt can be repeated, and no
-            request of the client runs as the user for replication.
-Units       Monotonic ms.
+No byte of the client is read before the master has agreed. So a failed attempt can be repeated, and no request of the
+client runs as the user for replication.
+
+Units: monotonic ms.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """The duration of an outage, in which a node finds no master for new connections. It uses no clock.
 
-Role        A connection waits for an election. An outage that has lasted longer needs an operator, so clients get
-            their error quickly, and can try another address.
-Units       Monotonic ms.
+A connection waits for an election. An outage that has lasted longer needs an operator, so clients get their error
+quickly, and can try another address.
+
+Units: monotonic ms.
 """
 
 from __future__ import annotations

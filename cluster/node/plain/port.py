@@ -75,7 +75,7 @@ class PlainPort:
             run.is_killed = True
 
     def close(self) -> None:
-        """Close the connections that wait or are passed on, because the process ends."""
+        """Close the connections that wait or are proxied, because the process ends."""
         self.admission.close()
         self.closing.close()
 
@@ -105,7 +105,8 @@ class PlainPort:
     def disconnect(self, client: Session) -> None:
         """Close the connection of a client that this node cannot serve, after its earlier replies.
 
-        Libraries connect again after a close, but know neither MOVED nor CLUSTERDOWN. Only a refusal is told.
+        Libraries connect again after a close, but know neither MOVED nor CLUSTERDOWN. An error is sent only if the port
+        refuses all clients.
         """
         server, refusal = self._server, self.refusal()
         if client.close_after_reply:
@@ -117,7 +118,10 @@ class PlainPort:
         server.sessions.close(client, after_reply=True)
 
     def on_slots_change(self) -> None:
-        """Send all plain clients away if the port must refuse. Their requests for this node's slots pass no check."""
+        """Disconnect all plain clients if the port must refuse.
+
+        Their requests for this node's slots are not checked.
+        """
         if self.refusal() is None:
             return
         running = self._server.scripting.current

@@ -1,8 +1,8 @@
-"""The master's side of a connection that another node passes on: ``REPLCONF PASSED-ON "<client> <local address>"``.
+"""The master's side of a proxied connection: ``REPLCONF PASSED-ON "<client> <local address>"``.
 
 The request needs the permissions of replication. Afterwards the session is logged out, plain, never local, and has the
-client's addresses. The answers are simple strings, so that they do not count as errors of clients.
-The option ``NODE <id>`` may follow, and names the passing node. Version 0.1 neither sends nor reads it.
+client's addresses. The answers are simple strings, so that they do not count as errors of clients. The option
+``NODE <id>`` may follow, and names the proxying node. Version 0.1 neither sends nor reads it.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ def accept_proxied(plain: PlainPort, client: Client, value: bytes, argv: list[by
 
 
 def _watch_machine(client: Client) -> None:
-    """Let TCP end the session after about cluster-node-timeout, if the other node's machine falls silent.
+    """Let TCP end the session after about cluster-node-timeout, if the other node's host stops responding.
 
     Otherwise a blocked BLPOP of that session would pop an element that the master cannot deliver.
     """

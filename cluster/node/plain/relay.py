@@ -1,10 +1,10 @@
-"""A connection that is passed on: copies bytes between a client and the master, without parsing them.
+"""A proxied connection: copies bytes between a client and the master, without parsing them.
 
-Invariants  A side is read only while the other side has no unsent bytes. So a relay holds at most one read for each
-            direction, and the output of a slow client piles up at the master, whose limits apply.
-            The master's side ends the relay. The end of the client's input is only passed on.
-            Only a subscriber of +switch-master outlasts the master's side. See sentinel_tap.py.
-Units       Bytes, monotonic ms.
+A side is read only while the other side has no unsent bytes. So a relay holds at most one read for each direction, and
+the output of a slow client piles up at the master, whose limits apply. The master's side ends the relay. EOF from the
+client is only forwarded. Only a subscriber of +switch-master outlasts the master's side. See sentinel_tap.py.
+
+Units: bytes, monotonic ms.
 """
 
 from __future__ import annotations
@@ -172,7 +172,7 @@ class Relay:
             self._end_requests()
 
     def is_stuck(self) -> bool:
-        """Return whether the client does not read, and the master has cut it off.
+        """Return whether the client does not read, and the master has reset its connection.
 
         The master's side is not polled meanwhile, so only this call notices the reset.
         """

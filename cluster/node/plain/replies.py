@@ -54,6 +54,6 @@ def plain_directives(client: Session) -> dict[bytes, bytes]:
 
 
 def _port(client: Session) -> int:
-    """Return the port to which the client has connected. It is that of another node if the client was passed on."""
+    """Return the port to which the client has connected. It is that of another node if the client was proxied."""
     text = client.local_address.rpartition(":")[2]
     return int(text) if text.isdecimal() and len(text) <= 5 else client.server.settings.cluster_plain_port

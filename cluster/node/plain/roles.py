@@ -1,6 +1,6 @@
 """The roles in the shard as the plain port needs them: whether this node serves, and which other node does.
 
-Units       Monotonic ms.
+Units: monotonic ms.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class Roles:
         return b""
 
     def is_unanswering(self, node: Node, now_ms: int) -> bool:
-        """Return whether a node owes the answer to a ping for too long."""
+        """Return whether a node's reply to a ping is overdue."""
         limit_ms = min(UNANSWERED_MS, self._server.settings.cluster_node_timeout // 2)
         return node.ping_sent_ms != 0 and now_ms - node.ping_sent_ms > limit_ms
 
@@ -60,11 +60,11 @@ class Roles:
         return node.is_unreachable or (self.has_started() and node.is_suspected and self.is_unanswering(node, now_ms))
 
     def target(self, now_ms: int, attempts: int = 0) -> Node | None:
-        """Return the node to which a connection is passed on now, or None."""
+        """Return the node to which a connection is proxied now, or None."""
         cluster = self._server.cluster
         if cluster is None:
             return None
-        if not self.has_started():  # nodes.conf may be outdated, and the bus is silent: try all nodes in turn.
+        if not self.has_started():  # nodes.conf may be outdated, and the bus is not up yet: try all nodes in turn.
             head = cluster.myself.shard_master
             others = [] if head is None else [node for node in (head, *head.replicas) if not node.is_myself]
             return others[attempts % len(others)] if others else None
@@ -77,7 +77,7 @@ class Roles:
         return cluster is not None and self.has_started() and node is not cluster.myself.master
 
     def lost_master_ms(self, now_ms: int) -> int:
-        """Return the time at which the master has fallen silent or has lost its majority; ``now_ms`` if unknown."""
+        """Return the time at which the master stopped responding or lost its majority; ``now_ms`` if unknown."""
         cluster = self._server.cluster
         if cluster is not None and cluster.myself.master is not None:
             return cluster.myself.master.ping_sent_ms or now_ms

@@ -96,7 +96,7 @@ class SentinelFace:
     def tell_successor(self, client: Client) -> bool:
         """Send ``+switch-master`` to a subscriber that this node closes. Return False if no successor is known yet.
 
-        A client that is passed on gets the message from the passing node.
+        A proxied client gets the message from the proxying node.
         """
         cluster, held = self._server.cluster, client.subscriptions
         if cluster is None or held is None or client.is_proxied:

@@ -1,9 +1,10 @@
-"""The recognition of a Sentinel client among the connections that a node passes on. It uses no socket.
+"""Detects Sentinel clients among proxied connections, without doing I/O.
 
-Role        A master that has vanished cannot send ``+switch-master``, so the passing node must. That node reads along
-            until a request shows an ordinary client, which is usually the first request after the login.
-Invariants  Only the master's confirmations count as subscriptions, so logins and ACL rules hold. No request of a tapped
-            client returns stored data, so data cannot look like a confirmation. No message follows a part of a reply.
+A master that has vanished cannot send ``+switch-master``, so the proxying node must. That node inspects the traffic
+until a request shows an ordinary client, which is usually the first request after the login.
+
+Only the master's confirmations count as subscriptions, so logins and ACL rules hold. No request of a tapped client
+returns stored data, so data cannot look like a confirmation. No message follows a part of a reply.
 """
 
 from __future__ import annotations

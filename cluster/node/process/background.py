@@ -1,4 +1,4 @@
-"""The process's place in the system: its standard streams, the background, and the pid file."""
+"""Daemonization, the standard streams, and the pid file."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""``server_cpulist`` and similar directives: the processors on which a process or thread may run (setcpuaffinity.c).
+"""``server_cpulist`` and similar directives: the CPUs on which a process or thread may run (setcpuaffinity.c).
 
-A list has the form of taskset(1): ``0,2-4,8-15:2``. As in Redis, a list that is invalid, or names no processor of this
+A list has the form of taskset(1): ``0,2-4,8-15:2``. As in Redis, a list that is invalid, or names no CPU of this
 machine, has no effect.
 """
 
@@ -10,7 +10,7 @@ from cluster import system
 
 
 def parse_cpu_list(text: str) -> frozenset[int]:
-    """Return the processors that ``text`` names; none if it is invalid."""
+    """Return the CPUs that ``text`` names; none if it is invalid."""
     cpus: set[int] = set()
     for part in text.split(","):
         span, colon, step = part.partition(":")
@@ -26,11 +26,11 @@ def parse_cpu_list(text: str) -> frozenset[int]:
 
 
 def confine(text: str, pid: int = 0) -> None:
-    """Let process ``pid``, or the calling thread, run on these processors only; an empty list changes nothing."""
+    """Let process ``pid``, or the calling thread, run on these CPUs only; an empty list changes nothing."""
     if cpus := parse_cpu_list(text):
         system.set_cpus(pid, cpus)
 
 
 def _small(digits: str) -> int:
-    # The kernel's sets have at most 8192 processors; the text may have any number.
+    # The kernel's sets have at most 8192 CPUs; the text may have any number.
     return int(digits) if len(digits) < 5 else 9999

@@ -1,9 +1,9 @@
 """The handover of a master that shuts down in cluster mode: a replica takes over before the process ends.
 
-Steps       Choose a replica (cluster/failover/successor_search.py), and order it to take over (graceful_shutdown.py
-            beside it). When it has done so, this node redirects clients for a moment. Then it can stop, and no client
-            notices.
-Source      Valkey 9 (SHUTDOWN FAILOVER), whose master does not wait for the election.       Units  monotonic ms.
+The master chooses a replica (cluster/failover/successor_search.py), and asks it to take over (graceful_shutdown.py
+beside it). When it has done so, this node redirects clients for a moment. Then it can stop, and no client notices.
+
+Source: Valkey 9 (SHUTDOWN FAILOVER), whose master does not wait for the election. Units: monotonic ms.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The process title: ``proc-title-template`` filled in, and shown by ps.
 
-Source      ``expandProcTitleTemplate`` in server.c, ``sdstemplate`` in sds.c. ``{{`` stands for one brace.
+Source: ``expandProcTitleTemplate`` in server.c, ``sdstemplate`` in sds.c. ``{{`` stands for one brace.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Order: in a cluster, let a replica take over (handover.py). If there is none, pause writes and wait for lagging
 replicas. Both take at most shutdown-timeout. Then kill a running child, save if requested or if there are save points,
 remove the pid file, send the rest of the stream to replicas, exit with 0. A failed save cancels the shutdown unless it
-is forced. With cluster-members, SIGTERM can put all this off until the shard can do without the node
+is forced. With cluster-members, SIGTERM can delay all this until the shard can do without the node
 (cluster/failover/shutdown_delay.py). Units: monotonic ms.
 """
 
@@ -91,7 +91,7 @@ class Stopping:
 
     @property
     def is_cluster_shutdown(self) -> bool:
-        """True if the shutdown is a part of a stop of all nodes, by the CLI or by signals."""
+        """True if the shutdown is cluster-wide, requested by the CLI or by signals."""
         by_signals = self._wait is not None and self._wait.is_cluster_shutdown
         return by_signals or (self._options is not None and self._options.with_cluster)
 
@@ -174,7 +174,7 @@ class Stopping:
             self._finish()
 
     def _serves_on(self) -> bool:
-        """Return whether the node puts SIGTERM off, because its shard cannot do without it."""
+        """Return whether the node delays its shutdown after SIGTERM, because its shard cannot do without it."""
         server, now_ms = self._server, clock.monotonic_ms()
         engine, bus = server.engine, server.bus
         if engine is None or bus is None or not bus.has_started or self._signal != "SIGTERM":
@@ -252,7 +252,7 @@ class Stopping:
         return True
 
     def heed_signals(self) -> None:
-        """Shut down at SIGTERM and SIGINT, and outlive the terminal."""
+        """Shut down at SIGTERM and SIGINT, and survive a terminal hangup."""
         for number in (SIGTERM, SIGINT):
             # A handler instead of a trio task: a second Ctrl-C must work while a save blocks the loop.
             MACHINE.process.on_signal(number, lambda number, _frame: self.signal(Signals(number).name))

@@ -1,6 +1,6 @@
 """The node's process, from the command line to its end.
 
-Order of a start (main() in server.c): configuration, daemonize, log, listening sockets, pid file, data, cluster bus,
+Startup order (main() in server.c): configuration, daemonize, log, listening sockets, pid file, data, cluster bus,
 "Ready to accept connections". After an earlier failure, the process prints or logs Redis's text, and exits with 1.
 """
 

@@ -1,11 +1,12 @@
 """The software watchdog: it logs a stack trace when the event loop is blocked for longer than ``watchdog-period``.
 
-Role        Each run of the cron postpones an alarm signal. With ``watchdog-period`` 0, the default, there is no alarm.
-            The signal interrupts the Python code that blocks the loop. A call into C is not interrupted: the report
-            then follows at its end.
-Invariants  One report for each time the loop is blocked. Loading a data set counts as blocked, as in Redis, although
-            the loop runs meanwhile.
-Source      applyWatchdogPeriod, watchdogSignalHandler in debug.c.
+Each run of the cron postpones an alarm signal. With ``watchdog-period`` 0, the default, there is no alarm. The signal
+interrupts the Python code that blocks the loop. A call into C is not interrupted: the report then follows at its end.
+
+One report for each time the loop is blocked. Loading a data set counts as blocked, as in Redis, although the loop runs
+meanwhile.
+
+Source: applyWatchdogPeriod, watchdogSignalHandler in debug.c.
 """
 
 from __future__ import annotations

@@ -1,1 +1,7 @@
-"""Replication over real sockets: the connection to the master, its stream and its snapshots."""
+"""The I/O side of replication. The protocol is in cluster/replication/.
+
+* Entry point: adapter.py.
+* On a replica: master_link.py, snapshot_receiver.py, master_stream.py.
+* Saving data that a resync would discard: lost_writes.py, replaced_data.py.
+* Commands to other servers: peer_commands.py, failover_requests.py, replica_types.py.
+"""

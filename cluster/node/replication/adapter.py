@@ -1,9 +1,10 @@
 """The adapter of the replication engine: answers what it asks about the server, and performs its effects.
 
-Role        :class:`ReplicationAdapter` implements ServerView (cluster.replication.server_view). It gives each effect
-            to the part of the server that does the work: the reactor, node/persistence/ or master_link.py.
-            It decides nothing: decisions are in cluster.replication.
-Usage       Call :meth:`ReplicationAdapter.perform` with the result of every input, directly after the call.
+:class:`ReplicationAdapter` implements ServerView (cluster.replication.server_view). It gives each effect to the part of
+the server that does the work: the reactor, node/persistence/ or master_link.py. It decides nothing: decisions are in
+cluster.replication.
+
+Call :meth:`ReplicationAdapter.perform` with the result of every input, directly after the call.
 """
 
 from __future__ import annotations
@@ -83,7 +84,7 @@ class ReplicationAdapter:
         """Perform effects in the order given. An unexpected exception is logged, and the next effect follows."""
         for effect in effects:
             try:
-                if type(effect) is SendStream:  # The only effect of most passes.
+                if type(effect) is SendStream:  # The only effect of most event-loop iterations.
                     self._server.reactor.output.send_stream(effect.parts)
                 else:
                     self._perform_one(effect)

@@ -1,4 +1,4 @@
-"""Orders to take over, as commands with masterauth, for replicas that take none on the bus, such as Redis."""
+"""Requests a failover over the client port, for replicas such as Redis that accept no such request on the bus."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _DIRECTIVES: Final = (b"appendonly", b"appendfsync", b"save")
 
 
 async def order_at_stop(server: Server, replica: Node, my_persistence_level: int) -> bool:
-    """Send CLUSTER FAILOVER. Return False without doing so if the replica may keep data less well than this master."""
+    """Send CLUSTER FAILOVER, or return False if the replica's persistence may be weaker than this master's."""
     if my_persistence_level != persistence_levels.SAVES_NOTHING:
         replies = [await _ask(server, replica, b"CONFIG", b"GET", name) for name in _DIRECTIVES]
         if not persistence_levels.persists_as_well(_persistence_level_in(replies), my_persistence_level):
@@ -31,20 +31,20 @@ async def order_at_stop(server: Server, replica: Node, my_persistence_level: int
 
 
 async def order_if_it_has_keys(server: Server, replica: Node) -> None:
-    """Perform SendFailoverCommand. A replica gives this order too, with its master in the place of ``replica``."""
+    """Perform SendFailoverCommand. A replica sends this request too, with its master in the place of ``replica``."""
     assert server.engine is not None and server.bus is not None
     reply = await _ask(server, replica, b"DBSIZE")
     has_keys = bool(reply)
     if reply and isinstance(reply, int) and server.engine.state.lacks_data:
         reply = await _ask(server, replica, b"CLUSTER", b"FAILOVER", b"FORCE")
     is_refused = reply is None or isinstance(reply, Exception)
-    if not str(reply).startswith(("LOADING", "BUSY")):  # Otherwise the next order asks again.
+    if not str(reply).startswith(("LOADING", "BUSY")):  # Otherwise the next attempt asks again.
         server.bus.perform(server.engine.peer_answered(replica, None if is_refused else has_keys, clock.monotonic_ms()))
         server.bus.before_sleep()
 
 
 def _persistence_level_in(replies: list[Reply]) -> int:
-    """Return the risk that the replies to CONFIG GET show; the greatest one if a reply is not as expected."""
+    """Return the persistence level that the CONFIG GET replies show, or the least safe if one is unexpected."""
     match replies:
         case [[_, bytes(appendonly)], [_, bytes(appendfsync)], [_, bytes(save)]]:
             seconds = [int(word) for word in save.split()[::2] if word.isdigit() and len(word) < 20]

@@ -1,11 +1,13 @@
-"""The account of lost writes: what this server accepted as a master, and what its new master does not have.
+"""Records the writes that this server accepted as a master but that its new master never received.
 
-Steps       Ask the new master where the histories part, and which keys have changed there since. Then write the file
-            (cluster/recovery/lost_writes_file.py) and log a summary. All this runs beside the synchronisation, which
-            waits for it at most DELAY_MS.
-Limits      A file has at most FILE_BYTES_MAX, and a server keeps at most FILES_MAX of them. Servers can share a
-            directory, so the names have the port. A full disk costs the file, and is logged.
-Off         With ``save-lost-writes no``, the writes are only counted and logged.
+The node asks the new master where the histories diverge, and which keys have changed there since. Then it writes the
+file (cluster/recovery/lost_writes_file.py) and logs a summary. All this runs concurrently with the resync, which waits
+for it at most DELAY_MS.
+
+A file has at most FILE_BYTES_MAX, and a server keeps at most FILES_MAX of them. Servers can share a directory, so the
+names have the port. If the disk is full, no file is written and the log says so.
+
+With ``save-lost-writes no``, the writes are only counted and logged.
 """
 
 from __future__ import annotations
@@ -80,7 +82,7 @@ class NewMaster:
 
 
 class LostWrites:
-    """The account of one server that returned as a replica."""
+    """The report on the writes lost by a master that has rejoined as a replica."""
 
     def __init__(self, server: Server, own: OwnStream, host: str, port: int, handshake: HandshakeOptions) -> None:
         self._server = server
@@ -92,12 +94,12 @@ class LostWrites:
         """True once each write that the new master lacks is in the file, or if it lacks none."""
 
     async def wait(self) -> None:
-        """Wait until the account is written, but not for long."""
+        """Wait until the report is written, but not for long."""
         with trio.move_on_after(DELAY_MS / 1000):
             await self._is_written.wait()
 
     async def run(self) -> None:
-        """Write the account. Does nothing if no write was lost."""
+        """Write the report. Does nothing if no write was lost."""
         try:
             await self._run()
         except Exception:

@@ -1,13 +1,14 @@
 """The link to the master: the socket and the trio task for the handshake, the snapshot and the command stream.
 
-Role        Each attempt has an object of its own. It connects, performs what :class:`MasterConnection` decides, stores
-            and loads the snapshot, then feeds the command stream to :class:`MasterStream`.
-            cluster.replication decides what an outcome means for the server, and starts the next attempt.
-Invariants  After :meth:`close` the object sends no byte, runs no command and changes no state. An aborted load leaves
-            the old data set or an empty one, never a part of the new one. A change of master does not abort the load
-            of a complete file. The loop is never blocked for longer than a slice: files are read, parsed and applied in
-            pieces.
-Source      replication.c (connectWithMaster, syncWithMaster, readSyncBulkPayload).
+Each attempt has an object of its own. It connects, performs what :class:`MasterConnection` decides, stores and loads
+the snapshot, then feeds the command stream to :class:`MasterStream`. cluster.replication decides what an outcome means
+for the server, and starts the next attempt.
+
+After :meth:`close` the object sends no byte, runs no command and changes no state. An aborted load leaves the old data
+set or an empty one, never a part of the new one. A change of master does not abort the load of a complete file. The
+loop is never blocked for longer than a slice: files are read, parsed and applied in pieces.
+
+Source: replication.c (connectWithMaster, syncWithMaster, readSyncBulkPayload).
 """
 
 from __future__ import annotations
@@ -505,7 +506,7 @@ class ReplicaLink:
         server.conditions.refresh()
 
     async def _apply(self) -> None:
-        """Run the stream until this replica has caught up, a slice in each turn."""
+        """Run the stream until this replica has caught up, one time slice at a time."""
         self._is_applying = True
         self._share.reset()
         try:

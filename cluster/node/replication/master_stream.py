@@ -1,8 +1,9 @@
 """The master's command stream: the part of the link that parses and runs its commands.
 
-Invariants  Exactly the bytes that were run are passed on: whole commands and whole transactions. A command that fails
-            here counts as applied, as in Redis, because the master has run it. In a durable shard it ends the link.
-Source      networking.c (commandProcessed for CLIENT_MASTER).
+Exactly the bytes that were run are forwarded: whole commands and whole transactions. A command that fails here counts
+as applied, as in Redis, because the master has run it. In a durable shard it ends the link.
+
+Source: networking.c (commandProcessed for CLIENT_MASTER).
 """
 
 from __future__ import annotations
@@ -161,7 +162,7 @@ class MasterStream:
             if row.name == b"replconf":
                 self.asked_ms = server.event_loop.now_ms
                 if len(argv) == 3 and argv[1] == b"GETACK" and argv[2] != b"*" and server.shard.takes_marker(argv[2]):
-                    return  # Marks are frequent, and need none of the checks.
+                    return  # Log markers are frequent, and need none of the checks.
         statistics = server.statistics
         failures = statistics.error_replies + statistics.internal_errors
         server.dispatcher.run_requests(session, [argv])

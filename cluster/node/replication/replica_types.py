@@ -1,8 +1,9 @@
 """Keeps the types of persistence/added_types.py away from replicas that lack them.
 
-Such a replica would skip the commands and lose their data, or end at a snapshot. So whichever comes second is refused:
-the write or the replica. Redis and Valkey do not tell their modules, so the master asks them when it first needs to
-know. Without an answer ``replica-types`` decides, and a Redis may have the types that its later versions have.
+Such a replica would skip the commands and lose their data, or exit when loading a snapshot. So whichever comes second
+is refused: the write or the replica. Redis and Valkey do not announce their modules, so the master asks them when it
+first needs to know. Without an answer ``replica-types`` decides, and a Redis may have the types that its later versions
+have.
 """
 
 from __future__ import annotations
@@ -151,7 +152,7 @@ class ReplicaTypes:
         self.end_enquiry(announced, info)
 
     def _logins(self, replica: Session) -> list[tuple[bytes, ...]]:
-        """Return the logins to try. They tell the replica only passwords of the user that it is here."""
+        """Return the credentials to try. They reveal only passwords of the user as which the replica is connected."""
         settings = self._server.settings
         logins = [(settings.requirepass,), (settings.masteruser or "default", settings.masterauth)]
         return [

@@ -1,16 +1,18 @@
 """Receivers for the snapshot of a full sync: through a file, or straight into memory.
 
-Role        The link to the master hands the snapshot's bytes to one of two receivers. :class:`FileReceiver` stores them
-            and loads the complete file (repl-diskless-load disabled). :class:`DirectReceiver` parses them as they
-            arrive: into the emptied data set (on-empty-db), or into a second one that replaces the first at the end
-            (swapdb).
-Invariants  An abandoned receiver leaves no temporary file, and either the old data set or an empty one: never a part of
-            the new one. An empty data set counts as incomplete (``ReplicationState.has_complete_data``) until the next
-            sync. Old data is dropped only when nothing but the load itself can still fail. A received file is complete
-            by then and has its final name, so that a restart finds one of the two data sets. Work is done in slices;
-            between them the loop serves clients, and the master gets a newline now and then.
-Expiry      Expired keys are kept: the master decides when they are deleted.
-Source      replication.c (readSyncBulkPayload, useDisklessLoad).
+The link to the master hands the snapshot's bytes to one of two receivers. :class:`FileReceiver` stores them and loads
+the complete file (repl-diskless-load disabled). :class:`DirectReceiver` parses them as they arrive: into the emptied
+data set (on-empty-db), or into a second one that replaces the first at the end (swapdb).
+
+An abandoned receiver leaves no temporary file, and either the old data set or an empty one: never a part of the new
+one. An empty data set counts as incomplete (``ReplicationState.has_complete_data``) until the next sync. Old data is
+dropped only when nothing but the load itself can still fail. A received file is complete by then and has its final
+name, so that a restart finds one of the two data sets. Work is done in slices; between them the loop serves clients,
+and the master gets a newline now and then.
+
+Expired keys are kept: the master decides when they are deleted.
+
+Source: replication.c (readSyncBulkPayload, useDisklessLoad).
 """
 
 from __future__ import annotations
@@ -46,7 +48,7 @@ class ReceiveError(Exception):
 
 
 class Loaded(NamedTuple):
-    """The facts that a loaded snapshot states about itself."""
+    """The metadata of a loaded snapshot."""
 
     database: int
     """The database in which the stream begins."""

@@ -1,1 +1,6 @@
-"""The process around the engine in cluster.sentinel: sockets, files, scripts, commands. Imported only in this mode."""
+"""The I/O side of Sentinel mode, imported only in that mode. The protocol is in cluster/sentinel/.
+
+* Process: start.py, configuration.py.
+* The engine's effects: adapter.py, connections.py, scripts.py.
+* Commands: command_table.py, commands.py, replies.py, help.py.
+"""

@@ -1,7 +1,7 @@
 """The adapter of the engine: calls its ``tick`` and performs its effects.
 
-Invariants  Effects are performed at the end of the event-loop iteration, in order, after one save for all of them. So
-            votes and epochs are never sent before they are saved, and a slow disk delays many votes as little as one.
+Effects are performed at the end of the event-loop iteration, in order, after one save for all of them. So votes and
+epochs are never sent before they are saved, and a slow disk delays many votes as little as one.
 """
 
 from __future__ import annotations

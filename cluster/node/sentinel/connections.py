@@ -1,7 +1,7 @@
 """Connections to the monitored instances.
 
-Role        Performs the effects Open, Send and Close, and passes answers and messages to the engine. Commands that are
-            sent before the connection is up wait for it.
+This module performs the effects Open, Send and Close, and passes answers and messages to the engine. Commands that are
+sent before the connection is up wait for it.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The fields of SENTINEL MASTER, REPLICAS, SENTINELS and INFO, in Redis's order.
 
-Source      addReplySentinelRedisInstance() and sentinelInfoCommand() in sentinel.c.
+Source: addReplySentinelRedisInstance() and sentinelInfoCommand() in sentinel.c.
 """
 
 from __future__ import annotations

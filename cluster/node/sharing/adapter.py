@@ -1,8 +1,9 @@
 """``server.sharing``: connects the engines for shared records with the bus, the time, and the clients that wait.
 
-Invariants  Records are in effect and on disk before a note tells of them, unless the disk fails. Notes are processed
-            between commands, and never inside the cluster engine.
-Units       Monotonic ms.
+Records are in effect and on disk before a bus message announces them, unless the disk fails. Messages are processed
+between commands, and never inside the cluster engine.
+
+Units: monotonic ms.
 """
 
 from __future__ import annotations
@@ -215,7 +216,10 @@ class Sharing:
         return name == NODE_USER and self.users is not None and may_block(client)
 
     def log_node_in(self, client: Session, secret: bytes) -> None:
-        """Block a client until its secret is known as that of a peer. The peer's note may come after its AUTH."""
+        """Block a client until its secret is known as that of a peer.
+
+        The peer's bus message may come after its AUTH.
+        """
         server, users, end_ms = self._server, self.users, clock.monotonic_ms() + UNRESPONSIVE_PEER_MS
         assert users is not None
 
@@ -297,7 +301,7 @@ class Sharing:
         return max(min(PAUSE_MS, self._ctx.node_timeout_ms), 4 * BUSY_TICK_MS)
 
     def keep_alive(self, now_ms: int) -> None:
-        """Notice that the process has stood still. Call this before clients are served."""
+        """Detect a process stall. Call this before clients are served."""
         if self._alive_ms:
             if now_ms - self._alive_ms >= self._pause_ms:
                 self._catch_up(now_ms)
@@ -328,7 +332,7 @@ class Sharing:
             self._tick_ms, self._tick_timer = at_ms, self._server.timers.call_at(at_ms, self._tick)
 
     def _step(self, *, is_tick: bool = False) -> None:
-        """Process the notes that have arrived, save the records, send notes, and answer clients."""
+        """Process the messages that have arrived, save the records, send messages, and answer clients."""
         server, now_ms = self._server, clock.monotonic_ms()
         self.keep_alive(now_ms)
         self._plan_tick(now_ms + (BUSY_TICK_MS if self.is_behind or self._waiting else self._pause_ms // 2))

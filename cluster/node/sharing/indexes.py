@@ -1,8 +1,9 @@
 """The definitions and aliases of search indexes as shared records. A value has the words of the command that makes it.
 
-Role        Every node puts the records into effect itself, also a replica. So the stream has no command for them, and a
-            replica without search can follow.
-Invariants  The records decide. An index without a record, as from a data file, becomes a proposal.
+Every node puts the records into effect itself, also a replica. So the stream has no command for them, and a replica
+without search can follow.
+
+The records are authoritative. An index without a record, as from a data file, is proposed as a new record.
 """
 
 from __future__ import annotations

@@ -58,7 +58,7 @@ class SharedKind(ABC):
         """Do the work that a change of the server's role or settings has caused. Called often."""
 
     def receive(self, node: Node, link: Link, note: SharingMessage) -> list[bytes]:
-        """Process the note of a peer. Return the names whose records have changed."""
+        """Process the message of a peer. Return the names whose records have changed."""
         names = self.engine.receive(node, link, note)
         self.apply(names)
         return names

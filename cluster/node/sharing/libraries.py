@@ -1,9 +1,10 @@
 """The function libraries as shared records, whose value is the code.
 
-Role        Libraries are a part of the data: snapshots, the append-only file and the stream carry them. So only a
-            master puts the records into effect, with commands in its stream. A replica just stores the records.
-Invariants  The records decide. A library without a record, as from a data file, becomes a proposal.
-            If two libraries have a function with the same name, all masters load the first one by name.
+Libraries are a part of the data: snapshots, the append-only file and the stream carry them. So only a master puts the
+records into effect, with commands in its stream. A replica just stores the records.
+
+The records are authoritative. A library without a record, as from a data file, is proposed as a new record. If two
+libraries have a function with the same name, all masters load the first one by name.
 """
 
 from __future__ import annotations

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 def prepare_sharing(server: Server) -> None:
-    """Share what the directives and files name, and wait for a peer's first note about indexes. Raises ConfigError."""
+    """Start the configured sharing, and wait for a peer's first message about indexes. Raises ConfigError."""
     assert server.engine is not None
     settings, handlers = server.settings, server.engine.context.handlers
     other_handler = handlers[MessageType.MODULE]

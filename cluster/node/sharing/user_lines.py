@@ -1,11 +1,13 @@
-"""Shared users that follow the configuration: its ``user`` lines, and the ``aclfile`` at a start.
+"""Propagates edits of ``user`` lines, and of the ``aclfile`` at startup, to the cluster-wide user records.
 
-Role        In Redis, a user is gone or changed when all nodes have restarted with an edited line. Here each node tells
-            its lines in its notes, and the record follows when all nodes have reported the edit.
-Witness     A record names one node that has had its line. Only that node makes the record follow. So new machines
-            without the line cost no user, and neither do the records of 0.2, which name no witness.
-Invariants  A record that a command has changed never follows a line, and neither does ``default``. A record that
-            follows a line keeps the counter ADOPTED, so it loses against a command.
+In Redis, a user changes or disappears once all nodes have restarted with the edited line. To match that, each node
+announces its lines on the bus, and the record is updated when all nodes report the edit.
+
+Only the record's witness, a node that once had the line, makes that update. So if nodes A and B are replaced by C and
+D, which never had the line, the user is not deleted. Records from version 0.2 have no witness and are kept too.
+
+Edits never affect ``default`` or a record that a command has changed. A record that comes from a line keeps the version
+counter ADOPTED, so any command overrides it.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ _MARK: Final = re.compile(r"=(\d{9}):(\w+)")
 
 
 class Survey(NamedTuple):
-    """The lines of a cluster, as one node knows them."""
+    """The ``user`` lines of all nodes, as far as this node knows them."""
 
     my_id: str
     own: Mapping[bytes, bytes]

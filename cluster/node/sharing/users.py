@@ -1,9 +1,11 @@
-"""The ACL users as shared records, and the logins of nodes at one another.
+"""The ACL users as shared records, and authentication between nodes.
 
-Records     The value of a record is the user's line of ACL LIST, without its name.
-Open bus    On a bus without token and TLS, the records have only salted passwords (cluster/acl/passwords.py).
-Logins      Each process draws a secret, and its notes carry the secret's hash. Peers accept that secret for NODE_USER.
-            So no change of a user breaks replication, and no node needs ``masterauth``.
+The value of a record is the user's line of ACL LIST, without its name.
+
+On a bus without token and TLS, the records have only salted passwords (cluster/acl/passwords.py).
+
+Each process generates a secret, and its bus messages carry the secret's hash. Peers accept that secret for NODE_USER.
+So no change of a user breaks replication, and no node needs ``masterauth``.
 """
 
 from __future__ import annotations
@@ -148,7 +150,7 @@ class SharedUsers(SharedKind):
         self._compare_lines()
 
     def _compare_lines(self) -> None:
-        """Note for the next notes which of this node's lines equal their records."""
+        """Record which of this node's lines match their records, for the next bus messages."""
         if self._compared_revision == self.engine.records.revision:
             return
         self._compared_revision = self.engine.records.revision

@@ -1,1 +1,5 @@
-"""TLS: contexts from the settings, encryption without a socket, and a socket that encrypts, for tasks."""
+"""TLS for clients, replication and the cluster bus.
+
+* Settings and certificates: context.py, ciphersuites.py, expiry.py, reasons.py.
+* Connections: stream.py (sans-IO), socket.py (a socket wrapper for trio tasks).
+"""

@@ -1,7 +1,7 @@
 """The choice of cipher suites for TLS 1.3, which Python's ``ssl`` offers only since version 3.15.
 
-System      Older versions have no function for it. Here OpenSSL is called with the pointer to its context, the first
-            field of Python's object. Only the copy of OpenSSL that the interpreter uses can read that context.
+Older versions have no function for it. Here OpenSSL is called with the pointer to its context, the first field of
+Python's object. Only the copy of OpenSSL that the interpreter uses can read that context.
 """
 
 from __future__ import annotations

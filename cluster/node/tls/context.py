@@ -1,10 +1,12 @@
 """TLS contexts from the ``tls-*`` settings, and the handshakes of the tasks that connect or accept.
 
-Role        :class:`TlsContexts` holds the certificates, keys and rules of a node. :func:`secure` performs the handshake
-            of a task's socket. The reactor performs its clients' handshakes itself.
-Invariants  Contexts are complete or do not exist: an invalid setting raises ConfigError, and the old ones stay in use.
-            A peer without a valid certificate is accepted only as a client, and only if ``tls-auth-clients`` allows it.
-Source      tls.c of Redis 7.0.15 (tlsConfigure, createSSLContext). docs/reference/tls.md lists the differences.
+:class:`TlsContexts` holds the certificates, keys and rules of a node. :func:`secure` performs the handshake of a task's
+socket. The reactor performs its clients' handshakes itself.
+
+Contexts are complete or do not exist: an invalid setting raises ConfigError, and the old ones stay in use. A peer
+without a valid certificate is accepted only as a client, and only if ``tls-auth-clients`` allows it.
+
+Source: tls.c of Redis 7.0.15 (tlsConfigure, createSSLContext). docs/reference/tls.md lists the differences.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The end of the validity of a certificate in a file."""
+"""Reads the expiry date of a certificate file."""
 
 from __future__ import annotations
 

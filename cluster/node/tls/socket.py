@@ -1,10 +1,11 @@
 """A non-blocking socket that encrypts. The replication link and the cluster bus use it like a normal one.
 
-Role        TlsSocket moves bytes between the kernel and a :class:`~cluster.node.tls.stream.TlsStream`. Its owner waits
-            for the descriptor as if there were no TLS.
-Invariants  No data stays behind in a buffer: ``recv`` returns all data that has arrived completely, and the handshake
-            takes nothing from the kernel that follows it. So while the descriptor is not readable, there is no data.
-            No method sends or returns data that is not encrypted.
+TlsSocket moves bytes between the kernel and a :class:`~cluster.node.tls.stream.TlsStream`. Its owner waits for the
+descriptor as if there were no TLS.
+
+No data stays behind in a buffer: ``recv`` returns all data that has arrived completely, and the handshake takes nothing
+from the kernel that follows it. So while the descriptor is not readable, there is no data. No method sends or returns
+data that is not encrypted.
 """
 
 from __future__ import annotations

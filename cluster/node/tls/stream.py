@@ -1,12 +1,14 @@
 """One side of a TLS connection without its socket: encrypted bytes go in and come out.
 
-Role        Wraps OpenSSL's engine and its two buffers in memory. The owner of the socket moves the bytes: the reactor
-            for its clients, TlsSocket for the other connections. This module is compiled, because every request of a
-            client that uses TLS passes through it.
-Invariants  ``decrypt`` returns all data that is complete, so that none waits in a buffer while the socket is silent.
-            OpenSSL's own answers (a change of keys) are part of what the next ``encrypt`` returns.
-Memory      OpenSSL never shrinks its buffers. So they are filled with at most one record, or one part of a long input,
-            at a time. ``used_memory`` leaves them out, as in Redis.
+It wraps OpenSSL's engine and its two buffers in memory. The owner of the socket moves the bytes: the reactor for its
+clients, TlsSocket for the other connections. This module is compiled, because every request of a client that uses TLS
+passes through it.
+
+``decrypt`` returns all data that is complete, so that none waits in a buffer while the socket is idle. OpenSSL's own
+answers (a change of keys) are part of what the next ``encrypt`` returns.
+
+OpenSSL never shrinks its buffers. So they are filled with at most one record, or one part of a long input, at a time.
+``used_memory`` leaves them out, as in Redis.
 """
 
 from __future__ import annotations
