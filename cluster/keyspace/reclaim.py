@@ -90,7 +90,10 @@ class Reclaimer:
         return self.pending_bytes() - self._written_off_bytes
 
     def write_off(self) -> None:
-        """Stop counting what waits now. Clients expect ``used_memory`` to be low at once after FLUSHALL SYNC."""
+        """Stop counting the values that currently await lazy freeing.
+
+        Clients expect ``used_memory`` to be low at once after FLUSHALL SYNC.
+        """
         self._written_off_bytes = self.pending_bytes()
 
     def keep_pace(self, data_bytes: int) -> None:

@@ -2,11 +2,13 @@
  *
  * The file that includes this has defined Item before, whose first fields are `next`, `hash` and `place`.
  *
- * Finding     Buckets of chained entries, about one per bucket. They are added and removed one at a time, with the entries
- *             (linear hashing). So no request has to wait while a table grows.
- * Listing     `entries` has all entries without gaps: a removed one is replaced by the last. Random entries come from it.
- * Scanning    A scan goes through the buckets in the order of the reversed hashes. scan_order.py describes it, and is the
- *             reference.
+ * The index has buckets of chained entries, about one per bucket. They are added and removed one at a time, with the
+ * entries (linear hashing). So no request has to wait while a table grows.
+ *
+ * `entries` has all entries without gaps: a removed one is replaced by the last. Random entries come from it.
+ *
+ * A scan goes through the buckets in the order of the reversed hashes. scan_order.py describes it, and is the
+ * reference.
  */
 
 #ifndef HASHSLOT_INDEX_H
@@ -76,7 +78,7 @@ static inline void add_bucket(Index *index)
     if (added > index->mask)
         index->mask = index->mask * 2 + 1;
     Item **to = BUCKETS(index) + added;
-    if (added > AT_ONCE) { /* Let the processor load the first two entries of buckets that are split soon. */
+    if (added > AT_ONCE) { /* Prefetch the first two entries of buckets that are split soon. */
         __builtin_prefetch(BUCKETS(index)[(added + 16) & index->mask >> 1]);
         const Item *first = BUCKETS(index)[(added + 8) & index->mask >> 1];
         __builtin_prefetch(first ? first->next : NULL);
@@ -222,7 +224,7 @@ static inline void free_index(Index *index)
     free_array(&index->entries);
 }
 
-/* Let the processor load the entries for several keys at the same time. */
+/* Prefetch the entries for several keys at the same time. */
 static inline void load(const Index *index, PyObject *const *keys, int count)
 {
     Item **buckets[AT_ONCE];

@@ -1,9 +1,10 @@
-/* The members of large collections: sets, hashes with a text for each member, sorted sets with a score. members.py describes
- * the methods and is the reference.
+/* The members of large collections: sets, hashes with a text for each member, sorted sets with a score. members.py
+ * describes the methods and is the reference.
  *
- * Layout   An entry is one block of memory with all its texts, so nothing here refers to a Python object. index.h finds entries
- *          and lists them.
- * Freeing  The entries of a large collection pass to a new table in the list `abandoned`. reclaim.py frees them in steps.
+ * An entry is one block of memory with all its texts, so nothing here refers to a Python object. index.h finds entries
+ * and lists them.
+ *
+ * The entries of a large collection pass to a new table in the list `abandoned`. reclaim.py frees them in steps.
  */
 
 #include "members.h"

@@ -1,9 +1,10 @@
 /* Small collections in the packed form in which a table has them: read and changed without unpacking them.
  *
- * Layout      See keyspace/packed.py. A listpack, an intset and a row of strings all are entries between two places here.
- *             A hash has two entries for each field, a sorted set two for each member, in ascending order.
- * Changes     `begin_change` copies the entries and leaves room before them. Each change replaces the bytes between two
- *             places. `end_change` writes what stands around the entries.
+ * keyspace/packed.py describes the layout. A listpack, an intset and a row of strings all are entries between two
+ * offsets here. A hash has two entries for each field, a sorted set two for each member, in ascending order.
+ *
+ * `begin_change` copies the entries and leaves room before them. Each change replaces the bytes between two offsets.
+ * `end_change` writes what stands around the entries.
  */
 
 #include "snapshots.h"

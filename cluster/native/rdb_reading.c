@@ -26,7 +26,7 @@ static inline uint64_t crc_step(uint64_t crc, const uint8_t *at, int zeros)
     return next;
 }
 
-/* Each lane takes every fourth word, so that the processor computes the lanes at the same time. */
+/* Each lane takes every fourth word, so that the CPU computes the lanes at the same time. */
 PyObject *crc64(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
     if (!steps[0][1])

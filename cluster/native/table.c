@@ -1,15 +1,20 @@
 /* The table of a database's keys. table.py describes its methods and is the reference.
  *
- * Layout      An entry is one block of memory: the fields below, the key, and the value if that is a short text, an integer
- *             or a packed value. Other values are Python objects. Tables never refer to one another, so that the garbage collector
- *             need not see them.
- * Finding     index.h finds, lists and scans entries.
- * Expiry      `expiries` is a heap with the key that expires first at its top. Each parent has four children, because they
- *             share a line of the processor's cache. The times of parked keys follow the heap, in no order.
- * Slots       In cluster mode, a `Link` before each entry connects the keys of a slot.
- * Memory      An entry with an object has that object's size behind it. `lent` has the keys whose objects may have changed.
- * Invariants  An entry knows its place in the index and in `expiries`. Values are released when the table is consistent
- *             again, because that can run Python code.
+ * An entry is one block of memory: the fields below, the key, and the value if that is a short text, an integer or a
+ * packed value. Other values are Python objects. Tables never refer to one another, so that the garbage collector need
+ * not see them.
+ *
+ * index.h finds, lists and scans entries.
+ *
+ * `expiries` is a heap with the key that expires first at its top. Each parent has four children, because they share a
+ * CPU cache line. The times of parked keys follow the heap, in no order.
+ *
+ * In cluster mode, a `Link` before each entry connects the keys of a slot.
+ *
+ * An entry with an object has that object's size behind it. `lent` has the keys whose objects may have changed.
+ *
+ * An entry knows its place in the index and in `expiries`. Values are released when the table is consistent again,
+ * because that can run Python code.
  */
 
 #include "snapshots.h"
@@ -1031,7 +1036,7 @@ static PyObject *victim(Table *table, PyObject *const *args, Py_ssize_t nargs)
     Item *sampled[SAMPLES_MAX];
     samples = samples < 1 ? 1 : samples > SAMPLES_MAX ? SAMPLES_MAX : samples;
     while (expiring ? table->in_heap : table->index.count) {
-        for (int number = 0; number < samples; number++) { /* The processor loads them all at the same time. */
+        for (int number = 0; number < samples; number++) { /* The CPU loads them all at the same time. */
             sampled[number] = random_entry(table, expiring);
             __builtin_prefetch(sampled[number]);
         }

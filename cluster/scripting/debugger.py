@@ -75,7 +75,7 @@ HELP: Final = (
 
 @attrs.frozen
 class _Words:
-    """The words of a compatibility mode's debugger."""
+    """The debugger texts that differ between compatibility modes."""
 
     calling_verbs: tuple[bytes, ...]
     """The debugger's commands that run a command of the server."""

@@ -363,7 +363,7 @@ class Session:
         return False
 
     def is_shown_replica(self) -> bool:
-        """Return whether a replica passes this client on, and cluster-simple-replica-role lets the client know that."""
+        """Return whether a replica proxies this client, and cluster-simple-replica-role lets the client know that."""
         return False
 
     def sees_cluster(self) -> bool:

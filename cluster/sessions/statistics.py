@@ -85,10 +85,7 @@ class Statistics:
         self.errors_by_code[code] = self.errors_by_code.get(code, 0) + 1
 
     def time_iteration(self, elapsed_ns: int, commands: int) -> None:
-        """Add the duration of an event-loop iteration of the reactor or of a run of the cron.
-
-        Both are cycles of the event loop.
-        """
+        """Record the duration of one event-loop cycle: a reactor iteration or a cron run."""
         self.iterations_ns += elapsed_ns
         self.longest_iteration_ns = max(self.longest_iteration_ns, elapsed_ns)
         self.most_commands_in_iteration = max(self.most_commands_in_iteration, commands)

@@ -439,9 +439,7 @@ def _clusterlink(client: Session, arguments: list[bytes]) -> bytes:
 
 @subcommand(b"slotmigration", 2)
 def _slotmigration(client: Session, arguments: list[bytes]) -> bytes:
-    """Keep atomic slot migrations open: at their source before the pause of writes, or at their target before the
-    claim.
-    """
+    """Stall slot migrations: on the source before it pauses writes, or on the target before it claims the slots."""
     migrations, option = client.server.migrations, arguments[0].lower()
     if option not in (b"prevent-pause", b"prevent-failover"):
         raise _UnknownSubcommand
@@ -456,7 +454,7 @@ def _slotmigration(client: Session, arguments: list[bytes]) -> bytes:
 
 @subcommand(b"fault", 1, _ANY)
 def _fault(client: Session, arguments: list[bytes]) -> bytes:
-    """Make this node fail in a chosen way, or know at once what a node timeout would tell it (not in Redis)."""
+    """Inject a fault, or report a peer's failure without waiting for the node timeout (not in Redis)."""
     if arguments[0].lower() == b"unused":
         return client.server.faults.of_commands.describe_unused()
     try:
