@@ -18,7 +18,7 @@ from cluster import clock, system
 from cluster.machine import MACHINE
 from cluster.node.clients.connection import Client
 from cluster.node.clients.poller import READ, WRITE
-from cluster.node.clients.run_queue import PUT_OFF
+from cluster.node.clients.run_queue import DEFERRED
 
 if TYPE_CHECKING:
     from cluster.node.clients.reactor import Reactor
@@ -158,7 +158,7 @@ class Output:
 
     def _lose_output(self, client: Client) -> None:
         """Disconnect a client whose connection is broken. Its deferred requests run before that."""
-        if client.blocked is not PUT_OFF or client.close_after_reply:
+        if client.blocked is not DEFERRED or client.close_after_reply:
             self._reactor.disconnect(client)
         else:
             with contextlib.suppress(OSError):

@@ -39,7 +39,7 @@ from cluster.node.clients.bus_input import BusInput
 from cluster.node.clients.connection import READ_BYTES_MIN, Client
 from cluster.node.clients.output import Output
 from cluster.node.clients.poller import LINGER_S, READ, WRITE, new_poller
-from cluster.node.clients.run_queue import PUT_OFF
+from cluster.node.clients.run_queue import DEFERRED
 from cluster.node.clients.time_slices import NEVER_NS
 from cluster.node.tls.socket import TlsSocket
 
@@ -313,10 +313,10 @@ class Reactor:
                 if (not size or size > SHORT_READ_BYTES) and clock_ns() > ends_ns:
                     break
                 continue
-            if mask != READ or client.blocked is PUT_OFF:
+            if mask != READ or client.blocked is DEFERRED:
                 if mask & WRITE:
                     self.output.send_unsent(client)
-                if client.closed or not mask & ~WRITE or client.blocked is PUT_OFF:
+                if client.closed or not mask & ~WRITE or client.blocked is DEFERRED:
                     not_read += 1
                     if mask & WRITE and self._time_slices.is_used_up():
                         break
@@ -443,7 +443,7 @@ class Reactor:
         """
         if mask & WRITE:
             self.output.send_unsent(client)
-        if client.closed or not mask & ~WRITE or client.blocked is PUT_OFF:
+        if client.closed or not mask & ~WRITE or client.blocked is DEFERRED:
             return 0
         encryption = client.encryption
         assert encryption is not None
@@ -485,7 +485,7 @@ class Reactor:
         received = 0
         client.large_value_bytes = max(client.large_value_bytes, client.parser.missing_bulk_bytes)
         while not client.closed and client.parser.missing_bulk_bytes and received < READ_BYTES_MAX:
-            if client.blocked is PUT_OFF:
+            if client.blocked is DEFERRED:
                 break
             try:
                 data = client.sock.recv(min(client.parser.missing_bulk_bytes, READ_BYTES_MAX))

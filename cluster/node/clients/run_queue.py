@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from cluster.node.clients.connection import Client
     from cluster.node.server import Server
 
-PUT_OFF: Final = BlockedState("resuming", None, lambda: None)
+DEFERRED: Final = BlockedState("resuming", None, lambda: None)
 """The state of a client in the run queue.
 
 Its next requests are in ``queued``. It does not count as a blocked client.
@@ -56,7 +56,7 @@ class RunQueue:
 
     def add(self, client: Client) -> None:
         """Defer the requests in a client's ``queued``."""
-        client.blocked = PUT_OFF
+        client.blocked = DEFERRED
         (self._urgent if _is_urgent(client) else self._others).append(client)
         self.has_clients = True
         self._server.reactor.wake()
@@ -75,7 +75,7 @@ class RunQueue:
         clients = self._urgent if are_urgent else self._others
         while clients and not server.time_slices.is_over:
             client = clients.popleft()
-            if client.blocked is PUT_OFF and not client.closed:
+            if client.blocked is DEFERRED and not client.closed:
                 client.blocked = None
                 server.dispatcher.resume(client, together=True)
         self.has_clients = bool(self._urgent or self._others)

@@ -12,7 +12,7 @@ from cluster import clock
 from cluster.node.clients.accepting import address_of
 from cluster.node.clients.client_list import describe, flags_of
 from cluster.node.clients.connection import Client
-from cluster.node.clients.run_queue import PUT_OFF
+from cluster.node.clients.run_queue import DEFERRED
 from cluster.resp.encode import error
 from cluster.resp.parser import ParserLimits
 from cluster.sessions.session import CLIENT_UNBLOCK_KINDS, BlockedState, ReplyMode, Session
@@ -122,7 +122,7 @@ class Sessions:
 
     def cancel_wait(self, session: Session) -> None:
         """End the wait of a client that leaves, without a reply. A client in the run queue keeps its place."""
-        if session.blocked is PUT_OFF:
+        if session.blocked is DEFERRED:
             return
         blocked, session.blocked = session.blocked, None
         if blocked is not None:

@@ -94,12 +94,12 @@ class Dispatcher:
             if requests:
                 taken = self.run_requests(client, requests, data if parser.is_exact else None, 0)
                 if taken >= 0:
-                    self._put_off(client, requests[taken:])
+                    self._defer(client, requests[taken:])
         else:  # The first request may log the client in, which changes the parser's limits for the next one.
             request = parser.next(data)
             while request is not None and not client.closed:
                 if self.run_requests(client, [request], None, 0) >= 0:
-                    self._put_off(client, [request])
+                    self._defer(client, [request])
                 if client.close_after_reply:
                     return
                 request = _next_unless_blocked(client)
@@ -158,7 +158,7 @@ class Dispatcher:
                 self._end_batch(encoded if len(self._batch) == count else None)
         return left
 
-    def _put_off(self, client: Client, requests: list[list[bytes]]) -> None:
+    def _defer(self, client: Client, requests: list[list[bytes]]) -> None:
         client.queued.extend(requests)
         self._server.run_queue.add(client)
 

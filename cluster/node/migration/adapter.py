@@ -65,8 +65,8 @@ class ServerData:
         position = aof.position
 
         def is_synced() -> bool:
-            is_put_off = settings.no_appendfsync_on_rewrite and self._server.saving.child_is_active()
-            if aof.state is not AofState.ON or settings.appendfsync == "no" or is_put_off or aof.has_synced(position):
+            is_deferred = settings.no_appendfsync_on_rewrite and self._server.saving.child_is_active()
+            if aof.state is not AofState.ON or settings.appendfsync == "no" or is_deferred or aof.has_synced(position):
                 return True
             aof.hurry_sync()  # The source's writers may be waiting.
             return False

@@ -264,8 +264,8 @@ class Stopping:
         If a shutdown is already requested, SIGINT (Ctrl-C) ends the process at once, even if data is lost.
         """
         server = self._server
-        is_put_off = self._signal == "SIGTERM" and self._wait is not None and bool(self._wait.reason)
-        if name == "SIGINT" and not is_put_off and (self._signal is not None or self.in_progress):
+        is_deferred = self._signal == "SIGTERM" and self._wait is not None and bool(self._wait.reason)
+        if name == "SIGINT" and not is_deferred and (self._signal is not None or self.in_progress):
             server.log.from_handler("You insist... exiting now.")
             remove_temp_file(server.settings.dir, MACHINE.process.pid())
             MACHINE.process.exit(1)

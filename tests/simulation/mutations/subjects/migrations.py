@@ -235,8 +235,8 @@ MUTATIONS = [
     Mutation(
         "move-skips-sync",
         _ADAPTER,
-        "is_put_off or aof.has_synced(position):",
-        "is_put_off or True:",
+        "is_deferred or aof.has_synced(position):",
+        "is_deferred or True:",
         "a move goes on before the append-only file is synced",
         "moves-stories",
         12,
