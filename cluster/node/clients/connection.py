@@ -35,7 +35,7 @@ class Client(Session):
         "is_unix",
         "large_value_bytes",
         "parser",
-        "passing_node_id",
+        "proxy_node_id",
         "read_bytes",
         "received_bytes",
         "sent_bytes",
@@ -68,7 +68,7 @@ class Client(Session):
         """The size of the replies that wait for a majority of a durable shard."""
         self.is_proxied = False
         """True if another node passes the connection on. The addresses are then those of that node's client."""
-        self.passing_node_id = ""
+        self.proxy_node_id = ""
         """The id of that node, if it has named itself."""
         self.is_set_aside = False
         """True while the socket is not polled, because the input has ended and replies are held, or a link waits."""

@@ -190,8 +190,8 @@ def raise_descriptor_limit(settings: Settings, log: Log) -> None:
     Raises ConfigError if the limit does not even cover the server's own files.
     """
     wanted = settings.maxclients + RESERVED_DESCRIPTORS
-    passed_on = settings.maxclients if settings.cluster_plain_port else 0  # Such a connection has two descriptors.
-    if extra := passed_on + (METRICS_CONNECTIONS_MAX if settings.metrics_port else 0):
+    proxied = settings.maxclients if settings.cluster_plain_port else 0  # Such a connection has two descriptors.
+    if extra := proxied + (METRICS_CONNECTIONS_MAX if settings.metrics_port else 0):
         _try_descriptor_limit(wanted + extra)
     try:
         soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)

@@ -100,11 +100,11 @@ class Admission:
 
     def info(self) -> list[tuple[str, int]]:
         """Return the fields for INFO clients."""
-        passed_on = sum(client.is_proxied for client in self._server.sessions.by_id.values())
+        proxied = sum(client.is_proxied for client in self._server.sessions.by_id.values())
         return [
             ("plain_waiting_clients", len(self._queue) + len(self._openings)),
             ("plain_relayed_clients", len(self._port.closing.relays)),
-            ("plain_clients_from_relays", passed_on),
+            ("plain_clients_from_relays", proxied),
         ]
 
     def has_room(self, others: int) -> bool:

@@ -70,7 +70,7 @@ class Closing:
                 if client.is_plain:
                     self._dismiss(client, may_wait=True)
 
-    def review_passing_nodes(self, now_ms: int) -> None:
+    def review_proxy_nodes(self, now_ms: int) -> None:
         """Close the sessions that a node proxies as soon as that node fails.
 
         The kernel of a hung process answers TCP's probes, so a BLPOP of such a session would go on taking elements. A
@@ -83,7 +83,7 @@ class Closing:
         self._gone_ids = {node.node_id for node in cluster.nodes.values() if self._roles.is_gone(node, now_ms)}
         if failed := self._gone_ids - earlier:
             for client in list(self._server.sessions.by_id.values()):
-                if client.passing_node_id in failed:
+                if client.proxy_node_id in failed:
                     self._dismiss(client)
 
     def _dismiss(self, client: Client, *, may_wait: bool = False) -> None:

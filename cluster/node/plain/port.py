@@ -50,7 +50,7 @@ class PlainPort:
         """Do the periodic work that needs no connection to start it."""
         now_ms = clock.monotonic_ms()
         self.closing.review_sessions()
-        self.closing.review_passing_nodes(now_ms)
+        self.closing.review_proxy_nodes(now_ms)
         self.admission.watch_outage(now_ms)
 
     def review(self) -> None:

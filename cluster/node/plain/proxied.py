@@ -53,7 +53,7 @@ def accept_proxied(plain: PlainPort, client: Client, value: bytes, argv: list[by
     _watch_machine(client)
     plain.closing.may_have_sessions = client.is_plain = client.is_proxied = True
     if argv[-2].lower() == NODE_OPTION:
-        client.passing_node_id = argv[-1].decode("latin-1")
+        client.proxy_node_id = argv[-1].decode("latin-1")
     client.address, client.local_address = address, local_address
     client.user = server.acl.default
     server.sessions.set_authenticated(client, authenticated=server.acl.default.needs_no_password)

@@ -112,7 +112,7 @@ def test_the_plain_port_is_not_the_only_port_without_tls() -> None:
         check_whole(settings, "")
 
 
-def test_the_master_probes_a_passed_on_connection_within_the_node_timeout(
+def test_the_master_probes_a_proxied_connection_within_the_node_timeout(
     stack: ExitStack, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise a BLPOP from a vanished replica would take elements until tcp-keepalive ends it, minutes later."""

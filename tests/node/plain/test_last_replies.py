@@ -13,7 +13,7 @@ from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import encode
 
 
-def passed_on(bench: ServerHarness) -> HarnessClient:
+def proxied(bench: ServerHarness) -> HarnessClient:
     client = bench.connect()
     client.session.is_proxied = True
     return client
@@ -22,7 +22,7 @@ def passed_on(bench: ServerHarness) -> HarnessClient:
 def test_replies_that_exceed_the_sockets_buffer_arrive(bench: ServerHarness, client: HarnessClient) -> None:
     value = bytes(1 << 20)
     client.ask("SET", "large", value)
-    relay = passed_on(bench)
+    relay = proxied(bench)
     relay.say(encode("GET", "large") + encode("INCR", "count"))
     relay._socket.shutdown(socket.SHUT_WR)
     received = b""
@@ -33,7 +33,7 @@ def test_replies_that_exceed_the_sockets_buffer_arrive(bench: ServerHarness, cli
 
 
 def test_an_element_that_was_popped_in_the_same_pass_arrives(bench: ServerHarness, client: HarnessClient) -> None:
-    served, waiting = passed_on(bench), passed_on(bench)
+    served, waiting = proxied(bench), proxied(bench)
     for relay in (served, waiting):
         relay.ask("BLPOP", "jobs", 0)
     client.say(encode("RPUSH", "jobs", "a"))

@@ -192,12 +192,12 @@ def test_a_cancelled_shutdown_opens_the_port_again(pair: Pair) -> None:
 
 
 def test_connections_close_in_a_partition_and_new_ones_wait_for_its_end(pair: Pair) -> None:
-    passed_on, direct = pair.connect(), pair.connect(0)
-    for client in (passed_on, direct):
+    proxied, direct = pair.connect(), pair.connect(0)
+    for client in (proxied, direct):
         client.call("SUBSCRIBE", "news")
     master = pair.shard.nodes[0]
     pair.replica.call("DEBUG", "FAULT", "REFUSE-PEERS", master.port, master.bus_port)
-    assert passed_on.recv_until_closed() == direct.recv_until_closed() == b""
+    assert proxied.recv_until_closed() == direct.recv_until_closed() == b""
 
     patient = pair.connect()
     patient.send("INCR", "count")
