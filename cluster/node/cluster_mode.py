@@ -35,7 +35,7 @@ from cluster.node.migration.adapter import MigrationAdapter
 from cluster.node.monitoring.event_log import EventLog
 from cluster.node.persistence.file_digests import left_files, loaded_files
 from cluster.node.process.system_checks import warn_of_open_bus
-from cluster.node.replication.failover_requests import order_if_it_has_keys
+from cluster.node.replication.failover_requests import request_failover_if_it_has_keys
 from cluster.node.replication.replaced_data import save_replaced_data
 from cluster.node.sharing.start import prepare_sharing
 from cluster.node.tls.context import encrypt_link
@@ -129,7 +129,7 @@ class ClusterAdapter(ReplicationStatus):
                     self.refuse_replicas(everyone, addresses)
                 case local.SendFailoverCommand(node_id):
                     assert server.cluster is not None
-                    server.nursery.start_soon(order_if_it_has_keys, server, server.cluster.nodes[node_id])
+                    server.nursery.start_soon(request_failover_if_it_has_keys, server, server.cluster.nodes[node_id])
                 case local.SaveDroppedBackup():
                     save_replaced_data(server)
                 case _:

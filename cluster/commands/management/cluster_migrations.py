@@ -41,17 +41,17 @@ def cluster_migrateslots(client: Session, argv: list[bytes]) -> bytes | None:
     migrations, now_ms = _migrations(client), clock.monotonic_ms()
     migrations.engine.require_master(1, now_ms)
     migrations.engine.start(parse_migrate_slots(argv[2:], migrations.engine.refusal_of_slots), now_ms)
-    return _ordered(client, migrations)
+    return _reply_when_replicated(client, migrations)
 
 
 @command("cluster|cancelslotmigrations", Flag.MAY_REPLICATE, Flag.NOSCRIPT)
 def cluster_cancelslotmigrations(client: Session, argv: list[bytes]) -> bytes | None:
     migrations = _migrations(client)
     migrations.engine.cancel()
-    return _ordered(client, migrations)
+    return _reply_when_replicated(client, migrations)
 
 
-def _ordered(client: Session, migrations: MigrationAdapter) -> bytes | None:
+def _reply_when_replicated(client: Session, migrations: MigrationAdapter) -> bytes | None:
     """Reply once the healthy replicas, or a durable shard's majority, have the command's ledger entries."""
     migrations.wake()
     if client.server.shard.holds_reply(client) or client.in_exec:

@@ -9,7 +9,7 @@ from cluster.failover.disk_failover import DiskFailover
 from cluster.gossip import persistence_levels
 from cluster.node.durable.disk_monitor import UNWRITTEN_BYTES_MAX
 from cluster.node.durable.hooks import ShardHooks
-from cluster.node.replication.failover_requests import order_at_stop
+from cluster.node.replication.failover_requests import request_handover
 from cluster.persistence.aof_adapter import AofState
 
 if TYPE_CHECKING:
@@ -75,7 +75,7 @@ class FailingDisk:
         if not isinstance(server.shard, FormerMaster):
             server.shard = FormerMaster(server)
         if replica.persistence_level == persistence_levels.UNKNOWN:  # Redis and Valkey take no such request on the bus.
-            server.nursery.start_soon(order_at_stop, server, replica, server.engine.state.myself.persistence_level)
+            server.nursery.start_soon(request_handover, server, replica, server.engine.state.myself.persistence_level)
         else:
             server.engine.graceful_shutdown.order(replica, clock.monotonic_ms())
             server.bus.before_sleep()

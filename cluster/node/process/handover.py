@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from cluster import clock
 from cluster.failover.successor_search import SuccessorSearch
 from cluster.gossip import persistence_levels
-from cluster.node.replication.failover_requests import order_at_stop
+from cluster.node.replication.failover_requests import request_handover
 
 if TYPE_CHECKING:
     from cluster.gossip.nodes import Node
@@ -97,5 +97,5 @@ class Handover:
 
     async def _send_failover_command(self, replica: Node) -> None:
         assert self._server.cluster is not None
-        if not await order_at_stop(self._server, replica, self._server.cluster.myself.persistence_level):
+        if not await request_handover(self._server, replica, self._server.cluster.myself.persistence_level):
             self._search.rule_out(replica)

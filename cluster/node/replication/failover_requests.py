@@ -19,7 +19,7 @@ ANSWER_S: Final = 2.0
 _DIRECTIVES: Final = (b"appendonly", b"appendfsync", b"save")
 
 
-async def order_at_stop(server: Server, replica: Node, my_persistence_level: int) -> bool:
+async def request_handover(server: Server, replica: Node, my_persistence_level: int) -> bool:
     """Send CLUSTER FAILOVER, or return False if the replica's persistence may be weaker than this master's."""
     if my_persistence_level != persistence_levels.SAVES_NOTHING:
         replies = [await _ask(server, replica, b"CONFIG", b"GET", name) for name in _DIRECTIVES]
@@ -30,7 +30,7 @@ async def order_at_stop(server: Server, replica: Node, my_persistence_level: int
     return True
 
 
-async def order_if_it_has_keys(server: Server, replica: Node) -> None:
+async def request_failover_if_it_has_keys(server: Server, replica: Node) -> None:
     """Perform SendFailoverCommand. A replica sends this request too, with its master in the place of ``replica``."""
     assert server.engine is not None and server.bus is not None
     reply = await _ask(server, replica, b"DBSIZE")
