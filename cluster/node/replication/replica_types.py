@@ -108,7 +108,7 @@ class ReplicaTypes:
         """Ask a replica of Redis or Valkey if that is due. Return True if a request should wait for the answer."""
         if announced.module_query is ModuleQuery.NONE and _is_foreign(announced):
             announced.module_query = ModuleQuery.RUNNING
-            self.start_enquiry(self._server.sessions.by_id[session_id], announced)
+            self.start_module_query(self._server.sessions.by_id[session_id], announced)
         return announced.module_query is ModuleQuery.RUNNING
 
     def _postpone(self, client: Session) -> bool:
@@ -119,12 +119,12 @@ class ReplicaTypes:
         self._server.sessions.block(client, blocked)
         return True
 
-    def start_enquiry(self, replica: Session, announced: Announcement) -> None:
-        """Begin to ask a replica. That ends with ``end_enquiry``."""
+    def start_module_query(self, replica: Session, announced: Announcement) -> None:
+        """Begin to ask a replica. That ends with ``end_module_query``."""
         self._server.nursery.start_soon(self._enquire, replica, announced)
         self._server.reactor.let_tasks_run()
 
-    def end_enquiry(self, announced: Announcement, info: object) -> None:
+    def end_module_query(self, announced: Announcement, info: object) -> None:
         """Take a replica's reply to INFO modules, or its failure, and let the waiting requests run."""
         announced.module_query = ModuleQuery.ANSWERED if isinstance(info, bytes) else ModuleQuery.FAILED
         if isinstance(info, bytes):
@@ -149,7 +149,7 @@ class ReplicaTypes:
             pass  # The refusals name the remedy.
         except Exception:
             server.report_exception()
-        self.end_enquiry(announced, info)
+        self.end_module_query(announced, info)
 
     def _logins(self, replica: Session) -> list[tuple[bytes, ...]]:
         """Return the credentials to try. They reveal only passwords of the user as which the replica is connected."""

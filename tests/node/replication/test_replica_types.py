@@ -31,7 +31,9 @@ def answer(bench: ServerHarness, monkeypatch: pytest.MonkeyPatch) -> list[bytes 
     """The reply of all replicas to INFO modules, which arrives at once. None: they cannot be reached."""
     types = bench.server.replication.types
     reply: list[bytes | None] = [None]
-    monkeypatch.setattr(types, "start_enquiry", lambda _replica, announced: types.end_enquiry(announced, reply[0]))
+    monkeypatch.setattr(
+        types, "start_module_query", lambda _replica, announced: types.end_module_query(announced, reply[0])
+    )
     return reply
 
 
