@@ -30,7 +30,7 @@ _PAUSE_S: Final = 0.001
 """The pause after each portion of keys, in which the node serves its clients."""
 
 
-class NotNow(Exception):
+class DataUnavailable(Exception):
     """Raised when this node has no up-to-date copy of its shard's data."""
 
 
@@ -53,7 +53,7 @@ class Finding:
 class Comparison:
     """One comparison, with its connections. Leaving the block closes them.
 
-    The methods raise NotNow, and OSError if a master does not answer.
+    The methods raise DataUnavailable, and OSError if a master does not answer.
     """
 
     def __init__(self, server: Server) -> None:
@@ -82,7 +82,7 @@ class Comparison:
         """Return the keys that the cluster lacks."""
         server, now_ms = self._server, clock.unix_ms()
         if not has_present_data(server):
-            raise NotNow
+            raise DataUnavailable
         missing: list[Key] = []
         foreign: dict[str, tuple[Node, list[Key]]] = {}
         databases = server.keyspace.databases

@@ -52,7 +52,7 @@ def _age_s(file: SafetySnapshot, unix_s: int) -> int:
         return 0  # The name has no date.
 
 
-def by_worth(files: Iterable[SafetySnapshot]) -> list[SafetySnapshot]:
+def in_deletion_order(files: Iterable[SafetySnapshot]) -> list[SafetySnapshot]:
     """Return the files in deletion order: quiet ones by age, then the others by size.
 
     So the small files of a master that restarts empty again and again never displace the first, full one.
@@ -71,7 +71,7 @@ def surplus(
 
     ``next_bytes``: see disk_reserve.py.
     """
-    files = by_worth(files)
+    files = in_deletion_order(files)
     if not files:
         return None
     for file in files:

@@ -18,7 +18,7 @@ from cluster import clock
 from cluster.errors import RdbError, reason_of
 from cluster.machine import MACHINE
 from cluster.node.erase_guard import directory
-from cluster.node.erase_guard.comparison import Comparison, Finding, Key, NotNow, has_present_data
+from cluster.node.erase_guard.comparison import Comparison, DataUnavailable, Finding, Key, has_present_data
 from cluster.recovery.safety_snapshots import INFO_FIELD, SNAPSHOT_SUFFIX, SafetySnapshot, State
 
 if TYPE_CHECKING:
@@ -103,11 +103,11 @@ class SafetySnapshots:
                 return
             self._give_up(*found)
 
-    def give_way(self) -> bool:
+    def delete_one(self) -> bool:
         """Remove the least valuable file, because the disk is full. Return False if there is none."""
         if not self._watches:
             return False
-        self._give_up(directory.by_worth(self.all())[0], "the disk is full")
+        self._give_up(directory.in_deletion_order(self.all())[0], "the disk is full")
         return True
 
     def _give_up(self, file: SafetySnapshot, cause: str) -> None:
@@ -144,7 +144,7 @@ class SafetySnapshots:
                     sample = finding.sample
                     self._note_finding(watch, finding)
                 failing_since_ms = None
-            except NotNow:
+            except DataUnavailable:
                 continue
             except RdbError as failure:
                 self._note_failure(watch, ascii(str(failure)))

@@ -219,7 +219,7 @@ class EraseGuard:
         """Delete a safety snapshot if another write has failed on a full disk. Return whether to repeat that write."""
         if error_number not in _FULL:
             return False
-        if self.files.give_way():
+        if self.files.delete_one():
             return True
         if (writing := next(iter(self._writings), None)) is None:
             return False

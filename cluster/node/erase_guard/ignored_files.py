@@ -315,9 +315,9 @@ class IgnoredFiles:
         head, snapshot = SnapshotHead(), FileInfo(content_digest([]))
         if MACHINE.files.exists(path):
             head = read_head(path)
-            snapshot = _facts_of([path], head, is_empty=head.is_empty)
+            snapshot = _file_info([path], head, is_empty=head.is_empty)
         aof_heads = [read_head(each) for each in aof_paths]
-        aof = _facts_of(aof_paths, aof_heads[0], is_empty=all(each.is_empty for each in aof_heads))
+        aof = _file_info(aof_paths, aof_heads[0], is_empty=all(each.is_empty for each in aof_heads))
         return Directory(snapshot, aof, self._aof_end(), _stamp_of(head), self._read_note())
 
     def _compare(self) -> Match:
@@ -329,7 +329,7 @@ def _stamp_of(head: SnapshotHead) -> Stamp:
     return Stamp(*words) if len(words) == len(Stamp._fields) else Stamp()
 
 
-def _facts_of(paths: list[str], first: SnapshotHead, *, is_empty: bool) -> FileInfo:
+def _file_info(paths: list[str], first: SnapshotHead, *, is_empty: bool) -> FileInfo:
     states = [MACHINE.files.stat(path) for path in paths]
     begun_s, save_s = first.begun_unix_s, SAVE_S + states[0].st_size / SAVE_BYTES_PER_S
     return FileInfo(
