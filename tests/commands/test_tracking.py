@@ -187,7 +187,7 @@ def test_broken_redirection(bench: ServerHarness) -> None:
 # Broadcasting -----------------------------------------------------------------------------------------------------
 
 
-def test_broadcast_tells_once_per_turn_of_changes_below_the_prefixes(bench: ServerHarness) -> None:
+def test_broadcast_tells_once_per_iteration_of_changes_below_the_prefixes(bench: ServerHarness) -> None:
     client, other = tracking_client(bench, "BCAST", "PREFIX", "a:", "PREFIX", "b"), bench.connect()
 
     other.pipeline(*(("SET", key, "1") for key in ("a:2", "c", "b", "a:1", "a:2", "a")))

@@ -89,7 +89,7 @@ def test_a_replica_that_is_behind_reads_more_the_busier_its_clients_are(
     assert link._needs_task.is_set()
     before = len(link._socket.unread)
     serve_clients(bench, client_ms)
-    assert trio.run(link._apply_in_turn)
+    assert trio.run(link._apply_in_time_slice)
     assert before - len(link._socket.unread) == reads * STREAM_BYTES
 
 

@@ -510,12 +510,12 @@ class ReplicaLink:
         self._is_applying = True
         self._share.reset()
         try:
-            while await self._apply_in_turn():
+            while await self._apply_in_time_slice():
                 await trio.lowlevel.checkpoint()
         finally:
             self._is_applying = False
 
-    async def _apply_in_turn(self) -> bool:
+    async def _apply_in_time_slice(self) -> bool:
         time_slices = self._server.time_slices
         if time_slices.owes_break:
             await time_slices.wait()

@@ -472,7 +472,7 @@ def test_reads_grow_for_the_inside_of_a_big_value_only(bench: ServerHarness, cli
     assert client.ask("STRLEN", "big") == b":5000000\r\n"
 
 
-def test_who_is_left_when_the_time_is_up_comes_first_in_the_next_pass(
+def test_who_is_left_when_the_time_is_up_comes_first_in_the_next_iteration(
     bench: ServerHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     clients = [bench.connect() for _ in range(3)]

@@ -248,7 +248,7 @@ def test_piled_up_requests_that_are_refused_use_up_a_time_slice_too(
     assert client.read() == b"+refused\r\n" * 12
 
 
-def test_piled_up_publications_do_not_go_ahead_of_the_line(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_piled_up_publications_do_not_go_ahead_of_the_run_queue(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
     """A piece has as few of them as a Sentinel sends."""
     monkeypatch.setattr(scene.server.commands.find(b"publish"), "handler", lambda _client, argv: scene.work(argv[1]))
     scene.unblock(scene.blocked_client(*[("PUBLISH", "a", HALF_A_PIECE)] * 12))
@@ -270,7 +270,7 @@ def test_a_delay_does_not_repeat_for_each_piece_of_a_long_pipeline(scene: Scene,
 
 
 @pytest.mark.parametrize(("requests", "pieces_ahead"), [(["PING"], 0), (["DBSIZE"], 7), (["PING"] * 17, 7)])
-def test_a_sentinel_goes_ahead_of_the_line(scene: Scene, requests: list[str], pieces_ahead: int) -> None:
+def test_a_sentinel_goes_ahead_of_the_run_queue(scene: Scene, requests: list[str], pieces_ahead: int) -> None:
     for request in slow("a", 10):
         scene.client(request)
     sentinel = scene.bench.connect()
@@ -304,7 +304,7 @@ def test_a_sentinel_that_was_read_waits_for_no_further_slow_piece(scene: Scene) 
     assert heard == [b"", b"+PONG\r\n"]
 
 
-def test_the_acknowledgements_of_a_replica_go_ahead_of_the_line(scene: Scene) -> None:
+def test_the_acknowledgements_of_a_replica_go_ahead_of_the_run_queue(scene: Scene) -> None:
     for request in slow("a", 6):
         scene.client(request)
     link = scene.bench.connect()
@@ -342,7 +342,7 @@ def test_no_later_reply_takes_the_place_of_one_that_could_not_be_sent(scene: Sce
     assert client.read() == b"" and not scene.server.sessions.by_id
 
 
-def test_a_client_in_the_line_is_not_read_and_does_not_count_as_blocked(scene: Scene) -> None:
+def test_a_client_in_the_run_queue_is_not_read_and_does_not_count_as_blocked(scene: Scene) -> None:
     scene.client(*slow("a", 1))
     scene.client(*slow("b", 1))
     waiting = scene.client(("ECHO", "1"))
@@ -359,7 +359,7 @@ def test_a_client_in_the_line_is_not_read_and_does_not_count_as_blocked(scene: S
     assert waiting.read() == b"$1\r\n1\r\n$1\r\n2\r\n"
 
 
-def test_a_command_that_serves_other_clients_serves_the_line(scene: Scene) -> None:
+def test_a_command_that_serves_other_clients_serves_the_run_queue(scene: Scene) -> None:
     """A busy script does that. The line may hold the request that ends it."""
     scene.client(*slow("a", 1))
     busy, waiting = scene.client(*slow("b", 1)), scene.client(("DBSIZE",))
@@ -375,7 +375,7 @@ def test_a_command_that_serves_other_clients_serves_the_line(scene: Scene) -> No
     assert heard == [b":0\r\n"]
 
 
-def test_every_turn_lets_the_node_notice_a_stall(scene: Scene) -> None:
+def test_every_time_slice_lets_the_node_notice_a_stall(scene: Scene) -> None:
     """The beginning of an event-loop iteration calls ``keep_alive``, so no request of a pipeline runs on the knowledge
     of the first.
     """

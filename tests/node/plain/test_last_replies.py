@@ -32,7 +32,7 @@ def test_replies_that_exceed_the_sockets_buffer_arrive(bench: ServerHarness, cli
     assert received.endswith(b"\r\n:1\r\n")
 
 
-def test_an_element_that_was_popped_in_the_same_pass_arrives(bench: ServerHarness, client: HarnessClient) -> None:
+def test_an_element_that_was_popped_in_the_same_iteration_arrives(bench: ServerHarness, client: HarnessClient) -> None:
     served, waiting = proxied(bench), proxied(bench)
     for relay in (served, waiting):
         relay.ask("BLPOP", "jobs", 0)
