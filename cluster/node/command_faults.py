@@ -30,7 +30,7 @@ _UPKEEP: Final = frozenset(
 _AROUND_TRANSACTIONS: Final = (b"multi", b"discard", b"watch", b"unwatch")
 
 
-def is_upkeep(argv: list[bytes]) -> bool:
+def is_automatic_request(argv: list[bytes]) -> bool:
     """Return whether client libraries or other servers send such a request by themselves."""
     return argv[0].lower() in _UPKEEP
 
@@ -67,7 +67,7 @@ class CommandFault:
             return False
         if self.name:
             return self.name in (row.name, argv[0].lower())
-        return not is_upkeep(argv) and row.name not in _AROUND_TRANSACTIONS
+        return not is_automatic_request(argv) and row.name not in _AROUND_TRANSACTIONS
 
 
 class CommandFaults:

@@ -19,7 +19,14 @@ from cluster import clock, errors
 from cluster.errors import CommandError
 from cluster.node import set_time
 from cluster.node.clients.listening import PausedListener
-from cluster.node.command_faults import LATE_REPLY, CommandFault, CommandFaults, Effect, commands_of, is_upkeep
+from cluster.node.command_faults import (
+    LATE_REPLY,
+    CommandFault,
+    CommandFaults,
+    Effect,
+    commands_of,
+    is_automatic_request,
+)
 from cluster.node.command_record import CommandRecord
 from cluster.replication.state import LinkState
 from cluster.sessions.key_positions import keys_of
@@ -168,7 +175,7 @@ class Faults:
 
         A delayed request goes through the checks again later.
         """
-        if _is_control(client) or (_is_local(client) and is_upkeep(argv) and row.name != b"ping"):
+        if _is_control(client) or (_is_local(client) and is_automatic_request(argv) and row.name != b"ping"):
             return False  # The control connection must be able to log in and to give its name.
         if self._listeners:
             self._server.sessions.close(client, after_reply=True)  # The Unix socket still accepts clients.
@@ -221,7 +228,11 @@ class Faults:
         row = self._server.commands.resolve(argv)
         commands = commands_of(client, row, argv) if row is not None and row.accepts(len(argv)) else []
         has_token = argv[0].lower() == b"config" and any(word.lower().endswith(b"token") for word in argv[:-1])
-        keys = None if has_token or is_upkeep(argv) else [key for command in commands for key in keys_of(*command)]
+        keys = (
+            None
+            if has_token or is_automatic_request(argv)
+            else [key for command in commands for key in keys_of(*command)]
+        )
         try:
             self._record.add(client, argv, keys)
         except OSError as failure:

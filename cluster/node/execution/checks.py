@@ -143,7 +143,7 @@ class CommandChecks:
         # 3. Routing. A request for another node is redirected whatever the state of this one: a replica answers MOVED,
         # not READONLY. The wait for an atomic slot migration comes first, because its ownership transfer decides which
         # node serves the slot.
-        if not conditions.is_ordinary and self._waits_for_move(client, row, argv):
+        if not conditions.is_ordinary and self._waits_for_atomic_migration(client, row, argv):
             return self._postpone(client, argv)
         # A replica runs all that its master sends, for any slot.
         if (row.has_keys or row.is_exec) and server.cluster is not None and not client.is_master_link:
@@ -260,7 +260,7 @@ class CommandChecks:
             or (row.name == b"cluster|setslot" and pauses.holds_stream())  # It would lengthen the stream.
         )
 
-    def _waits_for_move(self, client: Client, row: Command, argv: list[bytes]) -> bool:
+    def _waits_for_atomic_migration(self, client: Client, row: Command, argv: list[bytes]) -> bool:
         """Return whether a request must wait for a slot migration's ownership transfer.
 
         Raises CommandError after too long a wait.

@@ -126,7 +126,7 @@ class _Connection:
         if self._has_ended():
             return
         if client.queued or client.parser.pending:
-            data = self._behind_greeting(data)
+            data = self._after_handshake(data)
         self._take(data)
         self._share.reset()
         self._work()
@@ -151,7 +151,7 @@ class _Connection:
         self._take(data)
         return bool(data)
 
-    def _behind_greeting(self, data: bytes) -> bytes:
+    def _after_handshake(self, data: bytes) -> bytes:
         """Return the commands that began in the same read as the handshake. The client's own parser has them."""
         client = self._client
         requests = [*client.queued, *client.parser.feed(data)]

@@ -15,7 +15,7 @@ from cluster.node.plain.link_ports import LinkPorts
 from cluster.node.plain.proxied import accept_proxied
 from cluster.node.plain.replies import plain_directives, plain_field, port_of_replica
 from cluster.node.plain.roles import Roles
-from cluster.node.plain.sentinel import SentinelFace
+from cluster.node.plain.sentinel import SentinelEmulation
 from cluster.resp.encode import error
 from cluster.settings import encode_text
 from cluster.slots.hashing import SLOT_COUNT
@@ -43,7 +43,7 @@ class PlainPort:
         self.link_ports = LinkPorts()
         self.closing = Closing(server, self)
         self.admission = Admission(server, self)
-        self.sentinel = SentinelFace(server)
+        self.sentinel = SentinelEmulation(server)
         self._busy_review_ms = 0
 
     def tick(self) -> None:

@@ -35,7 +35,7 @@ _OF_GUESTS: Final = frozenset(
 """Libraries send these commands on their connections to a Sentinel. HELLO has its own check."""
 
 
-class SentinelFace:
+class SentinelEmulation:
     """The Sentinel that clients see on the plain port of one server. A guest is a plain client without a login."""
 
     def __init__(self, server: Server) -> None:

@@ -168,12 +168,12 @@ class Stopping:
         if self._server.exit_requested.is_set() or self._server.scripting.is_busy:
             return
         if self._signal is not None and not self.in_progress:
-            if not self._serves_on():
+            if not self._delays_shutdown():
                 self._obey_signal(self._signal)
         elif self.in_progress and (clock.monotonic_ms() >= self._deadline_ms or not self._must_wait()):
             self._finish()
 
-    def _serves_on(self) -> bool:
+    def _delays_shutdown(self) -> bool:
         """Return whether the node delays its shutdown after SIGTERM, because its shard cannot do without it."""
         server, now_ms = self._server, clock.monotonic_ms()
         engine, bus = server.engine, server.bus

@@ -23,7 +23,7 @@ _MARK: Final = re.compile(r"=(\d{9}):(\w+)")
 """The part of a version's origin that names the witness. Its number makes a later mark the greater version."""
 
 
-class Survey(NamedTuple):
+class ConfiguredLines(NamedTuple):
     """The ``user`` lines of all nodes, as far as this node knows them."""
 
     my_id: str
@@ -38,7 +38,7 @@ class Survey(NamedTuple):
         return [report[name] for report in known if name in report] if len(known) == len(self.reports) else None
 
 
-def followed(name: bytes, record: Record, survey: Survey) -> Record | None:
+def followed(name: bytes, record: Record, survey: ConfiguredLines) -> Record | None:
     """Return the record with which this node replaces ``record``, if any."""
     generation, counter, origin, _ = record.version
     line, witness = survey.own.get(name), _witness(record)
@@ -59,7 +59,7 @@ def followed(name: bytes, record: Record, survey: Survey) -> Record | None:
     return None if line is None else new_record(generation, ADOPTED, _marked(origin, survey.my_id), line)
 
 
-def is_unconfigured(name: bytes, record: Record, survey: Survey) -> bool:
+def is_unconfigured(name: bytes, record: Record, survey: ConfiguredLines) -> bool:
     """Return whether a user has come from a line, and stays although no node has that line."""
     verdicts = survey.verdicts(name)
     if record.value is None or verdicts is None or record.version.counter == PROPOSED:

@@ -165,7 +165,7 @@ class SharedUsers(SharedKind):
         engine, records, state, log = self.engine, self.engine.records, self._server.cluster, self._server.log
         assert state is not None
         self._compare_lines()
-        survey = user_lines.Survey(state.myself.node_id, self._lines, engine.reports())
+        survey = user_lines.ConfiguredLines(state.myself.node_id, self._lines, engine.reports())
         is_behind = engine.away_ms or (len(survey.reports) > 1 and not engine.has_caught_up)
         if is_behind or self._surveyed == (records.revision, survey.reports):
             return

@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from cluster.node.sharing.user_lines import Survey, followed, is_unconfigured
+from cluster.node.sharing.user_lines import ConfiguredLines, followed, is_unconfigured
 from cluster.sharing.records import ADOPTED, PROPOSED, new_record
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import CONFIG_PATH, Node
@@ -18,8 +18,8 @@ SAME, EDITED, REMOVED, SILENT = {b"u": True}, {b"u": False}, {}, None
 Report = dict[bytes, bool] | None
 
 
-def survey(mine: Report, peer: Report) -> Survey:
-    return Survey("me", {b"u": b"old" if mine == SAME else b"new"} if mine else {}, {"me": mine, "peer": peer})
+def survey(mine: Report, peer: Report) -> ConfiguredLines:
+    return ConfiguredLines("me", {b"u": b"old" if mine == SAME else b"new"} if mine else {}, {"me": mine, "peer": peer})
 
 
 @pytest.mark.parametrize(
