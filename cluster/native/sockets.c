@@ -1,8 +1,8 @@
 /* Reads and writes client sockets for the reactor.
  *
  * Python's functions let other threads run during each call, which costs more than a small read or write itself. These
- * calls never wait, so receive() and send_reply() let no other thread run. ready_sockets() does, once in each event-
- * loop iteration.
+ * calls never wait, so receive() and send_reply() let no other thread run. ready_sockets() does, once in each
+ * event-loop iteration.
  *
  * The caller holds the GIL, which also protects the buffer of receive().
  */
