@@ -51,7 +51,7 @@ class Loss(enum.Enum):
 
 
 class Promotion(NamedTuple):
-    """The facts of one failover, as the new master had them when it won."""
+    """The details of one failover, as the new master had them when it won."""
 
     at_ms: int
     """Monotonic."""

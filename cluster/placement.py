@@ -1,13 +1,16 @@
 """The plan of a new cluster: the slots of each master and the master of each replica.
 
-Role        Turns the list of nodes into a ``CreationPlan``. Replicas are spread over zones and hosts, so that the
-            failure of one does not stop a master and all its replicas.
-Invariants  The slot ranges of the masters are disjoint and cover all slots; every other node replicates a master.
-            The same input and random source give the same plan.
-Zones       With several zones, no other plan spreads a zone or a host more evenly over the shards, or the masters more
-            evenly over the zones. Nodes without a zone count as one zone.
-Source      clusterManagerCommandCreate, clusterManagerGetAntiAffinityScore and clusterManagerOptimizeAntiAffinity in
-            redis-cli.c. The ranges, and without zones the first assignment, are the same as there.
+This module turns the list of nodes into a ``CreationPlan``. Replicas are spread over zones and hosts, so that the
+failure of one does not stop a master and all its replicas.
+
+The slot ranges of the masters are disjoint and cover all slots; every other node replicates a master. The same input
+and random source give the same plan.
+
+With several zones, no other plan spreads a zone or a host more evenly over the shards, or the masters more evenly over
+the zones. Nodes without a zone count as one zone.
+
+See clusterManagerCommandCreate, clusterManagerGetAntiAffinityScore and clusterManagerOptimizeAntiAffinity in
+redis-cli.c. The ranges, and without zones the first assignment, are the same as there.
 """
 
 from __future__ import annotations

@@ -1,9 +1,11 @@
 """The calls and files that only Linux has, each with a simple fallback for other systems, such as macOS.
 
-Invariants  No other module of the server names them; tests/test_architecture.py checks that. A function that only
-            measures or tunes does nothing where the system lacks the means, or refuses them.
-Limits      tests/laptop runs the fallbacks on Linux. They were not tried on macOS itself.
-Source      Redis 7.0.15: config.h (redis_fsync), anet.c (anetKeepAlive), setproctitle.c.
+No other module of the server names them; tests/test_architecture.py checks that. A function that only measures or tunes
+does nothing where the system lacks the means, or refuses them.
+
+tests/laptop runs the fallbacks on Linux. They were not tried on macOS itself.
+
+See Redis 7.0.15: config.h (redis_fsync), anet.c (anetKeepAlive), setproctitle.c.
 """
 
 from __future__ import annotations

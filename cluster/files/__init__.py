@@ -1,1 +1,1 @@
-"""File helpers: atomic replacement, and decoding of text files that users edit."""
+"""File helpers: atomic replacement (atomic_files.py), and decoding of text files that users edit (text_files.py)."""

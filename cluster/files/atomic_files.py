@@ -1,15 +1,17 @@
 """Durable replacement of files: after a crash, there is the complete old version or the complete new one.
 
-Role        :class:`Replacement` writes the new version to a temporary file, and renames that to the final name.
-            :func:`sync_directory` makes the names in a directory durable. All code of the server that replaces an
-            important file uses this module.
-In place    Some files can be written, but not replaced: the file is a mount of its own, the directory belongs to
-            another user, or the disk has no room for a second file. :func:`write_in_place` overwrites them. A power cut
-            at that moment can damage a file of more than one block.
-Invariants  A file is on disk before it gets its final name. A disk error is raised. It is no error if a directory does
-            not support fsync (SMB, shared directories of virtual machines): names there are as durable as the system
-            makes them.
-Source      Redis 7.0.15, util.c: fsyncFileDir.
+:class:`Replacement` writes the new version to a temporary file, and renames that to the final name.
+:func:`sync_directory` makes the names in a directory durable. All code of the server that replaces an important file
+uses this module.
+
+Some files can be written, but not replaced: the file is a mount of its own, the directory belongs to another user, or
+the disk has no space for a second file. :func:`write_in_place` overwrites them. A power cut at that moment can damage a
+file of more than one block.
+
+A file is on disk before it gets its final name. A disk error is raised. It is no error if a directory does not support
+fsync (SMB, shared directories of virtual machines): names there are as durable as the system makes them.
+
+See Redis 7.0.15, util.c: fsyncFileDir.
 """
 
 from __future__ import annotations
@@ -62,7 +64,7 @@ def write_all(descriptor: int, data: bytes) -> None:
 
 
 def write_in_place(descriptor: int, content: bytes, *, fsync: bool) -> None:
-    """Overwrite a text file. Raises OSError; if the disk has no room for the content, the old one stays.
+    """Overwrite a text file. Raises OSError; if the disk has no space for the content, the old one stays.
 
     A power cut can keep the content without its length, or the reverse. So a file grows by blank lines, which are on
     disk before longer content is written. Blank lines also fill the place of old content that was longer, until the new

@@ -1,1 +1,14 @@
+"""The cluster bus and its gossip protocol: membership, failure detection and the propagation of slot ownership.
 
+The protocol logic does no I/O. transport/bus.py reads all ready links as one batch, wire/codec.py decodes the bytes,
+and the engine gets each message with the current time. Its handlers update ``ClusterState`` and collect effects, which
+the bus performs in a fixed order: local effects, then the save of nodes.conf, then outgoing messages. A vote or a new
+epoch is therefore on disk before it is sent. The periodic tick takes the same path, every 100 ms, or once a second
+while all nodes answer and nothing changes. cluster/failover/ adds elections to this engine.
+
+* Engine: engine.py (start here), engine_context.py, effects.py, local_node.py.
+* Cluster state: state.py, nodes.py, persistence_levels.py, promotions.py.
+* Membership: membership.py, invitations.py, address_verification.py.
+* Links and message contents: links.py, outgoing.py, extensions.py.
+* Subpackages: wire/, transport/, failure_detection/, ownership/, nodes_conf/.
+"""

@@ -1,9 +1,9 @@
-"""Address verifications: with ``cluster-members``, a node asks who answers at an address before it gives that address
-to a peer.
+"""Verifies that a peer really answers at a new address before that address is stored (``cluster-members`` only).
 
-Reason      A proxy or NAT hides the caller. The source of a call can then lead to no node, to another, or to this one.
-Invariants  An address verification is one PING on a link of its own. Its header names no sender, so the other links
-            stay as they are. Redis and Valkey answer it too. A peer has one address verification at a time.
+Redis takes a peer's address from the source of its connection. But if B connects to A through a proxy or NAT, that
+address may lead to no node, to another node, or to A itself. So A sends one PING there on a separate link, and checks
+which node answers (membership.end_verification). The PING names no sender, so that the receiver does not replace its
+existing link from A. Redis and Valkey answer it too. At most one verification per peer is in progress.
 """
 
 from __future__ import annotations
@@ -25,11 +25,10 @@ PAUSE_MS: Final = 500
 
 
 def begin(ctx: Context, node: Node, ip: str, bus_port: int, since_ms: int) -> None:
-    """Ask who answers at an address, and ping ``node`` at its known one.
+    """Ask which node answers at an address, and ping ``node`` at its known one.
 
-    Do nothing soon after the same address verification.
-
-    While ``node`` answers at its known address, one such address verification after ``since_ms`` is enough.
+    Attempts for the same address are rate-limited. While ``node`` answers at its known address, one attempt after
+    ``since_ms`` is enough.
     """
     last = node.verification
     if last is not None and node.tried_address == (ip, bus_port):

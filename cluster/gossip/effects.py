@@ -1,13 +1,11 @@
-"""The effects of the cluster engine: values that say what the node has to do. The adapter performs them.
+"""The effects of the cluster engine: values that describe the I/O and state changes that the node must perform.
 
-Order       Every input of the engine returns its *local* effects. The adapter performs them at once, before the next
-            input. Effects on disk and network wait for ``before_sleep``, which returns
+Each input to the engine returns its *local* effects, which the adapter performs before the next input. Disk and network
+effects wait for ``before_sleep``, which returns any remaining local effects, at most one SaveConfig, and then the bus
+effects. The bus effects must not start until the save is on disk; otherwise a node could send a vote, crash, and vote
+again in the same epoch. The same order protects new epochs and changed slot claims.
 
-                local effects …, at most one SaveConfig, bus effects …
-
-            The bus effects must not start before the SaveConfig is on disk. So no vote, new epoch or changed claim
-            of this node leaves it before it is saved.
-Source      Redis 7.0.15: the calls that cluster.c makes into other files, and clusterBeforeSleep().
+The effects correspond to the calls from Redis 7.0.15's cluster.c into other files, and to clusterBeforeSleep().
 """
 
 from __future__ import annotations
@@ -52,7 +50,7 @@ class Log:
 
 @attrs.frozen
 class StartReplication:
-    """Order to replicate the master at this address (replicationSetMaster). It replaces any link to another master."""
+    """Replicate the master at this address (replicationSetMaster). It replaces any link to another master."""
 
     host: str
     port: int
@@ -60,31 +58,31 @@ class StartReplication:
 
 @attrs.frozen
 class StopReplication:
-    """Order to stop replicating and to keep the data, after a promotion or a reset (replicationUnsetMaster)."""
+    """Stop replicating and keep the data, after a promotion or a reset (replicationUnsetMaster)."""
 
 
 @attrs.frozen
 class PauseClients:
-    """Order to hold back writes until ``until_ms`` (monotonic): a replica takes over soon (PAUSE_DURING_FAILOVER)."""
+    """Hold back writes until ``until_ms`` (monotonic): a replica takes over soon (PAUSE_DURING_FAILOVER)."""
 
     until_ms: int
 
 
 @attrs.frozen
 class UnpauseClients:
-    """Order to end the pause of PauseClients. Other pauses stay."""
+    """End the pause of PauseClients. Other pauses stay."""
 
 
 @attrs.frozen
 class DeleteKeysInSlots:
-    """Order to delete this master's remaining keys in these slots, which now belong to another master."""
+    """Delete this master's remaining keys in these slots, which now belong to another master."""
 
     slots: tuple[int, ...]
 
 
 @attrs.frozen
 class DropShardChannels:
-    """Order to end the subscriptions to shard channels of these slots, which left this shard.
+    """End the subscriptions to shard channels of these slots, which left this shard.
 
     Subscribers get a SUNSUBSCRIBE push.
     """
@@ -94,7 +92,7 @@ class DropShardChannels:
 
 @attrs.frozen
 class EmptyDatabase:
-    """Order to delete every key of every database, because a replica was reset."""
+    """Delete every key of every database, because a replica was reset."""
 
     has_living_master: bool = False
     """True if the replica's link to a master was up, and that master works. It has the keys then."""
@@ -110,14 +108,12 @@ class PublishLocal:
 
 @attrs.frozen
 class FinishIteration:
-    """Order to run the end of an event-loop iteration soon, because a durable shard may have marks or replies to
-    send.
-    """
+    """Finish an event-loop iteration soon, because a durable shard may have log markers or replies to send."""
 
 
 @attrs.frozen
 class RefuseReplicas:
-    """Order to refuse PSYNC of all replicas, or of those at these addresses. It replaces the last such order."""
+    """Refuse PSYNC from all replicas, or from those at these addresses. This replaces any earlier RefuseReplicas."""
 
     everyone: bool
     addresses: frozenset[tuple[str, int]] = frozenset()
@@ -125,7 +121,7 @@ class RefuseReplicas:
 
 @attrs.frozen
 class SendFailoverCommand:
-    """Order to ask this node for DBSIZE, and then to call ``peer_answered``.
+    """Ask this node for DBSIZE, and then call ``peer_answered``.
 
     If it has keys and is a replica of this node, which lacks them, it gets CLUSTER FAILOVER FORCE in between.
     """
@@ -135,7 +131,7 @@ class SendFailoverCommand:
 
 @attrs.frozen
 class SaveDroppedBackup:
-    """Order to save the loaded data in a file of its own, because the master's data will replace it."""
+    """Save the loaded data in a file of its own, because the master's data will replace it."""
 
 
 LocalEffect: TypeAlias = (
@@ -159,7 +155,7 @@ LocalEffect: TypeAlias = (
 
 @attrs.frozen
 class SaveConfig:
-    """Order to write nodes.conf as the state is now. With ``fsync`` it must be on disk before the next effect."""
+    """Write nodes.conf as the state is now. With ``fsync`` it must be on disk before the next effect."""
 
     fsync: bool
 
@@ -169,7 +165,7 @@ class SaveConfig:
 
 @attrs.frozen
 class OpenLink:
-    """Order to connect ``link`` to this address, and then to call ``link_connected`` or ``link_failed``."""
+    """Connect ``link`` to this address, and then call ``link_connected`` or ``link_failed``."""
 
     link: Link
     host: str
@@ -178,14 +174,14 @@ class OpenLink:
 
 @attrs.frozen
 class CloseLink:
-    """Order to close the socket of ``link``, without calling ``link_closed``: the engine has forgotten the link."""
+    """Close the socket of ``link``, without calling ``link_closed``: the engine has forgotten the link."""
 
     link: Link
 
 
 @attrs.frozen
 class Send:
-    """Order to queue ``message`` on each of ``links``, connected or still connecting. The adapter encodes it once."""
+    """Queue ``message`` on each of ``links``, connected or still connecting. The adapter encodes it once."""
 
     links: tuple[Link, ...]
     message: Message

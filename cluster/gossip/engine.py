@@ -1,10 +1,11 @@
-"""The gossip engine: the steps for each message, for the tick every 100 ms, and before the node sleeps.
+"""The gossip engine: processes each bus message, the periodic tick, and the deferred work before the node sleeps.
 
-Role        Membership, failure detection and the spreading of slot configuration. The steps call the rules of the
-            sibling modules. Failover adds its own rules through the context's handlers and hooks.
-Invariants  No message raises an exception, whatever it contains. A message that claims to be from this node changes
-            nothing. Messages with an epoch of 2**63 or more are ignored, so that epochs always fit into 64 bits.
-Source      Redis 7.0.15, clusterProcessPacket(), clusterCron(), clusterBeforeSleep().
+These are clusterProcessPacket(), clusterCron() and clusterBeforeSleep() of Redis 7.0.15. The rules for membership,
+failure detection and slot ownership are in the other modules of this package, and cluster/failover/ adds its own
+through the context's handlers and hooks.
+
+No message raises an exception, whatever it contains. A message that claims to be from this node changes nothing, and
+one with an epoch of 2**63 or more is ignored, so that epochs always fit into 64 bits.
 """
 
 from __future__ import annotations
@@ -136,7 +137,7 @@ class GossipEngine:
         sender.waits_to_stop = has_flag(header.mflags, MessageFlags.WAITS_TO_STOP) != 0
         sender.claims_role = has_flag(header.mflags, MessageFlags.CLAIMS_ROLE) != 0
         if sender.is_stopping:
-            crashes.withdraw_report(ctx, sender)  # A refusal can arrive before the news of a stop.
+            crashes.withdraw_report(ctx, sender)  # A refused connection can precede the shutdown notice.
         sender.persistence_level, sender.condition, sender.failback_master = (
             header.persistence_level,
             header.condition,
@@ -387,7 +388,7 @@ class GossipEngine:
     def next_tick_ms(self) -> int:
         """Return the time up to which ticks have nothing to do but the random ping, if no input changes that.
 
-        That is the present time while anything is wrong or new in the cluster: the ticks are due as usual then.
+        That is the current time while anything is wrong or new in the cluster: the ticks are due as usual then.
         """
         ctx, state = self.ctx, self.ctx.state
         if (

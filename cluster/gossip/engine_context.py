@@ -1,10 +1,11 @@
 """The context that all rules of the cluster engine share: the state, the settings, the time, and collected effects.
 
-Role        There is one Context per node. The rules in this package and in failover/ are simple functions that take it.
-            An engine sets ``now_ms`` when an input arrives, calls rules, and hands the effects to the adapter.
-Invariants  Rules read the time only from ``now_ms`` and randomness only from ``rng``. Sends are collected apart from
-            local effects, because they wait for the disk (see effects.py).
-            gossip does not import failover. Failover adds its part of gossip's steps through the hooks here.
+Each node has one Context, and the rules in gossip/ and failover/ are plain functions that take it. For each input, the
+engine sets ``now_ms``, calls the rules, and returns the effects. Rules read the time only from ``now_ms`` and
+randomness only from ``rng``, which makes them deterministic. Outgoing messages are collected separately from local
+effects, because they must wait for nodes.conf to be saved (effects.py).
+
+gossip/ does not import failover/, which registers its functions in :class:`Hooks` instead.
 """
 
 from __future__ import annotations
@@ -113,7 +114,7 @@ class Context:
 
     def todo(self, flags: Todo) -> None:
         """Add work for the next ``before_sleep``."""
-        # An order for many slots comes here for each. Combining the enum's values calls Python code.
+        # A command for many slots comes here for each. Combining the enum's values calls Python code.
         if int.__and__(self.state.todo, flags) != flags:
             self.state.todo |= flags
 
@@ -161,7 +162,7 @@ class Context:
         return state.has_foreign_data
 
     def _has_synchronised(self) -> bool:
-        """Return the fact of this name. Until StartReplication is performed, the fact is about the former master."""
+        """Return LocalNode.has_synchronised, unless a pending StartReplication makes it refer to the former master."""
         return self.local_node.has_synchronised() and not any(
             type(each) is StartReplication for each in self.local_effects
         )

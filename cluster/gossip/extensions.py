@@ -1,8 +1,9 @@
 """The extensions of PING, PONG and MEET: hostname, shard id, profile, and nodes that were removed.
 
-Invariants  A peer gets only extensions that it knows. Redis 7.0 would log a warning for each message, and Redis 8 would
-            take Valkey's address for clients as its internal secret, which has the same type number.
-Source      writePingExtensions() and clusterProcessPingExtensions() in cluster_legacy.c of Valkey 9.1.
+A peer gets only extensions that it knows. Redis 7.0 would log a warning for each message, and Redis 8 would take
+Valkey's address for clients as its internal secret, which has the same type number.
+
+See writePingExtensions() and clusterProcessPingExtensions() in cluster_legacy.c of Valkey 9.1.
 """
 
 from __future__ import annotations

@@ -1,9 +1,10 @@
 """The engine's side of the bus connections: which link belongs to which node, and what to do when one opens or closes.
 
-Invariants  ``node.link`` is an open outbound link with ``link.node is node``, or None; the same holds for
-            ``node.inbound_link`` and inbound links. A closed link belongs to no node.
-Source      Redis 7.0.15, createClusterLink(), freeClusterLink(), setClusterNodeToInboundClusterLink(),
-            clusterLinkConnectHandler().
+``node.link`` is an open outbound link with ``link.node is node``, or None; the same holds for ``node.inbound_link`` and
+inbound links. A closed link belongs to no node.
+
+See Redis 7.0.15, createClusterLink(), freeClusterLink(), setClusterNodeToInboundClusterLink(),
+clusterLinkConnectHandler().
 """
 
 from __future__ import annotations
@@ -52,8 +53,9 @@ def close_link(ctx: Context, link: Link | None) -> None:
 def renew_if_unresponsive(ctx: Context, node: Node, unresponsive_ms: int) -> None:
     """Close the link on which ``node`` has owed an answer for ``unresponsive_ms``, if perhaps only that link is broken.
 
-    Redis does that after half a node timeout. But a busy peer then loses its answer, and needs several turns between
-    its commands for a new link. So a link that delivers its bytes stays longer. It can still end in a stuck proxy.
+    Redis does that after half a node timeout. But a busy peer then loses its answer, and needs several event-loop
+    iterations between its commands for a new link. So a link that delivers its bytes stays longer. It can still end in
+    a stuck proxy.
     """
     link, timeout_ms = node.link, ctx.node_timeout_ms
     if link is None or ctx.now_ms - link.created_ms <= timeout_ms or unresponsive_ms <= timeout_ms // 2:
@@ -127,7 +129,7 @@ def connected(ctx: Context, link: Link) -> None:
     # Each new link begins with MEET until the peer answers. A peer that gets only a PING never adds this node.
     send_ping(ctx, link, MessageType.MEET if NodeFlags.MEET in node.flags else MessageType.PING)
     if pending_ms:
-        node.ping_sent_ms = pending_ms  # The peer has been silent since the first ping, not since this one.
+        node.ping_sent_ms = pending_ms  # The peer has been unresponsive since the first ping, not since this one.
 
 
 def connect_failed(ctx: Context, link: Link, reason: str) -> None:

@@ -1,6 +1,6 @@
-"""The questions that the cluster engine asks about its own node. The node answers them.
+"""The read-only interface through which the cluster engine queries its own node's replication state and keyspace.
 
-Every answer is cheap and describes this instant. No question changes anything.
+Every method is cheap, has no side effects, and returns the current value.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class LocalNode(Protocol):
         """Return the number of replicas that receive the stream and have acknowledged it since this time."""
 
     def is_in_sync(self) -> bool:
-        """Return whether the link to the present master is up and its first synchronisation is done.
+        """Return whether the link to the current master is up and its first synchronisation is done.
 
         Asked of replicas only.
         """
@@ -40,7 +40,7 @@ class LocalNode(Protocol):
         """Return whether a command of the master has failed on this data set. Asked of replicas only."""
 
     def has_synchronised(self) -> bool:
-        """Return whether a synchronisation with the present master has finished, even if the link is down now."""
+        """Return whether a synchronisation with the current master has finished, even if the link is down now."""
 
     def has_complete_data(self, now_ms: int) -> bool:
         """Return whether the data set is complete. Asked of replicas only.

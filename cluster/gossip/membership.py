@@ -1,16 +1,18 @@
-"""Membership of the cluster: handshakes, gossip about third nodes, changed addresses, removals.
+"""Cluster membership: handshakes, gossip about third nodes, address changes and removals.
 
-Invariants  A node enters the table by CLUSTER MEET, by a MEET message, or by gossip of a node that is in the table. It
-            never enters by gossip of an unknown sender, nor while CLUSTER FORGET blocks its id. Text from the bus
-            enters the table only if it can be an address or hostname, because nodes.conf is written from the table.
-Addresses   A node loses its address if another node id answers there. It counts as silent from then on, so it becomes
-            PFAIL and FAIL. Redis 7.0.15 never judges it again. Its own PING gives it a new address, and so does gossip
-            of a peer that reaches it. A replica follows each change of its master's address.
-Members     With ``cluster-members``, a node keeps an address that answers. It gets the source address of its calls only
-            after it has answered there (address_verification.py). A loopback address from another machine's gossip does
-            not count.
-Spec        Redis Cluster specification, "Node handshake"; Redis 7.0.15, clusterStartHandshake(),
-            clusterProcessGossipSection(), nodeUpdateAddressIfNeeded(), clusterBlacklist*(), clusterDelNode().
+A node enters the node table through CLUSTER MEET, a MEET message, or gossip from a known node, unless CLUSTER FORGET
+has blacklisted its id. Gossip from an unknown sender adds no node, so clusters cannot merge by accident. Addresses and
+hostnames from the bus are validated, because they end up in nodes.conf.
+
+If another node id answers at B's address, B loses that address and counts as unresponsive, so it becomes PFAIL and then
+FAIL. (Redis 7.0.15 stops checking such a node.) B gets a new address from its own PING, or from the gossip of a peer
+that reaches it. A replica follows each change of its master's address.
+
+With ``cluster-members``, a peer keeps an address at which it answers, and the source address of its connections is
+verified before use (address_verification.py). Loopback addresses in gossip from another machine are ignored.
+
+See "Node handshake" in the Redis Cluster specification, and clusterStartHandshake(), clusterProcessGossipSection(),
+nodeUpdateAddressIfNeeded(), clusterBlacklist*() and clusterDelNode() in Redis 7.0.15.
 """
 
 from __future__ import annotations

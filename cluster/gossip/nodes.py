@@ -39,10 +39,7 @@ class Extensions(enum.Enum):
 
 
 class Condition(enum.IntFlag):
-    """The facts about its data that a node names in every message.
-
-    Redis and other nodes without a persistence level name none.
-    """
+    """Flags about its data that a node sends in every message. Nodes without a persistence level send none."""
 
     HAS_KEYS = 1  # A replica that has keys of its shard.
     # A replica that may replace its crashed master before the node timeout (failure_detection/crashes.py).
@@ -87,10 +84,13 @@ class ClusterHealth(enum.IntEnum):
 
 @record(auto_attribs=True, eq=False)
 class Link:
-    """One TCP connection of the bus. The engine creates it; the adapter opens its socket and updates the fields below.
+    """One TCP connection of the bus.
 
-    An outbound link (``inbound`` false) carries this node's PINGs and the peer's PONGs. It has a node, except in a call
-    or an address verification. An inbound link gets its node with the first message of a known sender.
+    The engine creates it; the adapter opens its socket and updates the fields below.
+
+    An outbound link (``inbound`` false) carries this node's PINGs and the peer's PONGs. It has a node, except in
+    bootstrap discovery or an address verification. An inbound link gets its node with the first message of a known
+    sender.
     """
 
     link_id: int
@@ -159,12 +159,12 @@ class Node:
     """
     replicas: list[Node] = field(factory=list)
     members: int = 0
-    """The digest of all nodes that it knows (Header.members); 0 for a node of Redis."""
+    """The digest of all nodes that it knows (Header.members); 0 for a Redis node."""
     slots: bytearray = field(default=NO_SLOTS, repr=False)
     """Bit ``slot & 7`` of byte ``slot >> 3``, as on the bus. Written only by ClusterState."""
     slot_count: int = 0
     durable_claims: bytes = field(default=b"", repr=False)
-    """The slots in its latest message if its shard is durable. No order of an operator changes them."""
+    """The slots in its latest message if its shard is durable. No admin command changes them."""
     slot_edges: set[int] = field(factory=set, repr=False)
     """The first slot of each of its ranges, and the slot after the last one."""
     slots_text: str | None = field(default=None, repr=False)
@@ -200,7 +200,7 @@ class Node:
     """The number for what its persistence can lose (persistence_levels.py); 0 if it names none, as Redis."""
     condition: Condition = NO_CONDITION
     failback_master: int = 0
-    """The short id of the node that has lent the role of its shard's master; 0: none."""
+    """The short id of the former master of its shard, which has handed over its role and may fail back; 0: none."""
     health: int = ClusterHealth.FAIL
     """Its own ``cluster_state``, according to its last message."""
     voted_ms: int = 0
@@ -219,7 +219,7 @@ class Node:
     inbound_link: Link | None = field(default=None, repr=False)
     """The connection from it to this node."""
     verification: Link | None = field(default=None, repr=False)
-    """The link of the last address verification of another address for it (address_verification.py)."""
+    """The link of the last verification of a new address for it (address_verification.py)."""
     tried_address: tuple[str, int] = ("", 0)
     """The host and the bus port of that address verification."""
     caller_id: str = ""
@@ -236,7 +236,7 @@ class Node:
     has_hung_up: bool = False
     """True if it closed its connection to this node, and has made no new one."""
     has_lost_disk: bool = False
-    """True for this node's master while it is silent, and an empty node has its entry in ``cluster-members``."""
+    """True for this node's master while it is unresponsive, and an empty node has its entry in ``cluster-members``."""
     was_suspected_early: bool = False
     """True if the latest PFAIL is due to its absence, not to the node timeout. See :attr:`is_early_suspect`."""
 
@@ -282,12 +282,12 @@ class Node:
 
     @property
     def is_early_suspect(self) -> bool:
-        """True if it is PFAIL although it has not been silent for a node timeout (failure_detection/crashes.py)."""
+        """True if it is PFAIL before the node timeout has expired (failure_detection/crashes.py)."""
         return self.was_suspected_early and self.is_pfail
 
     @property
     def is_absent(self) -> bool:
-        """True if its port refuses connections, or its machine is silent."""
+        """True if its port refuses connections, or its machine is unresponsive."""
         return self.refused_since_ms > 0 or self.is_unreachable
 
     @property
@@ -329,7 +329,7 @@ class Node:
 
     @property
     def slot_bits(self) -> int:
-        """Its slots as a number. That is kept, because a move compares the slots of all masters many times."""
+        """Its slots as a number. That is kept, because a migration compares the slots of all masters many times."""
         if self.known_bits is None:
             self.known_bits = int.from_bytes(self.slots, "little")
         return self.known_bits

@@ -1,8 +1,9 @@
 """The messages that this node sends on the bus: the header, the gossip section, and the receivers.
 
-Invariants  A message is built when it is queued. It leaves with the next ``before_sleep``, after the save that it may
-            depend on. The header of a replica carries the slots and the config epoch of its master.
-Source      Redis 7.0.15, clusterBuildMessageHdr(), clusterSendPing(), clusterBroadcastPong(), clusterSend*().
+A message is built when it is queued. It leaves with the next ``before_sleep``, after the save that it may depend on.
+The header of a replica carries the slots and the config epoch of its master.
+
+See Redis 7.0.15, clusterBuildMessageHdr(), clusterSendPing(), clusterBroadcastPong(), clusterSend*().
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ from cluster.slots.ranges import BITMAP_BYTES
 
 GOSSIP_ENTRIES_MIN: Final = 3
 GOSSIP_SHARE: Final = 10
-"""A message to a node of Redis has gossip about a tenth of the nodes. A failure report is valid for two node timeouts.
+"""A message to a Redis node has gossip about a tenth of the nodes. A failure report is valid for two node timeouts.
 In that time a majority of masters gets a report of a failing node; the comment above clusterSendPing() has the
 arithmetic."""
 PONG_TABLE_NODES_MIN: Final = (GOSSIP_ENTRIES_MIN + 1) * GOSSIP_SHARE
@@ -187,7 +188,7 @@ def _shares_pong_table(state: ClusterState, peer: Node) -> bool:
 
 
 def knows_few_nodes(state: ClusterState, header: Header, gossip: Gossip) -> bool:
-    """Return whether a PING is from a newcomer to a large cluster. The PONG then names all nodes at once."""
+    """Return whether a PING is from a new node of a large cluster. The PONG then names all nodes at once."""
     is_short = gossip.pong_times is None and len(gossip.entries) <= GOSSIP_ENTRIES_MIN
     return is_short and has_pong_table(state) and header.members not in (0, state.pongs.members.digest)
 

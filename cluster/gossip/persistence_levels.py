@@ -1,10 +1,10 @@
-"""The persistence level of a node: one number for what its persistence can lose when its process ends.
+"""Ranks a node's persistence settings by how much data a restart can lose. A lower level is safer.
 
-Order       A smaller persistence level is better. The append-only file comes first, by its fsync policy. Save points
-            follow, by the shortest one. Then comes a snapshot at the shutdown only, and last no persistence.
-Use         Every message names the persistence level of its sender. A master is replaced sooner than Redis would
-            replace it only by a replica whose persistence level is not greater (failure_detection/crashes.py,
-            cluster/failover/graceful_shutdown.py).
+The append-only file ranks first, by fsync policy. It is followed by save points, by their shortest interval, then by a
+snapshot at shutdown only, and last by no persistence.
+
+Every bus message carries its sender's level. A replica may replace its master sooner than in Redis only if its own
+level is at least as safe (failure_detection/crashes.py, cluster/failover/graceful_shutdown.py).
 """
 
 from __future__ import annotations

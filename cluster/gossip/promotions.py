@@ -1,6 +1,6 @@
-"""The record that a node makes of its own promotion: cause, voters and outage. No decision depends on it.
+"""Records the cause, voters and outage of this node's promotion for the event history. No decision depends on it.
 
-The record is a part of the state, and no effect. So an order that cannot be saved is undone together with its record.
+The record is part of the cluster state, so it is rolled back with a command whose result cannot be saved.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def cause_of_failure(ctx: Context, master: Node) -> Cause:
 
 
 def describe(ctx: Context, cause: Cause, voter_ids: Iterable[str], loss: Loss, term: int = 0) -> Promotion:
-    """Describe the promotion that begins now. ``cause`` counts unless the failover was ordered."""
+    """Describe the promotion that begins now. ``cause`` applies unless the failover is manual."""
     manual, master = ctx.state.manual, ctx.state.myself.master
     voters = tuple(sorted(voter_ids))
     is_ordered = manual.can_start or not voters  # Only TAKEOVER needs no votes.

@@ -1,13 +1,14 @@
 """One node's view of the cluster: the nodes, the owner of each slot, the epochs, and the progress of an election.
 
-Invariants  ``owners[slot] is node`` exactly when the bit of ``slot`` is set in ``node.slots``, and ``node.slot_count``
-            counts its bits: only the methods of ClusterState write these.
-            ``replica in master.replicas`` exactly when ``replica.master is master``. ``myself`` is in ``nodes``.
-            ``routing_version`` grows with every change that may alter where a command goes.
-            ``watched`` has every other node that is not settled (:attr:`Node.is_settled`).
-Source      Redis 7.0.15, cluster.h (clusterState).
-Units       ``*_ms`` are whole milliseconds on the monotonic clock and 0 means "never" (or "none pending");
-            ``*_unix_ms`` are wall clock. ``ClusterState.to_unix_ms`` converts for files, gossip and CLUSTER NODES.
+``owners[slot] is node`` exactly when the bit of ``slot`` is set in ``node.slots``, and ``node.slot_count`` counts its
+bits: only the methods of ClusterState write these. ``replica in master.replicas`` exactly when ``replica.master is
+master``. ``myself`` is in ``nodes``. ``routing_version`` grows with every change that may alter where a command goes.
+``watched`` has every other node that is not settled (:attr:`Node.is_settled`).
+
+See Redis 7.0.15, cluster.h (clusterState).
+
+``*_ms`` are whole milliseconds on the monotonic clock and 0 means "never" (or "none pending"); ``*_unix_ms`` are wall
+clock. ``ClusterState.to_unix_ms`` converts for files, gossip and CLUSTER NODES.
 """
 
 from __future__ import annotations
@@ -190,7 +191,10 @@ class ClusterState:
     has_foreign_master: bool = False
     """True on a replica whose master does not announce its imports, as Redis (ownership/stale_keys.py). It is saved."""
     grants: str = ""
-    """The moves that this node's shard has granted and not yet released, as one word of that module. It is saved."""
+    """The migrations that this node's shard has granted and not yet released, as one word of that module.
+
+    It is saved.
+    """
     possible_successor: Node | None = field(default=None, repr=False)
     """A master that has taken all slots of this node's shard, until ownership/successor_by_shard_id.py has judged
     it.
@@ -365,7 +369,7 @@ class ClusterState:
 
     @property
     def needs_master(self) -> bool:
-        """True if this node's shard has slots or takes part in a move. Only then is its master replaced."""
+        """True if this node's shard has slots or takes part in a migration. Only then is its master replaced."""
         master = self.myself.shard_master
         return master is not None and (master.slot_count > 0 or bool(self.importing or self.recent_migrations.moving))
 

@@ -1,1 +1,5 @@
-"""The history of a cluster: the events that each node notes, and their words."""
+"""The event history that each node keeps for CLUSTER EVENTS, such as failovers and slot migrations.
+
+observer.py derives events from changes of the cluster state, and journal.py keeps the latest. events.py defines their
+format, and wording.py describes them for people.
+"""

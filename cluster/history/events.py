@@ -1,8 +1,9 @@
 """An event as a value, and as a line of the node's file and of the reply to CLUSTER EVENTS.
 
-Format      The CRC-32 of the rest in hexadecimal, a blank, and a JSON object in ASCII. Fields with their default are
-            left out. A reader ignores fields and kinds that it does not know, so later releases can add some.
-Units       ``at_ms`` and ``until_ms``: Unix time on the clock of the node that noted the event.
+The format is the CRC-32 of the rest in hexadecimal, a blank, and a JSON object in ASCII. Fields with their default are
+left out. A reader ignores fields and kinds that it does not know, so later releases can add some.
+
+``at_ms`` and ``until_ms`` are Unix time on the clock of the node that noted the event.
 """
 
 from __future__ import annotations

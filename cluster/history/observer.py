@@ -1,10 +1,13 @@
 """The events that one node derives from its view of the cluster, by comparing the view with the one before.
 
-Role        Reads the state and changes nothing. It uses no clock, socket or file, so it also runs beside the simulator.
-Failovers   The new master has the account (gossip/promotions.py). Every other node notes what it has seen. That serves
-            if the new master is gone, or runs another server.
-Moves       The slots that go from one master to another are one event, until none has moved for SAME_MOVE_MS.
-Units       ``now_ms`` is monotonic. Events have Unix time.
+This module reads the state and changes nothing. It uses no clock, socket or file, so it also runs beside the simulator.
+
+The new master has the full record of a failover (gossip/promotions.py). Every other node notes what it has seen. That
+serves if the new master is gone, or runs another server.
+
+The slots that go from one master to another are one event, until none has moved for SAME_MOVE_MS.
+
+``now_ms`` is monotonic. Events have Unix time.
 """
 
 from __future__ import annotations

@@ -87,7 +87,7 @@ def sighting(event: Event) -> str:
 
 
 def details(event: Event) -> dict[str, str]:
-    """Return the facts of a failover by their labels. Other events have none."""
+    """Return the details of a failover by their labels. Other events have none."""
     if event.kind is not Kind.FAILOVER:
         return {}
     term = f", term {event.term}" if event.term else ""

@@ -1,9 +1,8 @@
-"""The edge between a node and its machine: files, network, process and event loop. The clocks are in cluster/clock.py.
+"""The node's interface to the operating system: files.py, network.py, process.py and loop.py.
 
-Role        All input and output of the server passes ``MACHINE``. Its parts make the real system calls. The simulator
-            replaces them while one of its processes runs (cluster/simulation/system/), so it runs the real node.
-Invariants  The parts decide nothing. A new call here needs its counterpart in the simulator. tests/test_architecture.py
-            checks that no other module of the server makes such calls.
+All I/O of the server goes through ``MACHINE``, whose parts make the real system calls and contain no logic. The
+simulator replaces them (cluster/simulation/system/) and the clocks (cluster/clock.py) to run the real node, so a new
+call here needs a simulated counterpart. tests/test_architecture.py checks that the server makes no such call elsewhere.
 """
 
 from __future__ import annotations

@@ -99,7 +99,7 @@ class Files:
         return os.listdir(path)
 
     def free_bytes(self, directory: str) -> int:
-        """Return the room on a directory's disk for the files of an ordinary user."""
+        """Return the space on a directory's disk for the files of an ordinary user."""
         status = os.statvfs(directory)
         return status.f_bavail * status.f_frsize
 

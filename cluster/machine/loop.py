@@ -1,4 +1,4 @@
-"""The places where trio meets the machine: its start, waiting for descriptors, and threads."""
+"""The trio calls that the simulator replaces: starting the event loop, waiting for descriptors, and threads."""
 
 from __future__ import annotations
 

@@ -27,7 +27,7 @@ _DEFAULT_IN_CHILD: Final = (signal.SIGUSR1, signal.SIGUSR2, signal.SIGCHLD, sign
 
 
 class Platform(NamedTuple):
-    """The facts about machine and interpreter that INFO shows."""
+    """The details about machine and interpreter that INFO shows."""
 
     operating_system: str
     arch_bits: int

@@ -1,1 +1,1 @@
-"""Parsers for host names and X.509 certificates."""
+"""Parsers for host names (hosts.py) and X.509 certificates (certificates.py)."""

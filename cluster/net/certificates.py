@@ -1,4 +1,4 @@
-"""The end of an X.509 certificate. Python's ``ssl`` tells it only for a peer that it has verified (RFC 5280, 4.1)."""
+"""Reads the expiry date of an X.509 certificate (RFC 5280, 4.1), which ``ssl`` reports only for a verified peer."""
 
 from __future__ import annotations
 

@@ -1,19 +1,21 @@
 """The append-only file (AOF) of a server: what is written to it, and when the data is safe.
 
-Role        :class:`AppendOnlyFile` gets the effects of each unit of execution. It writes them before the replies of a
-            pass are sent (:meth:`AppendOnlyFile.flush`). aof_rewrite rewrites the file; aof_folder manages the files
-            and the manifest.
-Invariants  With ``appendfsync always``, all effects fed before a flush are on the disk after it, or the process has
-            ended. Only a member of a durable shard goes on. One fsync covers all commands of a pass.
-            After a short write, the written part is removed again, or the next write continues with the rest.
-            After a failed fsync, pages may be lost although the next fsync succeeds. The server therefore refuses
-            writes until a rewrite has replaced the file.
-States      OFF; ON; WAIT_REWRITE. In WAIT_REWRITE the AOF was switched on at run time, and the first rewrite still
-            writes the existing data. New commands go to a temporary file, which becomes part of the AOF together with
-            that rewrite.
-Spec        flushAppendOnlyFile, startAppendOnly, stopAppendOnly, aofOpenIfNeededOnServerStart in aof.c. Log texts are
-            Redis's.
-Units       Bytes; ``*_unix_s`` seconds since 1970; ``*_us`` microseconds.
+:class:`AppendOnlyFile` gets the effects of each unit of execution. It writes them before the replies of an event-loop
+iteration are sent (:meth:`AppendOnlyFile.flush`). aof_rewrite rewrites the file; aof_directory manages the files and
+the manifest.
+
+With ``appendfsync always``, all effects fed before a flush are on the disk after it, or the process has ended. Only a
+member of a durable shard goes on. One fsync covers all commands of an event-loop iteration. After a short write, the
+written part is removed again, or the next write continues with the rest. After a failed fsync, pages may be lost
+although the next fsync succeeds. The server therefore refuses writes until a rewrite has replaced the file.
+
+The states are OFF, ON and WAIT_REWRITE. In WAIT_REWRITE the AOF was switched on at run time, and the first rewrite
+still writes the existing data. New commands go to a temporary file, which becomes part of the AOF together with that
+rewrite.
+
+See flushAppendOnlyFile, startAppendOnly, stopAppendOnly, aofOpenIfNeededOnServerStart in aof.c. Log texts are Redis's.
+
+Sizes are in bytes; ``*_unix_s`` is in seconds since 1970; ``*_us`` is in microseconds.
 """
 
 from __future__ import annotations

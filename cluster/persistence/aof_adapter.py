@@ -55,7 +55,7 @@ class AofAdapter(Protocol):
         """Return True if replies wait for other nodes after an error. The process need not end then."""
 
     def make_room(self, error_number: int) -> bool:
-        """Free some room if this error says that the disk is full. Return whether to repeat the write."""
+        """Free some space if this error says that the disk is full. Return whether to repeat the write."""
 
     def die(self) -> NoReturn:
         """End the process at once, without sending anything to clients or replicas."""

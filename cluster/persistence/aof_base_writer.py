@@ -1,10 +1,12 @@
 """The writer of AOF base files: the whole data set, as a short list of commands or as a snapshot.
 
-Role        :func:`rewrite_file` writes a base file. ``REWRITERS`` maps the class of a value to the function that
-            returns the commands for it.
-Invariants  The file appears complete or not at all. A command adds at most ITEMS_PER_COMMAND elements, so that no
-            command blocks the loader for long. Expiry times are always absolute.
-Spec        rewriteAppendOnlyFile, rewriteAppendOnlyFileRio in aof.c. Log texts are Redis's.
+:func:`rewrite_file` writes a base file. ``REWRITERS`` maps the class of a value to the function that returns the
+commands for it.
+
+The file appears complete or not at all. A command adds at most ITEMS_PER_COMMAND elements, so that no command blocks
+the loader for long. Expiry times are always absolute.
+
+See rewriteAppendOnlyFile, rewriteAppendOnlyFileRio in aof.c. Log texts are Redis's.
 """
 
 from __future__ import annotations

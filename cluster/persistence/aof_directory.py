@@ -1,11 +1,12 @@
 """The directory of an append-only file: the current manifest, and the files that it lists.
 
-Role        :class:`AofDirectory` finds, reads and replaces the manifest. It also adopts the single file of versions
-            before 7.0.
-Invariants  ``manifest`` equals the file on the disk. A new manifest is written to a temporary file, synced and renamed.
-            Then the directory is synced, which also makes new files in it durable. If that fails, a power cut can
-            bring back the former manifest. So the failure counts as a failed sync of the append-only file.
-Spec        aofLoadManifestFromDisk, persistAofManifest, aofUpgradePrepare in aof.c. Log texts are Redis's.
+:class:`AofDirectory` finds, reads and replaces the manifest. It also adopts the single file of versions before 7.0.
+
+``manifest`` equals the file on the disk. A new manifest is written to a temporary file, synced and renamed. Then the
+directory is synced, which also makes new files in it durable. If that fails, a power cut can bring back the former
+manifest. So the failure counts as a failed sync of the append-only file.
+
+See aofLoadManifestFromDisk, persistAofManifest, aofUpgradePrepare in aof.c. Log texts are Redis's.
 """
 
 from __future__ import annotations

@@ -1,12 +1,14 @@
 """The manifest of an append-only file: the list of its files and their order.
 
-Role        :class:`Manifest` is the list as an immutable value, with the changes that a rewrite needs.
-            :meth:`Manifest.format` and :func:`parse_manifest` convert it to and from text. The text has a line for each
-            file: ``file <name> seq <number> type <b|h|i>``.
-Invariants  There is at most one base file. Incr files are in ascending order of their numbers, and no number is used
-            twice while the process runs. History files are no longer needed and wait for their removal. The numbers of
-            base files and of incr files are independent.
-Spec        aofManifest in aof.c. The error texts are Redis's.
+:class:`Manifest` is the list as an immutable value, with the changes that a rewrite needs. :meth:`Manifest.format` and
+:func:`parse_manifest` convert it to and from text. The text has a line for each file: ``file <name> seq <number> type
+<b|h|i>``.
+
+There is at most one base file. Incr files are in ascending order of their numbers, and no number is used twice while
+the process runs. History files are no longer needed and wait for their removal. The numbers of base files and of incr
+files are independent.
+
+See aofManifest in aof.c. The error texts are Redis's.
 """
 
 from __future__ import annotations

@@ -1,14 +1,16 @@
 """Reads the commands of an append-only file.
 
-Role        :class:`AofReader` splits a file into commands and returns the end of each. If it cannot continue, it raises
-            :class:`EndOfFile` or :class:`BadFormat` with the position and the reason.
-Invariants  Any input leads to commands, the end of the file, or one of these two errors. Commands before an error are
-            returned first. A header alone never allocates memory: a length beyond the end of the file is an EndOfFile
-            at once.
-Method      Like a master's stream, a window of the file is split at its line ends, and each piece is compared with its
-            expected header. Commands that do not match are read step by step.
-Spec        loadSingleAppendOnlyFile in aof.c. Like Redis, the reader accepts any text behind the number in a header,
-            and skips any two bytes behind a word. :attr:`AofReader.oddities` counts commands with such damage.
+:class:`AofReader` splits a file into commands and returns the end of each. If it cannot continue, it raises
+:class:`EndOfFile` or :class:`BadFormat` with the position and the reason.
+
+Any input leads to commands, the end of the file, or one of these two errors. Commands before an error are returned
+first. A header alone never allocates memory: a length beyond the end of the file is an EndOfFile at once.
+
+Like a master's stream, a window of the file is split at its line ends, and each piece is compared with its expected
+header. Commands that do not match are read step by step.
+
+See loadSingleAppendOnlyFile in aof.c. Like Redis, the reader accepts any text behind the number in a header, and skips
+any two bytes behind a word. :attr:`AofReader.oddities` counts commands with such damage.
 """
 
 from __future__ import annotations

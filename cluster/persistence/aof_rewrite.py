@@ -1,15 +1,17 @@
 """Rewrites an append-only file: a forked child writes a new base, which replaces all older files.
 
-Role        :class:`AofRewriting` starts the child processes, handles their end, decides when the next rewrite is due,
-            and maintains the values for INFO.
-Invariants  The files in the manifest always form a complete data set. One rename of the manifest replaces the old files
-            by the new ones, and only then are the old files removed. A failed rewrite leaves one more incr file and
-            nothing else. After repeated failures, the next attempt is delayed.
-            No effect waits at the fork, because the new base and the next file would both get it. Effects that the old
-            file refuses first get an incr file of their own, which the base replaces too.
-Spec        rewriteAppendOnlyFileBackground, backgroundRewriteDoneHandler, aofRewriteLimited, aofDelHistoryFiles in
-            aof.c, and serverCron. Log texts are Redis's.
-Units       Bytes; ``*_unix_s`` seconds since 1970.
+:class:`AofRewriting` starts the child processes, handles their end, decides when the next rewrite is due, and maintains
+the values for INFO.
+
+The files in the manifest always form a complete data set. One rename of the manifest replaces the old files by the new
+ones, and only then are the old files removed. A failed rewrite leaves one more incr file and nothing else. After
+repeated failures, the next attempt is delayed. No effect waits at the fork, because the new base and the next file
+would both get it. Effects that the old file refuses first get an incr file of their own, which the base replaces too.
+
+See rewriteAppendOnlyFileBackground, backgroundRewriteDoneHandler, aofRewriteLimited, aofDelHistoryFiles in aof.c, and
+serverCron. Log texts are Redis's.
+
+Sizes are in bytes; ``*_unix_s`` is in seconds since 1970.
 """
 
 from __future__ import annotations

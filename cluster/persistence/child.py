@@ -1,15 +1,18 @@
 """Child processes that write the data set as it was at the time of the fork.
 
-Role        :func:`fork_child` forks the server; the child runs one function and exits. :class:`ChildProcess` is the
-            parent's record of the child. Such functions write snapshots to disk or to replicas, and rewrite the AOF.
-Invariants  The child closes all descriptors that it was not given, so a child that outlives the server keeps no port,
-            lock or client connection open. It logs through the parent.
-            This module does not depend on an event loop. The parent waits for ``report_fd`` (readable, EOF at the end)
-            or polls.
-Exit        0 success, 1 failure. An end by SIGUSR1 does not count as a failure.
-Memory      Reading a Python object changes its reference count. A child that reads all keys therefore copies most pages
-            with keys and values. INFO reports this copy-on-write memory.
-Spec        redisFork in server.c, childinfo.c. Log texts are Redis's.
+:func:`fork_child` forks the server; the child runs one function and exits. :class:`ChildProcess` is the parent's record
+of the child. Such functions write snapshots to disk or to replicas, and rewrite the AOF.
+
+The child closes all descriptors that it was not given, so a child that outlives the server keeps no port, lock or
+client connection open. It logs through the parent. This module does not depend on an event loop. The parent waits for
+``report_fd`` (readable, EOF at the end) or polls.
+
+The exit status is 0 for success and 1 for failure. An end by SIGUSR1 does not count as a failure.
+
+Reading a Python object changes its reference count. A child that reads all keys therefore copies most pages with keys
+and values. INFO reports this copy-on-write memory.
+
+See redisFork in server.c, childinfo.c. Log texts are Redis's.
 """
 
 from __future__ import annotations

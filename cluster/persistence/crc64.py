@@ -1,8 +1,9 @@
 """CRC64 (Jones), the checksum at the end of RDB files and of DUMP payloads.
 
-Role        Reflected, initial value 0, no final xor; ``b"123456789"`` gives 0xe9c6d914c4b8d9ca. Redis: crc64.c.
-Libraries   ``anycrc`` if it is installed, otherwise the kernel, which is crcmod in the Python build. Without a C
-            compiler, crcmod is installed as slow Python. The node logs this at its start, see ``EXTENSION_MISSING``.
+The CRC is reflected, with initial value 0, no final xor; ``b"123456789"`` gives 0xe9c6d914c4b8d9ca. Redis: crc64.c.
+
+It is computed by ``anycrc`` if it is installed, otherwise by cluster/native/, which is crcmod in the Python build.
+Without a C compiler, crcmod is installed as slow Python. The node logs this at its start, see ``EXTENSION_MISSING``.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
 """Reads values with inner damage. Redis loads them unchecked, and fails when a command meets the damage.
 
-Role        :func:`read_damaged` reads a value again that the strict reader (rdb_values) has refused. It keeps what
-            Redis would find first, drops what cannot be read, and names each repair for the log (``Cursor.repairs``).
-Invariants  The results are as consistent as those of the strict reader. Damage that Redis refuses is refused here with
-            the same text. If ``Cursor.accepts_damage`` is False, this includes damage that only Redis's deep checks
-            find.
+:func:`read_damaged` reads a value again that the strict reader (rdb_values) has refused. It keeps what Redis would find
+first, drops what cannot be read, and names each repair for the log (``Cursor.repairs``).
+
+The results are as consistent as those of the strict reader. Damage that Redis refuses is refused here with the same
+text. If ``Cursor.accepts_damage`` is False, this includes damage that only Redis's deep checks find.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """The payloads of DUMP and RESTORE: one value outside of a file.
 
-Layout      Type byte, the value as in an RDB file, two bytes of RDB version, and eight bytes of CRC64 over everything
-            before (little-endian). Redis: createDumpPayload and verifyDumpPayload in cluster.c.
-Invariants  :func:`restore` raises only RdbError. RESTORE answers its text after ``ERR``.
+The layout is: type byte, the value as in an RDB file, two bytes of RDB version, and eight bytes of CRC64 over
+everything before (little-endian). Redis: createDumpPayload and verifyDumpPayload in cluster.c.
+
+:func:`restore` raises only RdbError. RESTORE answers its text after ``ERR``.
 """
 
 from __future__ import annotations

@@ -1,12 +1,14 @@
 """The layouts of hashes with expiring fields in an RDB file: two of Redis and one of Valkey.
 
-Layout      HASH_METADATA: the earliest time, a count, then for each field its time as a length, its name and its value.
-            That length is 0 for no time, otherwise 1 more than the distance from the earliest time.
-            HASH_LISTPACK_EX: the earliest time, then a listpack of name, value and time (0: none), ordered by time.
-            VALKEY_HASH_2: a count, then for each field its name, its value and eight bytes of time (-1: none).
-Invariants  Expired fields are written and read like the others. A master deletes them later, and tells its replicas.
-            Damage is refused, never repaired.
-Units       Unix ms.
+* HASH_METADATA: the earliest time, a count, then for each field its time as a length, its name and its value. That
+  length is 0 for no time, otherwise 1 more than the distance from the earliest time.
+* HASH_LISTPACK_EX: the earliest time, then a listpack of name, value and time (0: none), ordered by time.
+* VALKEY_HASH_2: a count, then for each field its name, its value and eight bytes of time (-1: none).
+
+Expired fields are written and read like the others. A master deletes them later, and tells its replicas. Damage is
+refused, never repaired.
+
+Times are Unix milliseconds.
 """
 
 from __future__ import annotations

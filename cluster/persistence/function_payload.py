@@ -1,7 +1,8 @@
 """The payload of FUNCTION DUMP and FUNCTION RESTORE: function libraries as in an RDB file.
 
-Layout      For each library the opcode and its source; then, as for values, the version and the CRC64.
-Source      functions.c (functionDumpCommand, functionRestoreCommand), rdb.c (rdbFunctionLoad).
+The layout is: for each library the opcode and its source; then, as for values, the version and the CRC64.
+
+See functions.c (functionDumpCommand, functionRestoreCommand), rdb.c (rdbFunctionLoad).
 """
 
 from __future__ import annotations

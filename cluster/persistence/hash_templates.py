@@ -1,11 +1,14 @@
 """The compact hashes of Redis 8.10 (RDB version 15), whose field names stand in a template. They load as usual hashes.
 
-Template    A count, and as many names. In a file, each template has a record of its own, which begins with its id.
-In a file   A hash names its template. HASH_TEMPLATE_ARRAY_REF: the id, then a string for each value.
-            HASH_TEMPLATE_LISTPACK_REF: one listpack of the id and the values.
-In DUMP     A hash brings its template: 0 and a listpack of the names, or 1 and a template. The values follow as strings
-            (HASH_TEMPLATE_ARRAY), or as a listpack that begins with an unused id (HASH_TEMPLATE_LISTPACK).
-Spec        The library librdb, which reads this version.
+A template is a count, and as many names. In a file, each template has a record of its own, which begins with its id.
+
+In a file, a hash names its template. HASH_TEMPLATE_ARRAY_REF: the id, then a string for each value.
+HASH_TEMPLATE_LISTPACK_REF: one listpack of the id and the values.
+
+In a DUMP payload, a hash brings its template: 0 and a listpack of the names, or 1 and a template. The values follow as
+strings (HASH_TEMPLATE_ARRAY), or as a listpack that begins with an unused id (HASH_TEMPLATE_LISTPACK).
+
+See the library librdb, which reads this version.
 """
 
 from __future__ import annotations

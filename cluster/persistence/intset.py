@@ -1,8 +1,9 @@
 """Intset: the compact encoding of a small set of integers.
 
-Layout      Two little-endian 32-bit numbers (bytes per member: 2, 4 or 8; number of members), then the members, signed
-            and in ascending order. Redis: intset.c.
-Invariants  :func:`decode` accepts exactly what Redis's deep check accepts, and otherwise raises RdbError.
+The layout is two little-endian 32-bit numbers (bytes per member: 2, 4 or 8; number of members), then the members,
+signed and in ascending order. Redis: intset.c.
+
+:func:`decode` accepts exactly what Redis's deep check accepts, and otherwise raises RdbError.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
 """Listpack: the compact encoding of small lists, hashes and sorted sets, and of the nodes of large lists and streams.
 
-Layout      Little-endian total size (4 bytes) and count (2 bytes; 65535: unknown), entries, 0xFF. An entry consists of
-            its encoding, its data, and the length of both, written backwards in groups of seven bits. Redis:
-            listpack.c.
-Invariants  :func:`decode` accepts what Redis's deep check accepts, and otherwise raises RdbError (DeepDamage if Redis's
-            other check accepts it). It copies only the entries; integers of up to 13 bits share their texts.
-            native/listpack_entries.py writes the same bytes as Redis for the same entries.
+The layout is: little-endian total size (4 bytes) and count (2 bytes; 65535: unknown), entries, 0xFF. An entry consists
+of its encoding, its data, and the length of both, written backwards in groups of seven bits. Redis: listpack.c.
+
+:func:`decode` accepts what Redis's deep check accepts, and otherwise raises RdbError (DeepDamage if Redis's other check
+accepts it). It copies only the entries; integers of up to 13 bits share their texts. native/listpack_entries.py writes
+the same bytes as Redis for the same entries.
 """
 
 from __future__ import annotations

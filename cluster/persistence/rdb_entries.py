@@ -1,7 +1,7 @@
 """Reads the keys of an RDB file with their values as bytes, for a program that passes them on to a server.
 
-Invariants  Values of the usual types are skipped, not decoded, so only the file's checksum vouches for them.
-            Memory is needed for one chunk of the file and the keys in it.
+Values of the usual types are skipped, not decoded, so only the file's checksum vouches for them. Memory is needed for
+one chunk of the file and the keys in it.
 """
 
 from __future__ import annotations

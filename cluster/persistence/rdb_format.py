@@ -1,8 +1,8 @@
 """The RDB format: opcodes and type codes. native/rdb_strings.py encodes lengths, integers and strings.
 
-Layout      ``REDIS<4 digits of version>`` or ``VALKEY<3 digits>``, then opcodes and keys, then EOF (0xFF). Since
-            version 5, eight bytes of CRC64 over everything before follow (zero: not computed). Numbers are
-            little-endian unless stated otherwise.
+The layout is: ``REDIS<4 digits of version>`` or ``VALKEY<3 digits>``, then opcodes and keys, then EOF (0xFF). Since
+version 5, eight bytes of CRC64 over everything before follow (zero: not computed). Numbers are little-endian unless
+stated otherwise.
 """
 
 from __future__ import annotations

@@ -1,10 +1,12 @@
 """The layouts of collections as Redis 7.0 writes them: from decoded data to (type code, pieces) for the RDB writer.
 
-Role        One function for each data type. The encoders in collection_types call it with the elements of a value and
-            with its encoding, as in ``hash_layout(value.fields, value.is_compact, limit)``.
-Invariants  The pieces of large collections are generated one after another. Compact collections are a few kilobytes.
-            Types that Redis 7.0 cannot read (those of version 11) are never written.
-Spec        rdbSaveObject in rdb.c; quicklist.c, t_zset.c (zzlInsertAt). Streams: stream_layout.
+This module holds one function for each data type. The encoders in collection_types call it with the elements of a value
+and with its encoding, as in ``hash_layout(value.fields, value.is_compact, limit)``.
+
+The pieces of large collections are generated one after another. Compact collections are a few kilobytes. Types that
+Redis 7.0 cannot read (those of version 11) are never written.
+
+See rdbSaveObject in rdb.c; quicklist.c, t_zset.c (zzlInsertAt). Streams: stream_layout.
 """
 
 from __future__ import annotations

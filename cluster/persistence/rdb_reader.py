@@ -1,17 +1,19 @@
 """Reads an RDB file or stream in slices.
 
-Role        :class:`RdbParser` gets bytes in chunks of any size and passes keys to an :class:`RdbSink`. It reads files
-            that the event loop loads between two passes, snapshots from a replica's socket, and files with an AOF
-            behind the RDB part.
-Invariants  Any input leads to keys, a request for more bytes, or an RdbError with the offset and Redis's text.
-            Besides what the sink keeps, the parser needs memory only for twice the current entry, or 32 MiB.
-            Keys are passed on before the checksum at the end is known. A caller that cannot use partial data must
-            discard it after an RdbError.
-Method      Entries are decoded directly from the buffer. If the buffer ends inside an entry, the parser waits for more
-            bytes and decodes it again. It waits for at least twice as many, and for as many as the entry is known to
-            need. The total time therefore stays linear.
-Spec        rdbLoadRioWithLoadingCtx in rdb.c.
-Units       ``*_ms`` Unix milliseconds, ``idle_s`` seconds, offsets bytes.
+:class:`RdbParser` gets bytes in chunks of any size and passes keys to an :class:`RdbSink`. It reads files that the
+event loop loads between two iterations, snapshots from a replica's socket, and files with an AOF behind the RDB part.
+
+Any input leads to keys, a request for more bytes, or an RdbError with the offset and Redis's text. Besides what the
+sink keeps, the parser needs memory only for twice the current entry, or 32 MiB. Keys are passed on before the checksum
+at the end is known. A caller that cannot use partial data must discard it after an RdbError.
+
+Entries are decoded directly from the buffer. If the buffer ends inside an entry, the parser waits for more bytes and
+decodes it again. It waits for at least twice as many, and for as many as the entry is known to need. The total time
+therefore stays linear.
+
+See rdbLoadRioWithLoadingCtx in rdb.c.
+
+``*_ms`` is in Unix milliseconds, ``idle_s`` is in seconds, and offsets are in bytes.
 """
 
 from __future__ import annotations

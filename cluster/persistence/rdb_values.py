@@ -1,19 +1,22 @@
 """Reads the values in an RDB file: from their many layouts to decoded data, and then to the keyspace's classes.
 
-Role        ``DECODERS`` maps a type code to a kind of value and the function that reads it. ``FACTORIES`` maps a kind
-            to the function that makes the keyspace's value from decoded data. As in Redis, the settings of the loading
-            server decide on the encoding.
-Decoded     string: bytes.
-            list: :class:`ListValue` as it is stored, so that a long list is packed while it is read; list[bytes] for a
-            short listpack.
-            set: list[bytes] without duplicates, an array of integers in ascending order, or a table if it is large.
-            hash: dict[bytes, bytes], or a table if it is large.
-            sorted set: dict[bytes, float], or a ranked table if it is large; no score is NaN.
-            stream: :class:`StreamValue` as it is stored.
-Invariants  Every layout is checked as by Redis's ``sanitize-dump-payload yes``, so no loaded value is inconsistent.
-            Damage raises RdbError with Redis's text, and an incomplete buffer raises ShortRead. There are no other
-            exceptions.
-            Memory is allocated for bytes that were read, never for a stated count.
+``DECODERS`` maps a type code to a kind of value and the function that reads it. ``FACTORIES`` maps a kind to the
+function that makes the keyspace's value from decoded data. As in Redis, the settings of the loading server decide on
+the encoding.
+
+The decoded forms are:
+
+* string: bytes.
+* list: :class:`ListValue` as it is stored, so that a long list is packed while it is read; list[bytes] for a short
+  listpack.
+* set: list[bytes] without duplicates, an array of integers in ascending order, or a table if it is large.
+* hash: dict[bytes, bytes], or a table if it is large.
+* sorted set: dict[bytes, float], or a ranked table if it is large; no score is NaN.
+* stream: :class:`StreamValue` as it is stored.
+
+Every layout is checked as by Redis's ``sanitize-dump-payload yes``, so no loaded value is inconsistent. Damage raises
+RdbError with Redis's text, and an incomplete buffer raises ShortRead. There are no other exceptions. Memory is
+allocated for bytes that were read, never for a stated count.
 """
 
 from __future__ import annotations

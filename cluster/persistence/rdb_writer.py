@@ -1,12 +1,14 @@
 """Writes the RDB format through a function that takes bytes.
 
-Role        :class:`RdbWriter` writes the header, aux fields, databases and the checksum. It gets a table that maps the
-            class of a value to the function that encodes it (collection_types.ENCODERS).
-Invariants  The output is written in order, in chunks of about ``CHUNK_BYTES``. Each call of ``write`` must write its
-            whole chunk or raise an exception. Only one chunk and the current value are in memory. redis-server 7.0 can
-            load version 10.
-Spec        rdbSaveRio in rdb.c.
-Units       ``expire_ms`` Unix milliseconds, ``idle_s`` seconds.
+:class:`RdbWriter` writes the header, aux fields, databases and the checksum. It gets a table that maps the class of a
+value to the function that encodes it (collection_types.ENCODERS).
+
+The output is written in order, in chunks of about ``CHUNK_BYTES``. Each call of ``write`` must write its whole chunk or
+raise an exception. Only one chunk and the current value are in memory. redis-server 7.0 can load version 10.
+
+See rdbSaveRio in rdb.c.
+
+``expire_ms`` is in Unix milliseconds, ``idle_s`` is in seconds.
 """
 
 from __future__ import annotations

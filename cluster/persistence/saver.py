@@ -1,13 +1,13 @@
 """SAVE, BGSAVE and the save points: when a snapshot is taken, which process writes it, and what INFO reports.
 
-Role        :class:`SnapshotScheduler` has the state that rdb.c keeps in ``server``. There is one for each server. It
-            starts child processes, polls them, and logs what Redis logs. Commands turn its results into replies. The
-            periodic work calls :meth:`SnapshotScheduler.poll` and :meth:`SnapshotScheduler.save_point_due`.
-Invariants  At most one child runs, whatever its kind. Children for AOF rewrites are registered by
-            :meth:`SnapshotScheduler.adopt` too.
-            After a successful snapshot, ``keyspace.dirty`` is reduced by exactly the changes that the snapshot
-            contains.
-Units       ``*_unix_s`` seconds since 1970, as in LASTSAVE and INFO; sizes in bytes.
+:class:`SnapshotScheduler` has the state that rdb.c keeps in ``server``. There is one for each server. It starts child
+processes, polls them, and logs what Redis logs. Commands turn its results into replies. The periodic work calls
+:meth:`SnapshotScheduler.poll` and :meth:`SnapshotScheduler.save_point_due`.
+
+At most one child runs, whatever its kind. Children for AOF rewrites are registered by :meth:`SnapshotScheduler.adopt`
+too. After a successful snapshot, ``keyspace.dirty`` is reduced by exactly the changes that the snapshot contains.
+
+``*_unix_s`` is in seconds since 1970, as in LASTSAVE and INFO; sizes are in bytes.
 """
 
 from __future__ import annotations
@@ -80,9 +80,9 @@ class SnapshotScheduler:
     saves: int = 0
     """Number of snapshots requested by SAVE or from a child. Those of FLUSHALL and SHUTDOWN do not count."""
     files_begun: int = 0
-    """The number of snapshot files that this process has begun to write. Each file has its place in this count."""
+    """The number of snapshot files that this process has begun to write. Each file is numbered by this count."""
     file_on_disk: int = 0
-    """The place of the latest file that was completed."""
+    """The number of the latest file that was completed."""
     _file_of_child: int = 0
     last_cow_bytes: int = 0
     last_aof_cow_bytes: int = 0

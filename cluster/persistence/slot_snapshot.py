@@ -1,7 +1,7 @@
 """The snapshot of some slots for an atomic slot migration: their keys as commands.
 
-Invariants  The commands begin and end in database 0, and name no other one without keys. Redis and Valkey both know
-            them, except for those of added types. Expired keys are included: their deletions follow as writes.
+The commands begin and end in database 0, and name no other one without keys. Redis and Valkey both know them, except
+for those of added types. Expired keys are included: their deletions follow as writes.
 """
 
 from __future__ import annotations

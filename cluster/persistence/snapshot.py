@@ -1,13 +1,15 @@
 """Snapshots: writes a server's data to an RDB file, and loads it again.
 
-Role        :func:`write_snapshot` converts a keyspace to RDB bytes. :func:`save_file` writes them to a file that
-            appears complete or not at all. :class:`KeyspaceSink` and :func:`load_file` load such a file.
-Invariants  A snapshot is written to ``temp-<pid>.rdb``, synced and renamed; then the directory is synced. After any
-            crash, ``dbfilename`` is therefore the old snapshot or the new one.
-            The keyspace cannot change during iteration: the caller is a forked child, or it blocks the event loop
-            (SAVE).
-Spec        rdbSave, rdbSaveRio, rdbLoad in rdb.c. Log texts are Redis's.
-Units       ``unix_s`` seconds since 1970, ``*_ms`` milliseconds since 1970, ``*_us`` microseconds.
+:func:`write_snapshot` converts a keyspace to RDB bytes. :func:`save_file` writes them to a file that appears complete
+or not at all. :class:`KeyspaceSink` and :func:`load_file` load such a file.
+
+A snapshot is written to ``temp-<pid>.rdb``, synced and renamed; then the directory is synced. After any crash,
+``dbfilename`` is therefore the old snapshot or the new one. The keyspace cannot change during iteration: the caller is
+a forked child, or it blocks the event loop (SAVE).
+
+See rdbSave, rdbSaveRio, rdbLoad in rdb.c. Log texts are Redis's.
+
+``unix_s`` is in seconds since 1970, ``*_ms`` is in milliseconds since 1970, ``*_us`` is in microseconds.
 """
 
 from __future__ import annotations
@@ -86,7 +88,7 @@ class SnapshotOptions:
     indexes: Sequence[Sequence[bytes]] = ()
     """The commands that create the search indexes and their aliases."""
     written_offset: int | None = None
-    """The value of the mark of write_marker.py. None: the snapshot has no mark."""
+    """The value of the write marker (write_marker.py), or None if the snapshot has none."""
     aof_stamp: str = ""
     """The append-only file that lies beside the snapshot (node/erase_guard/ignored_files.py)."""
     is_aof_base: bool = False

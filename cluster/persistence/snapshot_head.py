@@ -19,7 +19,7 @@ _SIGNATURE_BYTES: Final = 9
 
 @attrs.frozen
 class SnapshotHead:
-    """The facts in the first bytes of a snapshot."""
+    """The metadata in the first bytes of a snapshot."""
 
     is_snapshot: bool = False
     aux: Mapping[bytes, bytes] = attrs.field(factory=dict)
@@ -40,7 +40,7 @@ def read_head(path: str) -> SnapshotHead:
 
 
 def parse_head(data: bytes) -> SnapshotHead:
-    """Return the facts in the first bytes of a snapshot. An incomplete or damaged field ends the reading."""
+    """Parse the first bytes of a snapshot, up to any incomplete or damaged field."""
     if not data.startswith((MAGIC, VALKEY_MAGIC)):
         return SnapshotHead(is_empty=not data)
     cursor, aux, is_empty = Cursor(data, _SIGNATURE_BYTES), {}, False

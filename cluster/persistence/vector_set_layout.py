@@ -1,9 +1,11 @@
 """Vector sets in RDB files and DUMP payloads, as the fields of a module's value.
 
-Layout      Module id, dimensions, number of elements, M * 256 + quantization, flags. With REDUCE: the dimensions of the
-            input and, from Redis, the matrix. For each element: name, attributes (by a flag), direction, and a counted
-            list of numbers. The last number holds the floats ``length`` and ``peak``; the others are Redis's graph.
-Decision    Ours has no graph. Redis could not search such a set, so ours has another module id, which Redis refuses.
+The layout is: module id, dimensions, number of elements, M * 256 + quantization, flags. With REDUCE: the dimensions of
+the input and, from Redis, the matrix. For each element: name, attributes (by a flag), direction, and a counted list of
+numbers. The last number holds the floats ``length`` and ``peak``; the others are Redis's graph.
+
+Hashslot stores no graph. Redis could not search such a set, so it is saved under another module id, which Redis
+refuses.
 """
 
 from __future__ import annotations

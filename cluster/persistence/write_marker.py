@@ -1,12 +1,14 @@
-"""The mark by which a data file without keys shows that clients have emptied the data set.
+"""The marker by which a data file without keys shows that clients have emptied the data set.
 
-Role        A master that starts without keys lets a replica with keys take over. That is wrong if the keys were deleted
-            or have expired, because a stale replica would bring them back. Only the file can tell the two cases apart.
-Format      A snapshot has the aux field WRITTEN_FIELD, with the offset of the replication stream. An append-only file
-            without a snapshot begins with WRITTEN_ANNOTATION, and OFFSET_ANNOTATION with that offset. Redis and older
-            releases skip all three.
-Invariants  A server that has never had a key, a write or a marked file writes no mark. So a master that has lost its
-            files still counts as such after it has saved its empty data set.
+A master that starts without keys lets a replica with keys take over. That is wrong if the keys were deleted or have
+expired, because a stale replica would bring them back. Only the file can tell the two cases apart.
+
+A snapshot has the aux field WRITTEN_FIELD, with the offset of the replication stream. An append-only file without a
+snapshot begins with WRITTEN_ANNOTATION, and OFFSET_ANNOTATION with that offset. Redis and older releases skip all
+three.
+
+A server that has never had a key, a write or a marked file writes no marker. So a master that has lost its files still
+counts as such after it has saved its empty data set.
 """
 
 from __future__ import annotations
@@ -34,7 +36,7 @@ class WriteMarker:
     """The offset of the replication stream at which the last loaded files were written; 0 if they name none."""
 
     def note_snapshot(self, counts: LoadCounts, aux: Mapping[bytes, bytes]) -> None:
-        """Take the mark of a loaded snapshot. Its keys count as a mark, also if they have expired."""
+        """Take the marker of a loaded snapshot. Its keys count as a marker, even if they have expired."""
         self.is_set |= bool(counts.keys_loaded or counts.keys_expired) or WRITTEN_FIELD in aux
         text = aux.get(WRITTEN_FIELD) or aux.get(b"repl-offset", b"")
         self.loaded_offset = int(text) if text.isdigit() and len(text) <= _OFFSET_DIGITS_MAX else 0

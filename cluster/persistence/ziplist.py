@@ -1,10 +1,10 @@
 """Ziplist, which listpacks replaced in Redis 7.0. Read only.
 
-Layout      Little-endian total size and offset of the last entry (4 bytes each), count (2 bytes; 65535: unknown),
-            entries, 0xFF. An entry consists of the size of the previous entry (1 byte, or 0xFE and 4 bytes), its
-            encoding and its data. String lengths beyond 63 are big-endian, integers little-endian. Redis: ziplist.c.
-Invariants  :func:`decode` accepts what Redis's deep check accepts, and otherwise raises RdbError. It copies only the
-            entries.
+The layout is: little-endian total size and offset of the last entry (4 bytes each), count (2 bytes; 65535: unknown),
+entries, 0xFF. An entry consists of the size of the previous entry (1 byte, or 0xFE and 4 bytes), its encoding and its
+data. String lengths beyond 63 are big-endian, integers little-endian. Redis: ziplist.c.
+
+:func:`decode` accepts what Redis's deep check accepts, and otherwise raises RdbError. It copies only the entries.
 """
 
 from __future__ import annotations

@@ -1,12 +1,15 @@
 """The file with lost writes, which a returning master writes and ``redis-cluster-cli lost-writes`` reads.
 
-Format      Text: comments that begin with ``#``, then the writes in their order, as redis-cli reads them.
-Keys        Each key has a comment: ``# key <database> "<name>" <number of writes> <state>``. The states ``changed``,
-            ``unknown``, and ``unchanged`` with a digest say what has happened to the key at the new master. With
-            ``dropped``, the key or one of its fields expired or was evicted at the former master.
-History     ``# history <former id> <offset> <new id> <config epoch>`` names the failover, if the new master knew it.
-End         ``# end <SHA-256 of all lines before it>``. Only comments may follow. A file without this line and the
-            history can be listed, but not written back.
+The format is text: comments that begin with ``#``, then the writes in their order, as redis-cli reads them.
+
+Each key has a comment: ``# key <database> "<name>" <number of writes> <state>``. The states ``changed``, ``unknown``,
+and ``unchanged`` with a digest say what has happened to the key at the new master. With ``dropped``, the key or one of
+its fields expired or was evicted at the former master.
+
+``# history <former id> <offset> <new id> <config epoch>`` names the failover, if the new master knew it.
+
+The file ends with ``# end <SHA-256 of all lines before it>``. Only comments may follow. A file without this line and
+the history can be listed, but not written back.
 """
 
 from __future__ import annotations

@@ -3,10 +3,11 @@
 A node keeps keys in such a file before it erases them, unless another node is known to have them
 (cluster/node/erase_guard/).
 
-Names       ``lost-writes-<time>-<port>.rdb`` is an ordinary snapshot. ``lost-writes-<time>-<port>.aof`` is a directory
-            with an append-only file and its manifest. Servers can share a directory, so the names have the port.
-INFO        ``kept_file<number>:name=…,reason=…,state=…,keys=…,missing=…,bytes=…``, oldest first. A node without safety
-            snapshots has no such line.
+``lost-writes-<time>-<port>.rdb`` is an ordinary snapshot. ``lost-writes-<time>-<port>.aof`` is a directory with an
+append-only file and its manifest. Servers can share a directory, so the names have the port.
+
+INFO lists them as ``kept_file<number>:name=…,reason=…,state=…,keys=…,missing=…,bytes=…``, oldest first. A node without
+safety snapshots has no such line.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The keys and databases that a command of the replication stream touches, for the account of lost writes.
+"""The keys and databases that a command of the replication stream touches, for the report of lost writes.
 
 The command table names only the keys in the selected database. This module adds what a command touches elsewhere.
 """

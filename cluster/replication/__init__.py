@@ -1,1 +1,10 @@
+"""Master-replica replication with Redis's PSYNC2 protocol. The engine does no I/O; cluster/node/replication/ does.
 
+* Engine: manager.py (start here), state.py, effects.py, server_view.py.
+* Role changes: role.py, coordinated_failover.py.
+* Synchronising a replica: requests.py, psync.py, full_sync.py, replica.py.
+* Sending the stream: feed.py, feed_cron.py, backlog.py, unit_encoding.py, waits.py, foreign_commands.py.
+* The replica's side: link.py, master_connection.py, stream.py, resume_points.py.
+* Preventing and reporting data loss: empty_master_guard.py, history.py, lost_writes.py, stream_metadata.py.
+* Status: info.py for INFO, status.py for the cluster engine.
+"""

@@ -1,11 +1,13 @@
 """The replication backlog: the newest part of the replication stream, kept for replicas that lost their connection.
 
-Role        One shared copy of the end of the stream. Partial resynchronisations read from it. Connected replicas read
-            from it too: each has a *cursor* into the backlog and not a copy in its output buffer.
-Invariants  ``first_byte_offset + histlen - 1`` is the offset of the last byte; the first byte of a stream has offset 1.
-            Chunks are immutable, so sending one to ten replicas copies nothing. Bytes that a replica still has to read
-            are never dropped, even if the backlog then exceeds its configured size.
-Source      Redis 7.0 replication.c, "replication buffer" functions.
+This is one shared copy of the end of the stream. Partial resynchronisations read from it. Connected replicas read from
+it too: each has a *cursor* into the backlog and not a copy in its output buffer.
+
+``first_byte_offset + histlen - 1`` is the offset of the last byte; the first byte of a stream has offset 1. Chunks are
+immutable, so sending one to ten replicas copies nothing. Bytes that a replica still has to read are never dropped, even
+if the backlog then exceeds its configured size.
+
+See Redis 7.0 replication.c, "replication buffer" functions.
 """
 
 from __future__ import annotations

@@ -1,10 +1,12 @@
 """The FAILOVER command: a master passes its role to one of its replicas without losing a write.
 
-Role        The state machine of the command: pause writes, wait until a replica has all data, become its replica, and
-            tell it (PSYNC … FAILOVER) to become master.
-Invariants  During a failover (``state.failover`` is not NONE) writes are paused, REPLICAOF is refused and no replica
-            may synchronise. Writes resume at its end, whatever the result.
-Source      Redis 7.0 replication.c (failoverCommand, updateFailoverStatus, abortFailover).
+This is the state machine of the command: pause writes, wait until a replica has all data, become its replica, and tell
+it (PSYNC … FAILOVER) to become master.
+
+During a failover (``state.failover`` is not NONE) writes are paused, REPLICAOF is refused and no replica may
+synchronise. Writes resume at its end, whatever the result.
+
+See Redis 7.0 replication.c (failoverCommand, updateFailoverStatus, abortFailover).
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
 """The effects of replication: values that say what the server has to do. The adapter performs them.
 
-Order       Every input of the engine returns its effects. The adapter performs them at once and in order. That can
-            cause another input: after :class:`CloseReplica` the adapter calls ``session_closed``. The effects of this
-            input come before the rest of the first list. Only ``before_sleep`` must not be called meanwhile, because
-            the stream would overtake itself.
-Source      Redis 7.0 replication.c: its calls into networking.c, rdb.c and blocked.c.
+Every input of the engine returns its effects. The adapter performs them at once and in order. That can cause another
+input: after :class:`CloseReplica` the adapter calls ``session_closed``. The effects of this input come before the rest
+of the first list. Only ``before_sleep`` must not be called meanwhile, because the stream would overtake itself.
+
+See Redis 7.0 replication.c: its calls into networking.c, rdb.c and blocked.c.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class Log(Value):
 
 
 class SendStream(Value):
-    """Order to send parts of the stream at once, before the replies of this event-loop iteration.
+    """Send parts of the stream at once, before the replies of this event-loop iteration.
 
     The adapter then sends the parts that ``ReplicationFeed.next_parts`` returns, until it returns none.
     """
@@ -63,13 +63,13 @@ class SendStream(Value):
 
 
 class SendStreamSoon(Value):
-    """Order to repeat the step before the sleep soon, because a replica that is behind can get more of the stream."""
+    """Repeat the step before the sleep soon, because a replica that is behind can get more of the stream."""
 
     __slots__ = ()
 
 
 class SendToReplica(Value):
-    """Order to queue bytes that are not part of the stream behind the replica's earlier output."""
+    """Queue bytes that are not part of the stream behind the replica's earlier output."""
 
     __slots__ = __match_args__ = ("replica", "data")
 
@@ -79,7 +79,7 @@ class SendToReplica(Value):
 
 
 class AttachReplica(Value):
-    """Order to treat a connection as one of a replica from now on. ``session_closed`` gets this record at its end."""
+    """Treat a connection as one of a replica from now on. ``session_closed`` gets this record at its end."""
 
     __slots__ = __match_args__ = ("replica",)
 
@@ -88,7 +88,7 @@ class AttachReplica(Value):
 
 
 class CloseReplica(Value):
-    """Order to disconnect a replica: at once, or after everything was sent."""
+    """Disconnect a replica: at once, or after everything was sent."""
 
     __slots__ = __match_args__ = ("replica", "when_sent")
 
@@ -98,7 +98,7 @@ class CloseReplica(Value):
 
 
 class DelaySmallPackets(Value):
-    """Order to switch TCP_NODELAY off for a replica's connection (repl-disable-tcp-nodelay)."""
+    """Switch TCP_NODELAY off for a replica's connection (repl-disable-tcp-nodelay)."""
 
     __slots__ = __match_args__ = ("replica",)
 
@@ -107,7 +107,7 @@ class DelaySmallPackets(Value):
 
 
 class AnswerWait(Value):
-    """Order to answer a client that is blocked in WAIT with the number of replicas that have its writes."""
+    """Answer a client that is blocked in WAIT with the number of replicas that have its writes."""
 
     __slots__ = __match_args__ = ("waiter", "replicas")
 
@@ -117,7 +117,7 @@ class AnswerWait(Value):
 
 
 class CollectEffects(Value):
-    """Order to start or to stop collecting the effects of commands for the stream."""
+    """Start or to stop collecting the effects of commands for the stream."""
 
     __slots__ = __match_args__ = ("is_wanted",)
 
@@ -129,7 +129,7 @@ class CollectEffects(Value):
 
 
 class StartSnapshot(Value):
-    """Order to fork a child that makes a snapshot, and then to call ``snapshot_started`` with this effect.
+    """Fork a child that makes a snapshot, and then call ``snapshot_started`` with this effect.
 
     The child writes ``dbfilename``. With ``is_streamed``, it sends the snapshot to the replicas instead, followed by an
     EOF mark.
@@ -147,7 +147,7 @@ class StartSnapshot(Value):
 
 
 class SendSnapshotFile(Value):
-    """Order to send the finished snapshot file to a replica, and then to call ``file_sent``.
+    """Send the finished snapshot file to a replica, and then call ``file_sent``.
 
     If the file cannot be opened, the adapter logs that and disconnects the replica.
     """
@@ -159,13 +159,13 @@ class SendSnapshotFile(Value):
 
 
 class RemoveSnapshotFile(Value):
-    """Order to delete ``dbfilename``, which exists only because replicas needed it."""
+    """Delete ``dbfilename``, which exists only because replicas needed it."""
 
     __slots__ = ()
 
 
 class KillSnapshotChild(Value):
-    """Order to kill the child that writes a snapshot, because no replica waits for it any more."""
+    """Kill the child that writes a snapshot, because no replica waits for it any more."""
 
     __slots__ = ()
 
@@ -174,7 +174,7 @@ class KillSnapshotChild(Value):
 
 
 class ConnectToMaster(Value):
-    """Order to connect to the master at this address. A :class:`MasterConnection` decides what happens on the link."""
+    """Connect to the master at this address. A :class:`MasterConnection` decides what happens on the link."""
 
     __slots__ = __match_args__ = ("host", "port")
 
@@ -184,13 +184,13 @@ class ConnectToMaster(Value):
 
 
 class DropMasterLink(Value):
-    """Order to close the connection to the master in any state, and to accept no more data from it."""
+    """Close the connection to the master in any state, and to accept no more data from it."""
 
     __slots__ = ()
 
 
 class SendToMaster(Value):
-    """Order to send bytes over the established link. Without a link, there is nothing to do."""
+    """Send bytes over the established link. Without a link, there is nothing to do."""
 
     __slots__ = __match_args__ = ("data",)
 
@@ -205,25 +205,25 @@ class RoleChanged(Value):
 
 
 class SaveReplacedData(Value):
-    """Order to save the data set in a file of its own, because a master with another history will replace it."""
+    """Save the data set in a file of its own, because a master with another history will replace it."""
 
     __slots__ = ()
 
 
 class UnblockClients(Value):
-    """Order to send -UNBLOCKED to blocked clients, because this server becomes a replica."""
+    """Send -UNBLOCKED to blocked clients, because this server becomes a replica."""
 
     __slots__ = ()
 
 
 class PauseWrites(Value):
-    """Order to pause writes for a coordinated failover, until :class:`ResumeWrites`."""
+    """Pause writes for a coordinated failover, until :class:`ResumeWrites`."""
 
     __slots__ = ()
 
 
 class ResumeWrites(Value):
-    """Order to end the pause of :class:`PauseWrites`. Other pauses stay."""
+    """End the pause of :class:`PauseWrites`. Other pauses stay."""
 
     __slots__ = ()
 

@@ -1,16 +1,17 @@
-"""The protection of replicas from a master that has restarted without its data, outside of cluster mode.
+"""Protects replicas from a master that has restarted without its data, outside cluster mode.
 
-Replica     A replica with keys says so in its handshake. It also offers to take over, if Sentinels monitor it and may
-            promote it. After REPLICAOF it does neither, because an operator or a Sentinel has chosen that master.
-Master      A master that started empty refuses a replica with keys that did not come from this process. If the replica
-            offers to take over, the master yields: it refuses writes, PING and all replicas, so Sentinels replace it.
-            Otherwise the replica saves its data in a file, and asks again without the protection.
-Emptied     A master whose files show that its keys were deleted has lost nothing (persistence/write_marker.py). It
-            still refuses a replica with a greater offset, because that one has later writes. After a snapshot, it also
-            refuses a replica that names no offset.
-Lost AOF    A master that has lost its append-only file loads an earlier snapshot. It counts as one that started empty.
-Limits      Each wait ends: a master that no Sentinel replaces must serve again. A master that has served clients for
-            a while does not yield, because its data may be worth more than the replica's.
+In Redis, if master A restarts empty, its replica A1 resyncs and erases the last copy of the data. Here A1 says in its
+handshake that it has keys, and offers to take over if Sentinels monitor it and may promote it. A master that started
+empty refuses a replica whose keys did not come from this process. If A1 has offered to take over, A *yields*: it
+refuses writes, PING and all replicas, so that the Sentinels replace it. Otherwise A1 saves its data to a file and
+retries without the protection. After REPLICAOF there is no protection, because that master was chosen deliberately.
+
+A master whose files show that its keys were deleted has lost nothing (cluster/persistence/write_marker.py). It still
+refuses a replica with a greater offset, which has later writes, and after loading a snapshot also one that sends no
+offset. A master that has lost its append-only file and loaded an earlier snapshot counts as having started empty.
+
+Every wait is bounded, because a master that no Sentinel replaces must serve again. A master that has served clients for
+a while does not yield, because its data may be worth more than the replica's.
 """
 
 from __future__ import annotations

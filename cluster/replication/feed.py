@@ -1,20 +1,22 @@
 """The replication stream of a master: what is replicated, and how it reaches the replicas.
 
-Role        Converts the effects of commands to the replication stream and stores it in the backlog. Sends it to the
-            replicas that are ready for it, and records their acknowledgements. WAIT is in waits.py, and
-            pings and timeouts are in feed_cron.py.
-Invariants  ``state.master_repl_offset`` counts every byte at once, also bytes that :meth:`settle` has not moved to the
-            backlog yet.
-            A server with replicas has a backlog, unless all of them are being disconnected.
-            A replica with replicas of its own encodes nothing. It passes on its master's bytes, so that the whole chain
-            has the same history, ids and offsets.
-            ``active`` is False when no effects are needed. The dispatcher then does not collect them.
-Path        :meth:`feed` encodes a write and appends its bytes to a list. Before the sleep, these pieces move to the
-            backlog, where each replica has a cursor. One :class:`SendStream` then takes the new bytes to all replicas:
-            the backlog's own objects where possible. So a write costs no effect of its own.
-Effects     :class:`Replication` returns what the methods here collect in ``effects``.
-Source      Redis 7.0 replication.c (replicationFeedSlaves, replicationCron, WAIT), server.c (propagatePendingCommands,
-            beforeSleep), networking.c (client-output-buffer-limit).
+This module converts the effects of commands to the replication stream and stores it in the backlog. It sends it to the
+replicas that are ready for it, and records their acknowledgements. WAIT is in waits.py, and pings and timeouts are in
+feed_cron.py.
+
+``state.master_repl_offset`` counts every byte at once, also bytes that :meth:`settle` has not moved to the backlog yet.
+A server with replicas has a backlog, unless all of them are being disconnected. A replica with replicas of its own
+encodes nothing. It passes on its master's bytes, so that the whole chain has the same history, ids and offsets.
+``active`` is False when no effects are needed. The dispatcher then does not collect them.
+
+:meth:`feed` encodes a write and appends its bytes to a list. Before the sleep, these pieces move to the backlog, where
+each replica has a cursor. One :class:`SendStream` then takes the new bytes to all replicas: the backlog's own objects
+where possible. So a write costs no effect of its own.
+
+:class:`Replication` returns what the methods here collect in ``effects``.
+
+See Redis 7.0 replication.c (replicationFeedSlaves, replicationCron, WAIT), server.c (propagatePendingCommands,
+beforeSleep), networking.c (client-output-buffer-limit).
 """
 
 from __future__ import annotations
@@ -55,7 +57,7 @@ The rest stays in the shared backlog. If the kernel accepts the whole part at on
 (:class:`SendStreamSoon`). Otherwise the reactor continues when the socket is writable again."""
 
 KEPT_BYTES_MAX = 64 << 20
-"""The most that the backlog keeps beyond its size for the account of lost writes (lost_writes.py)."""
+"""The most that the backlog keeps beyond its size for the report of lost writes (lost_writes.py)."""
 RESERVE_BYTES_MAX = 64 << 20
 """The most that the backlog keeps for a slow member of a durable shard (durability/stream_retention.py)."""
 SUCCESSION_MS = 600_000
@@ -216,7 +218,7 @@ class ReplicationFeed:
         self._kept_offset = None
 
     def is_only_kept(self, offset: int) -> bool:
-        """Return True if the backlog would have dropped ``offset``, but for the account of lost writes."""
+        """Return True if the backlog would have dropped ``offset``, but for the report of lost writes."""
         if self._kept_offset is None or self.backlog is None:
             return False
         slowest = self._slowest_cursor()

@@ -1,14 +1,15 @@
 """The master's side of a full synchronisation: one snapshot for all waiting replicas.
 
-Role        Decides when a snapshot is taken, whether it goes to disk or directly to the replicas, and which replicas it
-            can serve. Takes each replica through the states wait_bgsave → (send_bulk) → online. The adapter makes and
-            sends the snapshot itself. :class:`Replication` returns the effects that the methods here collect.
-Invariants  The stream for a replica begins directly after the offset in its +FULLRESYNC, and the snapshot was taken at
-            this offset. So no byte is missing and none comes twice. The stream behind this offset begins with SELECT.
-            A replica can join a running snapshot only if another replica waits for it, because the stream since its
-            start is stored only then.
-Source      Redis 7.0 replication.c (syncCommand, startBgsaveForReplication, updateSlavesWaitingBgsave,
-            shouldStartChildReplication), rdb.c (rdbPopulateSaveInfo).
+This module decides when a snapshot is taken, whether it goes to disk or directly to the replicas, and which replicas it
+can serve. It takes each replica through the states wait_bgsave → (send_bulk) → online. The adapter makes and sends the
+snapshot itself. :class:`Replication` returns the effects that the methods here collect.
+
+The stream for a replica begins directly after the offset in its +FULLRESYNC, and the snapshot was taken at this offset.
+So no byte is missing and none comes twice. The stream behind this offset begins with SELECT. A replica can join a
+running snapshot only if another replica waits for it, because the stream since its start is stored only then.
+
+See Redis 7.0 replication.c (syncCommand, startBgsaveForReplication, updateSlavesWaitingBgsave,
+shouldStartChildReplication), rdb.c (rdbPopulateSaveInfo).
 """
 
 from __future__ import annotations

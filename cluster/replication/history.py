@@ -1,13 +1,12 @@
-"""The replication history of a data set: the replication histories from which it comes, and how far it has each of
-them.
+"""The replication history of a data set: the replication ids that it descends from, and the offset reached in each.
 
-Role        Before a full synchronisation, a replica compares its replication history with that of the master's
-            snapshot. If its own history is a prefix of the master's, the master has all its keys or their successors
-            (cluster/node/erase_guard/). Redis remembers one former replication id, and none across a restart from an
-            append-only file.
-Invariants  A replication history is evidence about keys only. No partial synchronisation rests on it.
-Format      Words with blanks between them: the place, or ``-``, and then the ancestors, the latest first. Each is
-            ``<replication id>:<offset>:<reach>``.
+Before a full sync, a replica compares its history with that of the master's snapshot. If its own is a prefix of the
+master's, the master has seen all its writes, and no safety snapshot is needed (cluster/node/erase_guard/). Redis's
+``replid2`` is not enough for this: it holds one former id, and none after a restart from an append-only file. The
+history is never used to allow a partial resync.
+
+The text form is a space-separated list: the current position or ``-``, then the ancestors, latest first. Each is
+``<replication id>:<offset>:<reach>``.
 """
 
 from __future__ import annotations

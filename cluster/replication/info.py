@@ -1,8 +1,10 @@
 """The replication data in INFO.
 
-Invariants  Fields, order and conditions are those of the compatibility mode. Reading them changes nothing.
-Source      Redis 7.0 server.c (genRedisInfoString, "replication").
-Units       ``now_ms`` monotonic; fields that end in ``_seconds`` whole seconds.
+Fields, order and conditions are those of the compatibility mode. Reading them changes nothing.
+
+See Redis 7.0 server.c (genRedisInfoString, "replication").
+
+``now_ms`` is monotonic; fields that end in ``_seconds`` are whole seconds.
 """
 
 from __future__ import annotations

@@ -1,11 +1,13 @@
 """The replica's protocol with its master, from the first PING to the first byte of the stream.
 
-Role        A state machine without I/O: it gets bytes from the master and returns actions. The actions say what to send
-            and log, and whether the master continues the stream or sends a snapshot. The data of the snapshot passes
-            through and is not stored.
-Invariants  No input raises an exception: invalid input ends in :class:`GiveUp`, and no action follows. All bytes behind
-            the handshake or the snapshot belong to the stream, whatever the chunks of input are.
-Source      Redis 7.0 replication.c (syncWithMaster, slaveTryPartialResynchronization, readSyncBulkPayload).
+This is a state machine without I/O: it gets bytes from the master and returns actions. The actions say what to send and
+log, and whether the master continues the stream or sends a snapshot. The data of the snapshot passes through and is not
+stored.
+
+No input raises an exception: invalid input ends in :class:`GiveUp`, and no action follows. All bytes behind the
+handshake or the snapshot belong to the stream, whatever the chunks of input are.
+
+See Redis 7.0 replication.c (syncWithMaster, slaveTryPartialResynchronization, readSyncBulkPayload).
 """
 
 from __future__ import annotations

@@ -1,12 +1,10 @@
-"""Lost writes: what a master accepted while it was cut off, and what its successor's history does not contain.
+"""Finds the writes that a partitioned master accepted, and that the replica which replaced it never received.
 
-Role        Finds the point at which two histories part, and the commands beyond it. The module of the same name in
-            cluster/node/replication/ asks the new master and writes the file.
-Parting     A new master knows the history of its former one as ``replid2``, up to ``second_repl_offset``. If it has
-            replaced another master since, only the replicas' last acknowledgement is known. The writes after it may
-            have reached the new master.
-Writes      Messages do not count, and neither do imported keys and the deletions of expired and evicted data
-            (stream_metadata.py).
+If A1 has replaced A, their histories diverge at A1's ``second_repl_offset``, and A's later commands are lost. If A1's
+``replid2`` has been overwritten by another failover, only the replicas' last acknowledgement is known, and some writes
+after it may have survived. Pub/Sub messages, imported keys, expiry and eviction do not count (stream_metadata.py).
+
+cluster/node/replication/lost_writes.py queries the new master and writes the file.
 """
 
 from __future__ import annotations
@@ -57,7 +55,7 @@ class LostStream:
     housekeeping: list[tuple[int, Command]] = attrs.field(factory=list)
     """The deletions of expired and evicted data. They are no writes."""
     inherited_bytes: int = 0
-    """The size of the first commands, which an earlier master has produced. They have no notes."""
+    """The size of the first commands, which an earlier master has produced. They have no stream metadata."""
 
     @property
     def writes(self) -> int:

@@ -1,12 +1,13 @@
 """The replication engine of a server: its state, the stream to its replicas, and changes of its role or master.
 
-Role        Has a method for every input: commands, the end of connections and snapshots, and time. The node's adapter
-            calls these methods. :class:`MasterConnection` adds what happens on the link to the master, and requests.py
-            a replica's PSYNC. The rules are in role.py, feed.py, full_sync.py and coordinated_failover.py.
-Usage       * Every input returns effects. Perform them at once, in order, before the next input.
-            * Call ``before_sleep`` after each batch of inputs and writes, before their replies leave the process.
-            * Call ``cron`` once a second.
-            * Writes go to ``feed`` directly: ``feed.feed``, and ``applied`` on a replica. They have no effects.
+This module has a method for every input: commands, the end of connections and snapshots, and time. The node's adapter
+calls these methods. :class:`MasterConnection` adds what happens on the link to the master, and requests.py a replica's
+PSYNC. The rules are in role.py, feed.py, full_sync.py and coordinated_failover.py.
+
+* Every input returns effects. Perform them at once, in order, before the next input.
+* Call ``before_sleep`` after each batch of inputs and writes, before their replies leave the process.
+* Call ``cron`` once a second.
+* Writes go to ``feed`` directly: ``feed.feed``, and ``applied`` on a replica. They have no effects.
 """
 
 from __future__ import annotations
@@ -77,7 +78,7 @@ class Replication:
         return self.take()
 
     def confirm_master(self) -> None:
-        """Accept the present master although it has restarted without data, because REPLICAOF names it again."""
+        """Accept the current master although it has restarted without data, because REPLICAOF names it again."""
         self.state.accepts_empty_master |= self.state.master_is_empty
 
     def start_failover(self, target: tuple[str, int] | None, timeout_ms: int, force: bool, now_ms: int) -> list[Effect]:

@@ -1,13 +1,16 @@
 """A connection to the master: the meaning of everything that happens on it for this server.
 
-Role        Joins the protocol (:class:`MasterHandshake`) with the server's replication state (:class:`Replication`):
-            what to send, whether the next attempt begins at once, and when the data set counts as complete. The node's
-            link (node/replication/master_link.py) performs the protocol's actions, and the effects of their outcomes.
-Border      The performer opens the connection, stores the snapshot, and replaces the data set by it. It reports the
-            steps of the load to :class:`Replication`, in this order: ``begin_load``, ``attach_to_new_history`` as soon
-            as the old data is given up, and :meth:`MasterConnection.snapshot_loaded`.
-Invariants  After :meth:`close` no method changes the replication state.
-Source      Redis 7.0 replication.c (syncWithMaster, readSyncBulkPayload).
+This module joins the protocol (:class:`MasterHandshake`) with the server's replication state (:class:`Replication`):
+what to send, whether the next attempt begins at once, and when the data set counts as complete. The node's link
+(node/replication/master_link.py) performs the protocol's actions, and the effects of their outcomes.
+
+The adapter opens the connection, stores the snapshot, and replaces the data set by it. It reports the steps of the load
+to :class:`Replication`, in this order: ``begin_load``, ``attach_to_new_history`` as soon as the old data is given up,
+and :meth:`MasterConnection.snapshot_loaded`.
+
+After :meth:`close` no method changes the replication state.
+
+See Redis 7.0 replication.c (syncWithMaster, readSyncBulkPayload).
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """The master's answer to PSYNC: a partial resynchronisation, or a full one.
 
-Invariants  A replica can continue only in a history that it shares with this master (``replid``, or ``replid2`` up to
-            ``second_repl_offset``). The backlog must have the requested byte, or end right before it.
-Source      Redis 7.0 replication.c, masterTryPartialResynchronization.
+A replica can continue only in a history that it shares with this master (``replid``, or ``replid2`` up to
+``second_repl_offset``). The backlog must have the requested byte, or end right before it.
+
+See Redis 7.0 replication.c, masterTryPartialResynchronization.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """A master's data about one of its replicas.
 
-Invariants  ``cursor`` is the offset of the next stream byte for the connection. It is None while the replica gets no
-            stream, because it waits for the start of a snapshot or wants only the snapshot.
-Source      Redis 7.0 server.h (SLAVE_STATE_*, client.slave_*).
+``cursor`` is the offset of the next stream byte for the connection. It is None while the replica gets no stream,
+because it waits for the start of a snapshot or wants only the snapshot.
+
+See Redis 7.0 server.h (SLAVE_STATE_*, client.slave_*).
 """
 
 from __future__ import annotations
@@ -132,7 +133,7 @@ class Replica:
     """The time of the last sign of life that counts for lag and timeout."""
     acknowledged_offset: int = 0
     has_acknowledged: bool = False
-    """True from the first ACK on. Until then the replica may still load its copy, and the offset 0 proves nothing."""
+    """True from the first ACK on. Until then the replica may still load its RDB, and the offset 0 proves nothing."""
     synced_offset: int = 0
     """The offset up to which the replica's append-only file is on its disk (FACK)."""
     initial_offset: int = 0

@@ -1,9 +1,11 @@
 """A replica's request for synchronisation (PSYNC, SYNC): whether it is allowed, and what the replica gets.
 
-Role        The commands parse the arguments, and call these functions in the order of a request: :func:`take_over` for
-            PSYNC with FAILOVER, then :func:`examine`, :func:`admit` and :func:`synchronise`.
-Invariants  A server that is not in sync with its own master, or that is failing over, serves no replica.
-Source      Redis 7.0 replication.c (syncCommand).
+The commands parse the arguments, and call these functions in the order of a request: :func:`take_over` for PSYNC with
+FAILOVER, then :func:`examine`, :func:`admit` and :func:`synchronise`.
+
+A server that is not in sync with its own master, or that is failing over, serves no replica.
+
+See Redis 7.0 replication.c (syncCommand).
 """
 
 from __future__ import annotations

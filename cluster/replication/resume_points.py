@@ -1,8 +1,8 @@
-"""The places in replication streams that have the present data set. A member of a durable shard continues from one.
+"""Resume points: the replication ids and offsets that all identify exactly the current data set.
 
-Role        Pings, marks and elections move the offset and change the replication id, but not the data. So members that
-            stop one after the other know equal data by different places. They all know the place of the last write.
-Invariants  Each place here names exactly the present data set.
+Pings, log markers and elections change the offset or the id, but not the data. Members of a durable shard that stop one
+after another therefore hold equal data at different positions. They all know the position of the last write, so they
+can resume from there without a full sync.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 WITHOUT_WRITES: Final = re.compile(
     rb"(?:\*1\r\n\$4\r\nPING\r\n|\*3\r\n\$8\r\nREPLCONF\r\n\$6\r\nGETACK\r\n\$\d+\r\n[^\r]*\r\n)+"
 )
-"""The pattern of a part of the stream that has only pings, marks and requests for acknowledgements."""
+"""The pattern of a part of the stream that has only pings, log markers and requests for acknowledgements."""
 
 
 class ResumePoint(NamedTuple):
@@ -25,7 +25,7 @@ class ResumePoint(NamedTuple):
 
 
 class ResumePoints:
-    """The places that one server knows beside its present offset."""
+    """The resume points that a server knows besides its current offset."""
 
     def __init__(self) -> None:
         self._last_write = ResumePoint("", 0)
@@ -43,17 +43,17 @@ class ResumePoints:
         self._later = None
 
     def forget(self) -> None:
-        """Forget all places, because the data set or its history is replaced."""
+        """Forget all resume points, because the data set or its history is replaced."""
         self._idle_until, self._later = -1, None
 
     def restore(self, last_write: ResumePoint, offset: int, later: ResumePoint | None) -> None:
-        """Note that the data set at the present ``offset`` is that of the two places."""
+        """Note that the data set at the current ``offset`` is that of the two resume points."""
         self._last_write, self._idle_until, self._later = last_write, offset, later
 
     def last_write(self, replid: str, offset: int) -> ResumePoint:
-        """Return the earliest known place with the data set of the present one."""
+        """Return the earliest known resume point with the data set of the present one."""
         return self._last_write if offset == self._idle_until else ResumePoint(replid, offset)
 
     def later(self, offset: int) -> ResumePoint | None:
-        """Return the place from which this server has gone back, unless the stream has grown since."""
+        """Return the resume point from which this server has gone back, unless the stream has grown since."""
         return self._later if offset == self._idle_until else None

@@ -1,11 +1,13 @@
 """The role of a server: a master, or a replica with a link to its master.
 
-Role        The rules for changes of the role or of the master, and for what happens on the link. They collect effects;
-            :class:`Replication` returns them.
-Invariants  When a master becomes a replica, its replicas stay connected, because only the new master's answer shows
-            whether they can continue. They are disconnected when the replication id changes or the history is replaced,
-            so that they synchronise again.
-Source      Redis 7.0 replication.c (replicationSetMaster … replicationCron), server.c (loadDataFromDisk).
+This module holds the rules for changes of the role or of the master, and for what happens on the link. They collect
+effects; :class:`Replication` returns them.
+
+When a master becomes a replica, its replicas stay connected, because only the new master's answer shows whether they
+can continue. They are disconnected when the replication id changes or the history is replaced, so that they synchronise
+again.
+
+See Redis 7.0 replication.c (replicationSetMaster … replicationCron), server.c (loadDataFromDisk).
 """
 
 from __future__ import annotations
@@ -137,7 +139,7 @@ class Role:
         self.state.cache_master_using_myself(now_ms, database)
 
     def resume(self, last_write: ResumePoint, latest: ResumePoint, now_ms: int, *, as_replica: bool) -> None:
-        """Restore the history of a member of a durable shard at its start. Both places have the loaded data.
+        """Restore a durable shard member's history at startup. Both resume points identify the loaded data.
 
         The member goes back to its last write, where all members with the same data can join it if it is elected.
         """
@@ -150,7 +152,7 @@ class Role:
             state.shift_replication_id()  # The previous process may have sent further bytes under its id.
 
     def _choose_place(self, now_ms: int) -> None:
-        """Go to the place from which the master can probably continue. Only a durable shard leaves a choice."""
+        """Go to the resume point from which the master can probably continue. Only a durable shard leaves a choice."""
         state, resume_points = self.state, self.state.resume_points
         cached = state.cached_master
         if cached is None or state.has_own_writes:
@@ -163,7 +165,7 @@ class Role:
             self._move_to(place, state.last_write, latest, now_ms)
 
     def _move_to(self, place: ResumePoint, last_write: ResumePoint, latest: ResumePoint | None, now_ms: int) -> None:
-        """Name the present data set by another of its places. The stored stream does not lead there."""
+        """Switch to another resume point of the current data set. The backlog does not lead there."""
         state, feed = self.state, self.feed
         feed.disconnect_replicas()
         feed.free_backlog()
@@ -305,7 +307,7 @@ class Role:
     # --- once a second -----------------------------------------------------------------------------------------------
 
     def tend_link(self, now_ms: int, *, stood_still: bool) -> None:
-        """Close a silent link, connect if there is no link, and send the applied offset.
+        """Close an unresponsive link, connect if there is no link, and send the applied offset.
 
         ``stood_still``: this process was blocked for a long time, so unread data of the master may be waiting.
         """

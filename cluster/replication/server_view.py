@@ -1,8 +1,7 @@
-"""The server as replication sees it: facts to read, and the connections of replicas.
+"""The replication engine's read-only view of the server and of its replicas' connections.
 
-Role        The engine reads these facts and changes nothing through them. What it wants to be done, it returns as
-            effects (effects.py). cluster.node implements the facts, and tests use fakes.
-Invariants  Every call returns at once and describes this instant.
+Every call returns the current value without blocking; the engine requests changes through effects (effects.py).
+cluster.node implements these interfaces, and tests use fakes.
 """
 
 from __future__ import annotations

@@ -1,10 +1,11 @@
 """The replication state of a server: its role, its history (replication ids and offsets) and the link to its master.
 
-Invariants  ``master_host is None`` means that this server is a master.
-            ``replid`` and ``master_repl_offset`` name a point in a history of the data set. ``replid2`` is the former
-            id of the same history, valid for requests up to ``second_repl_offset``.
-            At most one of ``master`` (live link) and ``cached_master`` (lost link that may be resumed) is set.
-Source      Redis 7.0 replication.c (shiftReplicationId, replicationCacheMaster…), server.h.
+``master_host is None`` means that this server is a master. ``replid`` and ``master_repl_offset`` name a point in a
+history of the data set. ``replid2`` is the former id of the same history, valid for requests up to
+``second_repl_offset``. At most one of ``master`` (live link) and ``cached_master`` (lost link that may be resumed) is
+set.
+
+See Redis 7.0 replication.c (shiftReplicationId, replicationCacheMaster…), server.h.
 """
 
 from __future__ import annotations
@@ -154,15 +155,15 @@ class ReplicationState:
     replicas_needed: int = 0
     """In a durable shard: the number of online replicas below which a full synchronisation begins without a delay."""
     is_bootstrapping: bool = False
-    """True while a new cluster waits for its first copies. They begin without a delay too."""
+    """True while a new cluster waits for its first full syncs. They begin without a delay too."""
     is_replaced: bool = False
     """True if an empty node has replaced this one in its cluster. It connects to no master then."""
     failed_command: bytes = b""
     """For a replica: the first command that failed on this data set. A durable shard does not accept that data set."""
     failed_snapshot: str = ""
-    """For a replica: why the last snapshot of the present master could not be loaded."""
+    """For a replica: why the last snapshot of the current master could not be loaded."""
     connects_after_ms: int = 0
-    """In a durable shard: the end of the pause after a command of the present master has failed here."""
+    """In a durable shard: the end of the pause after a command of the current master has failed here."""
     awaits_election: bool = False
     """True for a master of a durable shard that is not elected, and therefore serves no replica."""
     refuses_replicas: bool = False
@@ -216,7 +217,7 @@ class ReplicationState:
 
     @property
     def last_write(self) -> ResumePoint:
-        """The earliest known place in a stream that has the present data set."""
+        """The earliest known resume point of the current data set."""
         return self.resume_points.last_write(self.replid, self.master_repl_offset)
 
     @property

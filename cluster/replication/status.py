@@ -1,4 +1,4 @@
-"""The answers of replication to the cluster engine: offsets, the age of the link, and whether the data is complete."""
+"""The replication status that the cluster engine reads: offsets, link age, and whether the data is complete."""
 
 from __future__ import annotations
 

@@ -1,15 +1,18 @@
 """Splits the master's stream into commands and keeps the exact bytes of each.
 
-Role        Replicas compare offsets and pass executed bytes on unchanged. The parser therefore returns the exact end of
-            each command.
-Invariants  The commands do not depend on how the stream is divided into chunks. The only exception is
-            :class:`StreamError`. After it, the position is lost and a full synchronisation is needed. An empty line is
-            not a command; it counts with the command behind it.
-Method      A master spells its commands in only one way. A window of the stream is therefore split at its line ends,
-            and each piece is compared with its expected header. Commands that do not match are read step by step: a
-            value with a line end, an incomplete command, or anything unusual.
-            A large value is gathered while it arrives. No later step copies it, because that would stall the node.
-Source      Redis 7.0 networking.c (processMultibulkBuffer, processInlineBuffer, for a client that is the master).
+Replicas compare offsets and pass executed bytes on unchanged. The parser therefore returns the exact end of each
+command.
+
+The commands do not depend on how the stream is divided into chunks. The only exception is :class:`StreamError`. After
+it, the position is lost and a full synchronisation is needed. An empty line is not a command; it counts with the
+command behind it.
+
+A master spells its commands in only one way. A window of the stream is therefore split at its line ends, and each piece
+is compared with its expected header. Commands that do not match are read step by step: a value with a line end, an
+incomplete command, or anything unusual. A large value is gathered while it arrives. No later step copies it, because
+that would stall the node.
+
+See Redis 7.0 networking.c (processMultibulkBuffer, processInlineBuffer, for a client that is the master).
 """
 
 from __future__ import annotations

@@ -1,10 +1,12 @@
-"""Facts about a master's own stream that its bytes do not tell. The account of lost writes needs them.
+"""Metadata about a master's replication stream, which lost_writes.py needs and cannot derive from the backlog.
 
-Databases   The last SELECT can have left the backlog, so each change of the database is noted with its offset.
-Deletions   The DEL for an expired or evicted key looks like a client's, so the offset of each such deletion is noted.
-Imports     The source of an atomic slot migration still has the keys that it has sent, so these parts of the stream are
-            noted.
-Memory      Notes about bytes that have left the backlog are dropped whenever the number of notes has doubled.
+It holds the offsets of:
+
+* database changes, because the last SELECT may have left the backlog;
+* deletions by expiry or eviction, because they look like a client's DEL;
+* keys imported by an atomic slot migration, because the source still has them.
+
+Entries for bytes that have left the backlog are dropped whenever the number of entries has doubled.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ _FEW_NOTES: Final = 1024
 
 
 class StreamMetadata:
-    """The notes about a stream from ``first_offset`` on."""
+    """The metadata of a stream from ``first_offset`` on."""
 
     def __init__(self, first_offset: int) -> None:
         self.first_offset = first_offset
@@ -80,7 +82,7 @@ class StreamMetadata:
         self.is_crowded = self._room <= 0
 
     def drop_before(self, offset: int) -> None:
-        """Drop the notes that only the stream before ``offset`` needs."""
+        """Drop the entries that only the stream before ``offset`` needs."""
         old_changes = max(bisect_right(self._change_offsets, offset) - 1, 0)
         del self._change_offsets[:old_changes]
         del self._change_databases[:old_changes]

@@ -33,8 +33,8 @@ class Waits:
     def replicas_acked(self, offset: int) -> int:
         """Return the number of online replicas that have acknowledged the stream up to ``offset``.
 
-        Writes from before the first replica have the offset 0. Redis 7.0 counts a replica for them as soon as the copy
-        is sent, which the replica may never load.
+        Writes from before the first replica have the offset 0. Redis 7.0 counts a replica for them as soon as the
+        snapshot is sent, which the replica may never load.
         """
         online = (each for each in self._replicas if each.state is ReplicaState.ONLINE and each.has_acknowledged)
         return sum(replica.acknowledged_offset >= offset for replica in online)

@@ -1,7 +1,7 @@
 """Effects: values by which the engine asks for I/O. The adapter performs them in order.
 
-Order       A batch has at most one SaveConfig, in the first place. So votes and epochs are on disk before an event, a
-            command or a reply of the same batch is sent.
+A batch has at most one SaveConfig, in the first place. So votes and epochs are on disk before an event, a command or a
+reply of the same batch is sent.
 """
 
 from __future__ import annotations

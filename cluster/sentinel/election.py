@@ -1,12 +1,14 @@
 """Elections of the leader: the Sentinel that performs a failover.
 
-Invariants  A Sentinel votes at most once per epoch and master. Its vote is on disk before any Sentinel counts it, the
-            voter included. A failover has the epoch in which its votes were given.
-Failed disk A vote that cannot be saved counts too, or no master would be replaced while the disk is full. The process
-            remembers it. A Sentinel that cannot save at its start may have forgotten such a vote. It first listens to
-            the others for five seconds, and then votes only in epochs that are new to all of them.
-Source      sentinelVoteLeader() and sentinelGetLeader() in sentinel.c. In Redis, votes of a later epoch can decide an
-            earlier failover. Two Sentinels can then win with the same config epoch.
+A Sentinel votes at most once per epoch and master. Its vote is on disk before any Sentinel counts it, the voter
+included. A failover has the epoch in which its votes were given.
+
+A vote that cannot be saved counts too, or no master would be replaced while the disk is full. The process remembers it.
+A Sentinel that cannot save at its start may have forgotten such a vote. It first listens to the others for five
+seconds, and then votes only in epochs that are new to all of them.
+
+See sentinelVoteLeader() and sentinelGetLeader() in sentinel.c. In Redis, votes of a later epoch can decide an earlier
+failover. Two Sentinels can then win with the same config epoch.
 """
 
 from __future__ import annotations

@@ -1,11 +1,13 @@
 """The engine of one Sentinel: the class through which the adapter uses all modules of this package.
 
-Use         * Every input returns effects. Perform them soon and in order, after one save if one is among them.
-              If the input was a client's command, send its reply after the effects.
-            * Call ``tick`` about every 100 ms, at slightly random intervals. Otherwise several Sentinels ask for votes
-              at the same time.
-Units       ``now_ms`` is monotonic, in whole milliseconds.
-Source      The part "SENTINEL timer handler" of sentinel.c.
+* Every input returns effects. Perform them soon and in order, after one save if one is among them. If the input was a
+  client's command, send its reply after the effects.
+* Call ``tick`` about every 100 ms, at slightly random intervals. Otherwise several Sentinels ask for votes at the same
+  time.
+
+``now_ms`` is monotonic, in whole milliseconds.
+
+See the section "SENTINEL timer handler" of sentinel.c.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """A failover in its steps: election, choice of a replica, its promotion, reconfiguration of the other replicas.
 
-Coordinated SENTINEL FAILOVER … COORDINATED sends FAILOVER to the master, which must be up. The master holds back writes
-            until the replica has all data, so no write is lost. The steps after the promotion are the same.
-Source      The part "FAILOVER" of sentinel.c.
+SENTINEL FAILOVER … COORDINATED sends FAILOVER to the master, which must be up. The master holds back writes until the
+replica has all data, so no write is lost. The steps after the promotion are the same.
+
+See the section "FAILOVER" of sentinel.c.
 """
 
 from __future__ import annotations
@@ -77,7 +78,7 @@ def _abort(ctx: Context, master: Master, reason: str) -> None:
 
 
 def abort_if_outdated(ctx: Context, master: Master) -> None:
-    """End a failover that began long ago and was then held up by TILT, unless a replica has the order to be the master.
+    """End a failover that began long ago and was then held up by TILT, unless a replica was told to become the master.
 
     The master may be up again, or another Sentinel may have replaced it. Redis continues such a failover.
     """
@@ -348,7 +349,7 @@ def _reconfigure_replicas(ctx: Context, master: Master) -> None:
 
 
 def _may_follow(replica: Replica, promoted: Replica) -> bool:
-    """Return whether a replica can get an order, and is certainly not the promoted one under another address."""
+    """Return whether a replica can get a command, and is certainly not the promoted one under another address."""
     is_other = replica.run_id is None or replica.run_id != promoted.run_id
     return not replica.link.is_disconnected and replica.is_identified and is_other
 

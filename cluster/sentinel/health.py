@@ -1,18 +1,22 @@
 """Failure detection: instances that are down for this Sentinel, and masters that are down for the quorum.
 
-Role        An instance is subjectively down if it has not answered for ``down-after-milliseconds``. A master is
-            objectively down if at least ``quorum`` Sentinels report it as down.
-Crashes     When the process of a master is gone, its machine refuses connections. The master is then down after
-            ``crash-timeout``. A firewall refuses connections too. So the master must have closed the Pub/Sub connection
-            before. It receives nothing there, so its kernel closes that connection in order, and not by a reset. And
-            the replicas must have lost the master as well. One of them must have been in sync until then, and be able
-            to replace it: after a failed failover, the next one comes late. The rule is off by default, because a
-            restart looks like a crash, and a replaced master accepts writes when it returns.
-Lost data   A master that has restarted without its data yields to a replica that has it, and is down at once. See
-            cluster/replication/empty_master_guard.py.
-Stalls      While this process is stopped, it cannot receive answers. So that time does not count as time without an
-            answer. After a long stall, or a jump of the clock, the Sentinel does not act for a while (TILT).
-Source      The part "SENTINEL availability checks" of sentinel.c; sentinelCheckTiltCondition().
+An instance is subjectively down if it has not answered for ``down-after-milliseconds``. A master is objectively down if
+at least ``quorum`` Sentinels report it as down.
+
+When the process of a master is gone, its machine refuses connections. The master is then down after ``crash-timeout``.
+A firewall refuses connections too. So the master must have closed the Pub/Sub connection before. It receives nothing
+there, so its kernel closes that connection cleanly, and not by a reset. And the replicas must have lost the master as
+well. One of them must have been in sync until then, and be able to replace it: after a failed failover, the next one
+comes late. The rule is off by default, because a restart looks like a crash, and a replaced master accepts writes when
+it returns.
+
+A master that has restarted without its data yields to a replica that has it, and is down at once. See
+cluster/replication/empty_master_guard.py.
+
+While this process is stopped, it cannot receive answers. So that time does not count as time without an answer. After a
+long stall, or a jump of the clock, the Sentinel does not act for a while (TILT).
+
+See the section "SENTINEL availability checks" of sentinel.c; sentinelCheckTiltCondition().
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """Hello messages, by which Sentinels find each other and agree on the master's address.
 
-Role        Every two seconds, each Sentinel sends its own address, its epoch and the master's address to all servers
-            and Sentinels. The address with the highest config epoch is valid.
-Source      sentinelProcessHelloMessage() in sentinel.c.
+Every two seconds, each Sentinel sends its own address, its epoch and the master's address to all servers and Sentinels.
+The address with the highest config epoch is valid.
+
+See sentinelProcessHelloMessage() in sentinel.c.
 """
 
 from __future__ import annotations

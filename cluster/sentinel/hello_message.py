@@ -1,6 +1,6 @@
 """The format of hello messages.
 
-Format      Sentinel's ip, port, run id, current epoch; master's name, ip, port, config epoch. Separated by commas.
+The format is: Sentinel's ip, port, run id, current epoch; master's name, ip, port, config epoch. Separated by commas.
 """
 
 from __future__ import annotations

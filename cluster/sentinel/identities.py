@@ -1,8 +1,9 @@
 """Instances that this Sentinel knows twice, under two addresses or two spellings of one.
 
-Servers     The run id in INFO identifies a server. It counts only on the connection that brought it, because another
-            process may have the address since. A server gets no order to follow another one before both are identified.
-Sentinels   SENTINEL MYID shows which Sentinel answers at an address. Its vote must not count for two records.
+The run id in INFO identifies a server. It counts only on the connection that brought it, because another process may
+have the address since. A server gets no command to follow another one before both are identified.
+
+SENTINEL MYID shows which Sentinel answers at an address. Its vote must not count for two records.
 """
 
 from __future__ import annotations

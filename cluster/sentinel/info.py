@@ -1,8 +1,9 @@
 """Processing of INFO from masters and replicas.
 
-Role        Finds replicas, detects restarts and changes of role, and continues a failover. Corrects replicas that
-            follow the wrong master or have become masters.
-Source      sentinelRefreshInstanceInfo() in sentinel.c.
+This module finds replicas, detects restarts and changes of role, and continues a failover. It corrects replicas that
+follow the wrong master or have become masters.
+
+See sentinelRefreshInstanceInfo() in sentinel.c.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Adding, removing and changing instances: masters, their replicas and other Sentinels.
 
-Source      The parts "instanceLink" and "sentinelRedisInstance" of sentinel.c.
+See the sections "instanceLink" and "sentinelRedisInstance" of sentinel.c.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """Connections to instances, and the commands that this Sentinel sends on them.
 
-Role        Opens missing connections, at most once a second. Sends PING, INFO and hello messages when they are due.
-            Changes the role of servers.
-Source      The parts "hiredis connection handling" and "Redis instances pinging" of sentinel.c.
+This module opens missing connections, at most once a second. It sends PING, INFO and hello messages when they are due.
+It changes the role of servers.
+
+See the sections "hiredis connection handling" and "Redis instances pinging" of sentinel.c.
 """
 
 from __future__ import annotations

@@ -1,9 +1,11 @@
 """The subcommands of SENTINEL that change the state: settings, failovers and votes.
 
-Errors      Raised as CommandError with Redis's texts. SENTINEL SET applies its options in order, so the options before
-            an invalid one take effect.
-Effects     Collected by the engine. The adapter performs them before it sends the reply.
-Source      sentinelCommand(), sentinelSetCommand() and sentinelConfigSetCommand() in sentinel.c.
+Errors are raised as CommandError with Redis's texts. SENTINEL SET applies its options in order, so the options before
+an invalid one take effect.
+
+Effects are collected by the engine. The adapter performs them before it sends the reply.
+
+See sentinelCommand(), sentinelSetCommand() and sentinelConfigSetCommand() in sentinel.c.
 """
 
 from __future__ import annotations

@@ -1,9 +1,11 @@
 """The queue of notification and reconfiguration scripts.
 
-Limits      At most 16 scripts run at the same time. If there are more than 256, the oldest waiting script is dropped.
-Retries     A script that exits with status 1 or is killed by a signal runs again, 10 times in all. The delay doubles
-            each time. Any other status is final.
-Source      The part "script execution" of sentinel.c.
+At most 16 scripts run at the same time. If there are more than 256, the oldest waiting script is dropped.
+
+A script that exits with status 1 or is killed by a signal runs again, 10 times in all. The delay doubles each time. Any
+other status is final.
+
+See the section "script execution" of sentinel.c.
 """
 
 from __future__ import annotations

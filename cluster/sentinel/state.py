@@ -1,10 +1,13 @@
 """The state of a Sentinel: the monitored masters, their replicas, the other Sentinels, and the links to all of them.
 
-Role        Only data and look-ups. The other modules of this package change it.
-Words       An *instance* is a monitored server or Sentinel. A *link* is the set of connections to one instance. If
-            another Sentinel monitors several of the same masters, they share one link to it.
-Units       Times are monotonic milliseconds; None means never.
-Source      The structures at the head of sentinel.c.
+This module holds only data and look-ups. The other modules of this package change it.
+
+An *instance* is a monitored server or Sentinel. A *link* is the set of connections to one instance. If another Sentinel
+monitors several of the same masters, they share one link to it.
+
+Times are monotonic milliseconds; None means never.
+
+See the structures at the head of sentinel.c.
 """
 
 from __future__ import annotations

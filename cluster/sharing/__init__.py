@@ -1,1 +1,4 @@
-"""Named records that are equal on all nodes of a cluster, such as users and function libraries."""
+"""Replicates ACL users, function libraries and index definitions to all nodes of a cluster, as versioned records.
+
+records.py resolves conflicts, engine.py runs the anti-entropy protocol, and messages.py defines the formats.
+"""

@@ -1,15 +1,17 @@
-"""The engine that makes the records of one kind equal on all nodes.
+"""The anti-entropy protocol that makes the records of one kind, such as ACL users, converge on all nodes.
 
-Protocol    A node asks each peer on every new link, after every change of its records, and when it was away. The
-            question has its digest. If the peer's digest differs, the answer lists the peer's versions. The next
-            question then brings the records that the peer lacks, and requests the others. Nodes with equal records
-            send nothing. A question without an answer is repeated.
-Away        A node was away if it has started, has stood still, or hears a peer again while it reaches no majority. It
-            then catches up with the peers that it can reach, and its clients wait.
-Guests      A kind can begin without a directive. Its engine then also asks the peers that do not share it, which makes
-            them begin. Nodes of Redis and of older releases never answer.
-Adapter     After its inputs, the adapter saves the records, sets ``stored_revision``, and sends ``take_messages``.
-Units       Monotonic ms.
+Node A sends peer B a digest of its records on every new link and after every change. If B's digest differs, B answers
+with its versions. A's next request then carries the records that B lacks, and asks for those that A lacks. Unanswered
+requests are repeated, and nodes that agree send nothing more.
+
+A node may have missed changes (it was *away*) after a start, after a stall, or if it hears a peer again while it
+reaches no majority. It then catches up with the reachable peers while its clients wait.
+
+Some kinds are shared without a directive. Their engine also contacts peers that do not share them yet (*guests*), which
+makes those start. Redis nodes and older releases never answer.
+
+After a batch of inputs, the adapter saves the records, sets ``stored_revision``, and sends the result of
+``take_messages``. Times are monotonic milliseconds.
 """
 
 from __future__ import annotations
@@ -55,7 +57,7 @@ class Peer:
     """The time of the first question to it as a guest."""
     lines: Mapping[bytes, bool] | None = None
     digest: str = ""
-    """These two are from its last note."""
+    """These two are from its last message."""
 
 
 class SharingEngine:
@@ -72,7 +74,7 @@ class SharingEngine:
         self.has_caught_up = False
         """True after this process has caught up with at least one peer."""
         self.lines: Mapping[bytes, bool] | None = None
-        """The value of ``SharingMessage.lines`` for this node's notes."""
+        """The value of ``SharingMessage.lines`` for this node's messages."""
         self._invites = False
         self._answers: list[tuple[Link, SharingMessage]] = []
         self._offers: dict[str, tuple[Mapping[bytes, Record], tuple[bytes, ...]]] = {}
@@ -157,7 +159,7 @@ class SharingEngine:
         return self.peers.get(node.node_id) or self.peers.setdefault(node.node_id, Peer())
 
     def hear(self, node: Node, now_ms: int) -> bool:
-        """Note any message of a peer, before gossip clears a suspicion. Return whether there may be notes to send."""
+        """Note any message of a peer, before gossip clears a suspicion. Return whether messages may be due."""
         peer = self._peer(node)
         is_back = not peer.heard_ms or (node.is_suspected and now_ms - peer.heard_ms > RETRY_MS)
         was_partitioned = is_back and self._is_partitioned()
@@ -178,7 +180,7 @@ class SharingEngine:
         self.away_ms = now_ms
 
     def receive(self, node: Node, link: Link, note: SharingMessage) -> list[bytes]:
-        """Process a note. Return the names whose records have changed."""
+        """Process a message. Return the names whose records have changed."""
         records, peer = self.records, self._peer(node)
         peer.is_shared, peer.key = bool(note.digest), note.key
         peer.lines, peer.digest = note.lines, note.digest
@@ -226,7 +228,7 @@ class SharingEngine:
         ]
 
     def take_messages(self, now_ms: int, *, is_tick: bool) -> list[tuple[Link, SharingMessage]]:
-        """Return the notes to send. Records from a peer are passed on only at ticks, because their origin is faster."""
+        """Return the messages to send. A peer's records are relayed only at ticks, as it sends them sooner."""
         if self.away_ms and not self.awaited(now_ms):
             self.away_ms = 0
         if not self.away_ms and not self.has_caught_up:

@@ -39,7 +39,7 @@ class SharingMessage:
 
 
 def encode_message(note: SharingMessage) -> bytes:
-    """Return the payload of a note."""
+    """Return the payload of a message."""
     versions = None if note.versions is None else [[_text(name), *one] for name, one in note.versions.items()]
     head = [note.is_answer, note.asked_ms, note.revision, note.digest, note.key, note.is_stored]
     lines = None if note.lines is None else [[_text(name), is_same] for name, is_same in note.lines.items()]

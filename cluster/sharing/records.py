@@ -1,11 +1,13 @@
 """The records of one kind, with versions that order all changes without a clock.
 
-Order       Of two records with one name, the greater version wins on every node. So all nodes end with equal records,
-            in whatever order the changes arrive.
-Deletion    A deletion and a new creation each begin a generation. A change on a node that has missed the deletion
-            stays in the earlier generation, and loses. A deleted name therefore keeps a record without a value.
-Proposals   A value from a node's own configuration or data files has the lowest version. It counts only if the cluster
-            has no record of that name.
+Of two records with one name, the greater version wins on every node. So all nodes end with equal records, in whatever
+order the changes arrive.
+
+A deletion and a new creation each begin a generation. A change on a node that has missed the deletion stays in the
+earlier generation, and loses. A deleted name therefore keeps a record without a value.
+
+A value from a node's own configuration or data files has the lowest version. It counts only if the cluster has no
+record of that name.
 """
 
 from __future__ import annotations

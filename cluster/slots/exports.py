@@ -1,17 +1,21 @@
-"""The source's part of an atomic slot migration.
+"""The source's state machine in an atomic slot migration.
 
-Steps       The source sends a snapshot of the slots and their later writes, and pauses these writes at the target's
-            request. It records the grant, and sends it when every successor has that entry. It deletes the keys when
-            the target's shard has answered DONE.
-Invariants  After the grant, the source serves the slots again only if the target's shard has answered UNKNOWN, or has
-            left the cluster. Each attempt has a name of its own, so a late message belongs to no later attempt.
-Last copy   A release with a message is a failure: the new owner may lack the keys. So they go into a safety snapshot
-            first.
-Waits       Before the grant, a slow replica ends the attempt. After it, requests for the slots wait too, so the source
-            goes on without that replica after a node timeout. Only the wait for the target's answer has no limit.
-Valkey      Valkey answers neither. Its claim on the bus counts as DONE, and GRANT_MS without one as UNKNOWN.
-            Valkey does not wait for its replicas, so the source does that before the pause.
-Units       Monotonic milliseconds.
+Source A sends target B a snapshot of the slots, streams later writes, and pauses those writes when B asks. A then
+*grants* the slots, that is, permits B to claim them. It first records the grant in its ledger and waits until every
+replica that could succeed it has the entry; otherwise a promoted A1 would serve the slots alongside B. When B's shard
+answers DONE, A *releases* the slots, which deletes their keys.
+
+After the grant, A serves the slots again only if B's shard answers UNKNOWN or leaves the cluster. Each attempt has a
+unique name, so a late message cannot affect a later attempt. If a release carries an error message, the new owner may
+lack the keys, so A first writes them to a safety snapshot.
+
+Before the grant, a slow replica aborts the attempt. After it, clients are waiting, so A proceeds without that replica
+after a node timeout. Only the wait for B's answer is unbounded.
+
+A Valkey target sends neither answer: its claim on the bus counts as DONE, and GRANT_MS without a claim as UNKNOWN.
+Valkey also does not wait for its own replicas, so the source does that before the pause.
+
+Times are monotonic milliseconds.
 """
 
 from __future__ import annotations
@@ -33,7 +37,7 @@ PAUSE_MS: Final = 5000
 """The longest pause of writes before the grant. Then the attempt is given up."""
 GRANT_MS: Final = 10_000
 COPIES_MAX: Final = 10
-"""The number of snapshots that one master sends for a move."""
+"""The number of snapshots that one master sends for a migration."""
 UNSENT_BYTES_MAX: Final = 65536
 """Writes are paused only when no more than this waits for the socket, unless a setting allows more."""
 CANCELLED: Final = "Cancelled by the operator"
@@ -59,10 +63,10 @@ _BEFORE_GRANT: Final = tuple(State)[: tuple(State).index(State.GRANTED)]
 
 
 class Export(Job):
-    """The move of some slots to another shard."""
+    """The migration of some slots to another shard."""
 
     def __init__(self, ctx: MigrationContext, entry: Entry) -> None:
-        """Begin a move, or take up one from the ledger."""
+        """Begin a migration, or take up one from the ledger."""
         super().__init__(ctx, entry)
         self.state = State.CONNECTING
         self.copies = 0
@@ -120,7 +124,7 @@ class Export(Job):
     # -- before the grant -------------------------------------------------------------------------------
 
     def _is_disturbed(self) -> bool:
-        """End the move or the attempt if it cannot go on. Return whether that has happened."""
+        """End the migration or the attempt if it cannot go on. Return whether that has happened."""
         ctx, link = self._ctx, self.link
         failure = self.failure or (link.failure if link is not None else "")
         if lost := self.entry.slots & ~ctx.owners.mine():
@@ -138,7 +142,7 @@ class Export(Job):
         return True
 
     def _end_without(self, lost: int) -> None:
-        """End a move whose source has lost slots. Delete its keys of those that another master claims."""
+        """End a migration whose source has lost slots. Delete its keys of those that another master claims."""
         ctx = self._ctx
         if (taken := ctx.owners.claimed(lost)) and ctx.data.size_of(taken).keys:
             # A replica that has missed the grant keeps the keys when it hears the claim.
@@ -235,7 +239,7 @@ class Export(Job):
             self._waiting_to_pause()
 
     def _waiting_to_pause(self) -> None:
-        """Pause when link and replicas have caught up, and a restart would find the move in the append-only file."""
+        """Pause when link and replicas have caught up, and a restart would find the migration in the AOF."""
         assert self.link is not None
         # In the pause, the target would not hear that a MIGRATE deletes its keys.
         is_calm = not self._ctx.owners.slots_under_way() & self.entry.slots and not self.link.awaits_replicas

@@ -1,6 +1,8 @@
-"""The signs from which a target in doubt guesses whether the source has granted the slots.
+"""Infers from slot claims on the bus whether the source of an interrupted migration has handed over the slots.
 
-A source of Hashslot answers that with RESUME. Valkey never sends RESUME, and an ordinary shard can lose its ledger.
+A target that has all keys but has lost its link cannot know whether the source granted it the slots. A Hashslot source
+normally reconnects and settles this with RESUME. But Valkey never sends RESUME, and an ordinary shard can lose its
+migration ledger, so the target also watches whether another master still claims the slots.
 """
 
 from __future__ import annotations
@@ -11,7 +13,7 @@ from cluster.slots.ledger import Entry
 from cluster.slots.migration_context import MigrationContext
 
 UNCLAIMED_MS: Final = 500
-"""The time for which no master may claim the slots of a source of Valkey, before they count as granted."""
+"""The time for which no master may claim the slots of a Valkey source, before they count as granted."""
 
 
 class GrantInference:
@@ -27,7 +29,10 @@ class GrantInference:
         return self._is_claimed != was_claimed
 
     def has_former_master_taken(self) -> bool:
-        """Return whether a forced failover has met the grant. The former master follows only when it has no slots."""
+        """Return whether this shard's former master claimed the slots, because a forced failover raced with the grant.
+
+        That master becomes a replica only once it has no slots.
+        """
         ctx = self._ctx
         return not ctx.replica_acks.rules().commits_slots and ctx.owners.is_claimed_by_former_master(self._slots)
 

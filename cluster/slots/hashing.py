@@ -1,13 +1,15 @@
 """Computes the hash slot of a key: CRC16 of the key, or of its hash tag, modulo 16384.
 
-Role        The only code that assigns keys to slots. It is also used without cluster mode, because the keyspace stores
-            keys by slot.
-Invariants  0 <= slot < SLOT_COUNT. Every byte string has a slot.
-Spec        Redis Cluster specification, "Key distribution model" and "Hash tags" (keyHashSlot in cluster.c, crc16.c).
+This is the only code that assigns keys to slots. It is also used without cluster mode, because the keyspace stores keys
+by slot.
 
-The CRC is CRC16-XMODEM (polynomial 0x1021, initial value 0). The computation is in the kernel, because every command
-needs it: ``binascii.crc_hqx`` in the Python build, and C in the compiled one. The tests compare it with crcmod and with
-a bit-by-bit version.
+0 <= slot < SLOT_COUNT. Every byte string has a slot.
+
+See the Redis Cluster specification, "Key distribution model" and "Hash tags" (keyHashSlot in cluster.c, crc16.c).
+
+The CRC is CRC16-XMODEM (polynomial 0x1021, initial value 0). The computation is in cluster/native/, because every
+command needs it: ``binascii.crc_hqx`` in the Python build, and C in the compiled one. The tests compare it with crcmod
+and with a bit-by-bit version.
 """
 
 from typing import Final

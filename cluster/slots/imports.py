@@ -1,16 +1,22 @@
-"""The target's part of an atomic slot migration.
+"""The target's state machine in an atomic slot migration.
 
-Steps       The target runs the source's commands, and keeps the keys hidden. It asks for the grant when every successor
-            has the keys and the entry COMPLETE. It claims the slots at the grant, and answers DONE when every successor
-            knows that. A master with only save points first writes a snapshot file.
-Invariants  The target may discard a move at any time before its claim, because the source still has the keys. It
-            answers UNKNOWN only when no successor can take the slots.
-Waits       Before its request for the grant, a slow replica ends the attempt. Later the target goes on without that
-            replica: after a node timeout if requests for the slots wait, and after repl-timeout if it serves them.
-            Only the wait for its own disk has no limit, because the source's keys may be the only lasting copy.
-Doubt       A master that finds the entry COMPLETE does not know whether the source has granted the slots. It waits for
-            RESUME, or for a sign on the bus (grant_inference.py).
-Units       Monotonic milliseconds.
+The target applies the source's commands, and hides the keys from clients. Once every replica that could succeed it has
+the keys and the ledger entry COMPLETE, it asks for the *grant*, the source's permission to claim the slots. It then
+claims them, and answers DONE when those replicas know of the claim. DONE lets the source delete its keys, so a master
+that persists only through save points first writes a snapshot.
+
+Before its claim, the target may abort at any time, because the source still has the keys. It answers UNKNOWN, which
+lets the source take the slots back, only when no successor could still claim them.
+
+Before the grant is requested, a slow replica aborts the attempt. Later the target proceeds without that replica: after
+a node timeout if clients are waiting, and after ``repl-timeout`` if it already serves them. Only the wait for its own
+disk is unbounded, because the source may hold the only persistent copy.
+
+If target B fails and its promoted replica B1 finds the entry COMPLETE, B1 is *in doubt*, as in two-phase commit: it
+cannot know whether the slots were granted. It waits for the source's RESUME, or infers the outcome from the bus
+(grant_inference.py).
+
+Times are monotonic milliseconds.
 """
 
 from __future__ import annotations
@@ -46,14 +52,14 @@ class State(enum.Enum):
 
 
 _LINKED: Final = tuple(State)[: tuple(State).index(State.IN_DOUBT)]
-"""The states that need the link on which the move began."""
+"""The states that need the link on which the migration began."""
 
 
 class Import(Job):
-    """The move of some slots from another shard."""
+    """The migration of some slots from another shard."""
 
     def __init__(self, ctx: MigrationContext, entry: Entry, link: Link | None = None) -> None:
-        """Begin a move with its link, or take up one from the ledger."""
+        """Begin a migration with its link, or take up one from the ledger."""
         super().__init__(ctx, entry)
         self.state = State.RECEIVING
         self._is_granted = self._has_probed = False
@@ -65,7 +71,7 @@ class Import(Job):
             self._record(entry)
             self._log("begins.")
         elif entry.phase is Phase.IMPORTING and not entry.peer.node_id and not entry.slots & ~ctx.owners.mine():
-            # A master of Valkey has claimed the slots before its FINISH arrived. Its source has deleted the keys.
+            # A Valkey master has claimed the slots before its FINISH arrived. Its source has deleted the keys.
             self._record(entry._replace(phase=Phase.SUCCESS))
             self.state = State.CONFIRMING
         elif entry.phase in (Phase.IMPORTING, Phase.DISCARDED) and entry.slots & ctx.owners.mine():
@@ -76,10 +82,12 @@ class Import(Job):
             self.state = _STATE_OF_PHASE.get(entry.phase, State.DENYING)
 
     def _spare_own_slots(self) -> None:
-        """End a move whose slots the shard has got since the entry, and keep their keys. They may be the only copy.
+        """End a migration whose slots the shard has got since the entry, and keep their keys.
 
-        The entry is from an old snapshot, or a master that does not know the ledger has led the shard meanwhile.
-        A source that still has the keys sends RESUME, and then gets the slots back.
+        They may be the only copy.
+
+        The entry is from an old snapshot, or a master that does not know the ledger has led the shard meanwhile. A
+        source that still has the keys sends RESUME, and then gets the slots back.
         """
         if others := self.entry.slots & ~self._ctx.owners.mine():
             self.entry = self.entry._replace(slots=others)
@@ -138,7 +146,7 @@ class Import(Job):
     # -- before the claim -------------------------------------------------------------------------------
 
     def _is_disturbed(self) -> bool:
-        """End the move, or begin to doubt, if it cannot go on with its link. Return whether that has happened."""
+        """End the migration, or begin to doubt, if it cannot go on with its link. Return whether that has happened."""
         link = self.link
         assert link is not None
         if failure := self.failure or link.failure:

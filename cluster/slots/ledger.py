@@ -1,9 +1,10 @@
-"""The ledger of a shard: one entry for each atomic slot migration, with the phase that the move has reached.
+"""The migration ledger: a shard's record of its atomic slot migrations, and the phase that each has reached.
 
-Role        The ledger belongs to the data. A master appends each changed entry to its stream and its append-only file,
-            and snapshots carry the entries. So a successor knows the phase that fits its keys.
-Invariants  The text of an entry is ASCII, and one line. Parsers raise ValueError and nothing else.
-Units       Sets of slots are numbers with one bit for each slot.
+The ledger is replicated and saved with the data. A master appends each changed entry to its replication stream and its
+append-only file, and snapshots include the entries. A promoted replica or a restarted master therefore finds the phase
+that matches its keys.
+
+An entry is one line of ASCII, and the parsers raise only ValueError. Sets of slots are integer bitmasks.
 """
 
 from __future__ import annotations
@@ -17,13 +18,13 @@ from urllib.parse import quote, unquote
 from cluster.slots.ranges import bits_to_ranges, is_node_id, parse_range, ranges_to_bits
 
 ENDED_MAX: Final = 1000
-"""The number of ended moves that a ledger keeps."""
+"""The number of ended migrations that a ledger keeps."""
 ENTRY_PREFIX: Final = b"hashslot-move "
 """The beginning of the argument of a PING that carries an entry."""
 
 
 class Phase(enum.Enum):
-    """The phases of a move. The values stand in the stream and in files."""
+    """The phases of a migration. The values stand in the stream and in files."""
 
     EXPORTING = "exporting"
     """The source serves the slots, and copies their keys."""
@@ -36,7 +37,7 @@ class Phase(enum.Enum):
     COMPLETE = "complete"
     """The target has all keys, and takes the slots if the source grants them."""
     DISCARDED = "discarded"
-    """The target deletes the keys, and will never take the slots in this move."""
+    """The target deletes the keys, and will never take the slots in this migration."""
     SUCCESS = "success"
     FAILED = "failed"
     CANCELLED = "cancelled"
@@ -46,14 +47,17 @@ ENDS: Final = frozenset({Phase.SUCCESS, Phase.FAILED, Phase.CANCELLED})
 
 
 class Peer(NamedTuple):
-    """The other end of a move: its master at the beginning, and its shard. Empty in entries of Valkey's masters."""
+    """The other end of a migration: its master at the beginning, and its shard.
+
+    Empty in entries of Valkey's masters.
+    """
 
     node_id: str = ""
     shard_id: str = ""
 
 
 class Entry(NamedTuple):
-    """One move, as one of its two shards knows it."""
+    """One migration, as one of its two shards knows it."""
 
     name: str
     is_export: bool
@@ -63,7 +67,7 @@ class Entry(NamedTuple):
     created_s: int
     """Unix time."""
     attempt: str = ""
-    """At the source: the name under which the target knows the present attempt. Only this attempt can be granted."""
+    """At the source: the name under which the target knows the current attempt. Only this attempt can be granted."""
     message: str = ""
     """The cause of a failure."""
     epoch: int = 0
@@ -108,7 +112,7 @@ class Ledger:
         self.ended: dict[str, Entry] = {}
         """The oldest is first."""
         self.departed = 0
-        """The slots whose last move has released them, as far as a snapshot of this ledger tells."""
+        """The slots whose last migration has released them, as far as a snapshot of this ledger tells."""
 
     def find(self, name: str) -> Entry | None:
         return self.open.get(name) or self.ended.get(name)
@@ -136,7 +140,7 @@ class Ledger:
         return reduce(_departed_after, self.to_save(), 0)
 
     def slots_in(self, *phases: Phase) -> int:
-        """Return the slots of the open moves in these phases; without a phase, of all open moves."""
+        """Return the slots of the open migrations in these phases; without a phase, of all open migrations."""
         slots = 0
         for entry in self.open.values():
             if not phases or entry.phase in phases:
@@ -144,7 +148,7 @@ class Ledger:
         return slots
 
     def released_by_failures(self) -> int:
-        """Return the slots whose keys the source deletes although their move has failed."""
+        """Return the slots whose keys the source deletes although their migration has failed."""
         failed = (entry for entry in self.open.values() if entry.phase is Phase.RELEASED and entry.message)
         return reduce(or_, [entry.slots for entry in failed], 0)
 
@@ -153,7 +157,7 @@ class Ledger:
         return [*(entry for entry in self.ended.values() if entry.phase is Phase.SUCCESS), *self.open.values()]
 
     def imported(self) -> int:
-        """Return the slots whose last finished move has brought them here."""
+        """Return the slots whose last finished migration has brought them here."""
         slots = 0
         for entry in self.ended.values():
             if entry.phase is Phase.SUCCESS:

@@ -1,6 +1,6 @@
-"""The context that the jobs of atomic slot migrations share: the ledger, the effects, and the facts that they read.
+"""The base class of export and import jobs, and their shared context: the ledger, effects, and views of the node.
 
-Units       Monotonic milliseconds. Sets of slots are numbers with one bit for each slot.
+Times are monotonic milliseconds, and sets of slots are integer bitmasks.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class Master(NamedTuple):
 
 
 class ReplicaProgress(Protocol):
-    """The copies of this node's stream (cluster.durability.replica_acks)."""
+    """How much of this node's stream its replicas have acknowledged (cluster.durability.replica_acks)."""
 
     def rules(self) -> ShardRules: ...
 
@@ -57,14 +57,14 @@ class ReplicaProgress(Protocol):
         """Return the error of a durable shard that cannot commit, or nothing."""
 
     def ask(self, now_ms: int, patience_ms: int | None = None) -> Callable[[int], bool]:
-        """Ask for acknowledgements. The result tells, at a later time, whether a successor has the present stream.
+        """Ask for acknowledgements. The result tells, at a later time, whether a successor has the current stream.
 
         In an ordinary shard, a replica that is behind for longer than ``patience_ms`` does not count.
         """
 
 
 class DataView(Protocol):
-    """The facts that the adapter knows."""
+    """The engine's view of the node's keyspace, memory and persistence."""
 
     def is_loading(self) -> bool: ...
 
@@ -76,7 +76,7 @@ class DataView(Protocol):
     def databases(self) -> int: ...
 
     def free_bytes(self) -> int | None:
-        """Return the room below ``maxmemory`` after all possible evictions, or None without a limit."""
+        """Return the space below ``maxmemory`` after all possible evictions, or None without a limit."""
 
     def ask_for_sync(self) -> Callable[[], bool]:
         """Return a function that tells whether the append-only file, as far as it is ever synced, has all writes."""
@@ -85,14 +85,14 @@ class DataView(Protocol):
         """Return a function that tells whether a snapshot file has all writes, if only save points write files."""
 
     def has_saved_owners(self) -> bool:
-        """Return whether nodes.conf has the present owners of the slots."""
+        """Return whether nodes.conf has the current owners of the slots."""
 
     def unix_s(self) -> int: ...
 
 
 @attrs.define
 class DebugHolds:
-    """The switches of DEBUG SLOTMIGRATION, with which a test keeps a move open."""
+    """The switches of DEBUG SLOTMIGRATION, with which a test keeps a migration open."""
 
     prevents_pause: bool = False
     prevents_claim: bool = False
@@ -116,7 +116,7 @@ class MigrationContext:
 
     @property
     def doubt_ms(self) -> int:
-        """The time in which the other shard can replace its master, and that master can take up a move."""
+        """The time in which the other shard can replace its master, and that master can take up a migration."""
         return 2 * self.settings.cluster_node_timeout + 10_000
 
     @property
@@ -130,7 +130,7 @@ class MigrationContext:
 
 
 class Job:
-    """A master's work on one move."""
+    """A master's work on one migration."""
 
     def __init__(self, ctx: MigrationContext, entry: Entry) -> None:
         self._ctx = ctx
@@ -138,9 +138,9 @@ class Job:
         self.link: Link | None = None
         self.size = Size()
         self.failure = ""
-        """A cause that ends the move, unless the slots have changed hands."""
+        """A cause that ends the migration, unless the slots have changed hands."""
         self.updated_ms = self.began_ms = ctx.now_ms
-        """The times of the last change of the state, and of the beginning of the present copy."""
+        """The times of the last change of the state, and of the beginning of the current transfer."""
         self.is_over = False
         self._is_copied: Callable[[int], bool] | None = None
         self._is_synced: Callable[[], bool] | None = None
@@ -158,7 +158,7 @@ class Job:
         self._ctx.effects.append(Record(entry))
 
     def _is_safe(self) -> bool:
-        """Return whether any successor of this master has the stream as it was when the present state began."""
+        """Return whether any successor of this master has the stream as it was when the current state began."""
         ctx = self._ctx
         if self._is_copied is None:
             if ctx.effects:
@@ -167,15 +167,15 @@ class Job:
         return self._is_copied(ctx.now_ms)
 
     def _awaits_majority(self) -> bool:
-        """Return whether a durable shard has yet to commit the stream as it was when the present state began."""
+        """Return whether a durable shard has yet to commit the stream as it was when the current state began."""
         return self._ctx.replica_acks.rules().is_durable and not self._is_safe()
 
     def _patience_ms(self) -> int | None:
-        """Return how long the present state waits for a slow replica. None: a time limit ends the attempt instead."""
+        """Return how long the current state waits for a slow replica. None: a time limit ends the attempt instead."""
         raise NotImplementedError
 
     def _is_stored(self) -> bool:
-        """Return whether the replicas and the disk have the stream as it was when the present state began."""
+        """Return whether the replicas and the disk have the stream as it was when the current state began."""
         if self._is_synced is None and not self._ctx.effects:
             self._is_synced = self._ctx.data.ask_for_sync()
         return self._is_safe() and self._is_synced is not None and self._is_synced()
@@ -203,7 +203,7 @@ class Job:
         return "Timed out after too long with no interaction" if ctx.now_ms - link.heard_ms > ctx.silence_ms else ""
 
     def close_link(self, cause: str = "") -> None:
-        """Close the link, if there is one. With a cause, a peer of Hashslot gives up too."""
+        """Close the link, if there is one. With a cause, a Hashslot peer gives up too."""
         link = self.link
         if link is not None:
             if cause and link.is_extended and not link.lost:

@@ -1,9 +1,9 @@
-"""The links and the effects of the engine for atomic slot migrations (migration_engine.py): what it shares with its
-adapter.
+"""The effects that the migration engine returns, and the link objects that it shares with its adapter.
 
-Order       The adapter performs effects in their order. A :class:`Send` leaves after the end of the present pass, as a
-            reply does. On a link, messages and data keep the order in which they arose.
-Units       Monotonic milliseconds. Sets of slots are numbers with one bit for each slot.
+The adapter performs effects in order. Like a reply, a :class:`Send` leaves only at the end of the event-loop iteration,
+after the state that it depends on is saved. Messages and data on a link keep their order.
+
+Times are monotonic milliseconds, and sets of slots are integer bitmasks.
 """
 
 from __future__ import annotations
@@ -120,7 +120,7 @@ class Restrict(NamedTuple):
     closed: int = 0
     """All requests for them wait, and get no redirection meanwhile."""
     doomed: int = 0
-    """Their keys are deleted in slices, on the replicas too. Then the adapter calls ``Moves.keys_deleted``."""
+    """Their keys are deleted in slices, on the replicas too. Then the adapter calls ``keys_deleted``."""
     unconfirmed: int = 0
     """The doomed slots of moves that have failed. No other shard is known to have their keys."""
     refused: int = 0

@@ -1,13 +1,14 @@
 """The engine for atomic slot migrations, which speaks Valkey's protocol. See docs/reference/slot-migration.md.
 
-Usage       While ``is_busy``, each event-loop iteration ends with ``while effects := moves.advance(now_ms):
-            perform(effects)``, before cluster state is saved and the stream is marked or sent. An event-loop iteration
-            must also end every TICK_MS, and after each event on a link, acknowledgement of a replica, and message of
-            the bus.
-Parts       exports.py and imports.py have the rules of the two ends, and ledger.py the state that a successor finds.
-            stale_files.py finds the keys of moved slots in files that are older than the move.
-Invariants  Without an open move, this engine does nothing and draws no random number.
-Units       Monotonic milliseconds. Sets of slots are numbers with one bit for each slot.
+It runs one job per migration (exports.py, imports.py), and recreates the jobs from the ledger (ledger.py) after a
+promotion or restart. stale_files.py handles data files that are older than a migration.
+
+While ``is_busy``, the adapter ends each event-loop iteration by calling ``advance`` and performing its effects until
+there are none. It does so before it saves the cluster state, appends a log marker or sends the replication stream. It
+must also run an iteration every TICK_MS, and after each link event, replica acknowledgement and bus message. Without an
+open migration, the engine does nothing and draws no random numbers.
+
+Times are monotonic milliseconds, and sets of slots are integer bitmasks.
 """
 
 from __future__ import annotations
@@ -47,11 +48,11 @@ class MigrationEngine:
     ) -> None:
         self._ctx = MigrationContext(settings, owners, replica_acks, data, rng)
         self.jobs: dict[str, Export | Import] = {}
-        """The work of a master, by the name of the move."""
+        """The work of a master, by the name of the migration."""
         self.finished: dict[str, Export | Import] = {}
         """The jobs that this process has ended, for reports."""
         self.ended_exports: Counter[Phase] = Counter()
-        """The moves that this process has ended as their source, by their last phase."""
+        """The migrations that this process has ended as their source, by their last phase."""
         self.restriction = Restrict()
         self._old_files = StaleFiles(self._ctx)
         self.debug = self._ctx.debug
@@ -151,7 +152,7 @@ class MigrationEngine:
     # -- an operator's commands -------------------------------------------------------------------------
 
     def start(self, orders: list[tuple[int, str]], now_ms: int) -> None:
-        """Execute CLUSTER MIGRATESLOTS: for each move its slots and the id of its target. Raises CommandError."""
+        """Execute CLUSTER MIGRATESLOTS: for each migration its slots and the id of its target. Raises CommandError."""
         ctx, taken = self._ctx, 0
         self.require_master(len(orders), now_ms)
         peers, moving = [], ctx.ledger.slots_in() | self._old_files.unfilled
@@ -175,7 +176,7 @@ class MigrationEngine:
             self.jobs[name] = Export(ctx, Entry(name, True, Phase.EXPORTING, slots, peer, ctx.data.unix_s(), name))
 
     def refusal_of_slots(self, slots: int) -> bytes:
-        """Return the error for an order whose slots have no single owner, or nothing."""
+        """Return the error for a command whose slots have no single owner, or nothing."""
         owners = self._ctx.owners
         if unserved := slots & ~owners.mine() & ~owners.claimed(slots):
             return b"ERR Slot %d has no node served" % lowest_slot(unserved)
@@ -184,7 +185,7 @@ class MigrationEngine:
         return b""
 
     def cancel(self) -> None:
-        """Execute CLUSTER CANCELSLOTMIGRATIONS. A move whose slots are granted goes on. Raises CommandError."""
+        """Execute CLUSTER CANCELSLOTMIGRATIONS. A migration whose slots are granted goes on. Raises CommandError."""
         jobs = [job for job in self.jobs.values() if isinstance(job, Export)]
         if not jobs:
             raise CommandError(b"ERR No migrations ongoing")
@@ -254,7 +255,7 @@ class MigrationEngine:
             # Another attempt may have brought the slots, and some may have moved on since.
             kept = ctx.slots_with_moved_keys(is_move_known=entry is not None)
             if name in self._old_files.claims:
-                kept = 0  # The files lack this move. Their keys of its slots are from an earlier stay.
+                kept = 0  # The files lack this migration. Their keys of its slots are from an earlier stay.
             if entry is None or entry.phase is Phase.FAILED:
                 phase = Phase.SUCCESS if greeting.slots & kept else Phase.FAILED
                 entry = Entry(name, False, phase, greeting.slots, peer, 0)
@@ -307,7 +308,8 @@ class MigrationEngine:
         """Note the end of the start's load, before slots and keys are compared. Return whether keys are outdated.
 
         ``may_delete`` is asked only if the files have keys of moved slots. Without its consent, these keys stay.
-        ``is_backup``: an operator restores this shard from the files, so the keys of finished moves stay in any case.
+        ``is_backup``: an operator restores this shard from the files, so the keys of finished migrations stay in any
+        case.
         """
         self._old_files.files_loaded(may_delete, is_backup=is_backup)
         self._note_migrations()
@@ -332,7 +334,7 @@ class MigrationEngine:
                     self.ledger.put(entry._replace(phase=Phase.IMPORTING))
 
     def keys_deleted(self, slots: int) -> None:
-        """Note that these doomed slots have no key left."""
+        """Note that these slots, which were scheduled for deletion, have no keys left."""
         self._ctx.deleted |= slots & self.restriction.doomed
 
     def slots_lost(self, slots: int) -> None:
@@ -347,7 +349,7 @@ class MigrationEngine:
     # -- reports ----------------------------------------------------------------------------------------
 
     def state_of(self, entry: Entry) -> str:
-        """Return the state of a move for CLUSTER GETSLOTMIGRATIONS."""
+        """Return the state of a migration for CLUSTER GETSLOTMIGRATIONS."""
         if entry.phase in ENDS:
             return entry.phase.value
         job = self.jobs.get(entry.name)

@@ -17,10 +17,10 @@ class MigrationError(enum.Enum):
     )
     TARGET_WANTS_LOGIN = r"^-(NOAUTH|ERR Protocol error: unauthenticated)"
     TARGET_LACKS_RESUME = r"^-ERR unknown subcommand"
-    # The source's reply to MIGRATESLOTS, as the tool reads it.
+    # The source's reply to MIGRATESLOTS, as the CLI reads it.
     SOURCE_NOT_READY = r"^(TRYAGAIN|CLUSTERDOWN|LOADING|BUSY|UNBLOCKED|.*(primary|already migrating))"
     SOURCE_FORBIDS = r"^NOPERM"
-    # The message of a failed job, as the tool reads it.
+    # The message of a failed job, as the CLI reads it.
     NO_PERMISSION = r"NOPERM"
     LOGIN_FAILED = r"NOAUTH|\bAUTH\b|WRONGPASS|unauthenticated"
     MODULE_FORBIDS = r"module \S+ does not support atomic slot migration"  # Valkey's, also as the source's reply.

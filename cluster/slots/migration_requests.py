@@ -23,13 +23,13 @@ class Greeting(NamedTuple):
     name: str
     slots: int
     size: Size | None = None
-    """None from a source of Valkey."""
+    """None from a Valkey source."""
 
 
 def parse_migrate_slots(
     words: list[bytes], refusal_of: Callable[[int], bytes] = lambda _slots: b""
 ) -> list[tuple[int, str]]:
-    """Return the slots and the target of each move. ``words`` follow MIGRATESLOTS.
+    """Return the slots and the target of each migration. ``words`` follow MIGRATESLOTS.
 
     As in Valkey, the error that ``refusal_of`` returns for the slots precedes errors in the later words.
     """

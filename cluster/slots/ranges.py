@@ -1,8 +1,9 @@
 """Slot ranges: the text form of nodes.conf and CLUSTER NODES, and the 2048-byte bitmap of the cluster bus.
 
-Invariants  A :class:`SlotRange` has ``0 <= start <= end < SLOT_COUNT``. Compressed ranges are ascending, disjoint and
-            not adjacent. In a bitmap slot ``s`` is bit ``s % 8`` of byte ``s // 8``.
-Spec        clusterGenNodeDescription and clusterLoadConfig in cluster.c.
+A :class:`SlotRange` has ``0 <= start <= end < SLOT_COUNT``. Compressed ranges are ascending, disjoint and not adjacent.
+In a bitmap slot ``s`` is bit ``s % 8`` of byte ``s // 8``.
+
+See clusterGenNodeDescription and clusterLoadConfig in cluster.c.
 
 Text consists of pieces such as ``7`` and ``0-5460``. A node's own line also has ``[93->-<id>]`` (migrating to) and
 ``[77-<-<id>]`` (importing from). Redis reads the numbers with ``atoi``, so that ``12x`` is 12 and ``x`` is slot 0. This

@@ -2,8 +2,8 @@
 
 redis-cli computes its plans with C floats. To move the same slots, the plans here are rounded at the same places.
 
-Invariants  ``single`` gives exactly the result of C for one addition, subtraction, multiplication or division of two
-            single-precision numbers, because a Python float has more than twice the digits.
+``single`` gives exactly the result of C for one addition, subtraction, multiplication or division of two
+single-precision numbers, because a Python float has more than twice the digits.
 """
 
 from __future__ import annotations

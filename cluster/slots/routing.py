@@ -1,10 +1,11 @@
 """Routing: decides whether this node runs a command on these keys, or which error or redirection the client gets.
 
-Role        The check before every command with keys (getNodeByQuery in cluster.c). It is a pure function of the slot
-            table, the request and the session's flags. The module also formats the resulting errors
-            (clusterRedirectClient).
-Invariants  Routing changes nothing. The tests are in Redis's order, which decides which error a client gets.
-Spec        Redis Cluster specification, "Redirection and resharding".
+This is the check before every command with keys (getNodeByQuery in cluster.c). It is a pure function of the slot table,
+the request and the session's flags. The module also formats the resulting errors (clusterRedirectClient).
+
+Routing changes nothing. The tests are in Redis's order, which decides which error a client gets.
+
+See the Redis Cluster specification, "Redirection and resharding".
 
 Most commands skip this check. The dispatcher uses :func:`build_fast_map`, which marks the slots that this node can
 serve without further tests. It calls :func:`route` only for other slots.
@@ -249,7 +250,7 @@ def _stable_slots_of(node: Endpoint | None, table: SlotTable[NodeT], excluded: i
 
 @functools.lru_cache(maxsize=32)
 def _spread(part: bytes) -> bytes:
-    """Return a byte for each bit. A move of one slot changes only one part of a bitmap."""
+    """Return a byte for each bit. A migration of one slot changes only one part of a bitmap."""
     spread = bytearray(8 * len(part))
     for bit, table_of_bit in enumerate(_BIT_OF_BYTE):
         spread[bit::8] = part.translate(table_of_bit)

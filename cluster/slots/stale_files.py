@@ -1,22 +1,24 @@
-"""The keys of slots that have moved away since the files of this node were written.
+"""Recovers from a restart with data files that are older than an atomic slot migration.
 
-Evidence    nodes.conf repeats which slots the ledger has released. If the ledger in the loaded files lacks such a
-            release, the files are older than the move, and their keys of these slots are outdated.
-Steps       Every node hides these keys. A master adds an entry RELEASED, which deletes them on its replicas too.
-            A replica gets the true entry from its master's stream, or other data.
-Backups     A master keeps such keys if an operator has put the files in place. The target may be restored too, and
-            these keys are then the only copy. The start marks their slots as importing, as Redis does.
-Grants      nodes.conf also repeats each grant whose slots are given away, until its release. If the files lack it,
-            their keys are hidden too, and a master adds the entry again. The target's answer then decides about them.
-Claims      A target with only snapshots has its claim in nodes.conf before a file has the keys. So nodes.conf repeats
-            that import until the save. If the files lack it, the source will take the slots back, and writes to them
-            would be lost. So the slots serve no request and do not move on until then. A working source that does not
-            ask within ``doubt_ms`` has forgotten the move, and the slots stay. Requests wait for a node timeout
-            after the start. Then they get an error, as in Redis while a shard is down.
-Invariants  Other keys in foreign slots stay, as in Redis: they may be the only copy. So do the keys of slots that no
-            other master claims. nodes.conf keeps a release until the ledger has it again, so a second start from the
-            same files ends the same way.
-Units       Sets of slots are numbers with one bit for each slot.
+Suppose that A saves a snapshot, migrates a slot to B, and crashes. The snapshot has the slot's old keys, and its ledger
+knows nothing of the migration. To detect this, nodes.conf duplicates three kinds of ledger entries, which are compared
+with the loaded ledger at startup:
+
+* A missing *release* (the source was to delete the keys) means that the keys are stale. Every node hides them. A master
+  adds a RELEASED entry, which deletes them on its replicas too; a replica waits for its master's stream or a full sync.
+  nodes.conf keeps the release until the ledger has it again, so a second restart ends the same way.
+* A missing *grant* (the source had handed over the slots, but not released them) also hides the keys. A master adds the
+  entry again, and the target's answer decides whether they are deleted.
+* A missing *import* means that a target with only snapshots claimed the slots before it saved their keys. The source
+  will take the slots back, and writes would be lost, so until then they are neither served nor migrated. Requests wait
+  for a node timeout after the start, and then fail as if the shard were down. If a working source does not ask within
+  ``doubt_ms``, it has forgotten the migration, and the slots stay.
+
+Keys that may be the only copy are never deleted. That covers slots that no other master claims, other keys in foreign
+slots (as in Redis), and a backup that an operator has restored on a master, because the target may be restored too. The
+slots of such a backup are marked as importing, as in Redis.
+
+Sets of slots are integer bitmasks.
 """
 
 from __future__ import annotations
@@ -150,7 +152,10 @@ class StaleFiles:
 
 
 def _wait_notice(slots: int, source_id: str) -> str:
-    """Return the line for the log. No report lists the move, so only this line explains why requests wait or fail."""
+    """Return the line for the log.
+
+    No report lists the migration, so only this line explains why requests wait or fail.
+    """
     ranges = bits_to_ranges(slots)
     names = " ".join(map(str, ranges[:8])) + (" ..." if len(ranges) > 8 else "")
     return (

@@ -67,7 +67,7 @@ class FakeSession:
 
 @attrs.define(eq=False)
 class FakeServerView:
-    """The facts about the server (ServerView). Tests and the fake shell set them."""
+    """A ServerView whose values the tests and the fake shell set."""
 
     child: str = ""
     """The kind of child: ``disk``, ``stream``, ``other``, or empty without a child."""

@@ -14,7 +14,7 @@ from tests.slots.migration_harness import NAME, PEER, SLOTS, TIMEOUT_MS, Harness
 
 
 class JobHarness(Harness):
-    """The stand-ins of Bench, and a ledger with one entry."""
+    """The fakes of Harness, and a ledger with one entry."""
 
     job: Any
 

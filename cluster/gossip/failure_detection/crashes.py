@@ -1,29 +1,26 @@
-"""Crashes: a node whose process is gone is suspected long before a node timeout has passed.
+"""Detects a crashed process from its TCP connections, long before the node timeout expires.
 
-Role        When a process ends, its kernel closes all of its connections and refuses new ones. This module collects
-            these signs, and marks a node as PFAIL after ``cluster-crash-timeout``. All else is as after silence: a
-            majority of masters makes FAIL of it (failure_detector.py).
-Evidence    A node counts as gone if it closed its connection to this node, if its side ended this node's connection to
-            it, and if its port has refused connections ever since. No single sign is enough:
-            * A firewall also refuses connections. But it cannot close one in order, it can only reset it.
-            * A master that is alive closes a connection that was silent. It goes on using the other one.
-            A suspended or busy process gives no sign, because its kernel accepts connections for it. So load is no
-            evidence. A node that this process has never been connected to gives none either. So no node is suspected
-            because it starts later than the others.
-Successor   A master that restarts within the node timeout loses nothing in Redis. So the short timeout holds only if a
-            replica reports that it was in sync until the crash, and only such a replica is elected early. Its link
-            must have ended with the crash, it must have what the master had reported, and it must keep data as well as
-            the master (persistence_levels.py). A master that has announced its stop has not crashed.
-            Some replicas, such as Redis, name no persistence level and report nothing. Their master reports for them
-            while it runs. Their persistence is unknown. A master with an append-only file, which loses nothing,
-            therefore does not.
-Limits      Other nodes that name no persistence level get no early FAIL message (outgoing.broadcast_fail).
-            If a master has received data that it has not read, its kernel resets the connection. Its crash then shows
-            after the node timeout. On connections from the master, that needs a crash between a PING and its PONG.
-            On an overloaded machine, the links of a dying process can end more than IN_SYNC_MS apart, with the same
-            result.
-Safety      A proxy between two nodes can close connections in order too. A master that a majority refuses therefore
-            stops serving after the same time; see health.py.
+When a process exits, its kernel closes its connections and refuses new ones. A peer is marked as PFAIL after
+``cluster-crash-timeout`` if it closed its connection to this node, its side ended this node's connection to it, and its
+port has refused connections ever since. FAIL still takes a majority of masters (failure_detector.py).
+
+No single sign is enough. A firewall also refuses connections, but it can only reset one, not close it cleanly. A live
+master closes an idle connection, but keeps using the other. A busy or suspended process shows none of the signs,
+because its kernel accepts connections for it; nor does a node that starts late, because it was never connected. A
+master that has announced its shutdown has not crashed. A proxy can produce all the signs for a live master, so a master
+whose connections a majority refuses stops serving after the same timeout (health.py).
+
+In Redis, a master that restarts within the node timeout keeps its role and its saved data, and an early failover must
+not be worse. The short timeout therefore applies only if a replica reports that it was in sync, and only such a replica
+is elected early. Its replication link must have ended with the crash, it must have reached the offset that the master
+had reported, and its persistence must be at least as safe (../persistence_levels.py).
+
+Redis nodes announce no persistence level and send no such report. Their master reports for them while it runs, unless
+it has an append-only file and would lose nothing by restarting. Other nodes without a persistence level get no early
+FAIL message (outgoing.broadcast_fail).
+
+Detection falls back to the node timeout in two cases: if the master crashes with unread data, between a PING and its
+PONG, so that its kernel resets the connection; and if its links end more than IN_SYNC_MS apart on an overloaded host.
 """
 
 from __future__ import annotations

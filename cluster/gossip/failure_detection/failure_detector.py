@@ -1,12 +1,14 @@
 """Failure detection: from "I cannot reach it" (PFAIL) to "we agree it is down" (FAIL), and back.
 
-Role        Marks a peer as PFAIL when it does not answer pings, and as FAIL when enough masters report it in their
-            gossip. Clears both flags when the peer answers again.
-Invariants  This module declares FAIL only while this node itself marks the peer as PFAIL and a quorum of masters
-            reports it. A FAIL message from a peer that found so has the same effect. A failure report expires after two
-            node timeouts. A delay of this process is never evidence against a peer: see forgive_own_lateness.
-Spec        Redis Cluster specification, "Failure detection"; Redis 7.0.15, markNodeAsFailingIfNeeded(),
-            clearNodeFailureIfNeeded(), clusterNodeAddFailureReport() and the last loop of clusterCron().
+This module marks a peer as PFAIL when it does not answer pings, and as FAIL when enough masters report it in their
+gossip. It clears both flags when the peer answers again.
+
+This module declares FAIL only while this node itself marks the peer as PFAIL and a quorum of masters reports it. A FAIL
+message from a peer that found so has the same effect. A failure report expires after two node timeouts. A delay of this
+process is never evidence against a peer: see forgive_own_lateness.
+
+See the Redis Cluster specification, "Failure detection"; Redis 7.0.15, markNodeAsFailingIfNeeded(),
+clearNodeFailureIfNeeded(), clusterNodeAddFailureReport() and the last loop of clusterCron().
 """
 
 from __future__ import annotations

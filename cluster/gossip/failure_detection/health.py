@@ -1,25 +1,28 @@
-"""``cluster_state``: whether this node may serve queries.
+"""Computes ``cluster_state``, which decides whether this node may serve queries (clusterUpdateState() in Redis).
 
-Role        Evaluates coverage and majority, delays a master's return, and notices that this process was blocked.
-Invariants  A master leaves FAIL only when (1) it has been up for WRITABLE_DELAY_MS, (2) it has been in the majority for
-            the rejoin delay, and (3) after a restart or a long stall, a majority of masters answered a PING
-            sent since. It is in the majority only by answers to itself (quorum_check.py).
-            Only this module calls ClusterState.set_health.
-After a     A majority of masters elects a successor in a new epoch. So if a majority answers and no answer shows a new
-stall or    epoch, there was no election, and the master serves again after EVIDENCE_DELAY_MS. That delay covers two
-restart     successors that no new epoch reveals: one by CLUSTER FAILOVER TAKEOVER, and one whose epoch was in use
-            already, because it did not know the latest. If there is a new epoch, the master waits for the rejoin
-            delay, as after a partition, and after a restart also for WRITABLE_DELAY_MS.
-Refusals    Masters suspect a node that refuses their connections after ``cluster-crash-timeout`` (crashes.py). So a
-            master that a majority refuses stops serving after the same time, measured from the first refusal and before
-            every event-loop iteration over the clients. Then it is in the same position as after a stall. A master
-            without replicas goes on, because no node can replace it.
-Durable     The other masters elect no master of a durable shard, so that master has the shortest rejoin delay. In that
-            time it hears of a successor by TAKEOVER, if a node that it reaches knows one. A claim to its slots brings
-            the whole delay back.
-Data        A node does not serve while it waits for a replica with its lost data, or for the votes to restore a backup.
-Source      Redis 7.0.15, clusterUpdateState(). Point (3) is a deliberate difference: Redis trusts old flags, from
-            nodes.conf or in a stopped process. So it can accept writes although it was replaced long ago.
+The state depends on slot coverage and on reaching a majority of masters (quorum_check.py). Only this module calls
+ClusterState.set_health. A master leaves the FAIL state only when:
+
+1. it has been up for WRITABLE_DELAY_MS,
+2. it has been in the majority for the rejoin delay, and
+3. after a restart or a long stall, a majority of masters has answered a PING sent since then.
+
+Redis 7.0.15 lacks the third condition. Suppose that master A is suspended, and its replica A1 is elected. When A
+resumes, its old flags still show a healthy cluster, so it would accept writes that are then lost.
+
+The fresh answers can also shorten the wait. An election needs a majority and a new epoch, so if a majority answers
+without showing a new epoch, A serves again after EVIDENCE_DELAY_MS. That delay covers the two promotions that the
+answers may not reveal: CLUSTER FAILOVER TAKEOVER, and a candidate that did not know the latest epoch and reused it. If
+there is a new epoch, A waits for the rejoin delay, and after a restart also for WRITABLE_DELAY_MS.
+
+Peers suspect a node that refuses their connections after ``cluster-crash-timeout`` (crashes.py). A master that is
+itself refused by a majority therefore stops serving that long after the first refusal, and recovers as after a stall.
+This is checked before each event-loop iteration. A master without replicas continues, since nothing can replace it.
+
+The master of a durable shard has the shortest rejoin delay, because the other masters do not elect its successor. It
+only needs time to hear of a TAKEOVER; a competing claim to its slots restores the full delay.
+
+A node also does not serve while it waits for a replica that has its lost data, or for the votes to restore a backup.
 """
 
 from __future__ import annotations
@@ -149,7 +152,7 @@ def demand_evidence(ctx: Context) -> None:
 
 
 def doubt_saved_state(ctx: Context) -> None:
-    """Demand evidence after a start, because what nodes.conf says may be outdated."""
+    """Require fresh PONGs from a majority after a start, because nodes.conf may be outdated."""
     state = ctx.state
     demand_evidence(ctx)
     # If no node has the latest epoch, its election may go on, and may be about this node.

@@ -1,19 +1,17 @@
-"""The part of a tick that concerns the peers: the links, pings, suspicions and reports that are due.
+"""Schedules reconnections, pings, timeouts and failure reports: the per-peer part of Redis's clusterCron().
 
-New nodes   For YOUNG_VIEW_MS after a node was added, the random ping goes out with every tick instead of once a second.
-            A node that becomes a replica sends a PONG to all nodes at once (outgoing.broadcast_pong). So every node
-            knows the new nodes and replicas within tenths of a second, and so do clients that ask any node.
-            Redis leaves both to the ping of each second.
-Large       A tick looks only at the nodes that are not settled, and at those of which no node has had a PONG lately.
-clusters    So its cost does not grow with the number of nodes. The random ping goes by turns: in each round all nodes
-            ping the one that is the same number of places behind them in the order of ids. So every node answers once a
-            round, and by wire/pong_table.py the others know that a few rounds later. With targets that each node
-            chooses for itself, some would wait for several seconds, and then all nodes would ping them at once.
-Late table  Under load the table comes late, and all nodes look silent at once. Pings to all of them would raise the
-            load and keep the table late. So a node pings only a few of them in a quarter of a node timeout, and the
-            table spreads their answers. The pings on which a failover depends have no limit: those between masters,
-            those within a shard, and those to a node that is reported as failing.
-Source      Redis 7.0.15, clusterCron().
+New nodes become known faster than in Redis. For YOUNG_VIEW_MS after a node was added, the random ping is sent on every
+tick instead of once a second, and a new replica broadcasts a PONG (outgoing.broadcast_pong).
+
+The cost of a tick does not grow with the cluster, because it visits only nodes that need attention (see
+Node.is_settled) and those from which no node has had a PONG recently. In a large cluster, the random ping becomes a
+round robin: in each round, every node pings the node at the same distance from itself in the ring of ids. Each node
+thus answers once per round, and the PONG table (../wire/pong_table.py) spreads that within a few rounds. With
+independent random choices, some nodes would be missed for seconds, and then be pinged by all nodes at once.
+
+Under load the table arrives late, and all peers look unresponsive together. Pinging them all would add to the load, so
+a node pings only a few per quarter of a node timeout. This limit does not apply to the pings on which a failover
+depends: between masters, within a shard, and to a node that is reported as failing.
 """
 
 from __future__ import annotations
@@ -43,7 +41,7 @@ sends all pings of the next moment, and the next tick can come later."""
 RETRY_SHARE: Final = 4
 RETRY_MS_MAX: Final = 1000
 """After a failed attempt to connect, the next one waits for a quarter of the time since the node fell silent, and for
-RETRY_MS_MAX at most. Redis tries with every tick, so each node of a large cluster would call a dead one ten times a
+RETRY_MS_MAX at most. Redis tries with every tick, so each node of a large cluster would dial a dead one ten times a
 second. A node that returns sends a PING, and gets a connection at once."""
 MEMBER_RETRY_MS_MAX: Final = 200
 """The same limit for the members of this node's durable shard, whose writes may wait for the link."""
@@ -160,8 +158,8 @@ class Heartbeats:
     def _pause_after_crash_ms(self, node: Node) -> int:
         """Return the time between two attempts to connect to a crashed node of a large cluster.
 
-        All nodes call it, and an attempt costs more than a message. A master needs only the refusal at the end of the
-        crash timeout. A node that returns calls all others.
+        All nodes try to reconnect, and an attempt costs more than a message. A master needs only the refusal at the end
+        of the crash timeout, and a node that restarts connects to all others itself.
         """
         ctx = self.ctx
         timeout_ms = ctx.settings.cluster_crash_timeout
@@ -199,9 +197,7 @@ class Heartbeats:
         return node.shard_master is not myself.shard_master
 
     def _allowed(self, nodes: list[Node]) -> list[Node]:
-        """Return those of the unresponsive nodes for which the allowance is enough: masters first, otherwise at
-        random.
-        """
+        """Return as many unresponsive nodes as the ping rate limit allows: masters first, otherwise at random."""
         ctx = self.ctx
         if ctx.now_ms >= self._next_allowance_ms:
             self._next_allowance_ms = ctx.now_ms + ctx.node_timeout_ms // ALLOWANCES_PER_TIMEOUT
@@ -247,7 +243,7 @@ class Heartbeats:
         if node.in_handshake and ctx.now_ms - node.created_ms > invitations.handshake_timeout_ms(ctx):
             membership.delete_node(ctx, node)
         elif not node.ip or not node.has_address:
-            node.ping_sent_ms = node.ping_sent_ms or ctx.now_ms  # It cannot be reached, so it is judged as silent.
+            node.ping_sent_ms = node.ping_sent_ms or ctx.now_ms  # It cannot be reached, so it is unresponsive.
         elif node.link is None and ctx.now_ms >= self._next_attempt_ms(node):
             links.open_link(ctx, node)
 

@@ -27,7 +27,7 @@ from cluster.gossip.outgoing import ping_unless_pending
 from cluster.gossip.state import FOREVER_MS, Todo
 
 HEAD_START_SHARE: Final = 16
-"""The witnesses are asked by this part of a node timeout before all masters."""
+"""The witnesses are pinged earlier than the other masters, by the node timeout divided by this."""
 TICKS_MS: Final = 200
 """The PINGs and the verdict each wait for a tick. All masters are asked sooner by this time, or by the head start."""
 LATE_TICK_MS_MIN: Final = 300
@@ -44,7 +44,7 @@ def has_fresh_answer(ctx: Context, node: Node) -> bool:
 
 
 def has_quorum(ctx: Context, voters: Sequence[Node]) -> bool:
-    """Return False from the verdict that the answers of a majority are missing, until a majority has answered."""
+    """Return False from the moment that the quorum check fails until a majority has answered again."""
     clock = ctx.state.health_clock
     if clock.unanswered_since_ms and ctx.state.myself in voters:
         heard = sum(node.is_myself or _last_answer_ms(node) >= clock.unanswered_since_ms for node in voters)
@@ -55,7 +55,7 @@ def has_quorum(ctx: Context, voters: Sequence[Node]) -> bool:
 
 
 class QuorumCheck:
-    """The PINGs with which a master keeps its right to serve, and the verdict that it has lost that right."""
+    """Pings the other masters, and stops this master from serving if no majority answers."""
 
     def __init__(self, ctx: Context) -> None:
         self.ctx = ctx
@@ -68,7 +68,7 @@ class QuorumCheck:
         """The time of each unanswered PING. Unlike ``ping_sent_ms``, it stays when this process is late."""
 
     def tick(self, elapsed_ms: int) -> None:
-        """Ask the masters whose answers are due, ``elapsed_ms`` after the previous tick. Judge the missing answers."""
+        """Ping the masters that are due and check for timeouts, ``elapsed_ms`` after the previous tick."""
         ctx, timeout_ms = self.ctx, self.ctx.node_timeout_ms
         self._update_ring()
         if not self._ring:
@@ -95,9 +95,7 @@ class QuorumCheck:
             self._judge(ctx.now_ms - elapsed_ms if elapsed_ms > LATE_TICK_MS_MIN else ctx.now_ms, all_due_ms)
 
     def _ask_early(self) -> None:
-        """Send reverse pings for the rules that stop a master before its answers are old (health.py,
-        unresponsive_hosts.py).
-        """
+        """Send reverse pings early, because health.py and unresponsive_hosts.py can stop a master before this check."""
         ctx, dispensable = self.ctx, len(self._ring) - self._needed
         doubtful = [node for node in self._ring if node.refused_since_ms or node.unconfirmed_ms]
         if len(doubtful) > dispensable:
@@ -151,7 +149,7 @@ class QuorumCheck:
             clock.unanswered_since_ms = read_ms - timeout_ms
 
     def _owes_since_ms(self, node: Node) -> int:
-        """Return the time since which ``node`` owes an answer; the present time if it owes none."""
+        """Return the time since which ``node`` owes an answer; the current time if it owes none."""
         if not node.ping_sent_ms:
             return self.ctx.now_ms
         if self._asked_ms.get(node, 0) <= _last_answer_ms(node):

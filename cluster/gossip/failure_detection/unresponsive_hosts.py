@@ -1,15 +1,16 @@
-"""Unresponsive hosts: a node whose kernel does not answer is given up long before a node timeout has passed.
+"""Detects a dead or disconnected machine from missing TCP acknowledgements, long before the node timeout expires.
 
-Role        Chooses the nodes that the adapter probes (transport/probes.py), and measures their silence with each tick.
-Evidence    A node is *unreachable* if its kernel has answered nothing for ``cluster-silence-timeout``. It is *lost* if
-            this node has reached a majority in all that time. So no node is lost after a stall of the whole network,
-            at whose end the replicas can meet each other before their master.
-Durable     The members of a durable shard probe each other. cluster/durability reads the verdicts.
-Ordinary    The masters probe each other, and a replica probes its master. A lost master is treated like a crashed one
-            (crashes.py): it is PFAIL at once if a replica was in sync. A master that cannot reach a majority of masters
-            stops serving. All this needs a positive setting, because the writes until then are lost.
-Invariants  A probe without a finding is neither silence nor an answer. Time in which this process has not looked is no
-            silence. A busy or stopped process is never unreachable, and neither is a node behind a proxy.
+This module chooses the nodes to probe (../transport/probes.py), and evaluates the results on each tick. A node is
+*unreachable* if its kernel has acknowledged nothing for ``cluster-silence-timeout``, and *lost* if this node reached a
+majority throughout that time. The distinction matters after an outage of the whole network: replicas A1 and A2 may
+reach each other just before they reach their healthy master A, and must not replace it.
+
+The members of a durable shard probe each other, and cluster/durability/ acts on the results. For ordinary shards,
+masters probe each other and replicas probe their master. A lost master is treated as crashed (crashes.py), and a master
+that reaches no majority stops serving. Its writes until then are lost, so this requires a positive setting.
+
+An inconclusive probe counts neither way, and time during which this process was blocked does not count. A busy or
+suspended process is never unreachable, and neither is a node behind a proxy.
 """
 
 from __future__ import annotations
@@ -105,7 +106,7 @@ def _set_silence(ctx: Context, node: Node, unconfirmed_ms: int) -> None:
 
 
 def _run_clocks(electors: Sequence[Node], step_ms: int) -> None:
-    """Let the silence of these nodes grow if a majority of them answers. Otherwise it begins anew."""
+    """Advance these nodes' timeouts if a majority of them answers; otherwise restart the timeouts."""
     answers = sum(
         node.is_myself or (node.kernel_answers is not None and node.unconfirmed_ms < DOUBT_MS) for node in electors
     )

@@ -1,7 +1,6 @@
-"""Undoing a change of the cluster's state that could not be saved.
+"""Rolls back a change to the cluster state if nodes.conf cannot be saved, so that the failed command has no effect.
 
-Records and containers keep their identity, since other records refer to them. Effects that were queued after the copy
-are dropped, together with the change that queued them.
+Objects are restored in place, because others refer to them. Effects queued since the checkpoint are dropped.
 """
 
 from __future__ import annotations
@@ -110,6 +109,6 @@ def _undo_step(record: Any) -> Callable[[], None]:
 
 @cache
 def _fields_of(kind: Any) -> tuple[tuple[str, ...], Callable[[Any], tuple[Any, ...]]]:
-    """Return the names of a class's fields, and a function that reads them all. Each order of a client needs it."""
+    """Return the names of a class's fields, and a function that reads them all. Each command of a client needs it."""
     names = tuple(field.name for field in attrs.fields(kind) if field.name not in ("owners", "imported"))
     return names, attrgetter(*names)

@@ -1,7 +1,7 @@
-"""The times at which a node writes and syncs nodes.conf. The bus (transport/bus.py) calls this for the engine.
+"""Decides when nodes.conf is written and synced.
 
-Invariants  * A node survives a failing disk. Changes stay in memory, and are saved later.
-            * A state that the file holds already is not written again, unless a client asks for that.
+A failing disk does not stop the node: changes stay in memory, and the save is retried. An unchanged state is not
+written again unless a client asks for it.
 """
 
 from __future__ import annotations

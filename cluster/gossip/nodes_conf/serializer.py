@@ -1,8 +1,10 @@
 """The text of nodes.conf, the last known state of the cluster. CLUSTER NODES replies with the same lines.
 
-Invariants  Redis 7.0 and this server read each other's files.
-Source      Redis 7.0.15, cluster.c: clusterSaveConfig, clusterGenNodeDescription.
-Units       Ping and pong times in lines are Unix milliseconds; in the state they are monotonic.
+Redis 7.0 and this server read each other's files.
+
+See Redis 7.0.15, cluster.c: clusterSaveConfig, clusterGenNodeDescription.
+
+Ping and pong times in lines are Unix milliseconds; in the state they are monotonic.
 
 A line: ``<id> <ip>:<port>@<bus port>[,<hostname>] <flags> <master id or -> <ping sent> <pong received> <config epoch>
 <link state> <slot or range> … [<slot>->-<id>] [<slot>-<-<id>]``; and one line ``vars currentEpoch 6 lastVoteEpoch 0``.

@@ -1,10 +1,12 @@
-"""Open slots in a failover: under every setting, all nodes of a shard know them, and both ends follow a new master.
+"""Keeps the MIGRATING and IMPORTING states of slots correct across failovers, as Valkey 8.0 does.
 
-Role        Keeps ``migrating`` and ``importing`` true when other nodes change their claims, and gives them the form
-            in which a snapshot carries them to a new replica.
-Invariants  A master ends an import by itself only if the source has given up the slot after the import began. The
-            source deletes the keys of a slot that it loses, so an old message must not count.
-Source      Valkey 8.0, cluster_legacy.c: clusterUpdateSlotsConfigWith, clusterEncodeOpenSlotsAuxField.
+All nodes of a shard know its open slots, which a snapshot carries to a new replica. If A is migrating a slot to B and
+B1 replaces B, the migration continues between A and B1.
+
+The target completes an import on its own only if the source gave up the slot after the import began. An older message
+must not count, because the source deletes the keys of a slot that it loses.
+
+See clusterUpdateSlotsConfigWith() and clusterEncodeOpenSlotsAuxField() in Valkey's cluster_legacy.c.
 """
 
 from __future__ import annotations
@@ -80,7 +82,7 @@ def follow_target(ctx: Context, former: Node, successor: Node) -> None:
 def take_released_slots(ctx: Context, source: Node, asked_ms: int) -> None:
     """Take the importing slots that ``source`` no longer claims, because CLUSTER SETSLOT NODE reached only that end.
 
-    ``asked_ms`` is the time of the PING that the present message of ``source`` answers; 0: it is no answer.
+    ``asked_ms`` is the time of the PING that the current message of ``source`` answers; 0: it is no answer.
     """
     state, myself = ctx.state, ctx.state.myself
     takes_all = ctx.settings.compat_mode.closes_slots_by_gossip and not state.rules.commits_slots

@@ -1,8 +1,10 @@
-"""The facts about moves that the rules for claims need. ARCHITECTURE.md says which record of an owner wins.
+"""Remembers recent slot migrations, so that a delayed message cannot undo one.
 
-Old claims  A message from before a move can claim a slot for its former owner, even under the greater epoch. After a
-            node timeout, every node has had a newer ping of that owner, and sends no UPDATE with the old claim.
-Units       Monotonic milliseconds. Sets of slots are numbers with one bit for each slot.
+Suppose that a slot migrates from A to B. A message from before the migration can still claim it for A, even with a
+greater epoch than B's, and B would give up the slot and delete its keys. So B remembers the import for a node timeout.
+By then every node has had a newer ping from A, and no longer repeats the old claim in an UPDATE.
+
+Times are monotonic milliseconds, and sets of slots are integer bitmasks.
 """
 
 from __future__ import annotations
@@ -21,10 +23,7 @@ ALL_SLOTS: Final = (1 << SLOT_COUNT) - 1
 
 @attrs.define(eq=False)
 class RecentMigrations:
-    """The open atomic slot migrations of this node's shard as its ledger has them, and its latest moves.
-
-    Nothing is saved.
-    """
+    """This shard's open atomic slot migrations, mirrored from the ledger, and its latest migrations. Not persisted."""
 
     moving: int = 0
     """The slots of all open atomic slot migrations, in either direction."""
@@ -62,13 +61,13 @@ class RecentMigrations:
         """Remember for a node timeout that these slots have come from ``source``."""
         imported = self.imported
         if len(slots) > 1 and now_ms - max(map(itemgetter(1), imported.values()), default=0) >= timeout_ms:
-            imported.clear()  # Writes wait meanwhile, and an earlier move has left thousands of entries.
+            imported.clear()  # Writes wait meanwhile, and an earlier migration has left thousands of entries.
         for slot in list(takewhile(lambda one: not self.is_newly_imported(one, now_ms, timeout_ms), imported)):
             del imported[slot]
         imported.update(dict.fromkeys(slots, (source, now_ms)))
 
     def is_newly_imported(self, slot: int, now_ms: int, timeout_ms: int) -> bool:
-        """Return whether another shard's claim to ``slot`` counts as one from before its move to this node."""
+        """Return whether another shard's claim to ``slot`` counts as one from before its migration to this node."""
         _, moved_ms = self.imported.get(slot, (None, 0))
         return moved_ms != 0 and now_ms - moved_ms < timeout_ms
 

@@ -1,13 +1,12 @@
-"""The owner of each slot when nodes claim different things: the greater config epoch wins.
+"""Applies the slots and roles that peers claim: in a conflict, the greater config epoch wins.
 
-Role        Applies the slots and roles that peers claim. A master that loses its last slot this way becomes a replica
-            of the new owner, and so do its replicas.
-Invariants  A slot changes its owner here only for a claim with a greater config epoch than the owner's, or if the owner
-            no longer claims it.
-Exceptions  A durable shard decides about its own slots and roles. A claim from before a move does not undo that move
-            (recent_migrations.py). ARCHITECTURE.md says which record of an owner wins.
-Spec        Redis Cluster specification, "Hash slots configuration propagation" (rules 1 and 2) and "How nodes change
-            their master"; Redis 7.0.15, clusterUpdateSlotsConfigWith(), clusterSetMaster().
+A slot changes its owner only for a claim with a greater config epoch, or if its owner no longer claims it. A master
+that loses its last slot becomes a replica of the new owner, and so do its replicas. There are two exceptions: a durable
+shard decides its own slots and roles, and a claim from before a migration does not undo it (recent_migrations.py). The
+package docstring gives the order of precedence.
+
+See "Hash slots configuration propagation" (rules 1 and 2) and "How nodes change their master" in the Redis Cluster
+specification, and clusterUpdateSlotsConfigWith() and clusterSetMaster() in Redis 7.0.15.
 """
 
 from __future__ import annotations
@@ -80,7 +79,7 @@ def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots:
     if imported_slots:
         _keep_imported_slots(ctx, claimant, imported_slots)
     if not state.rules.is_durable:  # Only its own elections give a durable shard another master.
-        # A shard that gives its last slots away in an atomic slot migration stays together until the move has ended.
+        # A shard that gives its last slots away in an atomic slot migration stays together until that has ended.
         is_leaving = bool(claimed & ~held & state.recent_migrations.leaving)
         _adapt_role(ctx, claimant, claimed, won & of_my_shard, is_leaving=is_leaving)
         if slots_with_my_keys and state.myself.is_master:
@@ -130,11 +129,13 @@ def _assign_one_by_one(ctx: Context, claimant: Node, config_epoch: int, slots: i
 
 
 def _keep_imported_slots(ctx: Context, claimant: Node, slots: list[int]) -> None:
-    """Answer a claim from before the move of these slots with a greater epoch. All nodes accept that, also Redis's.
+    """Answer a claim from before the migration of these slots with a greater epoch.
+
+    All nodes accept that, also Redis's.
 
     Redis 7.0.15 gives the slots back and deletes their keys, though their former owner no longer claims them.
     """
-    for slot in slots:  # Once for each move, so two nodes cannot go on taking a slot from each other.
+    for slot in slots:  # Once for each migration, so two nodes cannot go on taking a slot from each other.
         ctx.state.recent_migrations.imported.pop(slot, None)
     ctx.take_next_epoch()
     ctx.log(
@@ -167,9 +168,9 @@ def _adapt_role(ctx: Context, claimant: Node, claimed: int, lost: int, *, is_lea
 
 
 def _successor_of(ctx: Context, master: Node) -> Node | None:
-    """Return the node that has replaced ``master``, if that has no slots left but those of open atomic slot migrations.
+    """Return the node that has replaced ``master``, if ``master`` has only slots of open atomic migrations left.
 
-    After a move, a successor has other slots than its predecessor. So the shard's id identifies the successor.
+    After a migration, a successor has different slots than its predecessor, so the shard id identifies it.
     """
     state = ctx.state
     if master.slot_bits & ~state.recent_migrations.moving:
@@ -197,7 +198,7 @@ def on_last_slot_migrated(ctx: Context, successor: Node) -> None:
 
 
 def _may_migrate_to(ctx: Context, master: Node) -> bool:
-    """Return whether this node may join another shard without an order. In a durable one, it raises the majority."""
+    """Return whether this node may join another shard without a command. In a durable one, it raises the majority."""
     are_ordinary = not (ctx.state.rules.is_durable or master.rules.is_durable)
     return are_ordinary and ctx.settings.cluster_allow_replica_migration
 
@@ -250,7 +251,7 @@ def correct_stale_claims(ctx: Context, sender: Node, config_epoch: int, claimed_
 def remind_of_epoch(ctx: Context, sender: Node, header: Header) -> None:
     """Send a master an UPDATE about itself, because it names a smaller epoch than it had. Its nodes.conf may be old.
 
-    A node of Redis gets none: if it has become a replica meanwhile, the UPDATE would make it a master.
+    A Redis node gets none: if it has become a replica meanwhile, the UPDATE would make it a master.
     """
     if sender.is_master and header.master_id is None and sender.members:
         send_update(ctx, sender, sender)

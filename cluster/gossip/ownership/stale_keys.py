@@ -1,18 +1,20 @@
-"""The keys of slots that left an ordinary shard while this node was away: when the node deletes them.
+"""Deletes the keys of slots that left an ordinary shard while this node was down, partitioned or being restored.
 
-Role        A node that was down, cut off or restored misses the deletions of a move. If it keeps the keys, they return
-            with their slot. Redis deletes them only on a master that loses the slot and stays a master.
-Masters     A master that loses slots to another shard deletes their keys at once. Slots that it loses to its successor
-            have not moved. It keeps those keys, because it is about to follow that node, or to take its role back.
-Replicas    A replica deletes nothing, because its master's stream does. If it is promoted before it has that part of
-            the stream, it deletes the keys itself. A replica of Redis does not, because it knows of no imports.
-Record      nodes.conf names these slots until they return, so a start from an older snapshot deletes the keys again.
-Backups     A backup keeps its keys of slots that had left before the start, because the operator may restore their new
-            owner too. These slots are marked as importing, as in Redis. slots/stale_files.py decides for atomic slot
-            migrations.
-Invariants  Keys wait while no working master claims their slot, because they may be the only copy. Keys of a slot that
-            this node imports, or that is in an open atomic slot migration, are not deleted here.
-Units       Monotonic milliseconds. Sets of slots are numbers with one bit for each slot.
+Suppose that a slot migrates from A to B while replica A1 is down, and A1 is later promoted without catching up. It
+still has the slot's old keys, which would reappear if the slot ever migrated back. Redis deletes such keys only on a
+master that loses the slot and stays a master. The rules here are:
+
+* A master that loses slots to another shard deletes their keys at once. If it loses them to its own successor, it keeps
+  the keys, because it is about to replicate that node or to fail back.
+* A replica leaves deletion to its master's stream, and deletes the keys itself only if it is promoted before that part
+  of the stream arrives. A replica of a Redis master never does, because it is not told which slots are being imported.
+* nodes.conf lists these slots until they return, so a restart from an older snapshot deletes the keys again.
+* A restored backup keeps its keys of slots that had left earlier, because the operator may restore the new owner too.
+  The slots are marked as importing, as in Redis. cluster/slots/stale_files.py handles atomic slot migrations.
+* Keys stay while no working master claims their slot, since they may be the only copy. They also stay while the slot is
+  being imported, or is part of an open atomic slot migration.
+
+Times are monotonic milliseconds, and sets of slots are integer bitmasks.
 """
 
 from __future__ import annotations
@@ -164,7 +166,7 @@ def note_backup(ctx: Context) -> None:
 def note_promotion(ctx: Context) -> None:
     """Delete this new master's keys of the slots that left the shard after the last write that it has received.
 
-    Its other keys in foreign slots stay, because its master had them too. A master of Redis does not tell its replicas
+    Its other keys in foreign slots stay, because its master had them too. A Redis master does not tell its replicas
     which slots it imports, so after such a master all of them stay: they can be the only copy.
     """
     state, migrations = ctx.state, ctx.state.recent_migrations

@@ -1,11 +1,12 @@
-"""The failovers that claims to slots do not prove, and that the id of the shard does.
+"""Uses the shard id to recognise a failover in the two cases where slot claims are ambiguous.
 
-No slots    A shard imports its first slots. A replica has become a master, still names the id of its shard, and has a
-            greater config epoch than its former master. A replica that was reset names another id or none. Redis 7.0
-            never names one.
-All slots   A master that is not known as a node of this shard has taken all its slots, and has no others. It has joined
-            the shard while this node was away, or it was empty and the slots were moved to it. Redis 7.0 follows it in
-            both cases, even under ``cluster-allow-replica-migration no``.
+First, master A may have no slots yet, because it is importing its first ones. Its replica A1 has replaced it if A1 is
+now a master with the same shard id and a greater config epoch. A replica that was merely reset announces another id or
+none, and Redis 7.0 never announces one.
+
+Second, a master X that A does not know as a member of its shard may claim exactly A's slots. Either X joined the shard
+and was promoted while A was down, or X was an empty master to which the slots were migrated. Redis 7.0 makes A a
+replica of X in both cases, even with ``cluster-allow-replica-migration no``; the shard id tells them apart.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The links that failed for their cluster token: their count, and their lines in the log and in CLUSTER INFO."""
+"""Counts and logs the bus connections that failed authentication, and reports them in CLUSTER INFO."""
 
 from __future__ import annotations
 

@@ -1,15 +1,18 @@
-"""The cluster bus: links and ticks around the engine. nodes_conf/saver.py writes nodes.conf for it.
+"""The cluster bus: feeds messages and ticks to the engine, and performs its network and disk effects.
 
-Invariants  * State is on disk before it is sent: the bus effects of a batch start after its SaveConfig. Effects are
-              performed synchronously, fsync included (as in Redis), so that no other batch can come between them.
-            * While the disk fails, votes and requests for votes are not sent, and a client's order is undone.
-            * One task reads all links, through one poller. The messages of one wake-up are one batch of inputs.
-            * A link has one socket, and at most one write per batch. Bytes that the kernel does not take are sent
-              later, in order. Invalid bytes or a broken socket close the link, and never end the node.
-            * With a cluster token, the engine gets no link and no byte before the proof (listener.py, dialer.py).
-            * Every link that the engine knows ends with exactly one of: CloseLink, link_failed, link_closed.
-Source      Redis 7.0.15, cluster.c: clusterInit, clusterAcceptHandler, clusterReadHandler, clusterWriteHandler,
-            clusterLinkConnectHandler, and the 100 ms of clusterCron.
+It guarantees the following:
+
+* State is on disk before it is sent: the bus effects of a batch start after its SaveConfig. Effects are performed
+  synchronously, fsync included (as in Redis), so that no other batch can come between them.
+* While the disk fails, votes and requests for votes are not sent, and a client's command is undone.
+* One task reads all links, through one poller. The messages of one wake-up are one batch of inputs.
+* A link has one socket, and at most one write per batch. Bytes that the kernel does not take are sent later, in order.
+  Invalid bytes or a broken socket close the link, and never end the node.
+* With a cluster token, the engine gets no link and no byte before authentication (listener.py, dialer.py).
+* Every link that the engine knows ends with exactly one of: CloseLink, link_failed, link_closed.
+
+See Redis 7.0.15, cluster.c: clusterInit, clusterAcceptHandler, clusterReadHandler, clusterWriteHandler,
+clusterLinkConnectHandler, and the 100 ms of clusterCron.
 """
 
 from __future__ import annotations
@@ -189,15 +192,15 @@ class ClusterBus:
             self._flush()
 
     def carry_out(self, order: Callable[[], _Outcome], scope: Scope | None = None) -> _Outcome:
-        """Execute a client's order in the engine, and save the result before any other effect.
+        """Execute a client's command in the engine, and save the result before any other effect.
 
-        Raises OSError if it cannot be saved. The order is undone then, and also if it raises an error itself.
+        Raises OSError if it cannot be saved. The command is undone then, and also if it raises an error itself.
         """
         checkpoint = self._engine.checkpoint(scope)
         try:
             outcome = order()
         except Exception:
-            checkpoint.restore()  # An order for several slots may have changed some of them.
+            checkpoint.restore()  # A command for several slots may have changed some of them.
             raise
         todo = self._engine.state.todo
         if Todo.SAVE_CONFIG in todo:
@@ -224,7 +227,7 @@ class ClusterBus:
         return self.saver.synced_record == self._engine.state.durable_record
 
     def tokens_changed(self) -> None:
-        """Open all links anew, with the tokens of the settings. Raises ConfigError if that would cut off a node.
+        """Open all links anew, with the tokens of the settings. Raises ConfigError if that would lock out a node.
 
         New links also show each peer which tokens this node has now, so that the peer can make the same check.
         """
@@ -309,7 +312,7 @@ class ClusterBus:
         """Write the queued messages, with one write for each link."""
         connections, self._to_write = self._to_write, {}
         for connection in connections.values():
-            if connection.sock is not None:  # Also while a task waits for room: busy clients delay that task.
+            if connection.sock is not None:  # Also while a task waits for space: busy clients delay that task.
                 self._write(connection)
             connection.note_buffer()
 
@@ -321,7 +324,7 @@ class ClusterBus:
                 sent = connection.sock.send(connection.unsent)
                 connection.unsent = connection.unsent[sent:]
                 if connection.waits_for_room and connection.has_drained(sent):
-                    # Not the present time: the peer may have made this room just before a partition, seconds ago.
+                    # Not the current time: the peer may have made this space just before a partition, seconds ago.
                     connection.link.drained_ms = connection.full_ms
         except BlockingIOError:
             connection.full_ms = clock.monotonic_ms()

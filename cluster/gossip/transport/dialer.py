@@ -1,4 +1,4 @@
-"""The way from a bus address to a socket that can carry a link: TCP, then TLS, then the proof of the token."""
+"""Opens outbound bus connections: TCP, then TLS, then authentication with the cluster token."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ class Dialer:
 
 
 async def _prove(connection: Connection, sock: socket.socket, handshake: Handshake) -> bool:
-    """Perform the handshake. Close the socket unless it succeeds. Raises OSError if the peer stays silent."""
+    """Perform the handshake. Close the socket unless it succeeds. Raises OSError if the peer stays unresponsive."""
     connection.proving = sock
     try:
         with trio.fail_after(HANDSHAKE_SECONDS):

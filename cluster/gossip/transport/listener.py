@@ -1,9 +1,8 @@
-"""The listener of the cluster bus: it accepts connections, and keeps them from the engine until they are proven.
+"""Accepts inbound bus connections, and passes them to the engine once they are authenticated.
 
-Role        Without TLS and token, a connection is admitted at once. Otherwise it waits here as an Arrival, until the
-            handshakes of TLS and of the token (token_handshake.py) have ended.
-Invariants  An arrival costs a descriptor and a few bytes for at most HANDSHAKE_SECONDS. If too many wait, the address
-            with the most of them loses its oldest. So strangers cannot keep a member out by holding connections.
+Without TLS or a cluster token, a connection is admitted at once. Otherwise it is a :class:`PendingConnection` until
+both handshakes are done, which costs a descriptor and a few bytes for at most HANDSHAKE_SECONDS. If too many are
+pending, the address with the most loses its oldest, so an outsider cannot lock members out by holding connections open.
 """
 
 from __future__ import annotations
@@ -99,7 +98,7 @@ class BusListener:
         self._admit = admit
         self._nursery: trio.Nursery | None = None
         self._waiting: dict[str, list[PendingConnection]] = {}
-        """The arrivals by the peer's address, the oldest first."""
+        """The pending connections by the peer's address, the oldest first."""
         self.refusals = auth_failures.AuthFailures()
 
     def open(self, nursery: trio.Nursery) -> None:
@@ -125,7 +124,7 @@ class BusListener:
             sock.close()
 
     def refuse(self, host: str, port: int | None, cause: str) -> None:
-        """Count and log a link that failed for its token. ``port`` is None if the peer has connected."""
+        """Count and log a link that failed authentication. ``port`` is None for an inbound link."""
         self._actions.perform(self.refusals.note(host, port, cause, clock.monotonic_ms()))
 
     # -- accepting ------------------------------------------------------------------------------------------------
@@ -233,7 +232,7 @@ class BusListener:
         return arrival in self._waiting.get(arrival.peer_ip, ())
 
     def _leave(self, arrival: PendingConnection) -> None:
-        """End the wait of an arrival. Its task does not touch the socket again."""
+        """Stop tracking a pending connection. Its task does not touch the socket again."""
         arrival.is_read = False
         arrival.scope.cancel()
         if self._is_waiting(arrival):

@@ -1,8 +1,8 @@
-"""The records of a link that has proven the cluster token. They are signed, and not encrypted.
+"""Message authentication for bus links that use a cluster token. Traffic is signed, but not encrypted.
 
-Record      The length of the content (4 bytes), the content, and an HMAC-SHA-256 of the record's number (8 bytes),
-            the length and the content. Each direction has its own key and counts from 0. Numbers are not sent.
-Invariants  No byte of a record is returned before its HMAC is checked. A large message takes many records.
+The byte stream is framed as records: a 4-byte length, the content, and an HMAC-SHA-256 over an 8-byte sequence number,
+the length and the content. Each direction has its own key and counts from 0; the sequence number is not transmitted. No
+byte of a record is returned before its HMAC is verified. A large message spans many records.
 """
 
 from __future__ import annotations

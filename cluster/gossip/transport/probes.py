@@ -1,15 +1,15 @@
-"""Probes: connections that ask whether the kernel of another node answers.
+"""TCP probes, which test whether a peer's host is alive even if its process is busy or suspended.
 
-failure_detection/unresponsive_hosts.py judges what they find.
+A probe sends one byte per tick on its own connection to the bus port, and checks whether TCP has acknowledged the
+previous one. ../failure_detection/unresponsive_hosts.py evaluates the results.
 
-Role        A probe sends one byte with each tick, and looks whether TCP has confirmed the previous one. The kernel of a
-            busy or stopped process confirms bytes. A machine without power or network does not.
-Bytes       A probe goes to the bus port. Its bytes are the beginning of a bus packet, or with ``tls-cluster`` of a TLS
-            record. The rest never follows. So every server waits for it, and no handshake needs the peer's process.
-            All bytes of one connection fit into the smallest window, so a peer need not read them.
-Connecting  In doubt, a probe also connects anew, because TCP's pauses grow. It keeps its connection until a new one
-            stands, because the accept queue of a stopped process can be full. A refusal is an answer of the kernel.
-Invariants  A probe has no finding before its first answer, or if this process lacks a descriptor for it.
+The bytes are the start of a bus packet, or with ``tls-cluster`` of a TLS record, that is never completed. Any server
+simply waits for the rest, and no handshake involves the peer's process. All bytes of a connection fit into the smallest
+receive window, so the peer need not read them.
+
+When acknowledgements are missing, the probe also opens a new connection, because TCP's retransmissions back off. It
+keeps the old one until then, because the accept queue of a suspended process can be full. A refused connection counts
+as an answer. A probe is inconclusive before its first answer, and when this process is out of descriptors.
 """
 
 from __future__ import annotations

@@ -153,11 +153,10 @@ def _begin_connection(family: int, address: Any, source: str, source_port: int =
 
 
 def prepare_connection(sock: socket.socket, *, keepalive_seconds: int) -> str | None:
-    """Make a TCP connection non-blocking and undelayed, with probes of an unresponsive peer after
-    ``keepalive_seconds``.
+    """Make a TCP connection non-blocking, set TCP_NODELAY, and enable keepalive unless ``keepalive_seconds`` is 0.
 
-    0 means no probes. Return the reason if the kernel refuses an option; the connection works without it. Raises
-    OSError only for a socket that remains blocking, because a blocking socket could hold up every other connection.
+    Return the reason if the kernel refuses an option; the connection works without it. Raises OSError only if the
+    socket remains blocking, because it could then hold up every other connection.
     """
     sock.setblocking(False)
     problem = _set_option(sock, socket.IPPROTO_TCP, "TCP_NODELAY", 1) or _set_option(

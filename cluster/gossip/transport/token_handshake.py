@@ -1,16 +1,17 @@
 """The handshake in which both ends of a link prove the cluster token, without sending it.
 
-Steps       1. The caller, which has connected, sends its greeting: MAGIC, whether it admits links without a token,
-               and a fresh nonce.
-            2. The listener sends its greeting.
-            3. The caller sends two proofs, one for each of its tokens. Zeros stand for no token.
-            4. The listener answers each proof that fits one of its tokens with a proof of its own, and the others
-               with zeros.
-            Proofs and keys are an HMAC-SHA-256 of a label and both greetings, with the token as its key. The first
-            token of the caller that both ends have gives the keys for the records (message_auth.py).
-Invariants  The listener sends nothing that depends on a token until the caller has proven that token.
-            Every purpose and direction has its own label, so no proof can be reflected or used as a key.
-Others      A server without a token closes the link after step 1, because a greeting is no packet of the bus.
+1. The caller, which has connected, sends its greeting: MAGIC, whether it admits links without a token, and a fresh
+   nonce.
+2. The listener sends its greeting.
+3. The caller sends two proofs, one for each of its tokens. Zeros stand for no token.
+4. The listener answers each proof that fits one of its tokens with a proof of its own, and the others with zeros.
+   Proofs and keys are an HMAC-SHA-256 of a label and both greetings, with the token as its key. The first token of the
+   caller that both ends have gives the keys for the records (message_auth.py).
+
+The listener sends nothing that depends on a token until the caller has proven that token. Every purpose and direction
+has its own label, so no proof can be reflected or used as a key.
+
+A server without a token closes the link after step 1, because a greeting is no packet of the bus.
 """
 
 from __future__ import annotations
@@ -60,7 +61,7 @@ class Handshake:
         self.shared: list[bytes] = []
         """The tokens that both ends have, and NO_TOKEN if both admit links without a token."""
         self.authenticator: MessageAuthenticator | None = None
-        """The seal for all further bytes, after the proof."""
+        """The authenticator for all bytes after the handshake."""
         self.rest = b""
         """The received bytes that are no part of the handshake."""
 

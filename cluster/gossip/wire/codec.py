@@ -1,10 +1,12 @@
 """The byte format of the cluster bus: encodes messages as packets, and cuts and decodes packets from a byte stream.
 
-Role        The only module that knows the layout of Redis 7.0's ``clusterMsg``.
-Invariants  ``decode(encode(message)) == message`` for every message. Whatever the bytes, decoding returns a Message or
-            a Discarded, and a FrameDecoder raises nothing but BusError. All numbers are big-endian.
-Source      Redis 7.0.15: cluster.h (clusterMsg, clusterMsgData*, clusterMsgPingExt), clusterReadHandler and the checks
-            at the head of clusterProcessPacket in cluster.c.
+This is the only module that knows the layout of Redis 7.0's ``clusterMsg``.
+
+``decode(encode(message)) == message`` for every message. Whatever the bytes, decoding returns a Message or a Discarded,
+and a FrameDecoder raises nothing but BusError. All numbers are big-endian.
+
+See Redis 7.0.15: cluster.h (clusterMsg, clusterMsgData*, clusterMsgPingExt), clusterReadHandler and the checks at the
+head of clusterProcessPacket in cluster.c.
 
 Bad input has two kinds, as in Redis. If the stream cannot be cut into packets (wrong signature, impossible length), a
 BusError is raised and the link is closed. If one packet is wrong (length that does not fit its type, other version,
@@ -457,8 +459,8 @@ class FrameDecoder:
     Call ``add``, then ``take`` until it returns None. Close the link after a BusError: no further packet can be found
     in the stream.
 
-    Known header  A peer's header seldom changes. If a packet has the same bytes as the last valid one from its length
-                  field to its body, it gets the same Header, which is immutable and depends on no other bytes.
+    A peer's header seldom changes. If a packet has the same bytes as the last valid one from its length field to its
+    body, it gets the same Header, which is immutable and depends on no other bytes.
     """
 
     __slots__ = ("_counts", "_data", "_head", "_header", "_later", "_missing_bytes", "_start", "packet_bytes")

@@ -1,9 +1,10 @@
 """The messages of the cluster bus as values. codec.py converts them to bytes and back.
 
-Invariants  Header and body are immutable, and together hold everything that the packet says. Times in gossip
-            entries are Unix *seconds*, as on the wire. Text from the wire (ids, addresses) is decoded as latin-1
-            without the padding. It can be any text, and is checked where it is used.
-Source      Redis 7.0.15, cluster.h (clusterMsg, clusterMsgData*, clusterMsgPingExt).
+Header and body are immutable, and together hold everything that the packet says. Times in gossip entries are Unix
+*seconds*, as on the wire. Text from the wire (ids, addresses) is decoded as latin-1 without the padding. It can be any
+text, and is checked where it is used.
+
+See Redis 7.0.15, cluster.h (clusterMsg, clusterMsgData*, clusterMsgPingExt).
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from cluster.gossip.wire.publish import Publish as Publish  # noqa: PLC0414  # A
 
 PROTOCOL_VERSION: Final = 1
 SHARING_MODULE_ID: Final = int.from_bytes(b"HsShared")
-"""The id in the MODULE messages that carry the notes of cluster/sharing. Their type is the kind of records."""
+"""The id in the MODULE messages that carry the traffic of cluster/sharing. Their type is the kind of records."""
 
 
 class MessageType(enum.IntEnum):
@@ -69,7 +70,7 @@ class MessageFlags(enum.IntFlag):
     EXT_DATA = 4  # The body may carry ping extensions. Nodes after Redis 7.0 answer it with their own.
     WAITS_TO_STOP = 8  # From a node that serves on after SIGTERM (failover/shutdown_delay.py). Not in Redis.
     CLAIMS_ROLE = 16  # From a replica that is about to even the zones (bootstrap/zones.py). Not in Redis.
-    # To a replica whose master has been silent since all stopped (failover/cluster_shutdown.py). Not in Redis.
+    # To a replica whose master has been unresponsive since all stopped (failover/cluster_shutdown.py). Not in Redis.
     VOUCHES = 32
     STOPPING = 64  # From a node that is shutting down. Redis neither sends nor reads this flag.
     NO_DATA = 128  # From a replica without data and without a master. Redis neither sends nor reads this flag.
@@ -114,7 +115,7 @@ class Header:
     """
     condition: Condition = NO_CONDITION
     failback_master: int = 0
-    """The short id of the node that has lent the role of the master in the sender's shard."""
+    """The short id of the former master of the sender's shard, which has handed over its role and may fail back."""
 
 
 class GossipEntry(NamedTuple):

@@ -1,18 +1,20 @@
 """The time of every node's last PONG, packed into one number, so that one message can bring all of them.
 
-Role        In a large cluster a node pings only those peers from which no node has had a PONG lately. In Redis's format
-            a message has the times of a tenth of the nodes, with 104 bytes for each. Between nodes of this server it
-            has all of them, with two bytes for each. See outgoing.send_ping.
-Format      Each node has a field of 16 bits, the first node by id the lowest. A time is counted in units of UNIT_MS
-            from ``origin``, in Unix time. 0 means that there was no PONG since then. The highest bit of a field is 0.
-            The origin follows the clock in steps of ORIGIN_STEP units, so that times of the last 163 seconds fit.
-Arithmetic  All fields are compared at once. With HIGH for the highest bit of every field, ``(x | HIGH) - y`` has this
-            bit set in the fields where x >= y. A table of 1,000 nodes is merged in a few microseconds.
-Invariants  A time is that of a PONG or PING which some node received. Passing it on never makes it later, so a dead
-            node's time stays as it is. Times in the future are ignored, as in gossip entries.
-            The table only spares pings. A master's right to serve does not rest on it
-            (failure_detection/quorum_check.py), and a late table causes a limited number of pings
-            (failure_detection/heartbeats.py).
+In a large cluster a node pings only those peers from which no node has had a PONG lately. In Redis's format a message
+has the times of a tenth of the nodes, with 104 bytes for each. Between nodes of this server it has all of them, with
+two bytes for each. See outgoing.send_ping.
+
+Each node has a field of 16 bits, the first node by id the lowest. A time is counted in units of UNIT_MS from
+``origin``, in Unix time. 0 means that there was no PONG since then. The highest bit of a field is 0. The origin follows
+the clock in steps of ORIGIN_STEP units, so that times of the last 163 seconds fit.
+
+All fields are compared at once. With HIGH for the highest bit of every field, ``(x | HIGH) - y`` has this bit set in
+the fields where x >= y. A table of 1,000 nodes is merged in a few microseconds.
+
+A time is that of a PONG or PING which some node received. Passing it on never makes it later, so a dead node's time
+stays as it is. Times in the future are ignored, as in gossip entries. The table only spares pings. A master's right to
+serve does not rest on it (failure_detection/quorum_check.py), and a late table causes a limited number of pings
+(failure_detection/heartbeats.py).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Undoing an order that could not be saved."""
+"""Rolling back a command whose result could not be saved."""
 
 from __future__ import annotations
 
