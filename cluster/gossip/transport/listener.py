@@ -110,17 +110,17 @@ class BusListener:
         """Accept connections and continue their proofs, without waiting."""
         for listener in self._listeners:
             self._accept_ready(listener)
-        for arrival in self._arrivals():
-            if arrival.is_read:
-                self._read(arrival)
+        for pending in self._pending():
+            if pending.is_read:
+                self._read(pending)
 
     def drop_arrivals(self) -> None:
-        for arrival in self._arrivals():
-            self._drop(arrival)
+        for pending in self._pending():
+            self._drop(pending)
 
     def close(self) -> None:
         """Close every socket. The tasks must have been cancelled."""
-        for sock in (*self._listeners, *(arrival.sock for arrival in self._arrivals())):
+        for sock in (*self._listeners, *(pending.sock for pending in self._pending())):
             sock.close()
 
     def refuse(self, host: str, port: int | None, cause: str) -> None:
@@ -157,89 +157,89 @@ class BusListener:
         except OSError:  # The peer has closed the connection already.
             sock.close()
             return
-        arrival = PendingConnection(sock, peer_ip, local_ip, new_handshake(self._settings, is_caller=False))
-        if arrival.handshake is None and not self._settings.tls_cluster:
-            self._admit(arrival)
+        pending = PendingConnection(sock, peer_ip, local_ip, new_handshake(self._settings, is_caller=False))
+        if pending.handshake is None and not self._settings.tls_cluster:
+            self._admit(pending)
             return
         if sum(map(len, self._waiting.values())) >= ARRIVALS_MAX + 2 * len(self._state.nodes):
             self._drop(max(self._waiting.values(), key=len)[0])
-        self._waiting.setdefault(peer_ip, []).append(arrival)
-        arrival.is_read = not self._settings.tls_cluster
+        self._waiting.setdefault(peer_ip, []).append(pending)
+        pending.is_read = not self._settings.tls_cluster
         assert self._nursery is not None
-        self._nursery.start_soon(self._await_proof, arrival, self._settings.tls_cluster)
+        self._nursery.start_soon(self._await_proof, pending, self._settings.tls_cluster)
 
     # -- proving --------------------------------------------------------------------------------------------------
 
-    async def _await_proof(self, arrival: PendingConnection, uses_tls: bool) -> None:
-        with trio.move_on_after(HANDSHAKE_SECONDS), arrival.scope:
-            if uses_tls and self._is_waiting(arrival):
-                await self._await_tls(arrival)
-            while self._is_waiting(arrival):
-                await (MACHINE.loop.wait_readable(arrival.sock) if arrival.is_read else trio.sleep_forever())
-                if arrival.is_read:
-                    self._read(arrival)
-        if self._is_waiting(arrival):
-            self._fail(arrival, os.strerror(errno.ETIMEDOUT))
+    async def _await_proof(self, pending: PendingConnection, uses_tls: bool) -> None:
+        with trio.move_on_after(HANDSHAKE_SECONDS), pending.scope:
+            if uses_tls and self._is_waiting(pending):
+                await self._await_tls(pending)
+            while self._is_waiting(pending):
+                await (MACHINE.loop.wait_readable(pending.sock) if pending.is_read else trio.sleep_forever())
+                if pending.is_read:
+                    self._read(pending)
+        if self._is_waiting(pending):
+            self._fail(pending, os.strerror(errno.ETIMEDOUT))
 
-    async def _await_tls(self, arrival: PendingConnection) -> None:
+    async def _await_tls(self, pending: PendingConnection) -> None:
         assert self._encrypt is not None
         try:
-            arrival.sock = await self._encrypt(arrival.sock, is_server=True)
+            pending.sock = await self._encrypt(pending.sock, is_server=True)
         except OSError as error:
-            self._fail(arrival, reason_of(error))
+            self._fail(pending, reason_of(error))
             return
-        if not self._is_waiting(arrival):
-            arrival.sock.close()
-        elif arrival.handshake is None:
-            self._leave(arrival)
-            self._admit(arrival)
+        if not self._is_waiting(pending):
+            pending.sock.close()
+        elif pending.handshake is None:
+            self._leave(pending)
+            self._admit(pending)
         else:
-            arrival.is_read = True
+            pending.is_read = True
 
-    def _read(self, arrival: PendingConnection) -> None:
-        handshake = arrival.handshake
+    def _read(self, pending: PendingConnection) -> None:
+        handshake = pending.handshake
         assert handshake is not None
         try:
-            advance(arrival.sock, handshake)
+            advance(pending.sock, handshake)
         except OSError as error:
-            self._fail(arrival, reason_of(error))
+            self._fail(pending, reason_of(error))
             return
         if handshake.outcome is Outcome.OPEN:
             return
         if handshake.outcome is Outcome.OTHER_TOKEN:
             if not handshake.shared:  # Otherwise the peer connects again, without a token.
-                self.refuse(arrival.peer_ip, None, auth_failures.OTHER_TOKEN)
-            self._drop(arrival)
+                self.refuse(pending.peer_ip, None, auth_failures.OTHER_TOKEN)
+            self._drop(pending)
         elif handshake.outcome is Outcome.PROVEN or handshake.admits_none:
-            self._leave(arrival)
-            self._admit(arrival)
+            self._leave(pending)
+            self._admit(pending)
         elif handshake.rest.startswith(BUS_HEAD):
-            arrival.is_read = False
+            pending.is_read = False
         else:
-            self.refuse(arrival.peer_ip, None, auth_failures.PEER_HAS_NONE)
+            self.refuse(pending.peer_ip, None, auth_failures.PEER_HAS_NONE)
             with contextlib.suppress(OSError):
-                arrival.sock.send(DEMAND)
-            self._drop(arrival)
+                pending.sock.send(DEMAND)
+            self._drop(pending)
 
-    def _fail(self, arrival: PendingConnection, reason: str) -> None:
+    def _fail(self, pending: PendingConnection, reason: str) -> None:
         self._actions.log(LogLevel.VERBOSE, f"Error accepting cluster node connection: {reason}")
-        self._drop(arrival)
+        self._drop(pending)
 
-    def _arrivals(self) -> list[PendingConnection]:
-        return [arrival for arrivals in self._waiting.values() for arrival in arrivals]
+    def _pending(self) -> list[PendingConnection]:
+        return [pending for connections in self._waiting.values() for pending in connections]
 
-    def _is_waiting(self, arrival: PendingConnection) -> bool:
-        return arrival in self._waiting.get(arrival.peer_ip, ())
+    def _is_waiting(self, pending: PendingConnection) -> bool:
+        return pending in self._waiting.get(pending.peer_ip, ())
 
-    def _leave(self, arrival: PendingConnection) -> None:
+    def _leave(self, pending: PendingConnection) -> None:
         """Stop tracking a pending connection. Its task does not touch the socket again."""
-        arrival.is_read = False
-        arrival.scope.cancel()
-        if self._is_waiting(arrival):
-            self._waiting[arrival.peer_ip].remove(arrival)
-            if not self._waiting[arrival.peer_ip]:
-                del self._waiting[arrival.peer_ip]
+        pending.is_read = False
+        pending.scope.cancel()
+        if self._is_waiting(pending):
+            self._waiting[pending.peer_ip].remove(pending)
+            if not self._waiting[pending.peer_ip]:
+                del self._waiting[pending.peer_ip]
 
-    def _drop(self, arrival: PendingConnection) -> None:
-        self._leave(arrival)
-        arrival.sock.close()
+    def _drop(self, pending: PendingConnection) -> None:
+        self._leave(pending)
+        pending.sock.close()
