@@ -24,7 +24,7 @@ from cluster.gossip.effects import LogLevel, StartReplication
 from cluster.gossip.engine_context import SAVE, SAVE_UPDATE, Context
 from cluster.gossip.failure_detection.failure_detector import (
     add_failure_report,
-    ask_for_missed_verdict,
+    ask_for_missed_fail,
     count_failure_reports,
     mark_failing_if_quorum,
     may_report,
@@ -145,7 +145,7 @@ def process_gossip(ctx: Context, sender: Node | None, gossip: Gossip) -> None:
             if not _is_foreign_loopback(ctx, sender, entry.ip):
                 _follow_address_of_unreachable(ctx, node, entry)
     if gossip.entries and gossip.pong_times is not None and sender is not None and sender.is_master:
-        ask_for_missed_verdict(ctx, gossip)
+        ask_for_missed_fail(ctx, gossip)
 
 
 def _is_foreign_loopback(ctx: Context, sender: Node | None, ip: str) -> bool:

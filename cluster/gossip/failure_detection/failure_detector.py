@@ -75,7 +75,7 @@ def mark_failing_if_quorum(ctx: Context, node: Node) -> None:
     reports += may_report(ctx, ctx.state.myself)
     if reports < ctx.state.quorum:
         return
-    if _leaves_verdict_to_others(ctx, node):
+    if _leaves_fail_to_others(ctx, node):
         return
     ctx.log(LogLevel.NOTICE, f"Marking node {ctx.named(node)} as failing (quorum reached).")
     set_fail(ctx, node)
@@ -83,7 +83,7 @@ def mark_failing_if_quorum(ctx: Context, node: Node) -> None:
     broadcast_fail(ctx, node)
 
 
-def _leaves_verdict_to_others(ctx: Context, node: Node) -> bool:
+def _leaves_fail_to_others(ctx: Context, node: Node) -> bool:
     """Return whether other masters of a large cluster collect the reports of this crash (outgoing.report_suspicions).
 
     Under load, dozens of nodes count a majority before the first FAIL message arrives. Each would tell all nodes.
@@ -105,7 +105,7 @@ def known_failures(ctx: Context, gossip: Gossip) -> list[Node]:
     return [node for node in suspects if node is not None and node.is_fail]
 
 
-def ask_for_missed_verdict(ctx: Context, gossip: Gossip) -> None:
+def ask_for_missed_fail(ctx: Context, gossip: Gossip) -> None:
     """Ping one more master if a peer names a node as FAIL that is only PFAIL here, after a node timeout of silence.
 
     This node has then missed the FAIL message. In a large cluster, the usual pings of a replica reach too few masters

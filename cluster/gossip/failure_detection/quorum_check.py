@@ -92,7 +92,7 @@ class QuorumCheck:
                     reverse_pings.send_if_overdue(ctx, node)
         if ctx.now_ms >= all_due_ms:
             # After a late tick, answers can wait in the sockets. Those that came before the previous tick are read.
-            self._judge(ctx.now_ms - elapsed_ms if elapsed_ms > LATE_TICK_MS_MIN else ctx.now_ms, all_due_ms)
+            self._check_timeouts(ctx.now_ms - elapsed_ms if elapsed_ms > LATE_TICK_MS_MIN else ctx.now_ms, all_due_ms)
 
     def _ask_early(self) -> None:
         """Send reverse pings early, because health.py and unresponsive_hosts.py can stop a master before this check."""
@@ -128,7 +128,7 @@ class QuorumCheck:
         working = [node for node in self._ring if node.link is not None and not node.is_absent]
         return [node for node in working if not 0 < node.ping_sent_ms < oldest_ms][: self._needed]
 
-    def _judge(self, read_ms: int, all_due_ms: int) -> None:
+    def _check_timeouts(self, read_ms: int, all_due_ms: int) -> None:
         """Stop serving if so many masters owe an answer for a node timeout that the others are no majority.
 
         Before that, connect to them anew, because perhaps only the connections are broken. An answer that was asked
