@@ -123,13 +123,13 @@ class GossipEngine:
             state.former_epoch = slot_config.epoch_for_pings(ctx, sender, header)
             state.current_epoch = header.current_epoch
             state.has_unsaved_epoch = True  # Redis can send an epoch before it is on disk.
-            slot_config.save_news_of(ctx, sender, SAVE_FSYNC)
+            slot_config.save_change_of(ctx, sender, SAVE_FSYNC)
         if header.config_epoch > sender.config_epoch:
             sender.config_epoch = header.config_epoch
             if sender.is_master:
-                slot_config.save_news_of(ctx, sender, SAVE_FSYNC)
+                slot_config.save_change_of(ctx, sender, SAVE_FSYNC)
             elif header.master_id is None:  # A replica names the epoch of its master, which nodes.conf has already.
-                slot_config.save_news_of(ctx, sender, SAVE_FSYNC)  # A failover.
+                slot_config.save_change_of(ctx, sender, SAVE_FSYNC)  # A failover.
         sender.members = header.members
         sender.health = header.state
         sender.has_no_data = has_flag(header.mflags, MessageFlags.NO_DATA) != 0

@@ -19,7 +19,7 @@ from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE, SAVE_UPDATE, Context
 from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags, has_flag
 from cluster.gossip.outgoing import LARGE_REPORT_TARGETS, broadcast_fail, has_pong_table, ping_unless_pending
-from cluster.gossip.ownership.slot_config import save_news_of
+from cluster.gossip.ownership.slot_config import save_change_of
 from cluster.gossip.state import Todo
 from cluster.gossip.wire.messages import Gossip
 
@@ -126,7 +126,7 @@ def set_fail(ctx: Context, node: Node) -> None:
     node.fail_since_ms = ctx.now_ms
     ctx.state.watch(node)
     ctx.todo(Todo.UPDATE_STATE | Todo.HANDLE_FAILOVER if ctx.state.myself.master is node else Todo.UPDATE_STATE)
-    save_news_of(ctx, node, SAVE)
+    save_change_of(ctx, node, SAVE)
 
 
 def suspect(ctx: Context, node: Node) -> None:
@@ -136,7 +136,7 @@ def suspect(ctx: Context, node: Node) -> None:
         node.was_suspected_early = False
         ctx.state.watch(node)
         ctx.todo(Todo.UPDATE_STATE)
-        save_news_of(ctx, node, SAVE)
+        save_change_of(ctx, node, SAVE)
 
 
 def forgive(ctx: Context, node: Node) -> None:

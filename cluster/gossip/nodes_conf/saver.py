@@ -57,7 +57,7 @@ class StateSaver:
         """Write the state as it is now. Raises OSError."""
         self._write(persistent_fields(self._state, self._settings), fsync=fsync)
 
-    def save_news(self, *, fsync: bool) -> None:
+    def save_if_changed(self, *, fsync: bool) -> None:
         """Save the state, unless the file holds it already. Raises OSError."""
         if self.on_save is not None:
             self.on_save()
@@ -71,7 +71,7 @@ class StateSaver:
         if self.has_failed and not fsync and clock.monotonic_ms() - self._failed_ms < SYNC_MS:
             return False
         try:
-            self.save_news(fsync=fsync)
+            self.save_if_changed(fsync=fsync)
         except OSError as error:
             self.note_failure(error)
             return False

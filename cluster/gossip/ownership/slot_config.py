@@ -26,7 +26,7 @@ _IS_DURABLE: Final = int(Condition.IS_DURABLE)
 """A bare number, because an operation of Condition calls Python code."""
 
 
-def save_news_of(ctx: Context, node: Node, todo: Todo) -> None:
+def save_change_of(ctx: Context, node: Node, todo: Todo) -> None:
     """Save a change of ``node`` at once. In a large cluster, leave that of another shard to a tick."""
     if _may_save_later(ctx, node):
         ctx.state.has_unsaved_gossip = True
@@ -70,7 +70,7 @@ def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots:
     if won & of_my_shard or slots_with_my_keys or (won and claimant is my_master and not held):
         ctx.todo(SAVE_UPDATE_FSYNC if state.has_unsaved_gossip and has_pong_table(state) else SAVE_UPDATE)
     elif won:
-        # A new epoch is synced by itself (save_news_of). Slots that move under a known epoch, as in a resharding, need
+        # A new epoch is synced by itself (save_change_of). Slots that move under a known epoch, as in a resharding, need
         # no fsync: every ping of their owner names them again. Redis syncs each of them on every node.
         ctx.todo(Todo.UPDATE_STATE)
         state.has_unsaved_gossip = True
@@ -365,7 +365,7 @@ def learn_role(ctx: Context, node: Node, header: Header) -> None:
     if header.master_id is None:
         if state.turn_into_master(node):
             ctx.todo(Todo.UPDATE_STATE)
-            save_news_of(ctx, node, SAVE_UPDATE)
+            save_change_of(ctx, node, SAVE_UPDATE)
         return
     master = state.find(header.master_id)
     if not node.is_replica:
@@ -376,13 +376,13 @@ def learn_role(ctx: Context, node: Node, header: Header) -> None:
         if node.is_master:
             release_slots(ctx, node)
         state.turn_into_replica(node)
-        save_news_of(ctx, node, SAVE_UPDATE)
+        save_change_of(ctx, node, SAVE_UPDATE)
     if master is None or master is node:
         return
     is_new = node.master is not master
     if is_new:
         state.set_replica_of(node, master)
-        save_news_of(ctx, node, SAVE_UPDATE)
+        save_change_of(ctx, node, SAVE_UPDATE)
     # At the change, this node may have been in a durable shard. Replicas that follow each other in a circle stay so.
     is_due = (is_new or master.is_master) and not state.rules.is_durable
     if is_due and node is state.myself.master and master is not state.myself:

@@ -205,7 +205,7 @@ class ClusterBus:
         todo = self._engine.state.todo
         if Todo.SAVE_CONFIG in todo:
             try:
-                self.saver.save_news(fsync=Todo.FSYNC_CONFIG in todo)
+                self.saver.save_if_changed(fsync=Todo.FSYNC_CONFIG in todo)
             except OSError as error:
                 checkpoint.restore()
                 self.saver.note_failure(error)

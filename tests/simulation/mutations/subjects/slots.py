@@ -58,7 +58,7 @@ MUTATIONS = [
         "epoch-not-synced",
         "cluster/gossip/engine.py",
         "            state.has_unsaved_epoch = True  # Redis can send an epoch before it is on disk.\n"
-        "            slot_config.save_news_of(ctx, sender, SAVE_FSYNC)\n",
+        "            slot_config.save_change_of(ctx, sender, SAVE_FSYNC)\n",
         "",
         "a greater epoch of another node is passed on before it is on disk",
         "half-the-masters",
