@@ -163,7 +163,7 @@ class GossipEngine:
                 hook(header)
             if not is_meet:
                 membership.resume_handshake(ctx, link, header)
-                outgoing.pong_stranger(ctx, link)
+                outgoing.pong_unknown_node(ctx, link)
                 self._on_gossip(link, None, message)
                 return
             membership.meet_caller(ctx, link, header)

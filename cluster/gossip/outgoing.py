@@ -227,7 +227,7 @@ def send_ping(
     send(ctx, (link,), build_header(ctx, kind, mflags, slots), body)
 
 
-def pong_stranger(ctx: Context, link: Link) -> None:
+def pong_unknown_node(ctx: Context, link: Link) -> None:
     """Answer the PING of an unknown node, without gossip.
 
     Suppose that B is reset and joins another cluster, while its former peer A still pings it. From B's gossip, A would

@@ -30,7 +30,7 @@ def test_a_node_without_an_address_is_suspected_after_a_node_timeout_and_reporte
     assert lost.is_fail
 
 
-def test_a_replica_leaves_the_address_of_a_stranger_and_follows_the_address_that_gossip_names() -> None:
+def test_a_replica_leaves_the_address_of_an_unknown_node_and_follows_the_address_that_gossip_names() -> None:
     bench = EngineHarness()
     master, other = bench.peer("a", slots=[1], epoch=1), bench.peer("b", slots=[2], epoch=2)
     bench.replicate(master)

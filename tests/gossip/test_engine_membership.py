@@ -132,7 +132,7 @@ def test_repeated_meet_messages_start_one_handshake() -> None:
     assert len(bench.state.nodes) == 2
 
 
-def test_a_ping_of_a_stranger_is_answered_but_not_believed() -> None:
+def test_a_ping_of_an_unknown_node_is_answered_but_not_believed() -> None:
     bench = EngineHarness(slots=[1])
     third_party = stranger("t")
 

@@ -348,7 +348,7 @@ def test_a_fail_message_is_believed() -> None:
     assert bench.hear(a, MessageType.FAIL, Fail(bad.node_id)) == []
 
 
-def test_a_fail_message_about_me_or_from_a_stranger_is_not() -> None:
+def test_a_fail_message_about_me_or_from_an_unknown_node_is_not() -> None:
     bench, (a, _, _, bad) = five_masters()
 
     bench.hear(a, MessageType.FAIL, Fail(bench.myself.node_id))

@@ -510,7 +510,7 @@ def test_an_update_that_is_not_newer_is_ignored(epoch: int) -> None:
     assert owners(bench, 5) == [bench.myself]
 
 
-def test_an_update_from_or_about_a_stranger_is_ignored() -> None:
+def test_an_update_from_or_about_an_unknown_node_is_ignored() -> None:
     bench = EngineHarness(slots=[5], epoch=1)
     a = bench.peer("a", epoch=2)
     bitmap = slots_to_bitmap([5])
