@@ -103,7 +103,7 @@ def test_only_the_sender_of_a_meet_completes_its_handshake(bench: EngineHarness,
 
 
 @pytest.mark.parametrize(("source", "is_unconfirmed"), [(OTHER, True), (stranger("a").ip, False)])
-def test_a_call_from_elsewhere_does_not_confirm_the_address_of_a_master(
+def test_a_connection_from_elsewhere_does_not_confirm_the_address_of_a_master(
     bench: EngineHarness, source: str, is_unconfirmed: bool
 ) -> None:
     master = bench.peer("a", slots=[1])

@@ -56,7 +56,7 @@ def test_units_are_framed_for_who_reads_them_back(tmp_path: Path) -> None:
     assert bench.aof.buffer_bytes == 0
 
 
-def test_requests_of_one_pass_are_taken_together(tmp_path: Path) -> None:
+def test_requests_of_one_iteration_are_taken_together(tmp_path: Path) -> None:
     """Each request becomes a unit, with a SELECT if the database has changed."""
     bench = opened(tmp_path)
     words = [encode("INCR", "a"), encode("INCR", "b")]
@@ -79,7 +79,7 @@ def test_timestamps_stand_before_what_came_then(tmp_path: Path) -> None:
     assert bench.text() == b"#TS:5\r\n" + SELECT_0 + incr + incr + b"#TS:7\r\n" + incr
 
 
-def test_always_makes_a_whole_pass_durable_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_always_makes_a_whole_iteration_durable_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     bench = opened(tmp_path, appendfsync="always")
     events: list[str] = []
     write = os.write

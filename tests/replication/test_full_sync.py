@@ -290,7 +290,7 @@ def test_a_file_that_save_points_want_is_finished() -> None:
     assert KillSnapshotChild() not in world.effects
 
 
-def test_the_place_in_the_stream_that_a_snapshot_names() -> None:
+def test_the_position_in_the_stream_that_a_snapshot_names() -> None:
     world = given_world()
     full_sync = world.replication.full_sync
     assert full_sync.save_info() is None

@@ -124,7 +124,7 @@ def test_partial_resynchronisation(reply: bytes, replid: str | None) -> None:
     assert "Successful partial resynchronization with master." in logged(actions)
 
 
-def test_continue_without_a_place_to_continue_from_is_nonsense() -> None:
+def test_continue_without_a_position_to_continue_from_is_nonsense() -> None:
     actions = run(PLAIN, UP_TO_PSYNC, b"+CONTINUE\r\nstream")
     assert others(actions) == [GiveUp()]
 

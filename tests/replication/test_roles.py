@@ -364,7 +364,7 @@ def test_what_a_master_wrote_last_still_reaches_its_replicas() -> None:
     assert sent(replica).endswith(command(b"SET", b"k", b"v"))
 
 
-def test_changing_the_master_keeps_the_place_in_the_history() -> None:
+def test_changing_the_master_keeps_the_position_in_the_history() -> None:
     world = given_connected_replica(900)
     world.input(world.replication.set_master, "10.0.0.2", 7001)
     cached = world.replication.state.cached_master

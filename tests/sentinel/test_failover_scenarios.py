@@ -207,7 +207,7 @@ def test_a_leader_that_stood_still_does_not_go_on_with_old_votes(stall_ms: int) 
     assert is_settled(world) and is_master(world.nodes[0])
 
 
-def test_an_order_to_a_sentinel_in_tilt_is_not_executed_half_a_minute_later() -> None:
+def test_a_command_to_a_sentinel_in_tilt_is_not_executed_half_a_minute_later() -> None:
     """The periods are a tenth of the usual ones."""
     world = ready(tilt_period=3000, election_timeout=1000)
     (sentinel,) = world.sentinels

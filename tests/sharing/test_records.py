@@ -65,7 +65,7 @@ def test_concurrent_changes_end_the_same_in_any_order_even_with_one_origin(chang
 
 
 @given(st.dictionaries(st.binary(), st.none() | st.binary()))
-def test_notes_and_files_keep_all_bytes(changes: dict[bytes, bytes | None]) -> None:
+def test_messages_and_files_keep_all_bytes(changes: dict[bytes, bytes | None]) -> None:
     records: dict[bytes, Record] = Records().changed(changes, "a")
     versions = {name: record.version for name, record in records.items()}
     note = SharingMessage(True, 1, 2, "digest", "key", True, records, tuple(changes), versions)

@@ -12,7 +12,7 @@ ID, NAME = "a" * 40, "b" * 40
 GREETING = f"SOURCE {ID} NAME {NAME} SLOTSRANGE 0 1"
 
 
-def test_an_order_has_several_moves_with_several_ranges() -> None:
+def test_a_command_has_several_migrations_with_several_ranges() -> None:
     words = f"slotsrange 0 1 3 3 NODE {ID} SLOTSRANGE\0 4 4 node {NAME}".encode().split()
     assert parse_migrate_slots(words) == [(0b1011, ID), (0b10000, NAME)]
 

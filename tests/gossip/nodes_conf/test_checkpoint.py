@@ -33,7 +33,7 @@ ORDERS_TO_REPLICAS: dict[str, Callable[[ClusterOperations, int], object]] = {
 
 
 @pytest.mark.parametrize("name", [*ORDERS, *(f"{name} (replica)" for name in ORDERS_TO_REPLICAS)])
-def test_an_order_that_is_taken_back_never_was(name: str) -> None:
+def test_a_command_that_is_taken_back_never_was(name: str) -> None:
     is_replica = name.endswith("(replica)")
     bench = EngineHarness(slots=[] if is_replica else range(5), epoch=1)
     peer = bench.peer("a", slots=range(100, 200), epoch=2)

@@ -75,7 +75,7 @@ def test_a_second_master_of_a_shard_deletes_them_later_and_is_incomplete_then() 
 
 
 @pytest.mark.parametrize("order", ["importing", "node", "delslots"])
-def test_waiting_keys_are_deleted_before_an_order_can_bring_their_slot_back(order: str) -> None:
+def test_waiting_keys_are_deleted_before_a_command_can_bring_their_slot_back(order: str) -> None:
     bench = Master()
     bench.hear_successor()
     operations, now_ms = bench.engine.operations, bench.now_ms
