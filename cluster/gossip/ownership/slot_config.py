@@ -70,8 +70,8 @@ def apply_claims(ctx: Context, claimant: Node, config_epoch: int, claimed_slots:
     if won & of_my_shard or slots_with_my_keys or (won and claimant is my_master and not held):
         ctx.todo(SAVE_UPDATE_FSYNC if state.has_unsaved_gossip and has_pong_table(state) else SAVE_UPDATE)
     elif won:
-        # A new epoch is synced by itself (save_change_of). Slots that move under a known epoch, as in a resharding, need
-        # no fsync: every ping of their owner names them again. Redis syncs each of them on every node.
+        # A new epoch is synced by itself (save_change_of). Slots that move under a known epoch, as in a resharding,
+        # need no fsync: every ping of their owner names them again. Redis syncs each of them on every node.
         ctx.todo(Todo.UPDATE_STATE)
         state.has_unsaved_gossip = True
     if won and state.migrating:

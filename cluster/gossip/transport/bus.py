@@ -246,7 +246,7 @@ class ClusterBus:
                     'cluster-token "NEW OLD", where none stands for no token. Then give them NEW alone'
                 )
         self._tokens = tokens
-        self._bus_listener.drop_arrivals()
+        self._bus_listener.drop_pending()
         for connection in list(self._connections.values()):
             self._end(connection.link)
 

@@ -32,8 +32,8 @@ from cluster.settings import NO_TOKEN, Settings, bus_tokens
 ACCEPTS_PER_WAKE_UP: Final = 1000
 ACCEPT_RETRY_SECONDS: Final = 0.1
 """The time that a listener waits if the process has no descriptor left for another connection."""
-ARRIVALS_MAX: Final = 256
-"""The most connections that wait for their proof, besides a link and a probe for each known node."""
+PENDING_MAX: Final = 256
+"""The most connections that await authentication, besides a link and a probe for each known node."""
 HANDSHAKE_SECONDS: Final = 10
 
 
@@ -80,7 +80,7 @@ class PendingConnection:
 
 
 class BusListener:
-    """The listeners of the bus, and the connections that wait for their proof."""
+    """The listeners of the bus, and the connections that await authentication."""
 
     def __init__(
         self,
@@ -107,14 +107,14 @@ class BusListener:
             nursery.start_soon(self._accept_forever, listener)
 
     def pump(self) -> None:
-        """Accept connections and continue their proofs, without waiting."""
+        """Accept connections and continue their handshakes, without waiting."""
         for listener in self._listeners:
             self._accept_ready(listener)
         for pending in self._pending():
             if pending.is_read:
                 self._read(pending)
 
-    def drop_arrivals(self) -> None:
+    def drop_pending(self) -> None:
         for pending in self._pending():
             self._drop(pending)
 
@@ -161,7 +161,7 @@ class BusListener:
         if pending.handshake is None and not self._settings.tls_cluster:
             self._admit(pending)
             return
-        if sum(map(len, self._waiting.values())) >= ARRIVALS_MAX + 2 * len(self._state.nodes):
+        if sum(map(len, self._waiting.values())) >= PENDING_MAX + 2 * len(self._state.nodes):
             self._drop(max(self._waiting.values(), key=len)[0])
         self._waiting.setdefault(peer_ip, []).append(pending)
         pending.is_read = not self._settings.tls_cluster
