@@ -126,7 +126,7 @@ class Settings:
     # --- Network
     bind: list[str] = attrs.field(
         factory=lambda: ["*", "-::*"]
-    )  # addresses to listen on; `-` before one: may be missing
+    )  # addresses to listen on; a `-` prefix makes one optional
     bind_source_addr: str = ""  # address that outgoing connections are made from, where the machine has it
     port: int = 6379  # TCP port for clients; 0: none
     metrics_port: int = 0  # HTTP port for /metrics, /live and /ready; 0: off; see monitoring.md
@@ -138,7 +138,7 @@ class Settings:
     timeout: int = 0  # seconds after which an idle client is disconnected; 0: never
     tcp_keepalive: int = 300  # seconds between TCP keepalive probes; 0: none
     socket_mark_id: int = 0  # mark of the listening sockets for policy routing (Linux)
-    maxclients: int = 10_000  # most clients connected at once, the cluster bus included
+    maxclients: int = 10_000  # maximum number of connections, including the cluster bus
     max_new_connections_per_cycle: int = 10  # connections accepted at once
     max_new_tls_connections_per_cycle: int = 1  # the same for TLS
     mptcp: bool = False  # Multipath TCP for clients
@@ -156,9 +156,9 @@ class Settings:
     tls_client_key_file: str = ""  # its private key
     tls_client_key_file_pass: str = ""  # passphrase of that key
     tls_dh_params_file: str = ""  # Diffie-Hellman parameters, for clients without elliptic curves
-    tls_ca_cert_file: str = ""  # file of accepted authorities
-    tls_ca_cert_dir: str = ""  # directory of accepted authorities
-    tls_auth_clients: str = "yes"  # whether clients must show a certificate
+    tls_ca_cert_file: str = ""  # file of trusted CA certificates
+    tls_ca_cert_dir: str = ""  # directory of trusted CA certificates
+    tls_auth_clients: str = "yes"  # whether clients must present a certificate
     tls_auth_clients_user: str = "off"  # field of a certificate that logs its client in
     tls_auto_reload_interval: int = 0  # seconds between reloads of certificates (here use CONFIG SET)
     tls_replication: bool = False  # TLS on the link to the master, and from a Sentinel to its instances
@@ -174,16 +174,16 @@ class Settings:
     # --- General
     compatible_with: str = attrs.field(
         default=REDIS_7_0, on_setattr=_choose_compat_mode
-    )  # the server to answer like; see compatibility-modes.md
+    )  # compatibility mode; see compatibility-modes.md
     strict_compatibility: bool = False  # refuse the commands and options that the server of compatible-with lacks
-    extended_redis_compatibility: bool = False  # be called Redis in HELLO, INFO and errors
+    extended_redis_compatibility: bool = False  # identify as Redis in HELLO, INFO and errors
     daemonize: bool = False  # run in the background
     supervised: str = "no"  # tell upstart or systemd when the server is ready
     pidfile: str = ""  # file for the process id; when daemonized and unset, /var/run/redis.pid
     loglevel: str = "notice"  # least severe level that is logged
     logfile: str = ""  # file to log to, opened for each line; empty: standard output
-    log_format: str = "legacy"  # layout of the lines of the log
-    log_timestamp_format: str = "legacy"  # layout of their times
+    log_format: str = "legacy"  # log line format
+    log_timestamp_format: str = "legacy"  # log timestamp format
     hide_user_data_from_log: bool = False  # leave keys and arguments out of the log
     syslog_enabled: bool = False  # log to the system logger as well
     syslog_ident: str = "redis"  # name shown there
@@ -225,10 +225,10 @@ class Settings:
     dir: str = ""  # working directory; empty before the start: the one the process was started in
 
     # --- Replication
-    replicaof: MasterAddress | None = None  # the master to copy
-    masterauth: str = ""  # password for the master
+    replicaof: MasterAddress | None = None  # the master to replicate
+    masterauth: str = ""  # password to authenticate to the master
     masteruser: str = ""  # user for the master
-    replica_serve_stale_data: bool = True  # answer from old data while the link is down
+    replica_serve_stale_data: bool = True  # serve stale data while the link is down
     replica_read_only: bool = True  # refuse writes on a replica
     replica_ignore_disk_write_errors: bool = False  # a replica continues when it cannot write its own files
     repl_diskless_sync: bool = True  # send snapshots to replicas straight from memory
@@ -236,17 +236,17 @@ class Settings:
     repl_diskless_sync_max_replicas: int = 0  # number of waiting replicas that ends the wait early; 0: none
     repl_diskless_load: str = "disabled"  # load straight from the link: disabled, on-empty-db, swapdb
     repl_ping_replica_period: int = 10  # seconds between a master's pings to its replicas
-    repl_timeout: int = 60  # seconds of silence after which a replication link is given up
+    repl_timeout: int = 60  # seconds of silence after which a replication link times out
     repl_mptcp: bool = False  # Multipath TCP to the master
     repl_rdb_channel: bool = True  # send snapshots on a second connection (here never)
     dual_channel_replication_enabled: bool = False  # the same in Valkey
     replica_full_sync_buffer_limit: int = 0  # bytes of the stream that a replica keeps meanwhile
-    repl_disable_tcp_nodelay: bool = False  # save packets at the price of delay
+    repl_disable_tcp_nodelay: bool = False  # send fewer packets at the cost of latency
     repl_backlog_size: int = 1 << 20  # bytes of the command stream kept for partial resynchronisation
     repl_backlog_ttl: int = 3600  # seconds a master without replicas keeps it; 0: for ever
-    replica_types: str = ""  # the types of replicas that their master cannot ask: ReJSON-RL
+    replica_types: str = ""  # types assumed for replicas that cannot be queried: ReJSON-RL
     replica_priority: int = 100  # preference as a new master (lower is preferred); 0: never
-    save_lost_writes: bool = True  # a node saves lost writes, and keys that it erases; see replication.md
+    save_lost_writes: bool = True  # save lost writes and safety snapshots; see replication.md
     replica_announced: bool = True  # listed by Sentinel
     replica_announce_ip: str = ""  # address announced to the master
     replica_announce_port: int = 0  # port announced to the master; 0: the real port
@@ -267,7 +267,7 @@ class Settings:
 
     # --- Memory
     maxmemory: int = 0  # bytes for the data set; 0: no limit
-    maxmemory_policy: str = "noeviction"  # what to evict above it
+    maxmemory_policy: str = "noeviction"  # eviction policy
     maxmemory_samples: int = 5  # keys compared per eviction
     maxmemory_eviction_tenacity: int = 10  # effort per eviction, 0 to 100
     maxmemory_clients: int = 0  # bytes for all clients together; negative: percent of maxmemory; 0: no limit
@@ -287,50 +287,50 @@ class Settings:
     active_defrag_ignore_bytes: int = 100 << 20  # bytes of fragmentation left alone
     active_defrag_threshold_lower: int = 10  # percent of fragmentation to start at
     active_defrag_threshold_upper: int = 100  # percent of fragmentation for full effort
-    active_defrag_cycle_min: int = 1  # least percent of CPU for it
-    active_defrag_cycle_max: int = 25  # most percent of CPU for it
+    active_defrag_cycle_min: int = 1  # minimum percent of CPU for it
+    active_defrag_cycle_max: int = 25  # maximum percent of CPU for it
     active_defrag_cycle_us: int = 500  # microseconds of one step
     active_defrag_max_scan_fields: int = 1000  # elements handled without a pause
     jemalloc_bg_thread: bool = True  # let jemalloc purge in the background (there is none)
 
     # --- Append-only file
-    appendonly: bool = False  # log every write
-    appendfilename: str = "appendonly.aof"  # first part of the log's file names
-    appenddirname: str = "appendonlydir"  # directory of the log, in dir
+    appendonly: bool = False  # enable the append-only file (AOF)
+    appendfilename: str = "appendonly.aof"  # prefix of the AOF file names
+    appenddirname: str = "appendonlydir"  # AOF directory, in dir
     appendfsync: str = "everysec"  # when to fsync it: everysec, always, no
     no_appendfsync_on_rewrite: bool = False  # no fsync while a child writes files
     auto_aof_rewrite_percentage: int = 100  # growth that starts a rewrite; 0: never
     auto_aof_rewrite_min_size: int = 64 << 20  # bytes below which none is started
-    aof_load_truncated: bool = True  # start although the end of the log is missing
-    aof_use_rdb_preamble: bool = True  # rewritten logs begin with a snapshot
-    aof_timestamp_enabled: bool = False  # write times into the log
+    aof_load_truncated: bool = True  # load a truncated AOF
+    aof_use_rdb_preamble: bool = True  # rewritten AOFs begin with a snapshot
+    aof_timestamp_enabled: bool = False  # write timestamps to the AOF
     aof_rewrite_incremental_fsync: bool = True  # fsync every 4 MB while rewriting
     aof_disable_auto_gc: bool = False  # keep the files of older generations; a test aid
 
     # --- Cluster
-    cluster_enabled: bool = False  # be a cluster node
+    cluster_enabled: bool = False  # enable cluster mode
     cluster_config_file: str = "nodes.conf"  # file of the cluster's state, kept by the node itself
     cluster_port: int = 0  # port of the bus; 0: port + 10000
-    cluster_token: tuple[bytes, ...] = ()  # secret that every link of the bus must prove; see cluster-token.md
+    cluster_token: tuple[bytes, ...] = ()  # shared secret for the cluster bus; see cluster-token.md
     cluster_token_file: TokenFile | None = None  # file with that secret; CONFIG SET reads it again
-    cluster_members: tuple[str, ...] = ()  # nodes that form the cluster by themselves; see bootstrap.md
-    cluster_replicas: int = 0  # replicas of each master in the shards that these members form
-    cluster_even_zones: bool = True  # a member that returns takes its master's role if that evens the zones
-    cluster_stop_wait: int = -1  # seconds a member serves on after SIGTERM if its shard needs it; -1: 7 with an AOF
-    cluster_plain_port: int = 0  # port for clients without cluster support; 0: off; see plain-port.md
+    cluster_members: tuple[str, ...] = ()  # nodes that bootstrap the cluster; see bootstrap.md
+    cluster_replicas: int = 0  # replicas per master in bootstrapped shards
+    cluster_even_zones: bool = True  # promote a rejoining member if that balances masters across zones
+    cluster_stop_wait: int = -1  # seconds to delay shutdown at SIGTERM if the shard needs it; -1: 7 with an AOF
+    cluster_plain_port: int = 0  # port for standalone clients; 0: off; see plain-port.md
     cluster_plain_name: str = "mymaster"  # name of the master for Sentinel clients on that port
     cluster_plain_open_sentinel: bool = False  # Sentinel clients need no login there; they get only the addresses
     cluster_plain_replica_role: str = "master"  # role that a replica reports there; requests run on the master anyway
-    cluster_announce_plain_port: int = 0  # plain port that Sentinel clients are told, behind NAT; 0: the real one
+    cluster_announce_plain_port: int = 0  # plain port announced to Sentinel clients, behind NAT; 0: the real one
     cluster_share_users: str = "auto"  # same users on all nodes; auto: with cluster-members; see shared-users.md
     cluster_share_functions: str = "auto"  # the same for function libraries
     cluster_node_timeout: int = 15_000  # ms of silence after which a node is suspected to have failed
     cluster_crash_timeout: int = 500  # ms for which a crashed master refuses connections before it is suspected; 0: off
-    cluster_silence_timeout: int = -1  # ms until a silent machine is lost; 0: off; -1: 1000 only in durable shards
+    cluster_silence_timeout: int = -1  # timeout in ms for unresponsive hosts; 0: off; -1: 1000 only in durable shards
     durable_writes: str = "no"  # reply when a majority of the shard has the write; see durable-shards.md
     cluster_replica_validity_factor: int = 10  # age of its data, in node timeouts, that bars a replica from election
     cluster_migration_barrier: int = 1  # replicas a master keeps when one moves to an orphaned master
-    cluster_allow_replica_migration: bool = True  # let replicas move at all
+    cluster_allow_replica_migration: bool = True  # enable replica migration
     cluster_require_full_coverage: bool = True  # serve nothing while a slot has no owner
     cluster_replica_no_failover: bool = False  # never stand for election
     cluster_allow_reads_when_down: bool = False  # serve reads while the cluster is down
@@ -343,27 +343,27 @@ class Settings:
     cluster_announce_bus_port: int = 0  # bus port announced to other nodes; 0: the real port
     cluster_preferred_endpoint_type: str = "ip"  # what redirections name: ip, hostname, unknown-endpoint
     cluster_announce_human_nodename: str = ""  # name for this node in the logs of Redis 8 and Valkey
-    cluster_announce_client_ipv4: str = ""  # address that clients with IPv4 are told, if not that of the bus
+    cluster_announce_client_ipv4: str = ""  # address announced to IPv4 clients, if not that of the bus
     cluster_announce_client_ipv6: str = ""  # the same for clients with IPv6
-    cluster_announce_client_port: int = 0  # port that clients are told; 0: the announced port
+    cluster_announce_client_port: int = 0  # port announced to clients; 0: the announced port
     cluster_announce_client_tls_port: int = 0  # the same for clients with TLS
     availability_zone: str = ""  # zone of this node; a master and its replicas are placed in different zones
     cluster_databases: int = 1  # number of databases in cluster mode
     cluster_slot_stats_enabled: bool = False  # count time and traffic for CLUSTER SLOT-STATS
     cluster_ping_interval: int = 0  # ms between pings to a node, at least 1000; 0: set by the node timeout
     cluster_blacklist_ttl: int = 60  # seconds after CLUSTER FORGET in which gossip does not add the node again
-    cluster_manual_failover_timeout: int = 5000  # ms after which CLUSTER FAILOVER is given up
-    cluster_config_save_behavior: str = "sync"  # whether Valkey ends if it cannot save nodes.conf
-    cluster_slot_migration_log_max_len: int = 1000  # ended whole moves that a node lists, up to 1000
-    slot_migration_max_failover_repl_bytes: int = 0  # unsent bytes at a move's pause, from 64 KB; -1: any
+    cluster_manual_failover_timeout: int = 5000  # ms after which CLUSTER FAILOVER times out
+    cluster_config_save_behavior: str = "sync"  # whether Valkey exits if it cannot save nodes.conf
+    cluster_slot_migration_log_max_len: int = 1000  # finished slot migrations listed, up to 1000
+    slot_migration_max_failover_repl_bytes: int = 0  # unsent bytes at cutover, from 64 KB; -1: any
     cluster_compatibility_sample_ratio: int = 0  # percent of commands that Redis 8 checks for use in a cluster
 
     # --- Clients and protocol
     client_output_buffer_limit: dict[str, OutputBufferLimit] = attrs.field(
         factory=_default_output_buffer_limits
     )  # per class (normal, replica, pubsub): hard bytes, soft bytes, soft seconds
-    client_query_buffer_limit: int = 1 << 30  # bytes of an unfinished request
-    proto_max_bulk_len: int = 512 << 20  # bytes of one argument
+    client_query_buffer_limit: int = 1 << 30  # maximum size of the query buffer
+    proto_max_bulk_len: int = 512 << 20  # maximum size of one argument
     busy_reply_threshold: int = 5000  # ms after which clients get BUSY while a script runs; 0: never
     notify_keyspace_events: int = 0  # classes of keyspace events to publish (NOTIFY_* bits)
 

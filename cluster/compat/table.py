@@ -34,15 +34,15 @@ class CompatMode:
         self.name: Final = name
 
         # --- Names and versions
-        self.server_name: Final = "valkey" if valkey else "redis"  # The server has this name.
-        self.version: Final = self._pick("7.0.15", "8.0.6", "9.1.2")  # The server has this version.
-        self.redis_version: Final = self._pick("7.0.15", "8.0.6", "7.2.4")  # INFO names this Redis version.
-        self.rewords_texts: Final = newer  # Errors and help have the words of later versions.
-        self.has_valkey_words: Final = valkey  # Errors, help and the log have Valkey's words.
+        self.server_name: Final = "valkey" if valkey else "redis"  # Server name.
+        self.version: Final = self._pick("7.0.15", "8.0.6", "9.1.2")  # Server version.
+        self.redis_version: Final = self._pick("7.0.15", "8.0.6", "7.2.4")  # Redis version in INFO.
+        self.rewords_texts: Final = newer  # Errors and help use the newer wording.
+        self.has_valkey_words: Final = valkey  # Errors, help and the log use Valkey's terms.
         self.has_valkey_defaults: Final = valkey  # Defaults are lazy freeing and a backlog of 10 MB.
         self.family: Final = Family.VALKEY if valkey else Family.REDIS  # Expiring fields are saved for these servers.
 
-        # --- Commands and options that a node has anyway, except with `strict-compatibility`
+        # --- Additions disabled by `strict-compatibility`
         self.borrows_commands: Final = not newer  # The commands of Redis 8.0 are an addition.
         self.borrows_from_redis_8_8: Final = not valkey  # Commands and options of Redis 8.8 are an addition.
         self.has_scan_novalues: Final = newer  # The real server has HSCAN NOVALUES.
@@ -84,7 +84,7 @@ class CompatMode:
             b"ERR member {} does not exist" if valkey else b"ERR could not decode requested zset member"
         )
 
-        # --- Whole moves
+        # --- Slot imports
         self.counts_imported_keys: Final = valkey  # CLUSTER COUNTKEYSINSLOT counts the keys of an open import.
 
         # --- Streams
@@ -94,10 +94,10 @@ class CompatMode:
         self.plus_finds_last_remaining: Final = not valkey  # The id `+` finds the last remaining entry.
         self.counts_history_as_change: Final = self._pick(True, False, True)  # Reading pending entries is a change.
         self.xsetid_names_top_item_first: Final = not newer  # XSETID checks the top item before deleted ids.
-        self.xread_words: Final = self._pick(  # The error for an unbalanced XREAD has these words.
+        self.xread_words: Final = self._pick(  # The error for an unbalanced XREAD has this text.
             (b"XREAD", b"an ID or '$'"), (b"'xread'", b"an ID, '+', or '$'"), (b"'xread'", b"an ID or '$'")
         )
-        self.xreadgroup_words: Final = (  # The error for an unbalanced XREADGROUP has these words.
+        self.xreadgroup_words: Final = (  # The error for an unbalanced XREADGROUP has this text.
             (b"'xreadgroup'", b"an ID or '>'") if newer else (b"XREAD", b"an ID or '$'")
         )
 
@@ -140,8 +140,8 @@ class CompatMode:
         self.has_server_api: Final = valkey  # Scripts have `server` beside `redis`.
         self.scripts_have_clock: Final = newer  # Scripts have `os.clock`.
         self.has_script_show: Final = valkey  # SCRIPT HELP lists SHOW.
-        self.eval_scripts_max: Final = 500 if newer else 0  # The cache keeps so many scripts of EVAL (0: all).
-        self.time_stands_still_in_scripts: Final = newer  # TIME stands still during a script.
+        self.eval_scripts_max: Final = 500 if newer else 0  # Number of EVAL scripts cached (0: all).
+        self.time_stands_still_in_scripts: Final = newer  # TIME is frozen during a script.
         self.xread_takes_block_in_scripts: Final = newer  # Scripts may use BLOCK, and get a reply at once.
         self.tracks_declared_keys: Final = not newer  # Client-side caching also tracks the declared keys.
         self.ignores_case_of_engine: Final = valkey  # A shebang may name the engine in capitals.
@@ -160,7 +160,7 @@ class CompatMode:
         # --- Administration
         self.config_get_sorts: Final = valkey  # CONFIG GET sorts the names.
         self.hidden_directive: Final = "aof-disable-auto-gc" if newer else ""  # CONFIG GET's patterns skip this too.
-        self.word_before_version: Final = "Version" if valkey else "Redis"  # Config errors name the version so.
+        self.word_before_version: Final = "Version" if valkey else "Redis"  # Version label in config errors.
         self.invalid_master_port: Final = (  # `replicaof` refuses a bad port with this error.
             "Invalid primary port" if valkey else "Invalid master port"
         )
@@ -175,9 +175,9 @@ class CompatMode:
         self.has_command_log: Final = valkey  # COMMANDLOG records large requests and replies.
         self.slowlog_uses_ids_while_off: Final = not newer  # A slow log of length 0 still uses up ids.
         self.slowlog_names_script_caller: Final = valkey  # The slow log names the caller of a script.
-        self.latency_latest_columns: Final = 6 if valkey else 4  # LATENCY LATEST has so many columns.
+        self.latency_latest_columns: Final = 6 if valkey else 4  # Columns in LATENCY LATEST.
         self.shows_emptied_databases: Final = newer  # MEMORY STATS lists databases emptied without a flush.
-        self.errors_above_limit: Final = self._pick(  # New error codes meet this rule when `INFO errorstats` is full.
+        self.errors_above_limit: Final = self._pick(  # Handling of new error codes when `INFO errorstats` is full.
             "leave out", "stop counting", "count together"
         )
         self.expiring_hashes_field: Final = self._pick(  # `INFO keyspace` counts hashes with expiring fields here.
@@ -189,7 +189,7 @@ class CompatMode:
         self.getdel_may_unlink: Final = not newer  # Lazy freeing propagates GETDEL as UNLINK.
         self.restore_may_unlink: Final = newer  # Lazy freeing propagates an expired RESTORE as UNLINK.
         self.spop_may_unlink: Final = newer  # Lazy freeing propagates SPOP of all members as UNLINK.
-        self.members_per_srem: Final = 1024 if newer else 1  # SPOP propagates so many members per SREM.
+        self.members_per_srem: Final = 1024 if newer else 1  # Members per SREM that SPOP propagates.
         self.selects_after_multi: Final = newer  # The first SELECT of a transaction follows its MULTI.
         self.pings_empty_stream: Final = valkey  # A master at offset 0 pings a new replica at once.
         self.counts_second_channels: Final = valkey  # `INFO replication` has `replicas_waiting_psync`.
@@ -206,12 +206,12 @@ class CompatMode:
         self.setslot_refuses_myself: Final = valkey  # A node refuses to open a slot towards itself.
         self.forgets_twice: Final = newer  # CLUSTER FORGET accepts a node that is forgotten already.
         self.names_port_out_of_range: Final = valkey  # CLUSTER MEET has an error for a port out of range.
-        self.invalid_meet_port: Final = (  # CLUSTER MEET refuses a port that is no number with this error.
+        self.invalid_meet_port: Final = (  # CLUSTER MEET refuses a non-numeric port with this error.
             b"ERR Invalid %b port specified: %b" if newer else b"ERR Invalid TCP %b port specified: %b"
         )
         self.closes_links_on_drop: Final = valkey  # DEBUG has CLOSE-CLUSTER-LINK-ON-PACKET-DROP.
 
-        # --- Reports of a cluster
+        # --- Cluster status output
         self.sorts_replicas: Final = valkey  # CLUSTER SLOTS and CLUSTER REPLICAS sort replicas by id.
         self.replicas_show_open_slots: Final = valkey  # CLUSTER NODES shows open slots on a replica too.
         self.shows_shard_id: Final = valkey  # CLUSTER SHARDS has the id of each shard.

@@ -20,7 +20,7 @@ refused("repeated random members (`SRANDMEMBER key -n`)", "SRANDMEMBER", "k", -1
 refused("id of a stream entry", "XADD", "k", "18446744073709551616-1", "f", "v")
 refused("dimensions of a vector", "VADD", "k", "FP32", bytes(4 * 65537), "m")
 refused("`FILTER` of `VSIM`", "VSIM", "k", "ELE", 1, "FILTER", "1" * 65537, before=("VADD", "k", "VALUES", 1, 1, 1))
-refused("place of `GEOADD`", "GEOADD", "k", 0, 86, "m")
+refused("`GEOADD` coordinates", "GEOADD", "k", 0, 86, "m")
 refused("password of `ACL GENPASS`", "ACL", "GENPASS", 4097)
 refused("value of `CONFIG SET`", "CONFIG", "SET", "hash-max-listpack-entries", "99999999999999999999")
 refused("time of `EXPIRE`", "EXPIRE", "k", 1 << 62, before=("SET", "k", "v"))

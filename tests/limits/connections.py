@@ -57,7 +57,7 @@ def _wait_for_a_master() -> None:
         assert theirs.recv(1000).startswith(b"-" + error_in("wait of a new connection on the plain port").encode())
 
 
-@row("bytes that wait on a node that passes a connection on")
+@row("buffer of a proxied connection")
 def _bytes_of_a_relay() -> None:
     (client, client_side), (master, master_side) = socket.socketpair(), socket.socketpair()
     with ServerHarness() as bench, client, master:
@@ -77,7 +77,7 @@ def _bytes_of_a_relay() -> None:
         relay.close()
 
 
-closed("line of a request", b"x" * (64 * 1024 + 1))
+closed("inline request", b"x" * (64 * 1024 + 1))
 closed("arguments of a request", b"*2147483648\r\n")
 closed("argument", b"*1\r\n$536870913\r\n")
 closed("arguments before `AUTH`", b"*11\r\n", requirepass="secret")
@@ -116,7 +116,7 @@ def _memory_of_all_clients() -> None:
         assert small.ask("PING") == b"+PONG\r\n"
 
 
-@row("input behind a [login that waits](shared-users.md#what-crosses-the-bus)")
+@row("input behind a login that waits")
 def _behind_a_login() -> None:
     with ServerHarness(requirepass="secret") as bench:
         bench.connect()

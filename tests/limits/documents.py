@@ -13,7 +13,7 @@ def refused_json(name: str, document: str, *request: str) -> None:
     refused(name, *request, before=("JSON.SET", "k", "$", document))
 
 
-refused_json("nesting of a [JSON document](json.md#limits)", "1", "JSON.SET", "k", "$", "[" * 129 + "]" * 129)
+refused_json("nesting of a JSON document", "1", "JSON.SET", "k", "$", "[" * 129 + "]" * 129)
 refused_json("path in a document", "1", "JSON.GET", "k", "a" * 16385)
 refused_json("filters and other parts of a path", "1", "JSON.GET", "k", "$" + "[?@]" * 17)
 refused_json("regular expression in a path", '["a"]', "JSON.GET", "k", f"$[?@=~'{'a' * 513}']")

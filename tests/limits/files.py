@@ -62,7 +62,7 @@ def _header_in_an_aof() -> None:
         capped(lambda: read_aof(b"*" + b"1" * 100_000))
 
 
-@row("word in an append-only file")
+@row("argument in an append-only file")
 def _word_in_an_aof() -> None:
     with pytest.raises(EndOfFile):
         capped(lambda: read_aof(b"*1\r\n$1000000000\r\nx"))

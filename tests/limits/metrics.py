@@ -27,7 +27,7 @@ def too_many_http_connections() -> None:
         assert [sock.close.called for sock in idle_http_connections(bench, 33)] == [True] + [False] * 32
 
 
-@row("time of an HTTP connection")
+@row("HTTP connection lifetime")
 def slow_http_connection() -> None:
     with ServerHarness() as bench:
         began_ms = clock.monotonic_ms()
@@ -52,6 +52,6 @@ def many_series() -> None:
     assert page.text().count("\nname{") == 2000
 
 
-@row("value of a label")
+@row("label value")
 def long_label() -> None:
     assert labels(host="x" * 257) == '{host="' + "x" * 256 + '"}'

@@ -45,9 +45,7 @@ def breaks_the_link(name: str, data: bytes) -> None:
             capped(lambda: list(FrameDecoder().feed(data)))
 
 
-breaks_the_link(
-    "packet of the cluster bus with a message for subscribers", packet(MessageType.PUBLISH, MAX_PACKET_BYTES + 1)
-)
+breaks_the_link("Pub/Sub packet on the cluster bus", packet(MessageType.PUBLISH, MAX_PACKET_BYTES + 1))
 breaks_the_link("any other packet of the cluster bus", packet(MessageType.PING, MAX_SHORT_PACKET_BYTES + 1))
 
 
@@ -58,7 +56,7 @@ def _packet_from_an_unknown_node() -> None:
     assert decoder.sender == PEER  # The bus compares it with the known nodes, see gossip/transport/test_bus.py.
 
 
-@row("connections to the bus that have not proven their token or certificate")
+@row("unauthenticated bus connections")
 def _unproven_connections() -> None:
     member, *strangers = [Mock(**{"getsockname.return_value": ("10.0.0.1", 1)}) for _ in range(259)]
     arrivals = [(member, ("10.0.0.2", 1)), *((sock, ("10.0.0.3", 1)) for sock in strangers), BlockingIOError]
@@ -73,7 +71,7 @@ def _unproven_connections() -> None:
     assert [sock for sock in (member, *strangers) if sock.close.called] == strangers[:1]
 
 
-@raises("record on a link with a [token](cluster-token.md)", BusError)
+@raises("record on a link with a token", BusError)
 def _record() -> None:
     MessageAuthenticator(b"a", b"b").unwrap(struct.pack(">I", 64 * 1024 + 1))
 
@@ -106,7 +104,7 @@ def _epoch() -> None:
     assert "impossible epoch" in logged(effects)[0]
 
 
-@row("data waiting for a link")
+@row("send buffer of a bus link")
 def _data_waiting_for_a_link() -> None:
     bench = EngineHarness(cluster_link_sendbuf_limit=1000)
     link = bench.peer("a").link
@@ -160,18 +158,18 @@ def _hello_message() -> None:
     assert parse_hello(",".join(fields)) is None
 
 
-@row("open [moves of slots](slot-migration.md) at one master")
+@row("open slot migrations at one master")
 def _open_migrations() -> None:
     copies = Mock(**{"refusal.return_value": b""})
     owners = Mock(**{"open_slots_error.return_value": b""})
     migrations = MigrationEngine(
         Settings(), owners, copies, Mock(**{"is_loading.return_value": False}), random.Random(0)
     )
-    with pytest.raises(CommandError, match=error_in("open [moves of slots](slot-migration.md) at one master")):
+    with pytest.raises(CommandError, match=error_in("open slot migrations at one master")):
         capped(lambda: migrations.start([(1 << slot, "a" * 40) for slot in range(257)], 0))
 
 
-@row("[events](monitoring.md#events) of a node")
+@row("events of a node")
 def _events() -> None:
     kept, node = journal.Journal(), events.Party("a" * 101)
     for at_ms in range(101):
@@ -188,7 +186,7 @@ def _file_of_events() -> None:
         assert len(event_file.read_events(f"{directory}/file")) == 1
 
 
-@row("[shared](shared-users.md) users, or libraries")
+@row("shared users, or libraries")
 def _shared_records() -> None:
     records = Records()
     records.put(records.changed({b"%d" % number: b"" for number in range(10_000)}, "a"))

@@ -36,8 +36,9 @@ def row(name: str) -> Callable[[Try], Try]:
 
 
 def documented_rows() -> list[tuple[str, str]]:
-    """Return the first and the third column of the tables of sizes."""
+    """Return the first and the third column of the tables of sizes, with links reduced to their text."""
     sizes = DOCUMENT.read_text().partition("\n## Sizes\n")[2]
+    sizes = re.sub(r"\[([^]]+)\]\([^)]+\)", r"\1", sizes)
     cells = [line.split("|") for line in sizes.splitlines() if line.startswith("| ")]
     return [(each[1].strip(), each[3].strip()) for each in cells if each[1].strip() != "input"]
 

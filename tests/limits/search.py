@@ -34,7 +34,7 @@ def left_out(name: str, kind: str, value: bytes) -> None:
 
 
 left_out("texts and tags of a document in one index, with 32 bytes for each value", "TAG", b"x," * 125_000)
-left_out("different words of a document, without `NOSTEM` fields", "TEXT", b" ".join(b"%d" % n for n in range(50_001)))
+left_out("distinct words in a document, except `NOSTEM` fields", "TEXT", b" ".join(b"%d" % n for n in range(50_001)))
 
 
 def refused_query(name: str, text: bytes, **smaller_limits: int) -> None:
@@ -51,8 +51,8 @@ def refused_query(name: str, text: bytes, **smaller_limits: int) -> None:
         assert refusal.value.message.startswith(error_in(name).encode())
 
 
-refused_query("[query](search-queries.md), with the parameters that stand for words", b"$p")
-refused_query("words and signs of a query", b'"%b"' % (b"x " * 32_768))
+refused_query("query, with the parameters that stand for words", b"$p")
+refused_query("tokens in a query", b'"%b"' % (b"x " * 32_768))
 refused_query("nesting of a query", b"-" * 65 + b"x")
 refused_query("wildcard or fuzzy word", b"w'%b'" % (b"*" * 257))
 refused_query("terms that one pattern finds", b"word*", EXPANSIONS_MAX=100)
@@ -68,7 +68,7 @@ refused("dimensions of a vector field", "FT.ALTER", "i", "SCHEMA", "ADD", "v", *
 refused("alias of an index", "FT.ALIASADD", "x" * 65537, "i", before=INDEX)
 
 
-@row("[indexes](search.md) and aliases together")
+@row("indexes and aliases together")
 def _index_names() -> None:
     with ServerHarness() as bench:
         client = bench.connect()
@@ -76,7 +76,7 @@ def _index_names() -> None:
         for number in range(9999):
             bench.server.search.set_alias(b"%d" % number, b"i")
         reply = client.ask("FT.CREATE", "j", *INDEX[2:])
-    assert reply.startswith(b"-" + error_in("[indexes](search.md) and aliases together").encode())
+    assert reply.startswith(b"-" + error_in("indexes and aliases together").encode())
 
 
 def refused_result(
@@ -102,7 +102,7 @@ def _split_into(count: int) -> str:
 
 
 _SLOW_CLOCK = Mock(monotonic_ms=partial(next, itertools.count(0, 2000)))
-refused_result("time of a [query](search-results.md#limits)", "LOAD", "*", "TIMEOUT", 10**6, parts__clock=_SLOW_CLOCK)
+refused_result("time of a query", "LOAD", "*", "TIMEOUT", 10**6, parts__clock=_SLOW_CLOCK)
 refused_result("rows of a query in memory", "LOAD", "*", parts__RESULT_BYTES_MAX=500)
 refused_result("arguments of a query", *["VERBATIM"] * 98, requests__ARGUMENTS_MAX=100)
 refused_result("offset and count of its `LIMIT`", "LIMIT", 0, 1_000_001)
@@ -135,7 +135,7 @@ refused_result("cursors of an index", "WITHCURSOR", "COUNT", 1, earlier=128)
 refused_result("memory of all cursors", "WITHCURSOR", "COUNT", 1, earlier=2, cursors__CURSOR_BYTES_MAX=500)
 
 
-@row("wait of a query for the [build of its index](search.md#building)")
+@row("wait of a query for the build of its index")
 def _build() -> None:
     """tests/search/test_builds.py also tries transactions, and the builds without a limit."""
     world = search_cluster.start(1, enable_debug_command="yes")
@@ -147,7 +147,7 @@ def _build() -> None:
     assert 4000 <= world.now_ms - began_ms < 4100
 
 
-@row("wait of a [query for other shards](search-in-a-cluster.md)")
+@row("wait of a query for other shards")
 def _other_shards() -> None:
     """tests/search/test_cluster.py also tries the 10 s and the connections."""
     world = search_cluster.start(2)
