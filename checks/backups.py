@@ -233,7 +233,7 @@ def _back_up(cluster: ClusterFixture, directory: Path) -> str:
 
 
 def _count_faults(cluster: ClusterFixture, load: Load, root: Path, count: int, title: str) -> int:
-    """Take and judge backups. Return the number of wrong ones, or all if most have failed."""
+    """Take and verify backups. Return the number of wrong ones, or all if most have failed."""
     outcomes: collections.Counter[str] = collections.Counter()
     for number in range(count):
         directory = root / str(number)

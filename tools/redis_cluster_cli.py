@@ -1,11 +1,10 @@
-"""``redis-cluster-cli``: make, check, reshard and repair a Redis cluster from the command line.
+"""``redis-cluster-cli``: create, check, reshard and repair a Redis cluster from the command line.
 
-Role        The process: streams, credentials and exit status. ``cluster/admin/command_line.py`` parses the words.
-Invariants  The exit status is 0 only on success, otherwise 1; ``run`` returns that of its program.
-            Expected failures print no traceback.
-            ``--help`` and ``--version`` import no operation and no library, so that they answer at once.
-Runs as     ``redis-cluster-cli`` (installed), ``python -m tools.redis_cluster_cli`` and
-            ``python tools/redis_cluster_cli.py`` (in a checkout).
+This entry point handles streams, credentials and the exit status; ``cluster/admin/`` has the parser and the commands.
+The status is 0 on success and otherwise 1, except that ``run`` returns that of its program. Expected failures print no
+traceback. ``--help`` and ``--version`` import no command and no library, to stay fast.
+
+In a checkout, it also runs as ``python -m tools.redis_cluster_cli`` or ``python tools/redis_cluster_cli.py``.
 """
 
 from __future__ import annotations

@@ -1,8 +1,13 @@
-"""The operations of ``redis-cluster-cli``. Each makes a plan as values, then executes it over client connections.
+"""The commands of ``redis-cluster-cli``. Each computes a plan, and then executes it over client connections.
 
-The package is a client of the cluster. It imports no server code, only the leaf modules and ``cluster.slots``.
-The exceptions are ``loading/restore_files.py`` and ``loading/payloads.py``, which read and convert the RDB format.
-Reading order: ``address`` and ``connection`` (one node), ``nodes/`` (the cluster as its nodes describe it), ``console``
-(the terminal), ``cli_context`` (the argument of all operations), then one directory for each subject.
-``command_table`` lists the commands and their options, and ``command_line`` parses them.
+The package is an ordinary client of the cluster, and imports only leaf modules and ``cluster.slots``. The exceptions
+are ``loading/restore_files.py`` and ``loading/payloads.py``, which use the server's RDB code.
+
+- Command line: ``command_table`` declares the commands, ``command_line`` parses them, and ``commands`` runs them with a
+  ``cli_context``. ``errors``, ``interrupt`` and ``passwords`` handle failures, signals and secrets.
+- Connections: ``address``, ``connection``, ``connection_state``, ``tls``.
+- Output: ``console``, ``shared_lines``, ``printable``, ``amounts``.
+- Reading the cluster's state: ``nodes/``.
+- Commands by subject: ``membership/``, ``slots/``, ``backups/``, ``loading/``, ``recovery/``, ``inspection/``,
+  ``watch/``.
 """

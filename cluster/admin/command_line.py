@@ -1,7 +1,7 @@
-"""The words of a call of ``redis-cluster-cli``: their parsing, and the help.
+"""Parses the command line of ``redis-cluster-cli``, and formats its help.
 
-Invariants  Only the standard library and the table of commands are imported, so that the help answers at once.
-Source      The spellings of redis-cli work too: ``--cluster``, and options with the prefix ``--cluster-``.
+redis-cli's spellings, ``--cluster`` and the option prefix ``--cluster-``, work too. To keep the help fast, this module
+imports only the standard library and the command table.
 """
 
 from __future__ import annotations
@@ -152,7 +152,7 @@ def _unknown_command(name: str) -> str:
 
 
 def overview() -> str:
-    """Return the help text that lists all commands by chore."""
+    """Return the help text that lists all commands by task."""
     width = max(len(name) for name in COMMANDS) + 2
     lines = [f"Usage: {called_name()} [-a <password>] [--user <name>] <command> [options] [arguments]", ""]
     for chore, names in CHORES.items():

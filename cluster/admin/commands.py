@@ -35,10 +35,10 @@ _Runner: TypeAlias = Callable[[Context, argparse.Namespace], bool]
 
 
 def _waits_for_loads(runner: _Runner) -> _Runner:
-    """Let a command that gives orders wait for each node that loads its data. It would otherwise stop halfway."""
+    """Make a command that changes the cluster wait for loading nodes, at which it would otherwise stop halfway."""
 
     def run(context: Context, arguments: argparse.Namespace) -> bool:
-        context.waits_for_loads = not getattr(arguments, "simulate", False)  # A dry run gives no order.
+        context.waits_for_loads = not getattr(arguments, "simulate", False)  # A dry run changes nothing.
         return runner(context, arguments)
 
     return run

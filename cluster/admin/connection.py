@@ -1,14 +1,14 @@
 """A blocking connection to the client port of one node.
 
-``call`` reads the reply before the next command is sent. With ``send`` and ``receive`` a caller can ask many nodes at
-once. After ConnectionLost the connection stays closed. Every reply has a time limit.
+``call`` waits for the reply, whereas ``send`` and ``receive`` let a caller query many nodes in parallel. Every reply
+has a timeout, and after ConnectionLost the connection stays closed.
 
-Idle        A node closes idle connections (``timeout``). The next request then connects again, with the same login,
-            database and name. No request is sent twice. The request fails as on any lost connection if a reply is
-            outstanding, if state would be lost (connection_state.py), or if another process answers at the address.
-Loading     A node that loads its data refuses most commands, and runs none of those. So a connection can repeat such a
-            request, unless it is part of a pipeline or of a transaction.
-Limit       WAIT on the new connection does not cover the writes of the old one. Compare replication offsets instead.
+If the node has closed an idle connection (``timeout``), the next request reconnects with the same login, database and
+name, without sending anything twice. It fails instead if a reply is outstanding, if connection state would be lost
+(connection_state.py), or if the node has restarted. WAIT on the new connection does not cover the old one's writes, so
+compare replication offsets instead.
+
+A request that got LOADING has not run, and can be retried unless it is part of a pipeline or a transaction.
 """
 
 from __future__ import annotations

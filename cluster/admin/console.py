@@ -1,11 +1,11 @@
-"""The terminal: output, questions to the user, and the progress bar.
+"""All output of the CLI, its prompts, and the progress bar.
 
-Role        All output of the operations goes through this module. It alone decides what a terminal gets (colours, a
-            progress bar, hints) and what a pipe gets (only redis-cli's uncoloured lines).
-Invariants  Errors and warnings go to standard error, except redis-cli's own lines (shared_lines.py).
-            No text controls the terminal: all of it passes printable.py, also on its way to a pipe, which may end at a
-            terminal. Only :meth:`Console.data` gives a pipe the bytes as they are.
-Source      Colours and levels: clusterManagerLog in redis-cli.c, which also colours the output to a pipe.
+A terminal gets colours, a progress bar and hints, whereas a pipe gets only redis-cli's lines. Colours and levels follow
+clusterManagerLog in redis-cli.c, which however also colours piped output. Errors and warnings go to standard error,
+except those that redis-cli prints on standard output (shared_lines.py).
+
+Control characters are escaped (printable.py) even for a pipe, which may end at a terminal. Only :meth:`Console.data`
+writes raw bytes to a pipe.
 """
 
 from __future__ import annotations

@@ -1,8 +1,6 @@
-"""The expected failures of the operations, with the texts that users read.
+"""The CLI's expected failures, with the messages of redis-cli 7.0.15 where it has one.
 
-Role        Every expected failure is an ``AdminError``. The CLI prints its text with ``Console.error``, and exits
-            with 1. Any other exception is a bug of this tool.
-Texts       Those of redis-cli 7.0.15 (redis-cli.c, clusterManager*), if it has one for the case.
+For an ``AdminError`` the CLI prints the message and exits with 1. Any other exception is a bug.
 """
 
 from __future__ import annotations

@@ -1,1 +1,6 @@
-"""JSON documents: the value, paths and the commands. A node imports this directory at its first document or command."""
+"""The JSON data type and the ``JSON.*`` commands, which ``commands/modules.py`` declares. Imported on first use.
+
+- Values: ``value`` (start here), ``text``, ``numbers``, and ``stored`` for RDB and DUMP encodings.
+- JSONPath: ``paths``, ``path_syntax``, ``patterns``.
+- Commands: ``reading``, ``writing``, ``editing`` for atomic changes, and ``work`` for the limit per command.
+"""

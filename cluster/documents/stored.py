@@ -1,6 +1,6 @@
-"""Documents as files and payloads have them. Both readers raise ValueError.
+"""Decodes JSON documents from RDB files and DUMP payloads. Both readers raise ValueError.
 
-Encoding 3 is the text. Encoding 4, of Redis 8.8, is CBOR in which an array of numbers may be packed (RFC 8746).
+Encoding 3 is JSON text. Encoding 4, of Redis 8.8, is CBOR in which an array of numbers may be packed (RFC 8746).
 """
 
 from __future__ import annotations

@@ -1,4 +1,14 @@
-"""Search: indexes over hashes and documents, and queries.
+"""Secondary indexes over hashes and JSON documents, and the ``FT.*`` commands.
 
-A node imports this directory at its first index or command.
+``commands/modules.py`` declares the commands, and a node imports this package on first use.
+
+- Commands: ``commands``, ``result_commands``, ``configuration``, ``description``, ``permissions``.
+- Index maintenance: ``catalog`` (start here), ``schema``, ``follower``, ``extraction``, ``reading``, ``progress``,
+  ``needs``.
+- Data structures: ``index``, ``structures``, ``texts``, ``vectors``, ``arrays``; tokenising: ``words``, ``letters``.
+- Query evaluation: ``query``, ``matching``, ``hits``, ``visibility``, ``scorers``, ``batches``.
+- Results: ``requests``, ``searching``, ``tag_values``, ``loading``, ``parts``, ``values``.
+- Aggregation: ``aggregating``, ``steps``, ``reducers``, ``expressions``, ``functions``, ``cursors``.
+- Time slicing of long queries: ``long_queries``, ``runs``, ``pacing``, ``pieces``, ``walk``.
+- Queries across shards: ``cluster/``.
 """

@@ -1,7 +1,7 @@
-"""FT.AGGREGATE: parses the steps, finds the properties to load, and divides the steps between shards and asked node.
+"""FT.AGGREGATE: parses the pipeline, finds the properties to load, and splits it between shards and coordinator.
 
-A shard runs APPLY and FILTER up to the first SORTBY, LIMIT or GROUPBY, and the first half of that step. With KNN, a
-shard only loads, because the asked node chooses the nearest documents first.
+A shard runs APPLY and FILTER up to the first SORTBY, LIMIT or GROUPBY, and its local part of that step. With KNN a
+shard only loads, because the coordinator must first choose the nearest documents.
 """
 
 from __future__ import annotations

@@ -1,16 +1,15 @@
-"""The indexes and aliases of a node: ``server.search``.
+"""The indexes and aliases of a node (``server.search``).
 
-Role        Observes database 0, and hands each changed key to the indexes with one of its prefixes (follower.py).
-            Builds new indexes and frees dropped ones in slices, between which the node serves its clients.
-Invariants  :meth:`Catalog.find` returns only indexes with all their keys, also hidden and expired ones. A query that
-            reads a new field must first pass :meth:`Catalog.wait_until_built`. Each query runs in
-            :meth:`Catalog.after_expiry`.
-            No request builds more than BORROWED_US or SMALL_BUILD_COST allow, however many commands it has.
-            Keys that come or go without observers need a call: :meth:`Catalog.replace` after a flush, and
-            :meth:`Catalog.rebuild` after a load or a swap.
-Waits       A query waits until the build ends, because programs query right after FT.CREATE and expect no error.
-            Only after a load does it get LOADING, which programs know from the load itself.
-Units       Monotonic ms and µs.
+The catalog observes database 0, and passes each changed key to the indexes whose prefixes match (follower.py). Bulk
+changes bypass observers, so call :meth:`Catalog.replace` after a flush, and :meth:`Catalog.rebuild` after a load or a
+swap. Indexes are built and freed in time slices. However many commands a request has, it spends no more on building
+than BORROWED_US or SMALL_BUILD_COST allow.
+
+:meth:`Catalog.find` returns only complete indexes, which include hidden and expired keys. A query that reads a newly
+added field must first pass :meth:`Catalog.wait_until_built`, and every query runs in :meth:`Catalog.after_expiry`.
+
+A query waits for a running build, because applications query right after FT.CREATE and expect no error. Only the
+rebuild after a load answers LOADING, which applications already handle at that point. Times are monotonic.
 """
 
 from __future__ import annotations

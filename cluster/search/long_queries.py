@@ -1,12 +1,11 @@
-"""The rule of long queries: a query works in pieces, and the node serves its other clients between them.
+"""Runs long queries in time slices, so that the node can serve other clients in between.
 
-Reason      A query can take seconds. Its first piece runs in the command, so a short query never comes here.
-Places      Only PAUSED_MAX queries keep their rows. A further one forgets its first piece, and waits for a place.
-Order       The oldest query gets two of three pieces, so queries end one after the other. It gets all pieces while the
-            paused queries together have more rows than one query may have.
-Time        Only a query's own pieces count for its time limit. Keys and fields expire as of its arrival.
-Ground      A query depends on facts such as its index. If one of them changes, the request begins again.
-Units       Monotonic ms.
+The first slice runs inside the command, so a short query never gets here. At most PAUSED_MAX paused queries keep their
+rows; any further one discards its first slice and queues. The oldest query gets two of every three slices, so that
+queries finish one after another, and all slices while the paused queries together exceed the row limit of one query.
+
+Only a query's own slices count towards its timeout, and expiry is evaluated as of its arrival. If something that it
+depends on changes, such as its index, the request restarts. Times are monotonic milliseconds.
 """
 
 from __future__ import annotations

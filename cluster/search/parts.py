@@ -1,4 +1,4 @@
-"""The share of one shard in a reply, and the time and memory that a request may use."""
+"""One shard's partial result, and the time and memory budget of a request."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One run of a query: its count of work, and the pieces between which it may pause."""
+"""One execution of a query, which counts its work to decide when to pause."""
 
 from __future__ import annotations
 

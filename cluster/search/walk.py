@@ -1,8 +1,8 @@
-"""The rule of changed hits: a query that pauses gives each key at most once, and only with values that match.
+"""Iterates over a query's hits while other clients write, returning each key at most once and only if it matches.
 
-Reason      Other clients write during a pause. A count must not lose a document because a client has edited it.
-Snapshot    The query considers only the keys of its hits. Their scores and distances stay as they were.
-Changes     The walk tests a changed key again when it visits that key. It leaves the key out if the test fails.
+The set of keys, their scores and their distances are fixed when the hits are computed. A key that changes during a
+pause is tested again when it is visited, and skipped only if it no longer matches. An edit that keeps a document
+matching therefore does not lower a count.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""A converged world: all present machines run, serve, and agree. Each function returns what is still in the way."""
+"""Decides whether the world has converged: all machines that should be up run, serve, and agree on the topology.
+
+Each function returns the reason why that is not yet the case.
+"""
 
 from __future__ import annotations
 

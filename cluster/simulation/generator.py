@@ -1,11 +1,15 @@
-"""The story that a seed draws from the four tables.
+"""Generates a random scenario script from a seed and the tables in ``tables/``.
 
-Story       A set-up and some workloads, then *episodes*. An episode is one or two operations, the faults that meet
-            them, and the step ``heal``. Each seed has few rows, so that those act often (swarm testing).
-Leads       Consecutive seeds take the operations in turn, and also the faults. The set-up must fit these two *leads*,
-            so that a row with rare needs gets its tries too. Each of the first two episodes has one of them.
-Ending      A wrong file shows only at a start. So all servers crash at the end, and the checker reads their files.
-Scenarios   ``only`` names rows. From a table in which it names some, a seed draws no others. Named options are on.
+A script has a setup, some workloads, and a series of episodes. An episode is one or two operations, the faults injected
+during them, and the step ``heal``. Each seed uses only a few table rows, so that those occur often (swarm testing). At
+the end all servers crash and restart, because a wrong data file shows only when it is loaded.
+
+Consecutive seeds go round-robin through the operations and through the faults. The operation and the fault chosen that
+way (the leads) go into the first two episodes, and the setup is chosen to fit them. That ensures coverage of rows whose
+preconditions are rarely met by chance.
+
+A scenario can restrict the choice with ``only``: if it names rows of a table, no other rows of that table are used, and
+the options that it names are enabled.
 """
 
 from __future__ import annotations

@@ -1,13 +1,13 @@
-"""Measurements of large clusters: traffic on the bus, and the time that a failover takes.
+"""Measures cluster bus traffic and failover time in large simulated clusters.
 
     python -m cluster.simulation.scale 10 100 --killed 1 49
 
-Role        Starts clusters whose nodes are connected already, counts the bytes on the bus while nothing happens, then
-            kills masters at the same moment, or silences their machines.
-            Half of the nodes are masters, each with one replica.
-Columns     ``detect``  from the failure until the first node marks a killed master as FAIL; ``elect`` until all killed
-            masters are replaced; ``agree`` until all nodes know that and serve. ``cpu`` is the CPU time for a
-            virtual second without events. Below 1000, the simulation is faster than real time.
+Each cluster starts fully connected, with one replica per master. The program counts the bytes on the idle bus, and then
+kills several masters at once or makes their hosts unresponsive.
+
+The column ``detect`` is the time from the failure until the first node marks a killed master as FAIL, ``elect`` until
+all of them are replaced, and ``agree`` until all nodes know that and serve. ``cpu`` is the CPU time per idle virtual
+second: below 1000, the simulation is faster than real time.
 """
 
 from __future__ import annotations

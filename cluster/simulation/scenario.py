@@ -1,4 +1,4 @@
-"""A scenario: a name for fixed stories, or for a part of the tables."""
+"""A named scenario: either a set of fixed scripts, or a subset of the tables from which scripts are generated."""
 
 from __future__ import annotations
 

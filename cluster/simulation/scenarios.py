@@ -1,4 +1,4 @@
-"""The table for ``--scenario``. The directory ``stories`` has its rows."""
+"""The scenarios that ``--scenario`` accepts, collected from ``scripts/``."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""The search for the steps that a failure needs."""
+"""Shrinks a failing scenario script to the steps that are needed to reproduce the failure."""
 
 from __future__ import annotations
 

@@ -1,17 +1,20 @@
-"""Stories: lists of steps, as text. A seed draws one (generator.py), and the directory ``stories`` has fixed ones.
+"""Parses, validates and runs scenario scripts, which the option ``--story`` and this module's API call stories.
+
+generator.py builds a script from a seed, and ``scripts/`` has fixed ones. For example::
 
     cluster 2 2 2; clients strings
     name master0 =victim; partition victim; wait 500..1500
     send replica0 CLUSTER FAILOVER FORCE
     heal
 
-Steps       A step is a name from steps/table.py, then machines, then values. A semicolon or a line ends it, and
-            `` # `` begins a comment. ``meanwhile STEP, STEP`` runs steps in the background.
-Machines    steps/machine_names.py lists their names. A step does nothing if a name stands for no machine. An
-            expectation fails then.
-Values      ``100..500`` is a number that the seed draws, and ``a|b`` one of the words. ``slot2`` is the third slot in
-            use. ``id:node1``, ``ip:node1`` and ``at:node1`` are the id, the address, and both address and port.
-Mistakes    :func:`proofread` finds most mistakes before a story runs. A *strict* story also stops at the others.
+A step is a name from steps/table.py, followed by machines and then values. It ends at a semicolon or a newline, and ``
+# `` begins a comment. ``meanwhile STEP, STEP`` runs steps in the background. If a machine name (steps/machine_names.py)
+matches no machine, an ordinary step does nothing and an expectation fails.
+
+Among the values, ``100..500`` is a random number and ``a|b`` a random choice. ``slot2`` is the third hash slot in use.
+``id:node1``, ``ip:node1`` and ``at:node1`` are a node's id, its IP address, and its address and port.
+
+:func:`proofread` finds most mistakes before a script runs. A strict script also stops at those that show at run time.
 """
 
 from __future__ import annotations
@@ -77,7 +80,7 @@ class Outcome(NamedTuple):
     duration_ms: int
     writes: int
     lost: dict[str, int]
-    """The number of times that an item has lost writes in each window."""
+    """The number of allowed write losses, by loss window."""
     skipped: tuple[str, ...] = ()
     """The steps of a strict story that have done nothing, because a name has stood for no machine."""
 
@@ -93,9 +96,9 @@ class Outcome(NamedTuple):
 def tell(
     story: Story, on_trace: Callable[[str], None] | None = None, on_world: Callable[[World], object] | None = None
 ) -> Outcome:
-    """Run a story in a new world, and heal that at the end. Raises AssertionError if the checker objects.
+    """Run a script in a new world, and then end all faults. Raises AssertionError if an invariant is violated.
 
-    ``on_world`` gets the world before the first step.
+    ``on_world`` is called with the world before the first step.
     """
     world = World(story.seed, 0, **story.settings)
     if on_world is not None:

@@ -252,7 +252,8 @@ class ClusterFixture:
 
     @contextlib.contextmanager
     def detecting_failures(self, node_timeout: int = 2000) -> Iterator[None]:
-        """Set short timeouts (milliseconds) for a block that waits for a failover. Afterwards the cluster is calm."""
+        """Set short timeouts (milliseconds) for a block that waits for a failover, and a long node timeout afterwards.
+        """
         self._set_timeouts(node_timeout, 500)
         yield
         self.calm()

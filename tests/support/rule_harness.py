@@ -1,4 +1,4 @@
-"""A bench for one rule without the engine. A test sets the state, calls the rule, and looks at its effects."""
+"""A harness for one rule without the engine. A test sets the state, calls the rule, and inspects its effects."""
 
 from __future__ import annotations
 

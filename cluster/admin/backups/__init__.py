@@ -1,1 +1,7 @@
-"""``backup``: its moment, its plan and its files."""
+"""``backup``: a consistent point-in-time backup of all shards.
+
+- Taking it: ``backup`` is the command, ``point_in_time`` coordinates the write pause, ``sources`` gets the snapshot of
+  one master, and ``plan`` assigns slots to files.
+- Storing it: ``directory``, ``manifest``, and ``announcement`` for the nodes' metrics.
+- Retention (``--keep``): ``series``, ``rotation``.
+"""

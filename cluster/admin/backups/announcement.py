@@ -1,4 +1,4 @@
-"""The news of a complete backup, for the metric of its time. Replicas get it too, so it outlasts a failover."""
+"""Reports a completed backup to the nodes for their metrics, including replicas, so that it survives a failover."""
 
 from __future__ import annotations
 

@@ -1,7 +1,4 @@
-"""``backup``: one moment of a cluster or of a single server, as RDB files with functions, users and a manifest.
-
-Reading order: ``backup_moment`` (the pause), ``backup_sources`` (one master), ``backup_plan`` (the slots of each file),
-``backup_folder`` and ``backup_manifest`` (the result), ``series`` and ``rotation`` (``--keep``).
+"""``backup``: saves a cluster or a single server at one point in time, as RDB files, functions, users and a manifest.
 """
 
 from __future__ import annotations
@@ -103,7 +100,7 @@ def _save(
 
 
 def _report(context: Context, contact: Address, path: str, moment: PointInTime, manifest: Manifest) -> None:
-    """Tell the nodes and the user of a backup that has its name."""
+    """Report a completed backup to the nodes and to the user."""
     announce(context, moment)
     console, shards = context.console, manifest.shards
     for shard in shards:

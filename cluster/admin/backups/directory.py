@@ -1,7 +1,6 @@
-"""The directory of a new backup, which appears complete or not at all.
+"""Creates a backup directory atomically: files are written to a hidden sibling and synced, which is then renamed.
 
-Invariants  Files are written into a hidden directory beside the target, synced, and the directory is then renamed.
-            From their creation, only the owner can read directory and files. No existing file is replaced.
+The directory and its files are readable only by their owner from the start. No existing file is replaced.
 """
 
 from __future__ import annotations
@@ -68,7 +67,7 @@ class NewDirectory:
         return File(name, size, digest.hexdigest())
 
     def publish(self) -> None:
-        """Give the directory its name."""
+        """Rename the directory to its final name."""
         with self._naming_failures():
             sync_directory(self._temporary)
             MACHINE.files.rename(self._temporary, self.path)

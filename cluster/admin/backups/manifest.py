@@ -1,10 +1,11 @@
-"""The manifest of a backup: its files, their checksums, and the slots whose keys count in each file.
+"""The manifest of a backup: its files, their checksums, and the hash slots for which each file is authoritative.
 
-Invariants  Every slot is in ``slots`` of exactly one shard. The backup of a single server has one shard with all slots.
-            A name is that of a file in the directory itself, never a path.
-Keys        A key counts if its slot is in ``slots`` or ``importing`` of its shard. The others are copies that an atomic
-            slot migration has hidden. If both ends of an open slot have a key, the owner's copy counts, because clients
-            see it.
+Every slot is in the ``slots`` of exactly one shard; a single server is one shard with all slots. File names are never
+paths.
+
+A key belongs to the backup if its slot is in its shard's ``slots`` or ``importing``. Other keys in the file are hidden
+duplicates from an atomic slot migration. If both ends of an open slot have a key, the owner's value wins, because that
+is the one that clients see.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ class ShardFile:
     migrating: tuple[int, ...] = ()  # Own slots of which another shard has keys too.
     importing: tuple[int, ...] = ()  # Slots of other shards that move here key by key.
     keys: Mapping[int, int] = attrs.field(factory=dict)
-    """The keys of each database according to INFO. The file can have more: see "Keys" above."""
+    """The key count of each database according to INFO. The file can also contain hidden keys."""
     node_id: str = ""
     address: str = ""
     version: str = ""

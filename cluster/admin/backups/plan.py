@@ -1,7 +1,6 @@
-"""The plan of a backup: from the states of the paused masters, the slots whose keys count in each snapshot.
+"""Decides from the states of the paused masters which snapshot is authoritative for each hash slot.
 
-Invariants  Pure functions. A plan has every slot exactly once; otherwise there is a :class:`InconsistentState` with the
-            cause.
+These pure functions raise :class:`InconsistentState` unless every slot is covered exactly once.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ from cluster.admin.nodes.node_table import ALL_SLOTS, NodeRow, slot_ranges, slot
 
 
 class InconsistentState(AdminError):
-    """The cause for which an attempt has not caught one moment of the cluster. Another attempt may succeed."""
+    """An attempt has not captured a consistent point in time. A retry may succeed."""
 
 
 @attrs.frozen

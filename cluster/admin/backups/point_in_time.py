@@ -1,10 +1,11 @@
-"""One moment of a whole cluster: all masters pause their writes, and each forks within its pause.
+"""Takes a consistent snapshot of a cluster: all masters pause writes, and each forks during its pause.
 
-Proof       Each pause lasts for its time from some instant after this tool has sent it. If all confirmations arrive
-            within that time, all masters are paused at the last one. No master continues before that instant, and each
-            snapshot has the data set of its pause. So a snapshot that has a write implies all that was acknowledged
-            before that write.
-Units       Monotonic milliseconds.
+A pause of length T starts some time after the CLI has requested it. If all confirmations arrive within T of the first
+request, no pause has expired yet, so there is an instant at which all masters are paused. Each snapshot has the data of
+that instant. For example, if a client writes to master A and, after the reply, to master B, no backup has the second
+write without the first.
+
+Times are monotonic milliseconds.
 """
 
 from __future__ import annotations
@@ -35,15 +36,15 @@ _PASSING_ERRORS: Final = ("TRYAGAIN", "LOADING", "BUSY", "CLUSTERDOWN", "NOREPLI
 
 @attrs.frozen
 class PointInTime:
-    """The snapshots of one moment, ready for their transfer."""
+    """Mutually consistent snapshots, ready for transfer."""
 
     shards: Sequence[tuple[ShardPlan, Source]]
     unix_ms: int
-    pause_ms: int  # The time from the first order to pause until the last master has forked.
+    pause_ms: int  # From the first pause request until the last master has forked.
 
 
 def catch_moment(context: Context, contact: Address, pause_ms: int | None) -> PointInTime:
-    """Try until all masters have a snapshot of one moment. Raises Refused with the last cause."""
+    """Retry until all masters have consistent snapshots. Raises Refused with the last cause."""
     began_ms, slow_attempts = context.now_ms(), 0
     for attempt in itertools.count(1):
         try:

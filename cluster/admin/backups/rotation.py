@@ -1,4 +1,4 @@
-"""The rules by which newer backups displace an older one in ``backup --keep``. Nothing here touches a file."""
+"""The retention policy of ``backup --keep``, as pure functions."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class Backup(NamedTuple):
 
 
 class Verdict(enum.Enum):
-    """The fate of an older backup."""
+    """Whether an older backup is kept, and why."""
 
     RECENT = enum.auto()
     """It stays, because too few newer backups can take its place."""
@@ -33,10 +33,10 @@ class Verdict(enum.Enum):
 
 
 def judge(new: Backup, older: Sequence[Backup], keep: int) -> Iterator[tuple[Backup, Verdict]]:
-    """Yield the fate of each older backup. The newest is first in ``older``.
+    """Yield the verdict for each backup in ``older``, which is sorted newest first.
 
-    A backup goes when ``keep`` newer ones of its cluster stay, of which none has far fewer keys. Otherwise the backups
-    of an empty or half restored cluster would displace those that can repair it.
+    A backup is deleted once ``keep`` newer ones of its cluster are retained, none of which has far fewer keys.
+    Otherwise backups of an empty or half-restored cluster would push out those that can repair it.
     """
     lineage, staying = [new.manifest], [new.manifest]
     accepted = new.manifest if new.manifest.allows_shrinking else None

@@ -1,9 +1,8 @@
-"""``backup --keep``: a directory of backups that are named by their times, of which the last ones stay.
+"""``backup --keep``: maintains a directory of timestamped backups, and deletes those that rotation.py selects.
 
-Invariants  One run at a time uses the directory. A backup gets its final name only after its files were read back.
-            Only such a backup lets older ones be deleted. A directory is deleted only if it has a name that this module
-            gives, and holds nothing but the files of a backup of this cluster, or the remains of a killed run.
-            rotation.py chooses the backups. None is deleted while a restore reads one of them.
+A lock admits one run at a time. A new backup gets its final name, and allows older ones to be deleted, only after its
+files have been read back. A directory is deleted only if it follows this module's naming and holds nothing but a backup
+of this cluster or the leftovers of a killed run. Nothing is deleted while a restore reads one of the backups.
 """
 
 from __future__ import annotations
@@ -111,7 +110,7 @@ class Series:
         console.result({"kept": kept, "deleted": deleted, "foreign": sorted(foreign, reverse=True)})
 
     def _read_backups(self, console: Console, names: list[str]) -> tuple[list[Backup], list[str]]:
-        """Return the backups that may be judged, and the names of the directories that are no plain backups."""
+        """Return the backups that are subject to retention, and the names of the other directories."""
         backups, others = [], []
         for name in names:
             manifest = self._manifest_of(name)

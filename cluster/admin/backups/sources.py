@@ -1,10 +1,11 @@
-"""The two ways to get the snapshot of a paused master: Hashslot's own requests, or a full synchronisation.
+"""Gets the snapshot of a paused master, through Hashslot's REPLCONF BACKUP or else through a full sync.
 
-Order       ``prepare``; ``pause`` and ``paused_state``; ``start`` and ``confirm_start``; ``resume`` and
-            ``confirm_resume``; ``chunks``. The first of a pair only sends, so that all masters work at the same time.
-Invariants  A confirmed snapshot has the data set of the pause. Each pause ends by itself.
-            CLIENT UNPAUSE is never sent, because it would also end the pause of an operator.
-Units       Monotonic milliseconds.
+The call sequence is ``prepare``; ``pause`` and ``paused_state``; ``start`` and ``confirm_start``; ``resume`` and
+``confirm_resume``; ``chunks``. The first of each pair only sends, so that all masters work in parallel. A confirmed
+snapshot has exactly the data of the pause.
+
+Every pause expires by itself. CLIENT UNPAUSE is never sent, because it would also end an operator's pause. Times are
+monotonic milliseconds.
 """
 
 from __future__ import annotations
@@ -84,7 +85,7 @@ class Source:
             raise UnexpectedReply(self.address, "INFO or CLUSTER NODES") from None
 
     def start(self) -> None:
-        """Order the snapshot. Here the pause has ordered it."""
+        """Request the snapshot. With REPLCONF BACKUP, the pause request has already done so."""
 
     def confirm_start(self) -> None:
         """Wait until the master has forked."""

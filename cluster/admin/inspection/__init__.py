@@ -1,1 +1,7 @@
-"""The commands that ask every node: ``check``, ``doctor``, ``history``, ``info``, ``call`` and ``copy-config``."""
+"""The commands that query or configure every node.
+
+- ``check``, with ``one_sided`` for asymmetric membership.
+- ``doctor``, with ``doctor_diagnostics``, ``doctor_differences`` and ``doctor_notices``.
+- ``history``, with ``history_merge``.
+- ``copy_config``, and ``overview`` for ``info``, ``call`` and ``set-timeout``.
+"""

@@ -1,4 +1,4 @@
-"""The values of ``doctor``: the facts that it asks each node for, and its findings."""
+"""Collects the diagnostics that ``doctor`` needs from each node, and defines its findings."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The findings of ``doctor`` that nodes report by themselves: lost shards, users without a line, and builds."""
+"""The findings of ``doctor`` that nodes report themselves: lost shards, outdated ``user`` lines, and index builds."""
 
 from __future__ import annotations
 

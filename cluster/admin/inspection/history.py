@@ -1,7 +1,7 @@
-"""history: the failovers with their causes, the moves of slots, and the nodes that came and went.
+"""``history``: lists failovers with their causes, slot migrations, and membership changes.
 
-Role        Asks every node that answers for its events, and prints what history_merge.py makes of them. It names each
-            node that gives none, because the list can lack what only that node knows.
+It merges the event logs of all reachable nodes (history_merge.py), and names each node that supplied none, because
+events known only to that node are missing.
 """
 
 from __future__ import annotations

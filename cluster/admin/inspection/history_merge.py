@@ -1,10 +1,11 @@
-"""The events of all nodes, merged into one list with one entry for each happening. ``history`` and ``watch`` share it.
+"""Merges and deduplicates the event logs of all nodes, for ``history`` and ``watch``.
 
-Failovers   The views of a failover are matched by the new master and its config epoch, and never by the time. The new
-            master's account counts. The former master adds what only it knows. Without an account, the first witnesses
-            count, because a node that was away has seen the result and not the cause.
-Moves       One node speaks for each pair of masters: the target, or else the node that has seen most slots move.
-Clocks      The times of a node whose clock is off by SKEW_MS or more are shifted to the clock of this machine.
+Reports of a failover are matched by the new master and its config epoch, never by time. The new master's report is
+authoritative, and the former master adds what only it knows. Failing that, the earliest observers are used, because a
+node that was down has seen the result but not the cause.
+
+Slot migrations between two masters are taken from one node: the target, or else the node that saw most slots move.
+Timestamps from a clock that is off by SKEW_MS or more are converted to this machine's clock.
 """
 
 from __future__ import annotations
@@ -51,7 +52,7 @@ def parse_event_report(node: Party, reply: object, asked_ms: int, answered_ms: i
 
 
 def merge(event_reports: Sequence[EventReport]) -> list[Event]:
-    """Return one event for each happening, the oldest first."""
+    """Return the deduplicated events, oldest first."""
     seen = [_Seen(_located(event, one), one.node.node_id) for one in event_reports for event in one.events]
     seen.sort(key=lambda one: one.event.at_ms)
     events = [

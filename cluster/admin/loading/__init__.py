@@ -1,1 +1,9 @@
-"""``restore`` and ``import``, which write keys to a running target."""
+"""``restore`` and ``import``, which write keys to a running cluster or server.
+
+- Commands: ``restore``, ``importing``.
+- Input of a restore: ``restore_files``, ``held_files``, ``aof_replay``, ``selection``.
+- Preflight checks: ``restore_plan``, ``restore_capacity``, ``restore_coverage``.
+- Writing: ``key_loader`` converts values with ``payloads`` and sends them through ``key_router``. ``libraries`` and
+  ``restore_users`` load functions and users.
+- Surviving a failover of the target: ``replicas``, ``stale_masters``.
+"""

@@ -1,8 +1,7 @@
-"""A kept append-only file as a snapshot. Only a server can run its commands, so a temporary one loads a copy.
+"""Converts a safety snapshot in AOF format to RDB, by loading a copy of it into a temporary server.
 
-Invariants  The kept directory does not change. The server has no TCP port, and its files are in a private directory.
-Limits      The server needs the memory of all keys. It runs without cluster mode, so it hides no key of an atomic slot
-            migration.
+The original is not modified. The server has no TCP port, works in a private directory, and needs memory for all keys.
+It runs without cluster mode, so it does not hide the keys of an atomic slot migration.
 """
 
 from __future__ import annotations

@@ -1,12 +1,12 @@
-"""Commands for many keys, sent in pipelines to the masters of a cluster or to a single server.
+"""Pipelines commands for many keys to the masters of a cluster, or to a single server.
 
-Role        The router follows MOVED and ASK, repeats a command after TRYAGAIN, CLUSTERDOWN and LOADING, and finds the
-            new master after a failover. It gives up after ``PATIENCE_MS``, with the last cause.
-Invariants  A command runs twice only if its connection was lost, which ``losses`` counts.
-            A failover can lose acknowledged writes. :meth:`KeyRouter.settle` tells whether that is possible,
-            also if the master does not know yet that it was replaced (stale_masters.py).
-One process A single server that has restarted may have lost keys, or Sentinels may have replaced it. It takes writes
-            nevertheless, and loses them as a replica. So :meth:`KeyRouter.stay_with_process` refuses another process.
+The router follows MOVED and ASK, retries after TRYAGAIN, CLUSTERDOWN and LOADING, and finds the new master after a
+failover. It gives up after ``PATIENCE_MS``. A command runs twice only if its connection was lost, which ``losses``
+counts.
+
+A failover can lose acknowledged writes. :meth:`KeyRouter.settle` reports whether that may have happened, even if the
+master does not yet know that it was replaced (stale_masters.py). A restarted single server accepts writes although it
+may have lost keys or been replaced by Sentinel, so :meth:`KeyRouter.stay_with_process` refuses to continue with it.
 """
 
 from __future__ import annotations

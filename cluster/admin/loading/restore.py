@@ -1,11 +1,12 @@
-"""``restore``: load RDB files into a running cluster of any shape, or into a single server.
+"""``restore``: loads RDB files into a running cluster of any topology, or into a single server.
 
-Invariants  All checks (restore_plan.py) come before the first write.
-            By default, no value is lost. A whole restore then needs a target whose keys are all in the files, with the
-            same values and expiry times. An interrupted restore leaves only such keys, so it can be repeated.
-            With ``overwrites``, the selected keys of the files replace those of the target. No key is deleted.
-            With ``replace``, the target's keys in the selection become those of the files. Other keys stay.
-            No key is deleted unless the files are still as they were checked.
+All checks (restore_plan.py) precede the first write, and no key is deleted if the files have changed since. There are
+three modes:
+
+- By default no value is lost: a full restore requires that every key of the target is in the files, with the same value
+  and expiry time. An interrupted restore leaves only such keys, so it can be repeated.
+- With ``overwrites``, the selected keys of the files replace those of the target, and no key is deleted.
+- With ``replace``, the selected part of the keyspace becomes exactly that of the files.
 """
 
 from __future__ import annotations

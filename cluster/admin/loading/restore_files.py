@@ -1,9 +1,8 @@
-"""The files that ``restore`` reads: a backup, a directory of bare RDB files, single files, or a node's safety
-snapshots.
+"""Reads the input of ``restore``: a backup, a directory of RDB files, single files, or safety snapshots.
 
-Invariants  :meth:`Files.entries` yields each key once. If several files have a key, the copy with the highest rank
-            counts, and among equal ranks that of the last file. The names of such keys are kept on disk.
-            Each pass reads the files that were checked, whatever happens to their names (held_files.py).
+:meth:`Files.entries` yields each key once. If several files have a key, the highest rank wins, and then the last file;
+the names of such duplicates are stored on disk. Every pass reads the files that were checked, even if they have been
+renamed or deleted (held_files.py).
 """
 
 from __future__ import annotations
@@ -70,7 +69,7 @@ class RdbFile:
 
     @property
     def is_kept(self) -> bool:
-        """Whether a node has kept this file before it erased the keys."""
+        """Whether this file is a safety snapshot."""
         return _is_kept(self.path)
 
 

@@ -1,12 +1,12 @@
-"""The signs that a master was replaced, and does not know it yet. Such a master takes writes, and loses them later.
+"""Detects a master that has been replaced without knowing it, and therefore accepts writes that it will lose.
 
-Vanished replica  A master does not wait for a replica that has left it, and that replica may be its successor. So
-                  writes count only when the master has as many replicas as before, or its cluster has given them up.
-No majority       A durable master that is cut off marks its replicas as failed, while they elect a successor. So its
-                  word about them counts only while it serves.
-Promoted replica  A replica that continues the master's history as a master has replaced it.
-Lone master       A master without replicas may have been replaced before the CLI began. Its Sentinels must name it.
-                  Behind a port forward they name another address than the user, so the master is asked for its own.
+- If replica B disconnects from master A, A no longer waits for B, although B may have been promoted. Writes therefore
+  count as safe only once A has as many replicas as before, or the cluster considers the missing ones failed.
+- A partitioned durable master marks its replicas as failed while they elect a successor, so its view of them is trusted
+  only while it serves.
+- A former replica that continues the master's replication history as a master has replaced it.
+- A master without replicas may have been replaced before the CLI started, so its Sentinels must still name it. The
+  master is asked for its own address, because the user may reach it through a port forward.
 """
 
 from __future__ import annotations

@@ -1,1 +1,8 @@
-"""The commands that make a cluster, and that add, replace, remove and stop its nodes."""
+"""The commands that create a cluster, and add, replace, remove and stop nodes.
+
+- Creating and adding: ``create``, ``additions``, ``join``, ``plain_hints``.
+- Replacing: ``hand_over``, with ``hand_over_plan``, ``hand_over_differences`` and ``hand_over_undo``.
+- Removing: ``removal``, ``forget``, and ``shrink`` with ``shrink_plan``, ``shrink_names`` and ``shrink_capacity``.
+- Stopping: ``shutdown``, ``shutdown_plan``.
+- ``data_checks`` refuses changes that would lose keys.
+"""

@@ -1,4 +1,4 @@
-"""The checks before a node changes its place in a cluster. Each raises Refused if the change would lose keys."""
+"""Checks that run before a node joins a cluster or changes its role. Each raises Refused if keys would be lost."""
 
 from __future__ import annotations
 
@@ -72,9 +72,9 @@ def require_no_import(view: ClusterView, node_id: str) -> None:
 
 
 def require_no_rivals(context: Context, view: ClusterView, newcomers: Sequence[ClusterNode]) -> None:
-    """Refuse strangers that claim slots with keys. A master deletes the keys of slots that it loses.
+    """Refuse outside nodes that claim slots with keys, because a master deletes the keys of slots that it loses.
 
-    A newcomer brings all the nodes that it knows.
+    A joining node also brings in all the nodes that it knows.
     """
     known = {row.node_id for row in read_nodes(view.contact.link)}
     met = list(view.masters)

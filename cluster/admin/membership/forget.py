@@ -1,4 +1,4 @@
-"""CLUSTER FORGET in a form that a second run of a command can repeat."""
+"""An idempotent CLUSTER FORGET, so that an interrupted command can be repeated."""
 
 from __future__ import annotations
 

@@ -1,13 +1,13 @@
-"""``hand-over``: replace the nodes of a running cluster by others while clients read and write.
+"""``hand-over``: replaces the nodes of a cluster online, to change machines, versions, or between Redis and Hashslot.
 
-Role        Moves a cluster from Hashslot to redis-server or back, to a new version, or to new machines.
-Invariants  Every slot has a master at any time, and the old nodes redirect clients until the operator stops them. After
-            an interruption the command can be repeated. It skips the steps that are done. If a new node cannot copy its
-            data, the new nodes leave the cluster again, except those of finished shards.
-Order       1. The new nodes meet the cluster. 2. They replicate their masters, shard by shard. 3. In each shard, one of
-            them takes over by a coordinated failover, and the others replicate it. 4. All remaining nodes forget the
-            old ones. This is the last step, because a forgotten node gets no news of other shards and could not
-            redirect clients to them.
+1. The new nodes meet the cluster.
+2. They replicate their masters, shard by shard.
+3. In each shard, one of them is promoted by a manual failover, and the others replicate it.
+4. The remaining nodes forget the old ones. This comes last, because a forgotten node gets no gossip about other shards,
+and could not redirect clients to them.
+
+Every slot has a master throughout, and the old nodes redirect clients until the operator stops them. An interrupted run
+can be repeated, and skips completed steps. If a new node cannot sync, the new nodes of unfinished shards are removed.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""The way back of a hand-over whose new nodes cannot copy the data.
-
-Such a replica would ask for one snapshot after another, and its master would fork for each.
-"""
+"""Rolls back a ``hand-over`` whose new nodes cannot sync. They would request full syncs, and so forks, endlessly."""
 
 from __future__ import annotations
 
@@ -44,7 +41,7 @@ def withdraw(context: Context, leaving: Sequence[ClusterNode], staying: Sequence
 
 
 class _Undo:
-    """The nodes that stay, and the failures so far. A node that fails does not keep the others from their orders."""
+    """The remaining nodes, and the errors so far. An error on one node does not stop the rollback on the others."""
 
     def __init__(self, context: Context, staying: Sequence[ClusterNode]) -> None:
         self._context = context

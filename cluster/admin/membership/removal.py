@@ -1,10 +1,10 @@
-"""``del-node``: remove a node from its cluster, whether it answers or not.
+"""``del-node``: removes a node from its cluster, even an unreachable one. A second run completes an interrupted one.
 
-Invariants  No node with slots, in a move, or with the only copy of keys is removed. About the slots of an unresponsive
-            node, all others are asked. No node that a takeover has spared is reset, or gets another master.
-            A server that has another id than the cluster expects at its address gets no order. A second run finishes
-            a removal.
-Source      clusterManagerCommandDeleteNode in redis-cli.c, which knows only the nodes that answer.
+It refuses a node that owns slots, takes part in a migration, or has the only copy of some keys. For an unresponsive
+node, all others are asked which slots it owns. A node that has preserved its data after a takeover is neither reset nor
+given another master, and a server with an unexpected node id is left unchanged.
+
+Based on clusterManagerCommandDeleteNode in redis-cli.c, which handles only reachable nodes.
 """
 
 from __future__ import annotations

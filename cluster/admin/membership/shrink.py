@@ -1,9 +1,12 @@
-"""``shrink``: take members out of a cluster, whatever their roles and shards are, while clients read and write.
+"""``shrink``: removes nodes from a cluster online, whatever their roles and shards.
 
-Order       1. The shards that end give their slots away. 2. Nodes that stay fill the remaining shards. 3. They take
-            over from the masters that leave. 4. Each leaving node is reset, and then forgotten.
-Invariants  A node of a remaining shard is reset only while all future nodes of that shard have its data.
-            The reset precedes CLUSTER FORGET, because a second run finds only the nodes that the cluster knows.
+1. The shards that will disappear migrate their slots away.
+2. The remaining nodes are distributed over the remaining shards.
+3. They take over from the masters that leave.
+4. Each leaving node is reset, and then forgotten.
+
+A node of a remaining shard is reset only while all future nodes of that shard have its data. The reset precedes CLUSTER
+FORGET, because a second run finds only the nodes that the cluster still knows.
 """
 
 from __future__ import annotations

@@ -1,10 +1,11 @@
-"""``shutdown``: stop all nodes with their roles and data, so that a start brings back the same cluster.
+"""``shutdown``: stops the whole cluster so that it restarts with the same roles and data.
 
-Steps       Check the nodes (shutdown_plan.py). Let each save in the background, as a trial. Pause writes until the
-            replicas have them all. Then send SHUTDOWN SAVE NOW to all nodes, and only then read the answers.
-Invariants  All nodes save at the same time, and none looks at its peers afterwards. So a snapshot that takes longer
-            than the node timeout causes no failover, and a durable master never sees its majority leave.
-            No node that goes on running stays paused. If this process is killed, the pause ends by itself.
+The command checks the nodes (shutdown_plan.py), verifies with a background save that each can write a snapshot, and
+pauses writes until the replicas have caught up. It then sends SHUTDOWN SAVE NOW to all nodes before reading any reply.
+
+All nodes therefore save at the same time and no longer monitor their peers, so a save that outlasts the node timeout
+causes no failover, and a durable master never sees its majority leave. No surviving node stays paused: if the CLI is
+killed, the pause expires.
 """
 
 from __future__ import annotations

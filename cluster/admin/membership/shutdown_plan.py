@@ -1,4 +1,4 @@
-"""The checks of ``shutdown``: functions from the nodes' own reports to the obstacles of a stop."""
+"""Pure functions that find, in the nodes' reports, the reasons why a cluster-wide shutdown would be unsafe."""
 
 from __future__ import annotations
 

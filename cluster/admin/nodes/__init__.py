@@ -1,1 +1,7 @@
-"""The nodes of a cluster as they describe themselves: their table, versions, databases, settings and shards."""
+"""Reads and parses what nodes report about themselves and the cluster.
+
+- Topology: ``node_table`` parses CLUSTER NODES, and ``view`` discovers all nodes from one.
+- Capabilities: ``versions``, ``types``, ``databases``.
+- Configuration: ``node_config``, ``indexes``, ``tokens``, ``user_rules``, ``user_differences``.
+- Shards: ``durable_shards``, ``failing_replicas``, and ``plain_shards`` for the port for standalone clients.
+"""

@@ -1,4 +1,7 @@
-"""The shard that serves a plain port, as the tools see it. The port needs one shard that owns all slots."""
+"""The CLI's checks for the plain port (for standalone clients), which needs one shard that owns all slots.
+
+The CLI refuses to split that shard, and refuses replicas that cannot follow it.
+"""
 
 from __future__ import annotations
 

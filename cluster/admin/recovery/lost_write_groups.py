@@ -1,4 +1,4 @@
-"""The writes of a file in groups that are written back as a whole, and the reasons against that in the file itself.
+"""Groups lost writes that must be reapplied together, and finds the groups that the file itself shows to be unsafe.
 
 Keys that appear in the same command, transaction or script form one group, with all their writes in order.
 """

@@ -1,8 +1,7 @@
-"""lost-writes for safety snapshots: compare their keys with the present masters, and print the commands that restore
-them.
+"""Compares safety snapshots with the current masters, and prints the commands that would restore their keys.
 
-Invariants  Nothing is written, because a client may have deleted or changed a key on purpose.
-            Memory is needed for one batch of keys. A file that its node calls quiet never makes a search fail.
+Nothing is written, because a client may have changed or deleted a key on purpose. Only one batch of keys is in memory
+at a time. A file that its node marks as quiet never makes the search fail.
 """
 
 from __future__ import annotations

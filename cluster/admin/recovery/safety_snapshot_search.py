@@ -1,6 +1,4 @@
-"""The safety snapshots (cluster/recovery/safety_snapshots.py) that the nodes list, and which of them are on this
-machine.
-"""
+"""Finds the safety snapshots that the nodes list, and determines which of them are on this machine."""
 
 from __future__ import annotations
 
@@ -65,7 +63,7 @@ def find_here(listings: Sequence[Listing]) -> tuple[list[str], list[Listing]]:
 
 
 def has_keys(path: str) -> bool:
-    """Return whether a named file is a snapshot or a kept directory, and so no text file with writes."""
+    """Return whether a path is a safety snapshot (RDB file or AOF directory) rather than a lost-writes file."""
     if NAME.fullmatch(os.path.basename(os.path.normpath(path))):
         return True
     try:

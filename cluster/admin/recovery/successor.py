@@ -1,10 +1,11 @@
-"""The master that took over in a failover, as ``lost-writes`` reads it and writes to it.
+"""Reapplies lost writes on the new master, provided that their keys have not changed since the failover.
 
-Proof       An equal value does not show that a key is unchanged: it may have been set and deleted. So this module reads
-            the master's replication stream since the failover, with PSYNC. A write-back is a part of that stream too,
-            so no later or concurrent run repeats it, from whichever copy of the file.
-Order       WATCH the keys; read the stream up to the master's present offset; then MULTI and EXEC. An earlier change is
-            in the stream, and a later one makes EXEC fail.
+Comparing values is not enough, because a key may have been set and then deleted. This module therefore reads the
+master's replication stream since the failover, with PSYNC. Reapplied writes appear in that stream too, so no later or
+concurrent run repeats them, even from another copy of the file.
+
+It first WATCHes the keys, then reads the stream up to the current offset, and then runs MULTI and EXEC. An earlier
+change shows in the stream, and a later one aborts the transaction.
 """
 
 from __future__ import annotations

@@ -1,10 +1,8 @@
-"""The plan of ``fix``: for each damaged slot its owner, and the way on which its keys get there.
+"""Plans ``fix``: pure functions that choose the owner of each damaged slot, and how its keys get there.
 
-Role        Pure functions from the evidence to a plan. fix_evidence.py reads the evidence, and fix.py runs the plan.
-Invariants  The copy of a key that clients see stays. That is the owner's copy, also while the owner migrates the slot.
-            A slot leaves its owner only if the owner itself migrates it, and never the only shard if that has a plain
-            port. The number of keys decides only about a slot that has no owner.
-Shards      An open slot names a node. If that node has been replaced, its successor is meant.
+The value that clients see is preserved, which is the owner's even while the slot is migrating. A slot leaves its owner
+only if the owner itself is migrating it, and never leaves a sole shard that has a plain port. Key counts matter only
+for a slot without an owner. If an open slot refers to a node that has been replaced, its successor is used.
 """
 
 from __future__ import annotations

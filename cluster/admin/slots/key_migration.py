@@ -1,21 +1,19 @@
-"""Moving one slot with its keys from one master to another, while clients read and write.
+"""Key-by-key migration of a hash slot between two masters, for ``reshard``, ``rebalance`` and ``fix``.
 
-Role        The step that ``reshard``, ``rebalance`` and ``fix`` repeat. Between nodes of this project, which take
-            several slots in one command, ``reshard`` and ``rebalance`` move many slots in each step.
-Invariants  Because of the order of the steps, clients reach every key at any time through redirections. The slot also
-            has an owner if the CLI or a node dies between two steps:
+This sequence keeps every key reachable through redirections, and the slot owned even if the CLI or a node dies midway:
 
-            1. Target: SETSLOT IMPORTING. It accepts clients that send ASKING.
-            2. Source: SETSLOT MIGRATING. It answers ASK for keys that it does not have.
-            3. MIGRATE the keys until the source has none, in any database. The source must still serve then.
-            4. Target: SETSLOT NODE. It takes a new config epoch and announces it.
-            5. Source: SETSLOT NODE. If this came before step 4, a failure of the target could leave the slot without
-               an owner.
-            6. Other masters: SETSLOT NODE. It saves their clients a redirection.
+1. Target: SETSLOT IMPORTING. It accepts clients that send ASKING.
+2. Source: SETSLOT MIGRATING. It answers ASK for keys that it does not have.
+3. MIGRATE the keys until the source has none in any database. The source must still be serving then.
+4. Target: SETSLOT NODE. It takes a new config epoch and announces it.
+5. Source: SETSLOT NODE. If this preceded step 4, a failure of the target could leave the slot without an owner.
+6. Other masters: SETSLOT NODE, which saves their clients a redirection.
 
-Spec        Redis Cluster specification, "Live reconfiguration"; clusterManagerMoveSlot and
-            clusterManagerMigrateKeysInSlot in redis-cli.c.
-Units       timeout_ms: milliseconds, as in MIGRATE: the longest silence of the target, not the total time.
+Hashslot nodes accept several slots per command, so ``reshard`` and ``rebalance`` batch them. As in MIGRATE,
+``timeout_ms`` is an idle timeout, not a total.
+
+See "Live reconfiguration" in the Redis Cluster specification, and clusterManagerMoveSlot and
+clusterManagerMigrateKeysInSlot in redis-cli.c.
 """
 
 from __future__ import annotations

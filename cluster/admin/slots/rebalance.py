@@ -91,7 +91,7 @@ def plan_rebalance(
 
 
 def share_out(donors: Mapping[str, int], recipients: Mapping[str, int]) -> list[Transfer]:
-    """Plan transfers of all slots of the givers, each to the taker that has the fewest. The values count slots."""
+    """Plan transfers of all slots of the donors, each to the recipient that has the fewest. Values are slot counts."""
     sizes = dict(recipients)
     counts: Counter[tuple[str, str]] = Counter()
     for source_id, slot_count in donors.items():

@@ -1,1 +1,6 @@
-"""``watch``: the live view of a cluster or of a Sentinel set."""
+"""``watch``: a live dashboard for a cluster or a Sentinel deployment.
+
+- Polling: ``live_poller``, ``live_answers``.
+- State: ``live_model``, ``live_sentinels``.
+- Display: ``live_text``, ``live_screen`` for a terminal, ``live_web`` for a browser.
+"""

@@ -1,12 +1,10 @@
-"""The state of a running cluster for ``watch``: the nodes' answers, merged into one picture and a list of events.
+"""Merges the nodes' replies into one cluster state and event list for ``watch``, without I/O or a clock.
 
-Role        Processes the answers of each round, and names the nodes to ask in the next one. It has no connections and
-            no clock.
-Events      Those of ``history``, and what only the rounds show, such as a node that does not answer. If no node
-            gives events, failovers, moves and changes of nodes are derived from the rounds too.
-Invariants  A node is part of the picture while more than half of the answering nodes list it. A node's own description
-            overrides that of others. If two nodes claim a slot, the greater config epoch counts.
-Units       *_ms: unix milliseconds; *_bytes; *_per_s.
+Each polling round also yields the nodes to poll next. A node is shown while more than half of the responding nodes list
+it. Its own report overrides what others say, and the greater config epoch wins a contested slot.
+
+Events are those of ``history``, plus what only polling reveals, such as an unresponsive node. If no node has an event
+log, failovers, migrations and membership changes are inferred from successive rounds. Times are Unix milliseconds.
 """
 
 from __future__ import annotations

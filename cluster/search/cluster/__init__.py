@@ -1,1 +1,5 @@
-"""Search in a cluster: changes of definitions reach all nodes, and a query collects its parts from all masters."""
+"""Search in a cluster: index definitions reach all nodes, and queries are scattered to all masters and gathered.
+
+``routes`` decides whether a request needs other nodes. ``collecting`` is the coordinator, which is the node that the
+client has asked, ``shard`` is a master's side, and ``messages`` is their wire format.
+"""

@@ -1,13 +1,14 @@
-"""The node that a client asks: it collects a part for every slot, in rounds, while the client is blocked.
+"""The query coordinator, which blocks the client and gathers partial results until every hash slot is covered.
 
-Coverage    A round gives each missing slot to one master, so no two parts have the same document. A master answers only
-            for the slots that it serves, and the others stay missing.
-Key by key  The owner of such a slot answers first, and lists its keys. The next round asks the target for the other
-            keys of the slot. Keys move only from the owner to the target, so each is in exactly one of the two parts.
-Builds      A master that builds the index says so at once, and is asked again. A question that waited there would
-            hold a connection that the queries of other indexes need. Each such answer renews the time limit.
-            If the index is dropped meanwhile, the request begins again, and so gets the error of a new request.
-Units       Monotonic ms. Sets of slots are numbers with one bit for each slot.
+Each round assigns every missing slot to one master, so no document is returned twice. A master answers only for the
+slots that it serves, and the rest are retried. If a slot is migrating key by key from A to B, A answers first and lists
+its keys, and the next round asks B for the others. Keys move only from A to B, so each is in exactly one result.
+
+A master that is still building the index says so at once and is polled again, which renews the timeout. Waiting there
+would occupy a connection that queries on other indexes need. If the index is dropped meanwhile, the request restarts,
+and gets the same error as a new one.
+
+Times are monotonic milliseconds, and sets of slots are integer bitmaps.
 """
 
 from __future__ import annotations

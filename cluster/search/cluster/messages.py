@@ -1,6 +1,6 @@
-"""The question of the node that collects a result, and the answer of a master. Both travel as MessagePack.
+"""The coordinator's request and a master's response, encoded as MessagePack.
 
-Sets of slots are bitmaps, as on the bus. Later releases may add fields.
+Sets of slots are bitmaps, as on the cluster bus. Later releases may add fields.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The entries for the handlers of search: whether a request needs other nodes, and its way if so."""
+"""Decides for the search command handlers whether a request involves other nodes, and routes it if so."""
 
 from __future__ import annotations
 

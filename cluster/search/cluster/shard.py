@@ -1,9 +1,10 @@
-"""A master's side of a query: the slots for which it can answer, and its part for them.
+"""A master's side of a distributed query: computes the partial result for the slots that it serves.
 
-Permissions The asking node has checked its client. Its own login must be allowed the carried command on all keys.
-            So no client gains a key or a command, and a narrow login makes no result partial.
-Pauses      A slot can leave while a query pauses. The answer then names the keys that the part covers in that slot, and
-            does not call the slot complete. So the next round gets exactly the other keys from their new master.
+The coordinator has checked the client's permissions. Its own user must be allowed to run the command on all keys, so
+that no client gains access, and a restricted user cannot cause an incomplete result.
+
+If a slot migrates away while the query is paused, the response marks it as incomplete and lists the keys already
+covered. The next round then gets exactly the remaining keys from the new owner.
 """
 
 from __future__ import annotations

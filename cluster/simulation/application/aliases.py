@@ -1,8 +1,7 @@
-"""The other names of replaced functions, such as those from ``from time import sleep``.
+"""Finds other references to patched functions, such as the one that ``from time import sleep`` creates.
 
-Places      The globals of modules, the attributes of their classes, and the defaults and closures of their functions
-            and methods. The closures hold the ``default_factory`` of a dataclass.
-Cost        A module is searched once, and again when it has more or fewer globals.
+The search covers module globals, class attributes, and the defaults and closures of functions and methods (a dataclass
+keeps its ``default_factory`` in a closure). A module is searched again only if its number of globals has changed.
 """
 
 from __future__ import annotations

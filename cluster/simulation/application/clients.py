@@ -1,8 +1,8 @@
-"""Clients, pools and executors that several processes use, such as a global ``client = redis.Redis()``.
+"""Gives each simulated process its own state in shared clients, pools and executors.
 
-Role        Real processes have one such object each. Here they share the object, but each has its own attributes in it:
-            a copy without connections, made at the first use. The end of the run puts the first attributes back.
-            So no connection, table of slots or thread passes to another copy, to a restart, or to the next run.
+Real processes would each have their own global ``client = redis.Redis()``. Simulated ones share the object, so each
+gets a private set of its attributes, without connections, at first use. The original attributes are restored after the
+run. No connection, slot map or thread therefore leaks to another instance, across a restart, or into the next run.
 """
 
 from __future__ import annotations

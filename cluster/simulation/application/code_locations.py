@@ -1,4 +1,4 @@
-"""The places in the application's code at which its threads and tasks stand, for messages."""
+"""Finds the source lines at which the application's threads and tasks are waiting, for error messages."""
 
 from __future__ import annotations
 

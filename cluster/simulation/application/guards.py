@@ -1,8 +1,8 @@
-"""The things that an application must not do, because they would reach the real system.
+"""Stops an application from reaching the real system, which would make the run nondeterministic.
 
-Three nets  The rows refuse known functions by name. Python's audit events show all other calls that open a socket or
-            start a process or thread. Code in C causes no such event. Where seccomp.py does not stop such code,
-            :class:`RealSockets` finds its sockets later.
+There are three layers. Known functions are patched to raise an error. Python's audit events catch other calls that open
+a socket or start a process or thread. C code raises no audit event, so where seccomp.py cannot block it,
+:class:`RealSockets` detects its sockets afterwards.
 """
 
 from __future__ import annotations

@@ -1,16 +1,15 @@
-"""An unchanged application in a world.
+"""Runs instances of an unmodified application in a simulated world.
 
-Use         ::
+    with hosting(world, local_ports={6379: lambda: (world.nodes[0].ip, 6379)}) as hosts:
+        instance = hosts.add(main)
+        instance.start()
+        world.run_until(lambda: instance.has_finished)
 
-                with hosting(world, local_ports={6379: lambda: (world.nodes[0].ip, 6379)}) as hosts:
-                    copy = hosts.add(main)
-                    copy.start()
-                    world.run_until(lambda: copy.has_finished)
+The patched standard library applies to the calling thread, to the instances, and to the threads that these start. Nodes
+and all other threads see the original one (scheduling.py, names.py).
 
-Threads     The system is simulated for the calling thread, for the copies, and for the threads that these start. Nodes
-            and all other threads keep the real one. See scheduling.py and names.py.
-Limits      All copies share one interpreter, and so the globals of all modules. Only locks (locks.py), clients and
-            executors (clients.py) and randomness are separate. Files are real.
+All instances share one interpreter, and therefore all module globals. Only locks (locks.py), clients and executors
+(clients.py) and random state are per instance. Files are real.
 """
 
 from __future__ import annotations

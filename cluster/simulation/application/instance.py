@@ -1,4 +1,4 @@
-"""A copy of an application: a machine that runs the user's function as its process."""
+"""An application instance: a simulated machine whose process runs the user's function."""
 
 from __future__ import annotations
 

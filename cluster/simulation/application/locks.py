@@ -1,11 +1,9 @@
-"""The locks of an application. Conditions, events, semaphores, barriers and queues consist of them.
+"""Simulated locks, on which Python also builds conditions, events, semaphores, barriers and queues.
 
-Holders     A run notes the holders of a lock beside it, and leaves the real lock as it is. Each process holds a lock
-            for itself, because real processes have a lock each. So a global lock does not keep copies apart, and a
-            killed copy blocks no other.
-Sharing     A process may release a plain lock that only another one holds. So an ``Event`` or a ``Queue`` can connect
-            the test with its copies.
-Order       The seed chooses the waiting thread that gets a released lock.
+Ownership is tracked per process, outside the real lock, because real processes would each have their own lock. A global
+lock therefore gives no mutual exclusion between instances, and a killed instance blocks no other. A process may still
+release a plain lock that only another process holds, so that a test can talk to its instances through an ``Event`` or a
+``Queue``. The seed decides which waiter gets a released lock.
 """
 
 from __future__ import annotations

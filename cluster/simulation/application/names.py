@@ -1,13 +1,14 @@
-"""The replacing of functions and methods during a run.
+"""Patches functions and methods for the duration of a run.
 
-Rows        Each module of this directory has a table ``NAMES``. A key such as ``threading:Thread.start`` names a place.
-            Its value makes the replacement from the real thing. A row waits until its module is imported.
-Switches    A replacement calls the real thing unless a thread of an application calls it. So a reference to it that
-            outlasts the run does no harm.
-Types in C  The methods of locks and of ``datetime`` are replaced inside their types. So objects from before the run are
-            simulated too, and ``isinstance`` and pickles see no new class.
-Decision    time-machine and freezegun have one time for all threads, and do not wait in virtual time. Each machine here
-            has its own clocks, and pytest keeps the real ones.
+The modules of this package declare their patches in tables called ``NAMES``. A key such as ``threading:Thread.start``
+is the target, and its value builds the replacement from the original. A patch is applied once its module is imported.
+Outside application threads a replacement calls the original, so a reference that outlives the run is harmless.
+
+The methods of locks and ``datetime`` are patched inside their C types. Objects created before the run are then
+simulated too, and ``isinstance`` and pickle see no new class.
+
+time-machine and freezegun do not fit, because they have one time for all threads and cannot wait in virtual time. Here
+each machine has its own clocks, and pytest keeps the real ones.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The order of threads, futures and connections in sets. It would follow their addresses, which differ in each run."""
+"""Makes sets of threads, futures and connections iterate deterministically, instead of by memory address."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The error for things that the simulator does not have. ``guards.py`` lists most of them."""
+"""The error raised when an application uses something that cannot be simulated. See ``guards.py``."""
 
 
 class CannotSimulate(BaseException):

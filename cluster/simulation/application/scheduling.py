@@ -1,9 +1,10 @@
-"""The threads of an application. They are real threads that take turns, as those of the nodes do.
+"""Schedules the application's threads cooperatively. They are real threads, but only one runs at a time.
 
-Turns       A thread runs until it waits, and no virtual time passes meanwhile. The test's thread runs the scheduler
-            while it waits, and so gives all other threads their turns.
-Killing     A thread of a killed process gets no turn until the run ends. So its ``finally`` blocks cannot change what
-            the test sees. At the end of the run, each of its waits raises ``Killed``.
+A thread's turn lasts until it blocks, and no virtual time passes meanwhile. The test's thread runs the scheduler
+whenever it waits itself.
+
+A thread of a killed process is not scheduled again until the run ends, so its ``finally`` blocks cannot affect what the
+test sees. It is then unwound by raising ``Killed`` from each blocking call.
 """
 
 from __future__ import annotations

@@ -1,10 +1,11 @@
-"""A filter of Linux (seccomp) with which code in C cannot connect or send. Python's audit events do not show such code.
+"""A Linux seccomp filter that stops C code, which Python's audit events miss, from using the real network.
 
-Threads     The filter needs no privileges, and cannot be removed. So only threads that end with the run get it, and not
-            the test's thread. A thread that a library starts from such a thread inherits the filter for good.
-Elsewhere   On other systems and processors, and if the kernel refuses the filter, nothing changes.
-Decision    A refused call fails with a rare error, by whose text the run knows the cause. The kernel could also report
-            the call, but its signal can end the process, and its notice blocks a caller that may hold the GIL.
+The filter needs no privileges but cannot be removed, so it is installed only on threads that end with the run, never on
+the test's thread. Threads that a library starts from a filtered thread inherit it permanently. On unsupported
+platforms, or if the kernel refuses it, the run continues without a filter.
+
+A blocked call fails with an unusual errno, which the run recognises by its message. The kernel's ways of reporting the
+call are worse: its signal can end the process, and its notification blocks a caller that may hold the GIL.
 """
 
 from __future__ import annotations

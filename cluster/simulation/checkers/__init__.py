@@ -1,25 +1,21 @@
-"""The checker: one module for each rule. invariant_checker.py lists the rules, and rule.py the events that they hear.
+"""The invariant checker. ``invariant_checker`` lists the rules, and ``rule`` the events that they receive.
 
-The core answers one question: may this master show this value? An *item* is the key, or the pair of keys, of one
-client. Its ``history`` lists every value that it may have had, and a *version* is an index into that list.
+The central question is whether a master may return a given value. An item is the key, or pair of keys, that one client
+writes. Its ``history`` lists every value that it may have had, and a version is an index into that list. A loss window
+is an event, such as an asynchronous failover, at which the documented guarantees allow acknowledged writes to be lost.
 
-::
+For example, a master with ``appendfsync everysec`` acknowledges versions 1, 2 and 3 of an item, and ``state_history``
+records each state. The master reports an fsync after version 2, so ``files`` makes that the oldest state from which it
+may restart, and ``syncs`` verifies that the data is on disk. After a power failure, ``files`` accepts version 2 or 3,
+and ``owners`` opens the loss window ``unsynced`` with the loaded value. ``replies`` accepts that value in the next
+reply, which closes the window.
 
-    reply of a master ──> replies    Is the value the last acknowledged one, or one that a window leaves?
-                             ^ opens a window, with the value that the new master has
-    new master, start ──> owners     Who is the rightful master of the slot?
-                             │ asks
-                          windows    Does the manual allow a loss at this event?
-                             │ reads
-    start of a server ──> files      Has it loaded a state that it has had, and all that its files have promised?
-                             │ keeps, and marks each promise as a *floor* in it
-    pass of a server  ──> state history      Which states has this server had? The index of a state is its *page*.
-                      └─> syncs      Is each promise on the disk at once, without a power cut to show it?
-
-Example     A master with ``appendfsync everysec`` acknowledges the versions 1, 2 and 3 of an item. Its state history
-            gets a page for each. It reports a sync after version 2: files.py raises the floor, and syncs.py looks at
-            the disk. After a power cut, files.py lets the server start with version 2 or 3. owners.py opens the window
-            ``unsynced`` with the loaded value. replies.py accepts that value, and the reply closes the window.
-Others      roles.py and reachability.py collect facts for the rules. Each other module checks the rule that its head
-            states.
+- Acknowledged writes: ``replies``, ``owners``, ``loss_windows``.
+- Persistence: ``state_history``, ``files``, ``syncs``, ``exits``.
+- Replication: ``replica_consistency``, ``streams``.
+- Failover: ``failures``, ``elections``, ``fast_failovers``, ``service``, ``sentinels``.
+- Topology: ``slot_tables``, ``migrations``, ``records``, ``members``.
+- Durable shards: ``durable``, ``majorities``, ``recovered_state``, ``takeovers``.
+- Functions, users and search: ``libraries``, ``sharing``, ``indexes``.
+- Support for the rules: ``roles``, ``reachability``, ``texts``.
 """

@@ -1,9 +1,9 @@
-"""The rule about the terms of durable shards.
+"""Checks Raft's election safety in durable shards.
 
-Masters     A term has one master. After the election of a successor, that master answers no new request. It gives up
-            no slot of which it has keys, except in a move.
-Votes       A member votes once in a term, and its disk has the vote before the vote leaves. It asks no other shard.
-Streams     A member acknowledges no earlier term than its own, and only what its file has as safely as it promises.
+- A term has one master. Once a successor is elected, the old master answers no new request. A master gives up a slot in
+  which it has keys only through a migration.
+- A member votes once per term, persists the vote before sending it, and requests no votes from other shards.
+- A member acknowledges nothing from a term older than its own, and only data that it has persisted as configured.
 """
 
 from __future__ import annotations

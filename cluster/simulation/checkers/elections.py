@@ -1,12 +1,12 @@
-"""The rules about the elections of ordinary shards.
+"""Checks replica elections in ordinary (asynchronously replicated) shards.
 
-Epochs      An epoch is synced to disk before it is sent. On a failing disk, that holds for votes and their requests.
-Requests    Each election begins a new epoch.
-Votes       A master votes once in an epoch, and only in the epoch of a request. Without an order, it takes the
-            candidate's master for failed. No slot of the request has a newer owner.
-Winners     The winner has the votes of a majority for this master's slots, and claims them under the new epoch.
-            Unless an operator forces it, the winner has the data of this shard, or the shard is a cache without data.
-Age         Without an order, the winner has not been without its master for longer than the validity factor allows.
+- An epoch is synced to disk before it is sent. On a failing disk, this still holds for votes and vote requests.
+- Each election starts a new epoch.
+- A master votes once per epoch, only in the request's epoch, and only if no requested slot has a newer owner. Except in
+  a manual failover, it must consider the candidate's master failed.
+- The winner has a majority of votes for its master's slots, and claims them under the new epoch. Unless the failover is
+  forced, it has the shard's data, or the shard is a cache without data.
+- Except in a manual failover, the winner was not disconnected for longer than the replica validity factor allows.
 """
 
 from __future__ import annotations

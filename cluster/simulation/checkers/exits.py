@@ -1,9 +1,8 @@
-"""The rule about exits: a server ends by itself only where Redis does, and a running member of a durable shard never.
+"""Checks that a server exits on its own only where Redis does, and a running member of a durable shard never.
 
-Disks       As Redis, a server ends if its disk fails at its start, under ``appendfsync always``, or as a replica with
-            ``replica-ignore-disk-write-errors no``.
-Damage      It also refuses to start from a damaged file. An operator then does what docs/how-to/troubleshooting.md
-says.
+Like Redis, a server exits on a disk error at startup, under ``appendfsync always``, or as a replica with
+``replica-ignore-disk-write-errors no``. It also refuses to load a corrupt file, which this rule then repairs as
+docs/how-to/troubleshooting.md tells an operator to.
 """
 
 from __future__ import annotations

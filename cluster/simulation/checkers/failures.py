@@ -1,8 +1,9 @@
-"""The rules about failure detection.
+"""Checks failure detection.
 
-FAIL        A node marks another one as failed only if a majority of masters has suspected that one.
-Crashes     A node counts as crashed only if its process has been gone for the crash timeout, or its proxy.
-Reasons     Without an order, a replica replaces only such a master, and none that has served beside it for a while.
+- A node is marked FAIL only if a majority of masters has suspected it.
+- A node counts as crashed only if its process, or its proxy, has been gone for the crash timeout.
+- An automatic failover replaces only such a master, and never one that has been serving within the replica's reach for
+  a while.
 """
 
 from __future__ import annotations

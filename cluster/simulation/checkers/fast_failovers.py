@@ -1,7 +1,7 @@
-"""The rule about *stand-ins*: replicas that replace the master of an ordinary shard sooner than in Redis.
+"""Checks that a failover before the node timeout is no less safe than waiting, as Redis does.
 
-Redis leaves the role with a master that returns within the node timeout, and that master keeps what it has saved.
-So a stand-in saves as well as its master. After a crash, it has also had its link to the master until that crash.
+In Redis, a master that returns within the node timeout keeps its role and the data that it has persisted. A replica
+that replaces it earlier must therefore persist data at least as well, and must have been connected up to the crash.
 """
 
 from __future__ import annotations

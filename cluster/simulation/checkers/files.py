@@ -1,17 +1,22 @@
-"""The rule about files: a server starts with a state that it has had, and with none older than its files have promised.
+"""Checks that a server restarts with a state that it once had, and no older one than its persistence guarantees.
 
-Floors      A *floor* is the page of the oldest such state in the server's state history. It rises with each promise:
-            ``written``   a reply, or the end of a pass whose writes are in the append-only file
-            ``synced``    a sync that the server reports, a reply under ``appendfsync always``, WAITAOF, an orderly stop
-            ``snapshot``  a saved or received snapshot, FLUSHALL with save points, an orderly stop that saves
-            The target of an atomic slot migration promises the moved items before the source deletes them.
-            A power cut lowers ``written`` to ``synced``. A hole in the file (syncs.py) keeps ``synced`` from rising.
-Start       With ``appendonly yes`` and a manifest, ``written`` counts. Otherwise the server must load its snapshot.
-Edits       A copy of the directory promises what the files did at the time of the copy, unless slots have moved since.
-            A file whose end is cut off promises what lies before the cut. Other edits promise only written values.
-At once     The snapshot has the items of an atomic slot migration at their release. No save of older data outlasts
-            FLUSHALL.
-Save points A server that counts no change has all acknowledged writes in its snapshot.
+A floor is the index (page) in the server's state history of the oldest acceptable state. There are three:
+
+- ``written`` rises with a reply, or after an event-loop iteration whose writes are in the AOF.
+- ``synced`` rises with a reported fsync, a reply under ``appendfsync always``, WAITAOF, or a graceful shutdown.
+- ``snapshot`` rises with a saved or received snapshot, FLUSHALL with save points, or a shutdown that saves.
+
+A power failure lowers ``written`` to ``synced``, and a hole left by a failed fsync (syncs.py) stops ``synced`` from
+rising. At startup, ``written`` applies with ``appendonly yes`` and a manifest; otherwise the server must load its
+snapshot.
+
+An operator may change the files. A copied directory guarantees what it did when it was copied, unless slots have
+migrated since. A truncated file guarantees what precedes the truncation. After other edits, any value that was ever
+written is accepted.
+
+The target of an atomic slot migration must have persisted the items by the time that the source deletes them. No save
+of older data may survive FLUSHALL, and a server that counts no unsaved changes must have all acknowledged writes in its
+snapshot.
 """
 
 from __future__ import annotations

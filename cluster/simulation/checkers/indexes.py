@@ -1,10 +1,10 @@
-"""The rules about search indexes. An index has the name of the workload that it covers, and one numeric field ``n``.
+"""Checks search indexes. Each is named after the workload that it covers, and has one numeric field ``n``.
 
-Queries     At rest, a query gives exactly the documents that a scan of the items gives. All nodes have the same indexes
-            then, and each index has the keys of its own node.
-Settled     An index is *settled* when all nodes have it at rest. It stays until a node runs FT.DROPINDEX or a flush.
-Lost        A cluster may lose a settled index only with each node's file of definitions. Without cluster mode, the
-            definition is in the stream. So a server may lose it only together with all later writes.
+After convergence, a query returns exactly the documents that a scan finds, all nodes have the same indexes, and each
+index holds the keys of its own node. Such an index is settled: it must remain until FT.DROPINDEX or a flush.
+
+A cluster may lose a settled index only if every node loses its definitions file. Without cluster mode the definition is
+in the replication stream, so it may be lost only together with all later writes.
 """
 
 from __future__ import annotations

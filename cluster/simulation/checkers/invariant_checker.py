@@ -1,4 +1,4 @@
-"""The checker: the list of the rules. It passes each event of rule.py on to the rules that hear it."""
+"""The invariant checker, which dispatches each event of rule.py to the rules that handle it."""
 
 from __future__ import annotations
 

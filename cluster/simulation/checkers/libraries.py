@@ -1,11 +1,11 @@
-"""The rules about function libraries, which are data too.
+"""Checks that function libraries are as durable as keys.
 
-Settled     A library, or its absence, is *settled* when all servers have it at rest. From then on, a server may only
-            have that code, or what a client sends later.
-Lost        Libraries and keys are in one stream and in one file. So a server may fall back behind a settled library
-            only together with all later writes, for which files.py and replies.py are the judges.
-Shared      A shared library does not depend on the data. It stays settled while any node has kept its records.
-Copies      At rest, each replica has the libraries of its master.
+A library, or its absence, is settled once all servers agree on it after convergence. From then on a server may have
+only that code, or code that a client loads later. Libraries share the replication stream and the files with keys, so a
+settled library may be lost only together with all later writes, which files.py and replies.py check. A library that is
+shared cluster-wide is independent of the data, and stays settled while any node still has its record.
+
+After convergence, each replica has its master's libraries.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""The windows of loss: the only events after which a master may lack an acknowledged write.
+"""Lists the only events after which a master may lack an acknowledged write, such as an asynchronous failover.
 
-Each window names the state that must remain. It never reaches a write that a durable shard has committed, unless a
-takeover or the loss of a majority's files has ended that promise (replies.py). A file in which a node has kept erased
-keys counts for nothing.
+Each of these loss windows specifies the state that must survive. None covers a write that a durable shard has
+committed, except after a takeover or the loss of a majority's files (replies.py). A key that survives only in a safety
+snapshot counts as lost.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ def _is_yield(change: Succession) -> bool:
 
 
 def _is_backup(change: Succession) -> bool:
-    """Return whether the heir has started with an operator's keys, so soon after its end that its role is only lent."""
+    """Return whether the successor has restarted from files restored by an operator, within its failback window."""
     successor = change.successor
     is_lent = successor.started_ms - successor.ended_ms <= 2 * successor.settings.cluster_node_timeout
     return change.checker.files[successor].is_edited and is_lent and change.checker.roles[successor].has_loaded_keys
@@ -91,7 +91,7 @@ def _is_lost_cache(change: Succession) -> bool:
 AT_SUCCESSION: Final[dict[str, Callable[[Succession], bool]]] = {
     # An operator has promoted a replica without asking its master, perhaps through a Sentinel.
     "forced": _is_forced,
-    # A master that has lent its role returns in time with other files, which an operator has restored.
+    # After a handover, the former master returns within the failback window with restored files.
     "backup": _is_backup,
     # The master has failed, and its last writes have not reached the successor.
     "failover": lambda change: change.has_complete_data and not change.was_agreed,
@@ -135,7 +135,7 @@ def _is_taken_back(checker: InvariantChecker, slot: int, target: Node, source: N
 
 
 def window_of_move(checker: InvariantChecker, slot: int, former: Node, successor: Node) -> str | None:
-    """Return the window of a slot that passes to another shard, or None. All must remain that ``heir`` has."""
+    """Return the loss window of a slot that passes to another shard, or None. The new owner's data must survive."""
     if (grant := checker.migrations.grants.get(slot)) is not None and grant.is_shaken:
         return "shaken move"  # A master has failed while both shards had the keys, and either copy can win.
     if _is_taken_back(checker, slot, former, successor):

@@ -1,7 +1,7 @@
-"""The rule about the promise of durable shards. replies.py checks that no committed write is lost later.
+"""Checks that a member of a durable shard returns a value only after a majority of the members has had it.
 
-Replies     A member shows a value only after a majority of the members has had it.
-Orders      After an OK to ``durable-writes yes`` or ``on-request``, from whichever node, the shard has that mode.
+It also checks that the shard is in the requested mode once any node has answered OK to ``durable-writes yes`` or
+``on-request``. replies.py checks that no committed write is lost later.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class Majorities(Rule):
     def _has_had(self, member: Node, item: Item, values: list[Value]) -> bool:
         return any(value in values for value in (item.value_on(member), *reversed(self._had[member, item])))
 
-    # -- orders -----------------------------------------------------------------------------------------
+    # -- mode changes -----------------------------------------------------------------------------------
 
     def ordered(self, node: Node, mode: str) -> None:
         """Note that an operator sends a mode to this node. Earlier promises of its shard end."""

@@ -1,9 +1,10 @@
-"""The rules about clusters that form themselves from ``cluster-members``.
+"""Checks clusters that bootstrap from ``cluster-members``.
 
-One cluster Masters whose lists have had a common entry at their starts never serve in different clusters.
-Heirs       An empty node takes slots only if no other node of its shard has keys. That node would copy the empty one.
-In the end  Each node of a list is a member, and has the present address of each other one. No node remembers
-            a node that has lost its disk.
+- Masters that started with overlapping member lists never serve in different clusters.
+- An empty node takes slots only if no other node of its shard has keys, because that node would resync from it and lose
+  them.
+- After convergence, every listed node is a member and knows the current address of all others, and nodes that lost
+  their disks are forgotten.
 """
 
 from __future__ import annotations

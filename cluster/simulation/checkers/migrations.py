@@ -1,12 +1,12 @@
-"""The rules of the steps at which an atomic slot migration hands slots over.
+"""Checks each step by which an atomic slot migration transfers ownership.
 
-Grant       The target has exactly the source's items, with their expiry times. It has each library of the source, and
-            has kept its own code of each library that it had.
-Claim       The master that takes the slots still has these items.
-Release     The source deletes its keys only after that claim. In an ordinary shard, each replica that has worked
-            throughout the import has the items then, and the master's files promise them (files.py).
-Start       A node takes the keys of an atomic slot migration for those of a move key by key only if its files are a
-            copy.
+1. When the source grants the slots, the target has exactly the source's items and expiry times. It has all of the
+source's libraries, and none of its own was overwritten.
+2. The master that claims the slots still has these items.
+3. The source deletes its keys only after that claim. In an ordinary shard, the new master has then persisted the items
+(files.py), and each replica that was healthy throughout the import has them.
+
+A restarted node may mistake these keys for those of a key-by-key migration only if it starts from copied files.
 """
 
 from __future__ import annotations

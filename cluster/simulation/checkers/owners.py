@@ -1,9 +1,10 @@
-"""The rightful master of each slot in use. Each change of it, and each of its starts, may open a window of loss.
+"""Tracks the legitimate master of each slot in use, and opens loss windows when it changes or restarts.
 
-Owners      The claim with the greatest rank wins: the config epoch, or without cluster mode the time of the promotion.
-            A slot that passes to another shard opens a window only in the cases of ``window_of_move``.
-Empty       A master that starts without keys opens no window while a replica with later writes can reach it. That
-            replica must take over, in a cluster and under Sentinels.
+The claim with the greatest config epoch wins, or without cluster mode the latest promotion. A slot that passes to
+another shard opens a window only in the cases of ``window_of_move``.
+
+If master A restarts empty while its replica B has later writes and can reach it, no window opens: B must take over,
+both in a cluster and under Sentinel.
 """
 
 from __future__ import annotations
@@ -219,12 +220,12 @@ class Owners(Rule):
     # -- items ------------------------------------------------------------------------------------------
 
     def _open(self, window: str, successor: Node, items: list[Item]) -> None:
-        """Let items have the values that ``heir`` has, unless it has had later ones."""
+        """Allow items to fall back to the new master's values, unless it once had later ones."""
         state_history = self.world.checker.files[successor]
         state_history.read_memory()
         for item in items:
             best = state_history.best.get(item, 0)
-            # No window excuses a value that the heir itself has had and dropped.
+            # No window allows the loss of a value that the new master itself had and dropped.
             has_dropped = state_history.versions.get(item, 0) < best
             value = item.history[best] if has_dropped else item.value_on(successor)
             self.world.checker.replies.open_window(item, window, value, best)

@@ -1,4 +1,4 @@
-"""The facts about the network that rules with a time limit need: who reaches a majority, and how slow news is."""
+"""Tracks which nodes can reach a majority and how long messages take, for the rules that have a time limit."""
 
 from __future__ import annotations
 

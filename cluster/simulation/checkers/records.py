@@ -1,4 +1,4 @@
-"""The rule about a node's records of the cluster: at rest, they do not contradict each other."""
+"""Checks that each node's cluster state is internally consistent after convergence."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""The rule about the trust of a durable shard's member in its files. Elections count on that trust.
+"""Checks the log integrity that a durable shard's member claims after a restart, on which elections rely.
 
-Intact      A member that starts and trusts its file fully has all that it has acknowledged. It cannot notice older
-            files that an operator has put back, but it does notice an end that was cut off.
-Never more  A start never makes a member trust its data more than the process before it did.
+A member that considers its log intact must have everything that it has acknowledged. It must detect a truncated file,
+although it cannot detect older files that an operator has restored. A restart never raises the claimed integrity.
 """
 
 from __future__ import annotations

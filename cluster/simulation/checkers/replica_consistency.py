@@ -1,7 +1,7 @@
-"""The rules about copies.
+"""Checks that replicas are consistent with their masters.
 
-Always      The same replication id and offset mean the same data. As many replicas have a write as WAIT says.
-At rest     No master has items of another shard's slot, except of one that has moved key by key.
+The same replication id and offset always mean the same data, and a write is on as many replicas as WAIT reports. After
+convergence, no master has items in another shard's slot, unless that slot was migrated key by key.
 """
 
 from __future__ import annotations

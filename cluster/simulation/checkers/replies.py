@@ -1,12 +1,13 @@
-"""The rule about replies: a master shows the last acknowledged write, or a later one that has got no reply.
+"""Checks that a master returns the last acknowledged write, or a later write that got no reply.
 
-Windows     Otherwise a window of loss_windows.py is open, and the master shows the value that the window names. The
-            next reply closes the window.
-Side lines  A master that was replaced may go on for a while (service.py has the limit). Its replies continue a line
-            of values of their own, which is lost.
-Promises    A durable shard commits every value that it shows. No window and no side line goes back behind such a
-            value. Only a takeover ends that promise, or a majority of members that start without complete files.
-Replicas    A replica shows a value that the item has had.
+There are two exceptions. While a loss window is open (loss_windows.py), the master may return the value that the window
+specifies, and that reply closes the window. And a replaced master may keep serving for a limited time (service.py): its
+replies form a divergent history, or side line, which is later discarded.
+
+A durable shard commits every value that it returns, and neither exception may roll such a value back. That guarantee
+ends only with a takeover, or when a majority of members restarts with incomplete files.
+
+A replica may return any value that the item has had.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""The rule about the Sentinels' elections. It reads their logs, their files, and the votes on the network.
+"""Checks Sentinel leader elections, using the Sentinels' logs and files and the votes on the network.
 
-Votes       A Sentinel gives one vote in an epoch, a leader has a majority, and no epoch has two leaders. The exception
-            is a vote that was never on disk, and was forgotten in a restart.
-Disks       A vote is on disk before it leaves or counts, unless the disk fails. So is the epoch of a new master before
-            the Sentinel announces it.
-Stalls      A Sentinel enters TILT only after its process was stopped.
+- A Sentinel votes once per epoch, a leader has a majority, and no epoch has two leaders. The exception is a vote that
+  never reached the disk and was forgotten in a restart.
+- Unless the disk fails, a vote is persisted before it is sent or counted, and a new master's epoch before it is
+  announced.
+- A Sentinel enters TILT only after its process was suspended.
 """
 
 from __future__ import annotations

@@ -1,12 +1,11 @@
-"""The rule about the end of a master's service, in an ordinary shard. It limits the side lines of replies.py.
+"""Checks that an isolated or replaced master of an ordinary shard stops accepting writes in time.
 
-Warned      A master is *warned* while packets do not pass in both directions between it and a majority of masters,
-            or while it reaches a node that knows its successor. It accepts writes for one and a half node timeouts at
-            most, whichever other nodes it reaches (gossip/failure_detection/quorum_check.py).
-Start       A master that has not heard a majority since its start accepts no write.
-Early       The others can replace a running master before the node timeout, if it refuses their connections or its
-            machine is silent. Such a master stops when they replace it.
-Spec        docs/how-it-works/failover.md, "What a failover can lose".
+A master counts as warned while it lacks two-way connectivity with a majority of masters, or while it can reach a node
+that knows its successor. It may then accept writes for at most 1.5 node timeouts, whichever other nodes it reaches
+(gossip/failure_detection/quorum_check.py). After a restart, it accepts none until it has heard from a majority.
+
+A fast failover can replace a running master before the node timeout, if it refuses connections or its host is
+unresponsive. Such a master must stop when it is replaced. See docs/how-it-works/failover.md.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""The rules about shared users, functions and indexes.
+"""Checks the users, functions and indexes that are shared cluster-wide.
 
-In the end  All nodes that share a kind have equal records on their disks, and the same users or libraries in effect.
-Deletions   No node accepts the password of a user whose deletion was acknowledged, unless each disk with that deletion
-            was lost.
+After convergence, all participating nodes have equal records on disk, and the same users and libraries in effect. No
+node accepts the password of a user whose deletion was acknowledged, unless every disk that recorded it was lost.
 """
 
 from __future__ import annotations

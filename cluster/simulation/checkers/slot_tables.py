@@ -1,10 +1,11 @@
-"""The rules about each node's table of slots.
+"""Checks each node's map from hash slots to masters.
 
-Epochs      A node takes a slot from its rightful master (owners.py) only for a greater config epoch.
-            A replica that lags repeats the earlier moves of its own master, as its stream has them.
-            A successor carries out the grant that its master has recorded, also if that master has ended before.
-Successors  A slot has an owner also while the node has heard only the former master, and not yet its successor.
-At rest     The masters have different config epochs.
+A node reassigns a slot away from its legitimate master (owners.py) only for a greater config epoch. There are two
+exceptions: a lagging replica replays its master's earlier migrations from the replication stream, and a promoted
+replica completes a slot grant that its master had recorded.
+
+During a failover, a slot keeps an owner even if the node has heard from the former master but not yet from its
+successor. After convergence, all masters have different config epochs.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The states that the data of one server has had, over all its processes.
+"""Records the successive states of one server's data, across restarts.
 
-States      The checker looks after each pass, and one pass can run several writes. So the server may also have had a
-            state *on the way* between two that the state history lists. No state lies on the way to a loaded one.
+The checker samples after each event-loop iteration, which can run several writes. The server may therefore also have
+had intermediate states between two recorded ones, except before a state that it has loaded.
 """
 
 from __future__ import annotations

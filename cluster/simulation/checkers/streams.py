@@ -1,10 +1,10 @@
-"""The rule about a server's replicas. replica_consistency.py finds the gaps in a stream.
+"""Checks how a server feeds its replicas. Gaps in the stream are found by replica_consistency.py.
 
-In sync     A server that is not in sync with its own master accepts no replica. That replica would count as up to date,
-            whatever the age of the data.
-Histories   A server that gets a new replication id or another data set disconnects its replicas. Only the answer to
-            their next PSYNC tells them of the change.
-Syntax      A replica can parse its stream. Otherwise it takes a full copy, which would hide the gap.
+- A server that is not in sync with its own master accepts no replica, which would count as up to date however old the
+  data is.
+- A server whose replication id or data set is replaced disconnects its replicas, because they learn of that only from
+  the reply to PSYNC.
+- A replica can always parse its stream. A parse error causes a full sync, which would hide a gap.
 """
 
 from __future__ import annotations

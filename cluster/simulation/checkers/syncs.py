@@ -1,15 +1,16 @@
-"""The rule about syncs: the disk has at once what a server claims. files.py would need a power cut to tell.
+"""Checks that data is on disk whenever a server says so, without needing a power failure to reveal it.
 
-Manifest    The manifest names only files that exist, and last the file to which the server appends. Earlier files are
-            synced, so that a power cut leaves no gap.
-Claims      All these files and their names are synced as far as the server says, and after an orderly stop. So is the
-            snapshot after a save or a copy.
-Replies     No write waits in the buffer when a reply leaves, except for a running sync or a failing disk. Under
-            ``appendfsync always`` it is synced. WAITAOF counts the file only after the server's claim.
-Time        Unless ``appendfsync`` is ``no``, a sound server syncs each write within FSYNC_MS.
-Start       A start leaves no open transaction at the end of the file. The next one would drop all later writes.
-Holes       A failed sync leaves a *hole*: pages that readers see and the disk lacks. As in Redis, a later process
-            cannot know of it.
+- The AOF manifest lists only existing files, with the current one last. Earlier files are synced, so that a power
+  failure leaves no gap.
+- These files and their directory entries are synced as far as the server reports, and after a graceful shutdown. So is
+  the snapshot after a save or a full sync.
+- No write is still buffered when its reply is sent, unless an fsync is running or the disk fails. Under ``appendfsync
+  always`` it is synced. WAITAOF counts only what the server has reported as synced.
+- Unless ``appendfsync`` is ``no``, a healthy server syncs each write within FSYNC_MS.
+- Startup leaves no unterminated MULTI at the end of the AOF, because the next startup would drop all later writes.
+
+A failed fsync leaves a hole: pages that are in the page cache but not on disk. As in Redis, a later process cannot
+detect it.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""The rule about takeovers in durable shards. A takeover ends the promise, but loses nothing without need.
+"""Checks that a takeover in a durable shard, which waives the durability guarantee, loses no write needlessly.
 
-Takers      No node takes over alone while it reaches a master and a majority, or a member with a committed write that
-            it lacks itself.
-Joiners     No node joins another shard by itself if that costs a committed write.
+No node takes over alone while it can reach a master and a majority, or a member with a committed write that it lacks.
+No node joins another shard on its own if that loses a committed write.
 """
 
 from __future__ import annotations
@@ -85,7 +84,7 @@ class Takeovers(Rule):
                 self._check_loss(member, initiator, f"{initiator} takes over although it reaches {member}")
 
     def _check_loss(self, holder: Node, successor: Node, event: str) -> None:
-        """Fail if ``holder`` has a write that was committed before the takeover, and ``heir`` lacks it."""
+        """Fail if ``holder`` has a write that was committed before the takeover, and the new master lacks it."""
         replies = self.world.checker.replies
         for item in replies.items_of_shard(holder):
             held = item.since(item.value_on(holder))

@@ -1,8 +1,7 @@
-"""The client of one item. In each turn it reads, writes on the same connection, and tells the checker every reply.
+"""The client of one item. It repeatedly reads, writes on the same connection, and reports the replies to the checker.
 
-Nodes       A client follows redirections, and asks Sentinels. Sometimes it goes to any node that takes itself for the
-            master, so that it also uses a master that is cut off or was replaced.
-Timeouts    A client gives up a read that takes long. It waits for the reply to a write until the connection closes.
+It follows redirections and asks Sentinels, but sometimes picks any node that believes it is the master, to exercise
+partitioned and replaced masters too. Reads time out, whereas a write waits for its reply until the connection closes.
 """
 
 from __future__ import annotations

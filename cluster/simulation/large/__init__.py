@@ -1,1 +1,4 @@
-"""Clusters of hundreds of nodes. Their nodes are thin: the real cluster engine, without data, disk or replication."""
+"""Simulates hundreds of nodes by running only the cluster engine, without data, disk or replication.
+
+``node`` is such a lightweight node, and ``world`` builds a cluster of them.
+"""

@@ -1,10 +1,11 @@
-"""The real ``redis-cluster-cli`` as a simulated process, on a machine of its own.
+"""Runs the real ``redis-cluster-cli`` as a simulated process, on a machine of its own.
 
-Use         ``world.cli.call("fix", contact(node))`` returns the exit status. Or
-            ``tool.start(…)`` and later ``tool.wait()``. ``kill``, ``crash_later`` and the disk work as elsewhere.
-Steps       A *step* is a request that changes something, or that reads keys. Gaps between steps are where races are.
-Limits      Partitions of a simulation leave this machine out; :meth:`Cli.cut_off` cuts its links. It gets no Ctrl-C.
-            No story may name a kept ``.aof`` directory to a command, because the CLI reads that with a real server.
+``world.cli.call("fix", contact(node))`` returns the exit status; ``start`` and ``wait`` run a command in the
+background. ``kill``, ``crash_later`` and the disk work as on other machines. A step of the CLI is a request that
+changes something or reads keys, so races happen between steps.
+
+Network partitions leave this machine out unless :meth:`Cli.cut_off` is called, and it gets no Ctrl-C. A script must not
+pass it a safety snapshot that is an ``.aof`` directory, because the CLI starts a real server to read one.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""A machine that runs the real node, from its command line to its exit.
+"""A simulated machine that runs the real node, from its command line to its exit.
 
-Role        Writes the node's configuration, sends it commands, and shows its state and its log to the checker.
-Invariants  No step of the node stands here. The checker may read the node's objects at any time, and changes none.
+It writes the node's configuration, sends it commands, and exposes its state and log to the checker, which only reads
+them. None of the node's logic is reimplemented here.
 """
 
 from __future__ import annotations

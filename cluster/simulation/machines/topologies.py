@@ -1,4 +1,4 @@
-"""The beginnings of a world: a cluster, a master with replicas, Sentinels. Each function ends in a converged world."""
+"""Starts a cluster, a master with replicas, or Sentinels, and waits for convergence."""
 
 from __future__ import annotations
 

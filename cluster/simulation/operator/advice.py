@@ -1,8 +1,4 @@
-"""An operator who reads what ``check`` and ``doctor`` print, and does what they advise.
-
-Promise     The advice can be followed, and ends in a converged world. The checker checks that it loses nothing
-            unannounced.
-"""
+"""Follows the advice of ``check`` and ``doctor``, which must lead to convergence without unannounced data loss."""
 
 from __future__ import annotations
 

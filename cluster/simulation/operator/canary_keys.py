@@ -1,9 +1,8 @@
-"""Ballast: keys beside the clients' items, which show every key that a command of the CLI loses or revives.
+"""Canary keys, which reveal whether a CLI command loses keys or resurrects deleted ones.
 
-Writer      A client acts just before each step of the CLI (machines/cli.py). It creates a key, and changes or deletes
-            another, at best one that the request names. So each gap between two steps gets writes.
-Judge       No rule of ../checkers/ knows ballast. A job compares it, unless a fault has ended a server or changed a
-            role.
+Just before each step of the CLI (machines/cli.py), a client creates one key and changes or deletes another, preferably
+one that the request names. Every gap between two steps therefore has concurrent writes. The invariant checker ignores
+these keys: the job (job.py) verifies them, unless a fault has killed a server or changed a role.
 """
 
 from __future__ import annotations
@@ -79,7 +78,7 @@ def differences(expected: Content, found: Content) -> list[str]:
 
 
 def new_key(world: World, slot: int) -> Item:
-    """Return ballast that no server has yet."""
+    """Return a canary key that no server has yet."""
     world.cli.canary_keys.append(Item(slot, (tag_of(slot) + b"ballast%d" % len(world.cli.canary_keys),)))
     return world.cli.canary_keys[-1]
 

@@ -1,8 +1,8 @@
-"""A job: one command of the real CLI, from its first run to its success.
+"""A job runs one CLI command until it succeeds, and verifies its effect.
 
-Promises    After exit status 0, the command's effect is there at once. Only a fault lets a command fail, or undoes its
-            effect. A second run in the calm cluster then succeeds.
-Ballast     A job compares the ballast (canary_keys.py) after each success, and the writer's writes after each run.
+The effect must be visible as soon as the command exits with 0. Only an injected fault may fail the command or undo its
+effect, and a retry after convergence must then succeed. All canary keys (canary_keys.py) are verified after a success,
+and those written concurrently after every attempt.
 """
 
 from __future__ import annotations

@@ -1,11 +1,12 @@
-"""The base of the jobs that write keys: a restore, an import, and the writing back of lost writes.
+"""The base class of jobs that write keys: ``restore``, ``import``, and reapplying lost writes.
 
-Clients     They rest during a run, as the pages say. Afterwards they read every item.
-Success     Each chosen item has exactly the value that the command's rule gives it. It has *arrived* as soon as its
-            master and the linked replicas have that value. Only a window that opens later can take it away.
-            A restore and an import wait for the replicas, so each item that they must change has arrived by their end.
-Failure     Each key of a chosen item has its own value or the new one, or is deleted if the command deletes. After
-            "Nothing was changed", it has its own. The checker lets no other item change in any case.
+Clients pause during the command, as the manual advises, and read every item afterwards. On success, each selected item
+has exactly the value that the command specifies. It counts as arrived once its master and the connected replicas have
+it, and only a later loss window may then lose it. ``restore`` and ``import`` wait for replicas, so all their changes
+must have arrived when they exit.
+
+On failure, each selected key has its old or its new value, or is missing if the command deletes keys. After "Nothing
+was changed" it must have the old one. Other items never change.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""An operator's mistakes: commands that would lose data in the present state of the world.
-
-Promise     The CLI refuses each with a status other than 0, and changes no key. No node forgets another.
-"""
+"""Runs CLI commands that would lose data, and checks that each fails without changing a key or forgetting a node."""
 
 from __future__ import annotations
 

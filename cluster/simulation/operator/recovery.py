@@ -1,6 +1,6 @@
-"""The pages "Recover without a majority", "Recover lost writes" and "Bring back erased keys".
+"""Steps that follow the manual's recovery procedures for a lost majority, lost writes and erased keys.
 
-Names       ``lost`` are the machines that are gone for good, and ``survivors`` the nodes that must take over.
+In scripts, ``lost`` names the machines that are permanently gone, and ``survivors`` the nodes that must take over.
 """
 
 from __future__ import annotations

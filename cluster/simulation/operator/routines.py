@@ -1,4 +1,4 @@
-"""The page "Stop and start nodes", and the jobs that change settings: ``set-timeout`` and ``copy-config``."""
+"""Steps that stop and start nodes as the manual describes, and the jobs ``set-timeout`` and ``copy-config``."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""A run as a page: recorder.py listens to a world, and page.py writes what it has heard.
+"""Records a simulation and renders it as an HTML trace viewer (docs/reference/trace-viewer.md).
 
-Messages    bus_links.py, server_links.py and conversations.py turn the bytes of connections into events.
-States      lanes.py follows the roles of the machines, and faults.py the faults that last.
-Suspects    versions.py follows the values of the keys, and anomalies.py finds the lost and the doubled writes in them.
-Page        The sources in browser/ and the data become one file.
+- ``recorder`` observes a world and collects ``events``.
+- ``bus_links``, ``server_links`` and ``conversations`` decode network traffic, with ``resp`` and ``texts``.
+- ``lanes`` tracks the role of each machine, and ``faults`` the duration of faults.
+- ``versions`` tracks the values of keys, in which ``anomalies`` finds lost and duplicated writes.
+- ``page`` combines the data and the sources in ``browser/`` into one file.
 """

@@ -1,7 +1,7 @@
-"""The page of a recording: one file with its data, its style and its script. It loads nothing.
+"""Writes a recording as one self-contained HTML file.
 
-Text        The data is JSON in which no ``<`` stands, and the script puts it only into text nodes and onto a canvas.
-Limit       A page has at most EVENTS_MAX events. It drops heartbeats first, and those far from its opening first.
+To prevent script injection, the embedded JSON contains no ``<``, and is rendered only into text nodes and onto a
+canvas. Beyond EVENTS_MAX events, heartbeats are dropped first, starting with those furthest from the initial view.
 """
 
 from __future__ import annotations

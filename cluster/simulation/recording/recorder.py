@@ -1,7 +1,7 @@
-"""The recording of a world: its messages, requests, roles and faults.
+"""Records the messages, requests, roles and faults of a world.
 
-Use         ``recording = Recording(world)`` before the first machine starts, and ``write_page`` after the run.
-Invariants  A recording changes nothing: it draws no random number, plans no event, and sends no request.
+Create ``Recording(world)`` before the first machine starts, and call ``write_page`` after the run. Recording does not
+alter the run: it consumes no random numbers, schedules no events and sends no requests.
 """
 
 from __future__ import annotations

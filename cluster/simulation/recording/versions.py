@@ -1,14 +1,15 @@
-"""The values that the masters give to the keys of the clients' requests, as a tree of versions for each key.
+"""Builds a tree of versions for each key, from its values on the masters, so that lost writes can be found.
 
-Changes     A master's value of a key is read when a write arrives, and after the master has run. A new value is a child
-            of the version before it. So a write without an effect makes no version.
-Successors  A master with another history (a successor, a restart, the target of a move) continues the version whose
-            value it has. Its replication id and offset rule out the versions before the last one that it surely has.
-            Offsets alone do not suffice: a single server counts none, and an append-only file stores none.
-Doubt       A value that no version has continues the latest one. So a doubt never counts as a loss. The same holds
-            after a write to a node that does not own the key, as behind ASKING.
-Evictions   Keys also change without a request that names them. So a master's values are read again when its state
-            changes, and when its process ends.
+A key is read when a write arrives and again after the master has run. A changed value becomes a child of the previous
+version. Because keys also change without a request, as by eviction, they are reread when a master changes state or
+exits.
+
+A promoted replica, a restarted master or a migration target continues from the version whose value it has. Its
+replication id and offset rule out versions that are too old, but do not suffice alone: a lone server counts no offset,
+and an AOF stores none.
+
+To avoid false reports of loss, an unknown value continues the latest version. So does a write to a node that does not
+own the key, as after ASKING.
 """
 
 from __future__ import annotations

@@ -1,1 +1,6 @@
-"""The named scenarios, by subject. Most are fixed stories of rare orders of events."""
+"""The named scenarios. Most are fixed scripts for interleavings that random generation rarely reaches.
+
+- Failover: ``crashes``, ``elections``, ``failovers``, ``restarts``, ``sentinels``, ``durable/``.
+- Data: ``storage``, ``migrations``.
+- Administration: ``cli``, ``members``.
+"""

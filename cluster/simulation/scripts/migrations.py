@@ -1,7 +1,4 @@
-"""The scenarios about moves of slots, as a whole and key by key.
-
-In the stories, ``slot0`` moves from the shard of node0 to that of node1.
-"""
+"""Scenarios for atomic and key-by-key slot migration. ``slot0`` moves from the shard of node0 to that of node1."""
 
 from typing import Final
 

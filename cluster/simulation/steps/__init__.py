@@ -1,1 +1,6 @@
-"""The steps of which stories consist. table.py lists them, and ../story.py explains their words."""
+"""The steps of scenario scripts. ``table`` lists them, and ../story.py explains the syntax.
+
+- Script structure: ``setup``, ``flow``, ``expectations``, ``machine_names``.
+- Faults: ``processes``, ``network``, ``disks``.
+- Administration: ``admin_commands``, ``migrations``, ``members``, ``sharing``, ``sentinels``, ``durable``.
+"""

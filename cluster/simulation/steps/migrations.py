@@ -1,9 +1,8 @@
-"""The moves of slots that an operator orders by hand, the waits for their states, and the faults of their links.
+"""Steps that start slot migrations without the CLI, wait for their states, and disrupt their connections.
 
-Orders      An order takes a target and a slot, as in ``migrate node1 slot0``. The target stands for the master of its
-            shard, and the source is the slot's owner. The seed draws what the step leaves out. In place of a slot,
-            ``every-slot`` means all slots of a source, and ``back`` returns the slots of the last order.
-Names       Each order, and ``until-move``, gives the names ``source`` and ``target`` to the two masters.
+``migrate node1 slot0`` migrates the slot from its owner to the master of node1's shard. Omitted arguments are chosen at
+random. Instead of a slot, ``every-slot`` means all slots of a source, and ``back`` reverses the last migration. These
+steps and ``until-move`` bind the names ``source`` and ``target`` to the two masters.
 """
 
 from __future__ import annotations

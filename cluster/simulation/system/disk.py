@@ -1,12 +1,12 @@
-"""A simulated disk. It forgets what was not synced when the power fails, fills up, fails, and can be slow.
+"""A simulated disk that can be slow, fill up, return errors, and lose unsynced data in a power failure.
 
-Power cut   A file keeps its synced content. Of bytes that were appended later it keeps none, all, or a first part. Of
-            the changes of names since the last sync of their directory, a first part lasts, as in a journal. A file
-            that is renamed over another one has its content on disk first, as with ext4 and btrfs, unless
-            ``flushes_at_rename`` is off.
-Failed sync As in Linux, the changed pages count as clean afterwards. Readers still see them, and the next sync succeeds
-            without writing them. After a power cut they have their former content, or zeros. A further change of such
-            a page saves the whole page. A failed sync of a directory loses nothing.
+After a power failure, a file has its synced content plus any prefix of what was appended later. As in a journaling file
+system, a prefix of the unsynced directory changes survives too. A file that is renamed over another is flushed first,
+as in ext4 and btrfs, unless ``flushes_at_rename`` is off.
+
+As in Linux, a failed fsync marks the dirty pages clean: readers still see them, and the next fsync succeeds without
+writing them. After a power failure they have their old content or zeros, unless they were dirtied again. A failed fsync
+of a directory loses nothing.
 """
 
 from __future__ import annotations

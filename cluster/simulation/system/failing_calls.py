@@ -1,8 +1,7 @@
-"""Single system calls that fail, are short or are late. The machine is sound before and after such a call.
+"""Injects an error, a short write or a delay into a single system call.
 
-Counted     Writes to files, syncs of files and directories, renames, and sends to other machines that find room. The
-            calls of all processes of a machine count, so a plan outlasts a restart. Pipes and local connections never
-            fail.
+Eligible calls are file writes, fsyncs, renames, and sends to other machines that find buffer space. They are counted
+per machine, so a planned failure survives a restart. Pipes and loopback connections never fail.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""A simulated process: descriptors, threads, signals, forked children, and its end at any system call.
+"""A simulated process with descriptors, threads, signals and forked children. It can crash at any system call.
 
-Forks       A child does its work at once, so it sees the memory at the time of the fork. Whatever others could notice
-            (data for its parent, a rename, its end) follows step by step within ``Host.child_ms``. It dies with a
-            parent that is killed, and outlasts one that exits. Its writes never wait for room.
+A forked child does all its work immediately, so that it sees the memory as of the fork. Its visible effects (output to
+the parent, renames, its exit) are then spread over ``Host.child_ms``, and its writes never block. It dies if its parent
+is killed, but outlives one that exits.
 """
 
 from __future__ import annotations

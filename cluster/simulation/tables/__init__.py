@@ -1,4 +1,6 @@
-"""The four tables from which a seed draws its story: set-ups, workloads, operations and faults.
+"""The weighted tables from which ../generator.py builds random scenario scripts.
 
-row.py explains a row and its weight, words.py the words in ``needs`` and ``gives``, and ../generator.py the drawing.
+- Format: ``row`` defines rows and weights, and ``words`` the tags in their preconditions.
+- Tables: ``setups``, ``workloads``, ``faults`` and ``operations``, with ``cli_operations`` and ``member_operations``.
+- ``applications`` has the faults for ``hashslot.simulate``.
 """

@@ -1,13 +1,15 @@
-"""The rows of the tables. A row is a few steps, and the conditions under which a seed draws it.
+"""The row types of the generator's tables. A row has a few steps, preconditions and a weight.
 
-Words       Each row *gives* its own name, and the words in ``gives``. It *needs* words that other rows give: those of
-            the set-up, and those of its episode. ``a|b`` needs one of two, and ``!a`` forbids a word. So
-            ``files !durable|aof-always`` needs files, and beside a durable shard those of the row ``aof-always``.
-Weights     A weight is a row's chance beside the other rows that fit. Weights are estimates, and follow four reasons:
-            0          Only a scenario that names the row draws it.
-            below 1    The row costs much CPU time, or seldom touches data.
-            up to 3    The event is common in production, or has many moments at which it can go wrong.
-            above 3    Few seeds meet the row's needs, so those seeds must draw it often.
+Preconditions are tags (words.py). A row provides its own name and the tags in ``gives``, and ``needs`` tags from the
+setup or from other rows of its episode. ``a|b`` requires either tag, and ``!a`` forbids one. For example, ``files
+!durable|aof-always`` requires persistence, which in a durable shard must be that of the row ``aof-always``.
+
+A weight is the relative probability among the eligible rows. Weights are estimates:
+
+- 0: the row is used only by scenarios that name it.
+- Below 1: it costs much CPU time, or seldom affects data.
+- Up to 3: the event is common in production, or can go wrong at many points.
+- Above 3: few seeds meet its preconditions, so those must choose it often.
 """
 
 from __future__ import annotations

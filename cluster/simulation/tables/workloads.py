@@ -60,13 +60,15 @@ def _group_of(replies: list[Reply]) -> Value:
 
 
 def _tide(turn: Turn) -> Write:
-    """Write a string during the flood, and delete it during the ebb. All clients go by the same clock."""
+    """Alternate between a phase that writes strings and one that deletes them. All clients are in the same phase."""
     is_ebb = turn.unix_ms // _TIDE_MS % 2
     return Write([["DEL", turn.key]], None) if is_ebb else writes.log(turn)
 
 
 _TIDE_MS: Final = 300
-"""A flood or an ebb is as long as the usual hurry of a fault. So a replica that lags often has the other one."""
+"""A phase lasts as long as the usual burst of writes around a fault, so a lagging replica is often in the other
+phase.
+"""
 _TWO: Final = (b"", b"-twin")
 _HASHES: Final = Workload(
     "Clients change hashes with fields that expire.",

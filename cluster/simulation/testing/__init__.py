@@ -1,1 +1,8 @@
-"""The search behind ``hashslot.simulate``: a test of an application, run with the faults of many seeds."""
+"""Implements ``hashslot.simulate``, which runs an application's test under the faults of many seeds.
+
+- ``search`` tries the seeds and shrinks a failure, which ``report`` explains.
+- ``stage`` is one run, with its ``servers``, ``traffic`` and ``logs``. ``provider`` imitates managed failover.
+- ``plans`` chooses the faults, ``faults`` injects them, and ``steps`` has those that target the application.
+
+See docs/reference/simulated-tests.md.
+"""

@@ -1,8 +1,7 @@
-"""The faults of a seed. Each begins at a request of the application, so it hits whether that works briefly or long.
+"""Chooses the faults of a seed. Each is triggered by a request, so it hits however long the application runs.
 
-Requests    A run without faults counts the commands. A seed draws a command's name first, and then one of its
-            requests. So a rare write is hit as often as the command with which a worker polls.
-Kinds       Consecutive seeds take the kinds in turn for their first fault.
+A fault-free run first counts the requests by command. A seed picks a command name and then one of its requests, so that
+a rare write is hit as often as a worker's polling. Consecutive seeds cycle through the kinds for their first fault.
 """
 
 from __future__ import annotations

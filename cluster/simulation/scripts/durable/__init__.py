@@ -1,4 +1,8 @@
-"""The scenarios with durable shards. Those that draw from the tables stand here, and the fixed stories by subject."""
+"""The scenarios with durable shards.
+
+Generated scenarios are defined here. Fixed scripts share ``setup``, and are in ``elections``, ``files``, ``members``,
+``modes``, ``returns`` and ``takeovers``.
+"""
 
 from typing import Final
 
