@@ -1,8 +1,9 @@
 """Routines of an operator, made from a seed: stops and starts in any order, restores, and links that are down.
 
-Role        operated_set.py performs the steps of a routine on real processes, each after the one before.
-Invariants  A routine begins with a healthy set, whose processes are the masters, their replicas in turn, and the
-            Sentinels. It ends with all processes started and all links repaired.
+operated_set.py performs the steps of a routine on real processes, each after the one before.
+
+A routine begins with a healthy set, whose processes are the masters, their replicas in turn, and the Sentinels. It ends
+with all processes started and all links repaired.
 """
 
 from __future__ import annotations

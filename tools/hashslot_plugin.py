@@ -1,7 +1,7 @@
 """The entry point for pytest, which loads the plugin or a substitute. A run that does not use Hashslot always works.
 
-This module is outside the package ``hashslot``, because an application may have a module of that name.
-The distribution of the kit has this file as ``hashslot_kit_plugin``, so that the two distributions share no file.
+This module is outside the package ``hashslot``, because an application may have a module of that name. The distribution
+of the pytest plugin has this file as ``hashslot_kit_plugin``, so that the two distributions share no file.
 """
 
 from __future__ import annotations

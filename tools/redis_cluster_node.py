@@ -41,13 +41,13 @@ def _refuse_windows() -> None:
 
 
 def _describe() -> None:
-    """Tell a kit in another environment how to import this server; see hashslot/programs.py."""
+    """Tell a pytest plugin in another environment how to import this server; see hashslot/programs.py."""
     import json
 
     from cluster import __version__
 
     path = [os.path.abspath(directory) for directory in sys.path]
-    script = os.path.realpath(sys.argv[0])  # If the kit has started another file, that file is a wrapper.
+    script = os.path.realpath(sys.argv[0])  # If the pytest plugin has started another file, that file is a wrapper.
     print(json.dumps({"version": __version__, "script": script, "python": sys.executable, "path": path}))
 
 

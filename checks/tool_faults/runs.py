@@ -164,7 +164,7 @@ def _judge_output(ending: Ending, words: Sequence[str], cause: str) -> list[str]
 
 
 def _lasting(condition: Callable[[], list[str]], patience_s: float) -> list[str]:
-    """Return the problems that the nodes do not mend by themselves."""
+    """Return the problems that the nodes do not repair by themselves."""
     problems: list[str] = []
 
     def is_met() -> bool:

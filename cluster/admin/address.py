@@ -1,6 +1,6 @@
 """Addresses of nodes: ``host:port``, and URLs.
 
-Source      parseClusterNodeAddress and getClusterHostFromCmdArgs in redis-cli.c.
+Based on parseClusterNodeAddress and getClusterHostFromCmdArgs in redis-cli.c.
 """
 
 from __future__ import annotations

@@ -31,7 +31,7 @@ class Parser(argparse.ArgumentParser):
 
 
 def called_name() -> str:
-    """Return the name by which the user has called this tool."""
+    """Return the name by which the user has called the CLI."""
     directory, file = os.path.split(sys.argv[0])
     if (os.path.basename(directory), file) == ("hashslot", "__main__.py"):
         return "python -m hashslot"

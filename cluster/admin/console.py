@@ -49,7 +49,7 @@ class Console:
     has_colours: bool
     progress_stream: TextIO | None  # The stream for progress bars; None: there are none.
     shows_hints: bool = True  # Applies to a terminal. A pipe never gets hints.
-    program: str = PROGRAM  # The name of this tool in suggested commands.
+    program: str = PROGRAM  # The name of the CLI in suggested commands.
     login_options: str = ""  # Added to suggested commands, with a leading blank. They never contain a password.
     is_verbose: bool = False
     is_quiet: bool = False  # Only warnings, errors and the document of --json are printed.
@@ -182,7 +182,7 @@ class Console:
             self._print(self.suggestion(text), "")
 
     def suggestion(self, text: str) -> str:
-        """Complete the commands in ``text`` with the path of this tool and the login options, so that they work."""
+        """Complete the commands in ``text`` with the path of the CLI and the login options, so that they work."""
         text = text.replace(f"{PROGRAM} ", f"{self.program}{self.login_options} ")
         return text.replace("redis-cli -", f"redis-cli{self.login_options} -")
 
@@ -284,7 +284,7 @@ def bar_text(label: str, done: int, total: int, note: str, columns: int) -> str:
 
 
 def _program_to_type() -> str:
-    """Return the command that runs this tool: its name, or its path if it is not on the search path."""
+    """Return the command that runs the CLI: its name, or its path if it is not on the search path."""
     path = os.path.join(os.path.dirname(sys.executable), PROGRAM)
     found = shutil.which(PROGRAM)
     if not os.path.exists(path) or (found is not None and os.path.samefile(found, path)):

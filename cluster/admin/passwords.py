@@ -1,7 +1,8 @@
 """Hiding of passwords: in the arguments of this process, which all users can see with ps, and in printed commands.
 
-Invariants  The program works with its own copy of the arguments. Only the text that ps shows is changed.
-Limits      The passwords are visible for the first moments of the process. Outside Linux they stay visible.
+The program works with its own copy of the arguments. Only the text that ps shows is changed.
+
+The passwords are visible for the first moments of the process. Outside Linux they stay visible.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """The errors and warnings that ``redis-cli --cluster`` prints on standard output.
 
-Scripts read these lines there, so this tool prints them there too. All other errors and warnings go to standard error.
+Scripts read these lines there, so the CLI prints them there too. All other errors and warnings go to standard error.
 
-Source      The calls of clusterManagerLogErr and clusterManagerLogWarn in redis-cli.c 7.0.15.
+Taken from the calls of clusterManagerLogErr and clusterManagerLogWarn in redis-cli.c 7.0.15.
 """
 
 from __future__ import annotations

@@ -1,10 +1,12 @@
 """TLS for the CLI's connections, with the options of redis-cli.
 
-Role        Turns the options of the command line into a context of Python's ``ssl``, and encrypts connected sockets.
-            Only imported with ``--tls``, because ``ssl`` takes longer to import than the rest of the CLI.
-Invariants  The node's certificate is verified, unless ``insecure`` is set. As in redis-cli, the names in it are not
-            compared with the node's address. No server name is sent without ``sni``.
-Source      cliSecureConnection in cli_common.c.
+Turns the options of the command line into a context of Python's ``ssl``, and encrypts connected sockets. Only imported
+with ``--tls``, because ``ssl`` takes longer to import than the rest of the CLI.
+
+The node's certificate is verified, unless ``insecure`` is set. As in redis-cli, the names in it are not compared with
+the node's address. No server name is sent without ``sni``.
+
+Based on cliSecureConnection in cli_common.c.
 """
 
 from __future__ import annotations

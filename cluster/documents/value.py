@@ -4,7 +4,7 @@ A tree takes several times the memory of its text, so a document is stored as te
 large document is slow. So the large documents that were used last stay open: they keep their tree, a change edits that
 tree, and the text is written when a reply or a file needs it.
 
-Invariant   ``size`` is the length of the canonical text in both forms. No reply depends on the form.
+``size`` is the length of the canonical text in both forms. No reply depends on the form.
 """
 
 from __future__ import annotations

@@ -58,7 +58,7 @@ class Aggregate(Request):
         self._local_count = len(list(local)) if self._nearest is None else 0
         is_divided = self._nearest is None and self._local_count < len(self._steps)
         self._divided = self._steps[self._local_count] if is_divided else None
-        """The step that shards and the asked node share."""
+        """The step that shards and the coordinator share."""
 
     def _parse_option(self, option: bytes, words: Words) -> bool:
         if option == b"LOAD":

@@ -37,12 +37,12 @@ Ground: TypeAlias = Callable[[], object] | None
 
 @attrs.define(eq=False)
 class LongQuery:
-    """A query that has used up its first piece."""
+    """A query that has used up its first time slice."""
 
     begin: Callable[[Budget], Work[Any]]
     ground: Ground
     end: Callable[[Any, int], None]
-    """Gets the result, a CommandError, or None if the ground has changed; and the time of all pieces."""
+    """Gets the result, a CommandError, or None if a dependency has changed; and the time of all time slices."""
     budget: Budget
     work: Work[Any]
     facts: object = None
@@ -61,7 +61,7 @@ class LongQueries:
         self.answered_ms: dict[str, int] = {}
         """For each master, the time of its last answer to a question of this node."""
         self._garbage: list[list[Any]] = []
-        """The rows of ended queries. To free them at once would take longer than a piece."""
+        """The rows of ended queries. To free them at once would take longer than a time slice."""
         self._pieces = 0
         self._has_timer = False
 
@@ -99,7 +99,7 @@ class LongQueries:
         *,
         goes_first: bool = False,
     ) -> Result | LongQuery:
-        """Run a first piece. Return the result, or the query for which ``end`` gets it. Raises CommandError."""
+        """Run a first time slice. Return the result, or the query for which ``end`` gets it. Raises CommandError."""
         budget = Budget(piece_ms=self._server.time_slices.query_slice_ms)
         work = begin(budget)
         try:

@@ -65,10 +65,10 @@ class Budget:
         self.timeout_ms = timeout_ms
         self.used_bytes = 0
         self.used_ms = 0
-        """The time of all pieces up to the last pause."""
+        """The time of all time slices up to the last pause."""
         self.has_paused = False
         self.lists: list[list[Any]] = []
-        """The lists that the node empties in pieces after a long query."""
+        """The lists that the node empties in time slices after a long query."""
         self._origin_ms = clock.monotonic_ms()
         """The time at which the request would have begun without its pauses."""
         self._piece_ms = piece_ms
@@ -103,6 +103,6 @@ class Budget:
         self.used_ms = clock.monotonic_ms() - self._origin_ms
 
     def resume(self) -> None:
-        """Begin the next piece."""
+        """Begin the next time slice."""
         now_ms = clock.monotonic_ms()
         self._origin_ms, self._pause_ms = now_ms - self.used_ms, now_ms + self._piece_ms

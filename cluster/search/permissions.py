@@ -1,9 +1,10 @@
 """The key permissions that a request of search needs.
 
-Whole prefixes  A user uses an index only if one selector allows the command, and all keys that its prefixes can have.
-                Hiding single keys is not enough: counts, scores, a FILTER and errors all depend on every document.
-Role            ``commands/modules.py`` names one function of this module for each command. ``acl/checks.py`` compares
-                its result with the user's patterns, also for EXEC, scripts and ACL DRYRUN.
+A user uses an index only if one selector allows the command, and all keys that its prefixes can have. Hiding single
+keys is not enough: counts, scores, a FILTER and errors all depend on every document.
+
+``commands/modules.py`` names one function of this module for each command. ``acl/checks.py`` compares its result with
+the user's patterns, also for EXEC, scripts and ACL DRYRUN.
 """
 
 from __future__ import annotations

@@ -1,9 +1,7 @@
-"""The reports about builds: for refused clients, the log, INFO and /ready.
+"""Reports the progress of index builds in errors, the log, INFO and /ready. Times are monotonic milliseconds.
 
-Readiness   A build follows a load if it begins before the node is ready, as after a start or a full synchronisation.
-            Only such a build delays /ready. FT.CREATE and FT.ALTER reach all nodes at once, so their builds would take
-            all nodes out of a load balancer.
-Units       Monotonic ms.
+Only a build that begins before the node is ready, as after a restart or a full sync, delays /ready. FT.CREATE and
+FT.ALTER reach all nodes at once, so their builds would otherwise take every node out of a load balancer.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The reducers of GROUPBY. Each shard collects a state from its rows of a group, and the asked node combines them."""
+"""The reducers of GROUPBY. Each shard collects a state from its rows of a group, and the coordinator combines them."""
 
 from __future__ import annotations
 

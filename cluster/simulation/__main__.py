@@ -66,7 +66,7 @@ def _run(options: argparse.Namespace) -> int:
     names = [options.story.path] if options.story else fnmatch.filter(SCENARIOS, options.scenario)
     if not names:
         raise StoryError(f"{unknown('scenario', options.scenario, SCENARIOS)}\n`--scenario list` prints all.")
-    # Each round begins with another scenario, so that a scenario gets seeds for all its stories.
+    # Each round begins with another scenario, so that a scenario gets seeds for all its scripts.
     named = ((names[(seed + seed // len(names)) % len(names)], seed) for seed in _seeds(options))
     stories = ((name, story_of(name, seed, options)) for name, seed in named)
     if options.jobs:
@@ -146,7 +146,7 @@ def _until(end_ms: int, first: int) -> Iterator[int]:
 
 
 def story_of(name: str, seed: int, options: argparse.Namespace) -> Story:
-    """Return the story of a seed, as the options change it."""
+    """Return the script of a seed, as the options change it."""
     wishes = GeneratorOptions(options.compatible_with or Random(f"dialect {seed}").choice(IN_ALL), nodes=options.nodes)
     if options.minutes is not None:
         wishes = wishes._replace(episodes=max(1, round(options.minutes * EPISODES_PER_MINUTE)))
@@ -157,7 +157,7 @@ def story_of(name: str, seed: int, options: argparse.Namespace) -> Story:
 
 
 def _survey(stories: list[tuple[str, Story]], jobs: int) -> int:
-    """Run all stories in several processes, and print a line for each that fails. Return the exit code."""
+    """Run all scripts in several processes, and print a line for each that fails. Return the exit code."""
     failed = 0
     with ProcessPoolExecutor(jobs) as pool:
         failures = pool.map(failure_of, [story for _, story in stories])
@@ -170,7 +170,7 @@ def _survey(stories: list[tuple[str, Story]], jobs: int) -> int:
 
 
 def _try(scenario: str, story: Story, options: argparse.Namespace) -> bool:
-    """Run one story and print the outcome. Return False if it has failed."""
+    """Run one script and print the outcome. Return False if it has failed."""
     lines: deque[str] = deque(maxlen=LAST_LINES)
     is_page, recordings = str(options.trace).lower().endswith(".html"), list[Recording]()
     outcome, failure = None, ""

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 def why_not_converged(world: World) -> str:
-    """Return why the world is not calm, or nothing."""
+    """Return why the world has not converged, or nothing."""
     return "steps in the background go on" if world.scripts else unrest_of_machines(world)
 
 

@@ -34,7 +34,7 @@ FAULTS_AT_ONCE: Final = (0, 1, 1, 1, 1, 1, 2, 2)
 _OPERATIONS_AT_ONCE: Final = (1, 1, 1, 1, 1, 1, 2)
 """A second operation meets only the absences, and the traces of the first."""
 _DURATIONS: Final = "20|20|300|1200|2500"
-"""A blow ends before the crash timeout, before the node timeout, or after a failover."""
+"""A disruptive fault ends before the crash timeout, before the node timeout, or after a failover."""
 _TRIES: Final = 2000
 _SETUP_TRIES: Final = 100
 _OPERATION_STRIDE: Final = (math.sqrt(5) - 1) / 2
@@ -43,17 +43,17 @@ _FAULT_STRIDE: Final = math.sqrt(2) - 1
 _BUSY_SHARE: Final = 0.3
 """The share of operations by hand that begin while servers save or rewrite."""
 _NEARBY_SHARE: Final = 0.6
-"""The share of further blows that hit the shard of the first one, if their row allows any node."""
+"""The share of further disruptive faults that hit the shard of the first one, if their row allows any node."""
 _ENDING: Final = (
     "hurry 150 60; wait 60; slow-save any-node|any-node|nodes 20; wait 0..80;"
     "kill|cut-power|cut-power|lose-unsynced nodes; read-files"
 )
 _COMMON: Final = "set repl-timeout 7; set repl-ping-replica-period 3"
-"""As in Redis, a replica waits for that timeout if its master's machine falls silent during a copy."""
+"""As in Redis, a replica waits for that timeout if its master's machine becomes unresponsive during a copy."""
 
 
 class GeneratorOptions(NamedTuple):
-    """The options of the command that shape a drawn story."""
+    """The options of the command that shape a drawn script."""
 
     compat_mode: str = REDIS_7_0
     episodes: int = 2
@@ -74,7 +74,7 @@ class _Draw:
     def __init__(self, seed: int, only: Collection[str]) -> None:
         self.rng, self._only = Random(f"story {seed}"), only
         self.given: set[str] = set()
-        """The words that the set-up and the workloads give."""
+        """The words that the setup and the workloads give."""
 
     def candidates(self, table: Mapping[str, _Row]) -> list[str]:
         """Return the rows of a table that the scenario names. Without any, return all rows that have a weight."""
@@ -85,7 +85,7 @@ class _Draw:
         return self.rng.choices(names, [table[name].weight or 1 for name in names])[0]
 
     def one(self, table: Mapping[str, _Row]) -> str:
-        """Return a row whose needs the set-up meets, or any candidate if none fits."""
+        """Return a row whose needs the setup meets, or any candidate if none fits."""
         fitting = [name for name in self.candidates(table) if is_met(table[name].needs, self.given)]
         return self.choose(table, fitting or self.candidates(table))
 
@@ -96,7 +96,7 @@ class _Draw:
         return names[bisect.bisect_left(ends, place * ends[-1])]
 
     def setup_for(self, leads: Sequence[Operation | Fault], nodes: int | None) -> list[str]:
-        """Return a set-up that suits all leads. If no try finds one, prefer the earlier leads."""
+        """Return a setup that suits all leads. If no try finds one, prefer the earlier leads."""
         common, tries = self.given, []
         for _ in range(_SETUP_TRIES):
             self.given = set(common)
@@ -109,7 +109,7 @@ class _Draw:
         return steps
 
     def _suits(self, row: _Row) -> bool:
-        """Return whether the set-up meets each need of a row, or allows another row that does."""
+        """Return whether the setup meets each need of a row, or allows another row that does."""
 
         def can_be_given(need: str) -> bool:
             rows: list[Operation | Fault] = [*OPERATIONS.values(), *FAULTS.values()]
@@ -143,7 +143,7 @@ class _Draw:
         ]
 
     def episode(self, faults_at_once: Sequence[int], operation: str = "", fault: str = "") -> list[str]:
-        """Return the steps of operations and faults that fit the set-up and each other, or none if no try finds such.
+        """Return the steps of operations and faults that fit the setup and each other, or none if no try finds such.
 
         The first half of the tries have the named operation and fault.
         """
@@ -163,7 +163,7 @@ class _Draw:
         return []
 
     def _fit_together(self, names: list[str], rows: list[Operation | Fault]) -> bool:
-        """Return whether the set-up and the other rows meet the needs of each row. So a row can forbid its double."""
+        """Return whether the setup and the other rows meet the needs of each row. So a row can forbid its double."""
         words = [[name, *row.gives.split()] for name, row in zip(names, rows, strict=True)]
         return all(
             is_met(row.needs, self.given.union(*words[:place], *words[place + 1 :])) for place, row in enumerate(rows)
@@ -172,7 +172,7 @@ class _Draw:
     def _steps_of(self, operations: list[Operation], faults: list[Fault]) -> list[str]:
         """Return the steps of an episode.
 
-        Blows run in the background of the first operation; absences enclose all operations.
+        Disruptive faults run in the background of the first operation; absences enclose all operations.
 
         The machine that a row calls ``{x}`` gets the name ``x0`` for the first fault, ``x1`` for the second, and so on.
         """
@@ -201,7 +201,7 @@ class _Draw:
 
 
 def _beside(mate: Fault, victim: str, disruptive_fault: str) -> str:
-    """Return the steps of a blow, inside those of a fault that hits another node of the victim's shard."""
+    """Return the steps of a disruptive fault, inside those of a fault that hits another node of the victim's shard."""
     begin, end = (steps.format(x="mate") for steps in (mate.begin, mate.end))
     return f"name {mate.victim.format(x=victim)} =mate; {begin}; {disruptive_fault}; {end}"
 

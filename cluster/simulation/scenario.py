@@ -14,16 +14,16 @@ class Scenario:
 
     text: str
     stories: tuple[str, ...] = ()
-    """Fixed stories, which the seeds take in turn. Each begins with a comment that names the rule that it needs."""
+    """Fixed scripts, which the seeds take in turn. Each begins with a comment that names the rule that it needs."""
     only: str = ""
-    """Without fixed stories: the rows from which a seed draws, as in generator.py."""
+    """Without fixed scripts: the rows from which a seed draws, as in generator.py."""
     beginning: str = ""
-    """The steps before each story."""
+    """The steps before each script."""
     faults_at_once: tuple[int, ...] = FAULTS_AT_ONCE
-    """Without fixed stories: the numbers of faults that an episode can have."""
+    """Without fixed scripts: the numbers of faults that an episode can have."""
 
     def steps(self, seed: int, wishes: GeneratorOptions) -> tuple[str, ...]:
-        """Return the steps of a seed. A fixed story has its own length and its own nodes."""
+        """Return the steps of a seed. A fixed script has its own length and its own nodes."""
         if self.stories:
             return steps_in(f"{self.beginning}\n{self.stories[seed % len(self.stories)]}")
         return steps_in(self.beginning) + draw(seed, self.only.split(), wishes, self.faults_at_once)

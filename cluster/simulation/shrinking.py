@@ -11,7 +11,7 @@ from cluster.simulation.story import Story, tell
 
 
 def failure_of(story: Story) -> str | None:
-    """Run a story, and return the text of its failure, or None. Raises StoryError."""
+    """Run a script, and return the text of its failure, or None. Raises StoryError."""
     try:
         tell(story)
     except StoryError:
@@ -22,7 +22,7 @@ def failure_of(story: Story) -> str | None:
 
 
 def shrink(story: Story, failure: str, runs_max: int = 200) -> Story:
-    """Return the story with as few steps as still give a failure of the same kind.
+    """Return the script with as few steps as still give a failure of the same kind.
 
     This is delta debugging: leave out one part after the other, first large ones, then single steps.
     The result is not strict, because a step may name a machine whose start was left out.
@@ -41,7 +41,7 @@ def shrink(story: Story, failure: str, runs_max: int = 200) -> Story:
 
 
 def as_test(story: Story) -> str:
-    """Return the source of a test that repeats a story."""
+    """Return the source of a test that repeats a script."""
     lines = "".join(f"        {step}\n" for step in story.steps)
     call = f"tell(Story({story.seed}, steps_in(steps), {story.settings}))".replace("'", '"')
     prefix = "r" * ("\\" in lines)

@@ -38,7 +38,7 @@ from cluster.simulation.system.scheduler import EPOCH_MS
 from cluster.simulation.world import World, close_worlds
 
 EVENTS_MAX: Final = 3_000_000
-"""The number of events after which a story fails. A loop of messages would not let it end."""
+"""The number of events after which a script fails. A loop of messages would not let it end."""
 _FACTS: Final[dict[str, Callable[[Node], str]]] = {
     "id": lambda node: node.node_id,
     "ip": lambda node: node.ip,
@@ -75,14 +75,14 @@ class Story:
 
 
 class Outcome(NamedTuple):
-    """The outcome of a story without a failure."""
+    """The outcome of a script without a failure."""
 
     duration_ms: int
     writes: int
     lost: dict[str, int]
     """The number of allowed write losses, by loss window."""
     skipped: tuple[str, ...] = ()
-    """The steps of a strict story that have done nothing, because a name has stood for no machine."""
+    """The steps of a strict script that have done nothing, because a name has stood for no machine."""
 
     def __str__(self) -> str:
         lost = ", ".join(f"{count} in the window {name!r}" for name, count in self.lost.items()) or "none"
@@ -131,7 +131,7 @@ def tell(
 
 
 def _mistake_behind(failure: Exception, world: World) -> str:
-    """Return the mistake in a story that has caused a failure, or nothing."""
+    """Return the mistake in a script that has caused a failure, or nothing."""
     if isinstance(failure, CommandLineError):
         return f"the tool refuses its command line: {failure}"
     # A process builds its server directly after it has read its configuration, and itself prints what it refuses.

@@ -1,13 +1,13 @@
-"""The world: the machines of one simulation, their network, their clients, the checker, and the passing of time.
+"""The state of one simulation: its machines, network, clients, invariant checker and virtual time.
 
-Use         ``story.py`` runs lists of steps in it. A test can also drive it directly::
+``story.py`` runs scenario scripts in a world. A test can also drive it directly::
 
-                world = World(seed=7)
-                world.start_cluster(masters=3, replicas_each=1)
-                world.add_clients("strings")
-                world.nodes[0].kill()
-                world.run(3000)
-                world.heal()
+    world = World(seed=7)
+    world.start_cluster(masters=3, replicas_each=1)
+    world.add_clients("strings")
+    world.nodes[0].kill()
+    world.run(3000)
+    world.heal()
 """
 
 from __future__ import annotations
@@ -80,15 +80,15 @@ class World:
         """The servers without cluster mode that replicate a node of the cluster."""
         self.sentinels: list[Sentinel] = []
         self.away: list[Node] = []
-        """The nodes that stay down while the others count as calm."""
+        """The nodes that stay down while the others count as converged."""
         self.retired: list[Node] = []
         """The machines that the last ``shrink`` has switched off."""
         self.slots: list[int] = [0, 1]
         """The slots in which the clients have their keys. Each shard begins with two."""
         self.names: dict[str, list[Node]] = {}
-        """The names that a story has given to machines."""
+        """The names that a script has given to machines."""
         self.last_order: Order | None = None
-        """The last move of slots that a story has ordered by hand."""
+        """The last move of slots that a script has ordered by hand."""
         self.load_ms = 0
         """The time that a new machine takes to read a data file."""
         self.child_ms = 20
@@ -207,7 +207,7 @@ class World:
         return self.now_ms - begin_ms
 
     def when(self, condition: Callable[[], object], limit_ms: int, action: Callable[[], None]) -> None:
-        """Run ``action`` after the pass of a node that makes ``condition`` true, or after ``limit_ms``."""
+        """Run ``action`` after the event-loop iteration of a node that makes ``condition`` true, or after ``limit_ms``."""
 
         def end() -> None:
             if self._waits.pop(end, None) is not None:
@@ -250,7 +250,7 @@ class World:
             self.recording.look()
 
     def end_faults(self) -> None:
-        """Mend the network and the disks, and let every process run that is not away."""
+        """Repair the network and the disks, and let every process run that is not away."""
         self.run_while(lambda: self.scripts, "steps in the background go on", 2 * WAIT_MS_MAX)
         self.repair_network()
         for machine in self.machines:
@@ -267,14 +267,14 @@ class World:
         return not convergence.why_not_converged(self)
 
     def converge(self, limit_ms: int | None = None) -> int:
-        """Wait until the world is calm, and return the milliseconds."""
+        """Wait until the world has converged, and return the milliseconds."""
         if remedy := self.remedy:
             self.remedy = None
             remedy()
         return self.run_while(lambda: convergence.why_not_converged(self), limit_ms=limit_ms)
 
     def check(self) -> None:
-        """Require a converged world that shows every item to its client. All windows of loss close then."""
+        """Require a converged world that shows every item to its client. All loss windows close then."""
         self.converge()
         self.checker.calmed()
         with self.clients.resting():

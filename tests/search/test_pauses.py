@@ -22,7 +22,7 @@ COUNTED = [1, ["n", "12"]]
 
 
 class Pauses:
-    """The pieces of a server's long queries, one for each call."""
+    """The time slices of a server's long queries, one for each call."""
 
     def __init__(self, bench: ServerHarness, time: FakeClock) -> None:
         assert bench.server.search is not None

@@ -1,4 +1,4 @@
-"""Atomic slot migrations in orders of events that have shown faults.
+"""Atomic slot migrations in interleavings that have exposed bugs.
 
 The scenario ``moves-stories`` has further ones.
 """

@@ -23,7 +23,7 @@ ONE_SERVER = "set appendonly no; servers 1; clients log; hurry 200; wait 200"
 
 
 def statuses(text: str) -> list[int]:
-    """Tell a story, and return the exit status of each run of the CLI."""
+    """Tell a script, and return the exit status of each run of the CLI."""
     lines: list[str] = []
     tell(Story(1, steps_in(text)), lines.append)
     return [int(line.split()[-1]) for line in lines if " exit status " in line]

@@ -1,4 +1,4 @@
-"""Whole clusters in virtual time: failures and orders of operators. A failed test names the seed that repeats it."""
+"""Whole clusters in virtual time: failures and operators' commands. A failed test names the seed that repeats it."""
 
 from __future__ import annotations
 

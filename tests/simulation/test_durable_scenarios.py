@@ -1,4 +1,4 @@
-"""Stories of durable shards that random faults do not tell. Clients write and read during all of them."""
+"""Scripts of durable shards that random faults do not tell. Clients write and read during all of them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Faults that the simulator has found. Each test repeats the shortest story that showed one."""
+"""Faults that the simulator has found. Each test repeats the shortest script that showed one."""
 
 from __future__ import annotations
 
@@ -198,7 +198,10 @@ def test_a_durable_master_syncs_the_saved_position_of_the_pass_in_which_it_shuts
 
 
 def test_the_passes_that_send_the_last_replies_append_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    """These passes follow the last sync, and the digest for nodes.conf. Here each pass has another saved position."""
+    """These iterations follow the last sync, and the digest for nodes.conf.
+
+    Here each event-loop iteration has another saved position.
+    """
     world = given_cluster(1, 2, durable_writes="yes", appendonly=True, appendfsync="everysec")
     world.converge()
     master, numbers = world.nodes[0], itertools.count()

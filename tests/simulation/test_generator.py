@@ -1,4 +1,4 @@
-"""The tables fit each other, and seeds reach all their rows. No test here runs a story."""
+"""The tables fit each other, and seeds reach all their rows. No test here runs a script."""
 
 from __future__ import annotations
 

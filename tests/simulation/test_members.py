@@ -1,4 +1,4 @@
-"""Stories of clusters that form themselves from ``cluster-members``."""
+"""Scripts of clusters that bootstrap themselves from ``cluster-members``."""
 
 from __future__ import annotations
 
@@ -185,7 +185,10 @@ def test_a_master_without_a_copy_takes_its_slots_again_and_its_former_self_keeps
 def test_a_replaced_node_at_the_address_of_its_successor_keeps_its_keys_and_leaves_the_master_alone(
     was_master: bool,
 ) -> None:
-    """A former master hears of its successor in the pings for the heir. A former replica can continue the stream."""
+    """A former master hears of its successor in the pings for the successor.
+
+    A former replica can continue the stream.
+    """
     world = formed(6, 1, appendonly="no", save="3600 1")
     node = next(node for node in world.nodes if node.is_master == was_master)
     data = data_of(node)

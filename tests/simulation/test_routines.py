@@ -24,7 +24,7 @@ UNSAVED = "writes on; hurry 200; wait 200; writes off; wait 20"
 
 
 def windows_of(text: str) -> set[str]:
-    """Return the windows in which a story loses writes."""
+    """Return the windows in which a script loses writes."""
     return set(tell(Story(1, steps_in(text))).lost)
 
 

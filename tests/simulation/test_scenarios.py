@@ -1,4 +1,4 @@
-"""Every fixed story, and some drawn ones. A failure names its seed, which this command repeats:
+"""Every fixed script, and some drawn ones. A failure names its seed, which this command repeats:
 
 python -m cluster.simulation --scenario NAME --seed SEED
 """

@@ -1,4 +1,4 @@
-"""Stories of ``shrink``, with the real CLI."""
+"""Scripts of ``shrink``, with the real CLI."""
 
 from __future__ import annotations
 

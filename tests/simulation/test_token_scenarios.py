@@ -1,4 +1,4 @@
-"""The cluster token in running clusters. Clients write during all stories."""
+"""The cluster token in running clusters. Clients write during all scripts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``cluster-silence-timeout``: what clients see, and where it is off. scripts/crashes.py has the stories."""
+"""``cluster-silence-timeout``: what clients see, and where it is off. scripts/crashes.py has the scripts."""
 
 from __future__ import annotations
 

@@ -123,7 +123,7 @@ class ScriptedEngine:
         return []
 
     def checkpoint(self, nodes: object = None) -> Any:
-        raise NotImplementedError  # Orders are tested with the real engine.
+        raise NotImplementedError  # Commands are tested with the real engine.
 
     def of(self, kind: str) -> list[tuple[Any, ...]]:
         return [entry for entry in self.inputs if entry[0] == kind]

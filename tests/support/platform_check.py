@@ -2,7 +2,7 @@
 
     python -P platform_check.py [--compiled] [PART …]
 
-It imports only the standard library and the kit, so it runs in an environment that has nothing but a wheel.
+It imports only the standard library and the pytest plugin, so it runs in an environment that has nothing but a wheel.
 """
 
 from __future__ import annotations

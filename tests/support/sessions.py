@@ -1,13 +1,14 @@
 """A server in the test's own process, which works only when the test sends a request.
 
-The server has no listening socket, no trio and no cron. The reactor runs its passes when a client sends something, or
-when the test calls `run`. The clock is the real one, but a busy machine ends no pass, pauses no query, and adds nothing
-to the slow log. Each client is one end of a socket pair, so it reads what a real client would read, and sees when the
-server closes the connection.
+The server has no listening socket, no trio and no cron. The reactor runs its iterations when a client sends something,
+or when the test calls `run`. The clock is the real one, but a busy machine ends no pass, pauses no query, and adds
+nothing to the slow log. Each client is one end of a socket pair, so it reads what a real client would read, and sees
+when the server closes the connection.
 
     bench = ServerHarness(requirepass="sesame")
     client = bench.connect()
-    assert client.ask("PING") == b"-NOAUTH Authentication required.\r\n"
+    assert client.ask("PING") == b"-NOAUTH Authentication required.
+"
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ _AMPLE_S: Final = 600
 """A time that no command takes."""
 
 _NEVER_NS: Final = 1 << 62
-"""The start of a pass whose time never runs out, on any clock."""
+"""The start of an iteration whose time never runs out, on any clock."""
 
 
 class HarnessClient:

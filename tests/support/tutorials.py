@@ -1,10 +1,12 @@
 """A terminal that types the commands of a page, and compares their output with the page.
 
-Pages       A block ``console`` has commands behind ``$``, each with its output. A block ``python`` whose first line is
-            ``# NAME.py`` is a file to save. Other blocks are not typed.
-Output      Only these may differ: node ids, dates, durations, the order of voters, and the width of columns. An id
-            stands for the same node throughout a page. ``…`` stands for any lines, or for any text within a line.
-Waiting     A command that only looks is repeated until its output matches, as a reader looks again after a second.
+A block ``console`` has commands behind ``$``, each with its output. A block ``python`` whose first line is ``#
+NAME.py`` is a file to save. Other blocks are not typed.
+
+Only these may differ: node ids, dates, durations, the order of voters, and the width of columns. An id stands for the
+same node throughout a page. ``…`` stands for any lines, or for any text within a line.
+
+A command that only looks is repeated until its output matches, as a reader looks again after a second.
 """
 
 from __future__ import annotations

@@ -66,7 +66,7 @@ def plan_shards(states: Sequence[MasterState]) -> list[ShardPlan]:
                 raise InconsistentState(
                     f"slot {slot} moves from {state.address} to {target}, which is no working master"
                 )
-            if slot in owned[target]:  # A move key by key gives the slot to the target first.
+            if slot in owned[target]:  # A key-by-key migration gives the slot to the target first.
                 owned[node_id].discard(slot)
                 guests[node_id].add(slot)
             else:

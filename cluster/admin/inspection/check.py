@@ -2,7 +2,7 @@
 
 An open atomic slot migration is named, and is no error: it ends by itself. The other checks leave its slots out.
 
-Source      clusterManagerCheckCluster in redis-cli.c. Slots are listed in ascending order; there the order is random.
+Based on clusterManagerCheckCluster in redis-cli.c. Slots are listed in ascending order; there the order is random.
 """
 
 from __future__ import annotations

@@ -282,7 +282,7 @@ def _lag(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
 
 
 def _unexamined(facts: Sequence[Diagnostics]) -> Iterator[Finding]:
-    """Find replicas that work for the cluster, but do not answer this tool. Such masters are counted elsewhere."""
+    """Find replicas that work for the cluster, but do not answer the CLI. Such masters are counted elsewhere."""
     examined = {fact.node.node_id for fact in facts}
     for row in facts[0].rows if facts else ():
         if row.is_replica and row.node_id not in examined and not {"fail", "fail?"} & set(row.flags):
@@ -463,7 +463,7 @@ def _finding_as_json(context: Context, view: ClusterView, finding: Finding) -> d
 
 
 def _as_command(advice: str, view: ClusterView) -> str:
-    """Complete advice that is a command of this tool, so that it can be typed."""
+    """Complete advice that is a command of the CLI, so that it can be typed."""
     if advice == "fix":
         return f"redis-cluster-cli fix {view.contact.address}"
     if advice.startswith("add-node "):

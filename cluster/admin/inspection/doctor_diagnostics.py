@@ -40,7 +40,7 @@ class Finding:
     severity: Severity
     text: str
     advice: str = ""
-    commands: tuple[str, ...] = ()  # Shell commands that mend the problem, in this order.
+    commands: tuple[str, ...] = ()  # Shell commands that repair the problem, in this order.
     nodes: tuple[Address, ...] = ()  # The nodes that a comparison wants changed.
 
 

@@ -1,7 +1,7 @@
 """The commands that address every node: ``info``, ``call`` and ``set-timeout``.
 
-Source      clusterManagerShowClusterInfo, clusterManagerCommandCall, clusterManagerCommandSetTimeout and
-            cliFormatReplyRaw in redis-cli.c.
+Based on clusterManagerShowClusterInfo, clusterManagerCommandCall, clusterManagerCommandSetTimeout and cliFormatReplyRaw
+in redis-cli.c.
 """
 
 from __future__ import annotations

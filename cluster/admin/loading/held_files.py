@@ -1,8 +1,8 @@
 """The files of a restore, which stay open from their check until its end.
 
-Invariants  A file that is deleted or renamed, or whose name gets another file, stays readable as it was checked.
-            A file that is overwritten in place is refused. After :meth:`HeldFiles.make_private`, that has no effect.
-            Each file has a shared lock, by which ``backup --keep`` sees the restore. The lock needs no right to write.
+A file that is deleted or renamed, or whose name gets another file, stays readable as it was checked. A file that is
+overwritten in place is refused. After :meth:`HeldFiles.make_private`, that has no effect. Each file has a shared lock,
+by which ``backup --keep`` sees the restore. The lock needs no right to write.
 """
 
 from __future__ import annotations

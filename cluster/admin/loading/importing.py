@@ -1,10 +1,10 @@
 """``import``: move or copy the keys of a running server or cluster to another one.
 
-Invariants  A key is deleted at the source only when the target's master and its replicas have it, and only if its value
-            and expiry time are still those that were sent. A key that has changed meanwhile is sent again.
-            No key is deleted at the target.
-Source      clusterManagerCommandImport in redis-cli.c, which lets the source send each key with MIGRATE. Here the keys
-            pass through this program, which converts them for the target.
+A key is deleted at the source only when the target's master and its replicas have it, and only if its value and expiry
+time are still those that were sent. A key that has changed meanwhile is sent again. No key is deleted at the target.
+
+Based on clusterManagerCommandImport in redis-cli.c, which lets the source send each key with MIGRATE. Here the keys
+pass through this program, which converts them for the target.
 """
 
 from __future__ import annotations

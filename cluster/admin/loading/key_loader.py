@@ -1,7 +1,7 @@
 """Writing keys to a target, and comparing them with what the target has. ``restore`` and ``import`` share this.
 
-Invariants  Expiry times are absolute. A value that arrives in pieces has the expiry time ``UNFINISHED_MS`` until it is
-            complete, so that a later run knows that it may overwrite the key.
+Expiry times are absolute. A value that arrives in pieces has the expiry time ``UNFINISHED_MS`` until it is complete, so
+that a later run knows that it may overwrite the key.
 """
 
 from __future__ import annotations

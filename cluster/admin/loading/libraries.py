@@ -1,7 +1,4 @@
-"""The function libraries of ``restore`` and ``import``.
-
-Invariants  No library of the target is deleted.
-"""
+"""Loads function libraries for ``restore`` and ``import``, without deleting any of the target's."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Values in the form that a target reads: as the payload of RESTORE, or as commands if they are too large for that.
 
-Invariants  A value's bytes pass unchanged if the target reads their layout. Other values are decoded and written anew.
-            A value that the target cannot hold raises CannotHold. ``Format.changes`` names what a stream loses.
+A value's bytes pass unchanged if the target reads their layout. Other values are decoded and written anew. A value that
+the target cannot hold raises CannotHold. ``Format.changes`` names what a stream loses.
 """
 
 from __future__ import annotations

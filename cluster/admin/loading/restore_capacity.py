@@ -1,7 +1,6 @@
 """The memory that keys need at a target, and the memory that its masters and replicas have for them.
 
-Limits      The need is an estimate for the default limits of the compact encodings. The callers therefore also watch
-            for evictions.
+The need is an estimate for the default limits of the compact encodings. The callers therefore also watch for evictions.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The slots that the files of a restore do not cover. ``--replace`` must not delete keys there.
 
-Limits      A bare RDB file does not tell its slots, so they are guessed from its keys. ``--slots`` ends the guessing.
+A bare RDB file does not tell its slots, so they are guessed from its keys. ``--slots`` ends the guessing.
 """
 
 from __future__ import annotations

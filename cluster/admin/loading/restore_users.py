@@ -1,7 +1,7 @@
-"""The users of a restore.
+"""Restores ACL users.
 
-Invariants  No existing user changes, so a restore locks out neither the operator nor the replicas nor a client.
-            A target that was in use lacks a user because an operator has deleted it. It gets that user only on request.
+Existing users never change, so a restore cannot lock out the operator, replicas or clients. If a target that has been
+in use lacks a user, an operator has presumably deleted it, so it is restored only on request.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """The commands that add and change nodes: ``meet``, ``replicate``, ``add-node``.
 
-Invariants  ``add-node`` adds no node that has data or knows other nodes. The new node gets the cluster's users.
-            No command deletes the only copy of a key (data_checks.py).
-Source      clusterManagerCommandAddNode in redis-cli.c, which has no meet or replicate of its own.
+``add-node`` adds no node that has data or knows other nodes. The new node gets the cluster's users. No command deletes
+the only copy of a key (data_checks.py).
+
+Based on clusterManagerCommandAddNode in redis-cli.c, which has no meet or replicate of its own.
 """
 
 from __future__ import annotations
@@ -261,7 +262,7 @@ def _bring_users(context: Context, view: ClusterView, node: ClusterNode, master:
 
 
 def _user_names(node: ClusterNode) -> set[str]:
-    """Return the names of a node's users; none if the node does not tell them to this tool's user."""
+    """Return the names of a node's users; none if the node does not tell them to the CLI's user."""
     try:
         return set(read_users(node.link))
     except ReplyError:

@@ -1,10 +1,11 @@
 """``create``: make a cluster of empty nodes.
 
-Invariants  Nothing changes before the user (or ``--yes``) has accepted the plan. The result is True only if the
-            finished cluster passes the check.
-Source      clusterManagerCommandCreate in redis-cli.c. Differences: a refused plan and a failed check are failures; the
-            wait for the nodes polls ten times a second instead of once; at the end, the command waits until all nodes
-            report cluster_state:ok.
+Nothing changes before the user (or ``--yes``) has accepted the plan. The result is True only if the finished cluster
+passes the check.
+
+Based on clusterManagerCommandCreate in redis-cli.c. Differences: a refused plan and a failed check are failures; the
+wait for the nodes polls ten times a second instead of once; at the end, the command waits until all nodes report
+cluster_state:ok.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The plan of a hand-over: pairs of old and new nodes, grouped by shard.
 
-Invariants  Every new node replaces exactly one old node. A shard has a successor if and only if its master is replaced.
+Every new node replaces exactly one old node. A shard has a successor if and only if its master is replaced.
 """
 
 from __future__ import annotations

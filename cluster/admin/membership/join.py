@@ -1,9 +1,11 @@
 """Joining nodes: send CLUSTER MEET, and wait until all nodes know each other.
 
-Role        Shared by ``create``, ``meet`` and ``add-node``.
-Invariants  The wait ends when every node lists every other node by its real id, and all of them name the same owners of
-            slots. It has a time limit; redis-cli can wait for ever.
-Source      clusterManagerWaitForClusterJoin and clusterManagerGetLinkStatus in redis-cli.c.
+Shared by ``create``, ``meet`` and ``add-node``.
+
+The wait ends when every node lists every other node by its real id, and all of them name the same owners of slots. It
+has a time limit; redis-cli can wait for ever.
+
+Based on clusterManagerWaitForClusterJoin and clusterManagerGetLinkStatus in redis-cli.c.
 """
 
 from __future__ import annotations

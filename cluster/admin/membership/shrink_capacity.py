@@ -1,7 +1,7 @@
-"""The check that the nodes which stay after ``shrink`` have memory for the keys that they get.
+"""Checks that the nodes remaining after ``shrink`` have memory for the keys that they will receive.
 
-Reason      Above ``maxmemory``, a node evicts keys or refuses writes. A move with evictions still succeeds.
-Estimate    All slots of a shard count as equally large.
+Above ``maxmemory`` a node refuses writes or evicts keys, and a migration that causes evictions still succeeds. The
+estimate assumes that all slots of a shard are equally large.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The plan of ``shrink``: the shards that remain, their nodes, and their masters.
 
-Invariants  Every remaining shard gets its replicas. No move of a replica leaves its former shard short of copies.
-            A plan for a cluster that is half way keeps the same shards, so a second run goes on where the first ended.
+Every remaining shard gets its replicas. No move of a replica leaves its former shard short of replicas. A plan for a
+cluster that is half way keeps the same shards, so a second run goes on where the first ended.
 """
 
 from __future__ import annotations

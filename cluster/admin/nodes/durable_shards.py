@@ -69,7 +69,7 @@ _STOPS = {
     "ahead": _Stop("has more data than the node that has taken over", _AHEAD_ADVICE, _AHEAD_ADVICE),
 }
 _SPARED = ("superseded", "ahead")
-"""The values of ``durable_stopped`` on a node that keeps writes which the taker lacks."""
+"""The values of ``durable_stopped`` on a node that keeps writes which the takeover's initiator lacks."""
 _SERVING = ("ok", "disk-error")
 """The values of ``durable_state`` on a master that has a majority."""
 _POWER_FAILURES = {
@@ -144,7 +144,7 @@ def is_only_member(node: ClusterNode) -> bool:
 def sole_writes(view: ClusterView, node: ClusterNode) -> str:
     """Return why a node may have the only copy of acknowledged writes, as the rest of a sentence; or nothing.
 
-    A node that has just started, or is cut off from the taker, does not show ``durable_stopped`` yet.
+    A node that has just started, or is cut off from the takeover's initiator, does not show ``durable_stopped`` yet.
     """
     members, stopped = set(_members(node)), _field(node, "stopped")
     if not members or stopped == "removed" or not total_keys(info := read_info(node.link)):
@@ -234,7 +234,7 @@ def _majority_advice(
     """Return the remedy for a shard without a majority.
 
     If other masters serve all its slots, the shard has gone on elsewhere. With some, its master has missed a move.
-    ``ahead`` are the nodes that have stopped because they have more data than a taker.
+    ``ahead`` are the nodes that have stopped because they have more data than a takeover's initiator.
     """
     successors = [node for node in serving if not node.slots.isdisjoint(master.slots)]
     if master.slots <= set().union(*(node.slots for node in successors)):

@@ -1,10 +1,12 @@
 """The reply of CLUSTER NODES as values: one row per node, with its slots and open slots.
 
-Invariants  ``parse_nodes`` accepts what Redis 4 to 7 write and raises ValueError on anything else; slots are in
-            0 <= slot < SLOT_COUNT.
-Spec        CLUSTER NODES: ``<id> <ip:port@bus-port[,hostname]> <flags> <master id> <ping sent> <pong received>
-            <config epoch> <link state> <slot> <slot-slot> [<slot>->-<id>] [<slot>-<-<id>] …``
-Units       ping_sent_ms, pong_received_ms: unix milliseconds, 0 when not waiting for a pong.
+``parse_nodes`` accepts what Redis 4 to 7 write and raises ValueError on anything else; slots are in 0 <= slot <
+SLOT_COUNT.
+
+Format of CLUSTER NODES: ``<id> <ip:port@bus-port[,hostname]> <flags> <master id> <ping sent> <pong received> <config
+epoch> <link state> <slot> <slot-slot> [<slot>->-<id>] [<slot>-<-<id>] …``
+
+Units: ping_sent_ms, pong_received_ms: unix milliseconds, 0 when not waiting for a pong.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """The nodes of a cluster, found through one of them and each asked about itself.
 
-Invariants  The contact node is first; no node is listed twice; every node listed has answered. Masters that did not
-            answer are counted in ``unreachable_masters``.
-Source      clusterManagerLoadInfoFromNode and clusterManagerNodeInfo in redis-cli.c.
+The contact node is first; no node is listed twice; every node listed has answered. Masters that did not answer are
+counted in ``unreachable_masters``.
+
+Based on clusterManagerLoadInfoFromNode and clusterManagerNodeInfo in redis-cli.c.
 """
 
 from __future__ import annotations

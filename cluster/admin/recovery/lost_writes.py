@@ -1,10 +1,11 @@
 """lost-writes: list the writes that were lost in failovers, and write those back whose keys have not changed since.
 
-Role        The servers save these writes in files (cluster/recovery/lost_writes_file.py). This command reads the files
-            that are on this machine, or that the user names, and asks the present masters about the keys.
-            The command also takes the files in which nodes keep keys that they erase (safety_snapshot_review.py).
-Invariants  In doubt, a write is listed with the reason, and not written. lost_write_groups.py finds the reasons in the
-            file, and successor.py those at the master.
+The servers save these writes in files (cluster/recovery/lost_writes_file.py). This command reads the files that are on
+this machine, or that the user names, and asks the present masters about the keys. The command also takes the files in
+which nodes keep keys that they erase (safety_snapshot_review.py).
+
+In doubt, a write is listed with the reason, and not written. lost_write_groups.py finds the reasons in the file, and
+successor.py those at the master.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """Atomic slot migrations: the source copies slots to the target by itself, and the CLI starts and follows that job.
 
-Invariants  A job belongs to two shards, and the CLI looks for their present masters. It starts a job again only if the
-            source's master has the slots and lists no open job for them.
-Valkey      A failover of either side ends Valkey's job. The CLI then starts another one.
+A job belongs to two shards, and the CLI looks for their present masters. It starts a job again only if the source's
+master has the slots and lists no open job for them.
+
+A failover of either side ends Valkey's job. The CLI then starts another one.
 """
 
 from __future__ import annotations
@@ -39,7 +40,10 @@ _OWNERS_STATUS = "cluster_config_save_status"
 
 
 class Obstacle(Refused):
-    """A cause that prevents an atomic slot migration, but not a move key by key. The text is a part of a sentence."""
+    """A cause that prevents an atomic slot migration, but not a key-by-key migration.
+
+    The text is a part of a sentence.
+    """
 
 
 def stray_keys(target: ClusterNode) -> Obstacle:

@@ -1,9 +1,9 @@
 """The plan of ``rebalance --by``: the slots that move so that each master has its share of a cost.
 
-Invariants  Costly slots are tried first, so that few move. Ordinary slots move in ranges, because every range makes
-            CLUSTER SLOTS longer. A slot without a cost leaves only within such a range, or a master of weight 0.
-            A slot that costs more than any share gets a master of its own, and the others share the rest.
-            Each other move brings its two masters closer to their shares.
+Costly slots are tried first, so that few move. Ordinary slots move in ranges, because every range makes CLUSTER SLOTS
+longer. A slot without a cost leaves only within such a range, or a master of weight 0. A slot that costs more than any
+share gets a master of its own, and the others share the rest. Each other move brings its two masters closer to their
+shares.
 """
 
 from __future__ import annotations

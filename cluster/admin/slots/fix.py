@@ -1,13 +1,14 @@
 """``fix``: repair open slots, slots without an owner, and slots with several owners.
 
-Steps       Check, read the evidence, plan (fix_plan.py), ask, and only then change nodes. All slots get their owner
-            before any key moves, because a cluster with an uncovered slot refuses MIGRATE.
-Invariants  The value that clients see is never deleted or overwritten. Slots of open atomic slot migrations are left
-            alone. If masters with slots are unreachable, these slots look uncovered and would get other owners. So
-            nothing is repaired then, unless the user insists. A master that was replaced has no slots, and may be
-            unreachable.
-Source      The lines are those of clusterManagerFixOpenSlot, clusterManagerFixSlotsCoverage and
-            clusterManagerFixMultipleSlotOwners in redis-cli.c.
+Check, read the evidence, plan (fix_plan.py), ask, and only then change nodes. All slots get their owner before any key
+moves, because a cluster with an uncovered slot refuses MIGRATE.
+
+The value that clients see is never deleted or overwritten. Slots of open atomic slot migrations are left alone. If
+masters with slots are unreachable, these slots look uncovered and would get other owners. So nothing is repaired then,
+unless the user insists. A master that was replaced has no slots, and may be unreachable.
+
+The lines are those of clusterManagerFixOpenSlot, clusterManagerFixSlotsCoverage and clusterManagerFixMultipleSlotOwners
+in redis-cli.c.
 """
 
 from __future__ import annotations

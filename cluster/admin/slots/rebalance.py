@@ -1,6 +1,6 @@
 """``rebalance``: give every master its share of the slots, or of their cost, by weight.
 
-Source      clusterManagerCommandRebalance in redis-cli.c.
+Based on clusterManagerCommandRebalance in redis-cli.c.
 """
 
 from __future__ import annotations

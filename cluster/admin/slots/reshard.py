@@ -1,9 +1,10 @@
 """``reshard``: move a number of slots from some masters to another.
 
-Invariants  A plan is made only for a cluster that passes the check. If the work stops early, the report says how many
-            slots were moved, whether a slot may be open, and what to do next. A command that finds its own job open
-            or cancelled continues its plan, and makes no second one.
-Source      clusterManagerCommandReshard and clusterManagerComputeReshardTable in redis-cli.c.
+A plan is made only for a cluster that passes the check. If the work stops early, the report says how many slots were
+moved, whether a slot may be open, and what to do next. A command that finds its own job open or cancelled continues its
+plan, and makes no second one.
+
+Based on clusterManagerCommandReshard and clusterManagerComputeReshardTable in redis-cli.c.
 """
 
 from __future__ import annotations

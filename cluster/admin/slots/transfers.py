@@ -1,8 +1,7 @@
 """The part that ``reshard``, ``rebalance`` and ``del-node`` share: the way in which slots go from shard to shard.
 
-Invariants  All transfers are checked before the first begins. The target gets the libraries that it lacks before it
-            gets a slot, and keeps its own. Notes go to standard error, because scripts read the lines of redis-cli
-            on standard output.
+All transfers are checked before the first begins. The target gets the libraries that it lacks before it gets a slot,
+and keeps its own. Notes go to standard error, because scripts read the lines of redis-cli on standard output.
 """
 
 from __future__ import annotations

@@ -68,8 +68,8 @@ class Hosting:
 def hosting(world: World, *, local_ports: LocalPorts = MappingProxyType({})) -> Iterator[Hosting]:
     """Let the calling thread be the process of the machine "test". The world runs while that thread waits.
 
-    The end of the block kills all copies. It raises a refusal, or a failure of the world during a wait of the calling
-    thread, even if the block has caught that exception.
+    The end of the block kills all instances. It raises a refusal, or a failure of the world during a wait of the
+    calling thread, even if the block has caught that exception.
     """
     run = Run(world.scheduler, local_ports)
     hosts = Hosting(world, run)

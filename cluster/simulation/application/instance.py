@@ -24,7 +24,7 @@ class AppInstance(ApplicationHost):
         super().__init__(run, network, name, number)
         self._main = main
         self.on_result: Callable[[object], None] = lambda _result: None
-        """Called in the copy's thread with each yielded value, and with a returned value that is not None."""
+        """Called in the instance's thread with each yielded value, and with a returned value that is not None."""
         self.has_finished = False
         """True if ``main`` has returned or raised since the last start. A kill does not count."""
         self.failure: BaseException | None = None

@@ -92,7 +92,7 @@ def _at_exit(
     *words: object,
     **options: object,
 ) -> object:
-    """Note a function for the exit of the copy. An import, and Python's own modules, mean the real exit."""
+    """Note a function for the exit of the instance. An import, and Python's own modules, mean the real exit."""
     frame = sys._getframe(3)
     if frame.f_code.co_name == "<module>" or frame.f_globals["__name__"].partition(".")[0] in sys.stdlib_module_names:
         return real(call, *words, **options)

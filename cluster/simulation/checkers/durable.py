@@ -73,7 +73,8 @@ class DurableElections(Rule):
         has_keys = has_had_items or master.engine.context.local_node.keys_in_slot(slot) > 0
         is_deleted_by_order = master.state.owners[slot] is None
         is_moved = master.migrations.engine.ledger.slots_in() >> slot & 1
-        has_missed_a_move = is_unused(master.shard.shard_config)  # A taker gives way until it has a replica.
+        # A takeover's initiator gives way until it has a replica.
+        has_missed_a_move = is_unused(master.shard.shard_config)
         if has_keys and not (is_deleted_by_order or is_moved or has_missed_a_move):
             self.world.fail(f"{master} has given up slot {slot}, of which it has the keys")
 

@@ -110,14 +110,14 @@ class Failures(Rule):
         )
 
     def check_candidate(self, node: Node, master_id: str) -> None:
-        """Check a replica that asks for votes without an order."""
+        """Check a replica that asks for votes without CLUSTER FAILOVER."""
         self._check_majority(node, master_id)
         is_quick = self.world.checker.reach.news_ms < node.settings.cluster_node_timeout
         if self._reported_ms[master_id] < node.started_ms and is_quick and self._has_working_master(node):
             self.world.fail(f"{node} asks for votes, because its master was silent before this start")
 
     def check_winner(self, node: Node) -> None:
-        """Check a replica that is elected without an order."""
+        """Check a replica that is elected without CLUSTER FAILOVER."""
         content_ms = self.world.now_ms - self._content_ms.get(node, self.world.now_ms)
         if content_ms > self.world.checker.reach.news_ms:
             self.world.fail(f"{node} replaces a master that has served beside it for {content_ms} ms")

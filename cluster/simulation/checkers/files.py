@@ -84,7 +84,7 @@ class LogFloors:
             self.synced = max(self.synced, page)
 
     def look(self) -> None:
-        """Note what the server has written and synced, between two passes."""
+        """Note what the server has written and synced, between two iterations."""
         aof, page, unsynced = self._node.server.aof, self._state_history.last_page, self._unsynced
         has_written_all = aof.state is AofState.ON and not aof.buffer_bytes
         if aof.sync_in_progress:
@@ -204,7 +204,7 @@ class SnapshotFloor:
 
 
 class Files(Rule):
-    """The diaries and the floors of all servers."""
+    """The state histories and the floors of all servers."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -247,7 +247,7 @@ class Files(Rule):
         return copy.files == _data_files(node) and copy.grants == self.world.checker.migrations.grant_count
 
     def copied(self, node: Node) -> None:
-        """Hear that an operator copies the directory of a server."""
+        """Called when an operator copies the directory of a server."""
         if self.shows_data(node):
             floors = self._logs[node].written, self._snapshots[node].floor_at_start()
             self._copies[node] = Copy(_data_files(node), *floors, self.world.checker.migrations.grant_count)
@@ -333,7 +333,7 @@ class Files(Rule):
             self._snapshots[node].promise(self[node].last_page)
 
     def released(self, target: Node, versions: Versions, *, is_undisturbed: bool) -> None:
-        """Hear that the target of an atomic slot migration has let the source delete these items.
+        """Called when the target of an atomic slot migration has let the source delete these items.
 
         ``is_undisturbed``: its present process has imported them, so the checker has seen the end of each save since.
         """

@@ -72,7 +72,7 @@ class Indexes(Rule):
             self._keepers.discard(node)
 
     def started(self, node: Node) -> None:
-        self._drops[node] = _drops_on(node)  # The commands of a loaded file are no new orders.
+        self._drops[node] = _drops_on(node)  # The commands of a loaded file are no new requests.
         self.after_iteration(node)
 
     def after_iteration(self, node: Node) -> None:

@@ -34,14 +34,17 @@ class Succession(NamedTuple):
 
     @property
     def was_agreed(self) -> bool:
-        """True if the former master has given its role up: in a manual failover, an orderly stop or a yield."""
+        """True if the former master has given its role up: in a manual failover, a graceful shutdown or a yield."""
         roles, role = self.checker.roles, self.checker.roles[self.successor]
         is_planned = roles.is_planned(self.successor) and self.former.started_ms <= role.planned_ms
         return is_planned or self.is_offered or role.left_by == (self.former, self.former.incarnation)
 
 
 def _is_forced(change: Succession) -> bool:
-    """Return whether an operator has promoted the heir. The choice of elected Sentinels looks the same in its log."""
+    """Return whether an operator has promoted the successor.
+
+    The choice of elected Sentinels looks the same in its log.
+    """
     return change.checker.roles.is_forced(change.successor) and change.successor not in change.checker.sentinels.choices
 
 
@@ -79,7 +82,7 @@ def _is_backup(change: Succession) -> bool:
 
 
 def _is_lost_cache(change: Succession) -> bool:
-    """Return whether the heir saves nothing, and reaches no node of its shard that has a complete copy with keys."""
+    """Return whether the successor saves nothing, and reaches no node of its shard that has a complete copy with keys."""
     world, successor = change.checker.world, change.successor
     others = [node for node in world.shard_of(successor) if node.is_ready and node.is_awake and node is not successor]
     reached = [node for node in others if world.network.is_reachable(successor, node)]

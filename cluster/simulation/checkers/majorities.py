@@ -26,7 +26,7 @@ class Majorities(Rule):
         self._had: dict[tuple[Node, Item], list[Value]] = defaultdict(list)
         """A member may have lost a value since the commit, so its present data is not enough."""
         self._promises: dict[Node, str] = {}
-        """The nodes that have accepted a mode since the world was last calm."""
+        """The nodes that have accepted a mode since the world last converged."""
         self._open_orders: list[tuple[Node, str]] = []
         """The requests without a reply: the node, and the mode."""
 

@@ -115,7 +115,7 @@ class Owners(Rule):
         return is_sound and is_quick and all(each.is_awake and not each.is_stopping for each in (successor, *others))
 
     def poll(self) -> None:
-        """Open the postponed window of an empty master as soon as faults hinder all its heirs."""
+        """Open the postponed window of an empty master as soon as faults hinder all its possible successors."""
         for node, (window, successors) in list(self._emptied.items()):
             if not any(map(self._can_take_over, successors)):
                 del self._emptied[node]
@@ -167,9 +167,9 @@ class Owners(Rule):
         is_greater = self._claims[node].rank > theirs.rank
         # The owner has given the slot up. An old claim does not count while the owner is a master: it may be outdated.
         has_left = slot not in theirs.slots and (is_new or not theirs.is_master)
-        # A taker has not heard of the epochs of its lost peers.
+        # A takeover's initiator has not heard of the epochs of its lost peers.
         replaces_lost = roles.is_forced(node) and owner in self.world.away and roles.are_of_one_shard(node, owner)
-        # The target of a move key by key has the keys, whatever its epoch is.
+        # The target of a key-by-key migration has the keys, whatever its epoch is.
         ends_import = is_new and self._importers.get(slot) is node
         return is_greater or has_left or replaces_lost or ends_import
 

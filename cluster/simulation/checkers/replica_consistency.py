@@ -29,7 +29,7 @@ class ReplicaConsistency(Rule):
         self._first: dict[tuple[str, int], tuple[Node, State]] = {}
         self._places: dict[Node, tuple[str, int] | None] = {}
         self._repaired_errors: dict[Node, int] = {}
-        """The number of commands that faults had let fail in each process before its last full copy."""
+        """The number of commands that faults had let fail in each process before its last full sync."""
 
     def started(self, node: Node) -> None:
         self._repaired_errors[node] = 0

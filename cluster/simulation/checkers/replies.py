@@ -54,7 +54,10 @@ class Record:
     committed: int = 0
     """The last version that a durable shard has committed; 0: no promise holds."""
     before_takeover: int | None = None
-    """The version that was committed at a takeover in the item's shard. Nothing is promised until the world is calm."""
+    """The version that was committed at a takeover in the item's shard.
+
+    Nothing is promised until the world has converged.
+    """
 
     def window_of(self, line: Line) -> Window | None:
         """Return the window of a line, unless it goes back behind a committed value."""
@@ -82,7 +85,7 @@ class Replies(Rule):
         self.lost: Counter[str] = Counter()
         """The number of times that an item has lost writes in each window."""
         self.had_takeover = False
-        """True from a takeover until the world is calm. Both sides of a partition can have a majority then."""
+        """True from a takeover until the world has converged. Both sides of a partition can have a majority then."""
         self._records: dict[Item, Record] = defaultdict(Record)
         self._forgetful: set[Node] = set()
         """The nodes that have started without complete files, until they have synchronised with an elected master."""

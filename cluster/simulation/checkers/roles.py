@@ -41,7 +41,7 @@ class Role:
     planned_ms: int = 0
     """The time at which it began to replace a master that had not failed; 0: not since it became a replica."""
     forced_ms: int = 0
-    """The same for an order that does not ask the master."""
+    """The same for a manual failover that does not ask the master."""
     left_by: tuple[Node, int] | None = None
     """The master that has stopped in order while this process was in sync, and the number of that master's start."""
 

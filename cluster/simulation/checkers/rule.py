@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 class Rule:
     """One rule. It watches the world, and calls ``world.fail`` when it is broken.
 
-    A rule reads the state of the machines, and never the story. So it holds for any story, and for tests.
+    A rule reads the state of the machines, and never the script. So it holds for any script, and for tests.
     Only two rules act: exits.py repairs files and restarts servers, and indexes.py sends queries.
     """
 
@@ -26,13 +26,13 @@ class Rule:
     # -- processes --------------------------------------------------------------------------------------
 
     def before_start(self, node: Node) -> None:
-        """Hear that a process of a server or a Sentinel is about to start."""
+        """Called when a process of a server or a Sentinel is about to start."""
 
     def started(self, node: Node) -> None:
-        """Hear that a server has loaded its files."""
+        """Called when a server has loaded its files."""
 
     def after_iteration(self, node: Node) -> None:
-        """Hear that a server has run, and waits again."""
+        """Called when a server has run, and waits again."""
 
     def on_log(self, node: Node, text: str) -> None:
         """Hear a line of a server's log."""
@@ -57,10 +57,10 @@ class Rule:
     # -- clients ----------------------------------------------------------------------------------------
 
     def acknowledged(self, item: Item, node: Node, sent_ms: int) -> None:
-        """Hear that a master acknowledges a write."""
+        """Called when a master acknowledges a write."""
 
     def committed(self, item: Item, node: Node, value: Value, sent_ms: int) -> None:
-        """Hear that a member of a durable shard shows or acknowledges a value, to a client that has its promise."""
+        """Called when a member of a durable shard shows or acknowledges a value, to a client that has its promise."""
 
     def confirmed(self, item: Item, node: Node, reply: Reply) -> None:
         """Hear the reply to the WAIT or WAITAOF behind that write."""
@@ -71,11 +71,11 @@ class Rule:
         """Look at the world: every 50 ms, and before the network is repaired."""
 
     def why_not_converged(self) -> str:
-        """Return why the world is not calm yet, beyond the reasons of convergence.py."""
+        """Return why the world has not converged yet, beyond the reasons of convergence.py."""
         return ""
 
     def calmed(self) -> None:
-        """Hear that the world is calm. The clients now read every item."""
+        """Called when the world has converged. The clients now read every item."""
 
     def at_rest(self) -> None:
-        """Hear that they have done so, write nothing, and that all replicas are in sync."""
+        """Called when they have done so, write nothing, and that all replicas are in sync."""

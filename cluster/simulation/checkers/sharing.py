@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 USERS_FILE: Final = f"{NODES_CONF}.users"
 PASSWORD: Final = b"first"
-"""The password of the users that stories delete. Only the configuration names it."""
+"""The password of the users that scripts delete. Only the configuration names it."""
 
 
 class Sharing(Rule):

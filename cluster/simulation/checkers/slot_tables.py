@@ -39,7 +39,10 @@ class SlotTables(Rule):
         self._versions: dict[Node, tuple[int, int]] = {}
         self._tables: dict[Node, dict[int, Record | None]] = {}
         self._epochs: dict[Node, dict[Record, int]] = {}
-        """The epochs in each of those tables. One pass can take a slot from a master, and then raise its epoch."""
+        """The epochs in each of those tables.
+
+        One event-loop iteration can take a slot from a master, and then raise its epoch.
+        """
         self._steady: dict[tuple[str, int], int] = {}
         """The slots that an id has claimed in all its time under a config epoch. A late message can lack the others."""
 

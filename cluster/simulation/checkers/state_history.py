@@ -27,7 +27,7 @@ class State(NamedTuple):
 
     @property
     def is_loaded(self) -> bool:
-        """True if a start or a full copy has made this state. It does not follow from the one before."""
+        """True if a start or a full sync has made this state. It does not follow from the one before."""
         return self.sent is None
 
 
@@ -73,7 +73,8 @@ class StateHistory:
         """Note the present state, if the data may have changed."""
         node, server = self._node, self._node.server
         count = server.keyspace.dirty + server.saving.saver.saved_changes
-        # To read all items after each pass would be slow. No write leaves these three numbers as they are.
+        # To read all items after each event-loop iteration would be slow. No write leaves these three numbers as they
+        # are.
         changes = count, node.key_count, node.replication.state.master_repl_offset
         if changes == self._changes and not is_loaded:
             return

@@ -37,7 +37,7 @@ class Takeovers(Rule):
         super().__init__(world)
         self._members: dict[Node, Member] = {}
         self._reached: dict[Node, list[Node]] = {}
-        """For each node with an order: the members that it has reached all the time since the order."""
+        """For each node with a takeover request: the members that it has reached all the time since the request."""
 
     def after_iteration(self, node: Node) -> None:
         if node.is_durable:

@@ -1,7 +1,7 @@
 """The model of the data. An *item* is one key, or several keys of a slot that change together.
 
-Invariants  One client writes each item, and reads it before each write. So the values of an item have one order, and
-            the checker needs no search. A value has the same form in a reply and in the memory of a node.
+One client writes each item, and reads it before each write. So the values of an item have one order, and the checker
+needs no search. A value has the same form in a reply and in the memory of a node.
 """
 
 from __future__ import annotations

@@ -16,7 +16,7 @@ from cluster.simulation.clients.items import About, Expiring, Unknown, Value, ha
 
 Commands: TypeAlias = list[list[Word]]
 _FAR_MS: Final = 1_800_000_000_000
-"""An expiry time that no story reaches."""
+"""An expiry time that no script reaches."""
 _DAY_MS: Final = 86_400_000
 _SIZE_MAX: Final = 5
 """The usual limit of a collection."""
@@ -51,7 +51,7 @@ class Turn(NamedTuple):
 
     @property
     def ttl_ms(self) -> int:
-        """A time to live that no story reaches, and that differs by a day from all others."""
+        """A time to live that no script reaches, and that differs by a day from all others."""
         return self.number * _DAY_MS
 
     def chance(self, share: float) -> bool:

@@ -1,8 +1,8 @@
 """A thin node: the real cluster engine with ticks and links. Messages travel as objects.
 
-Limits      The only faults are the end of a process, and cuts that never heal. Every change is on disk at once. A
-            replica is up to date while it hears its running master. The real node (machines/) has all the rest, and
-            is too slow for hundreds of nodes.
+The only faults are the end of a process, and cuts that never heal. Every change is on disk at once. A replica is up to
+date while it hears its running master. The real node (machines/) has all the rest, and is too slow for hundreds of
+nodes.
 """
 
 from __future__ import annotations

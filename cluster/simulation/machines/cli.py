@@ -52,9 +52,9 @@ class Cli(Host):
         self.canary_keys: list[Item] = []
         """The keys that the operator has written; see operator/canary_keys.py."""
         self.undecided: set[Item] = set()
-        """The ballast whose last write has no reply."""
+        """The canary keys whose last write has no reply."""
         self.strays: dict[Item, Node] = {}
-        """The ballast of which the operator has left a copy on another master, until ``fix``."""
+        """The canary keys of which the operator has left a copy on another master, until ``fix``."""
         self.steps = 0
         """The number of steps of all commands."""
         self.before_step: Callable[[Node, bytes], None] | None = None

@@ -123,7 +123,7 @@ def _calms_down_soon(world: World) -> bool:
 
 
 def repair(world: World) -> None:
-    """End the faults, and follow advice until the world is calm."""
+    """End the faults, and follow advice until the world has converged."""
     world.end_faults()
     for _ in range(ROUNDS):
         if _calms_down_soon(world):
@@ -133,18 +133,21 @@ def repair(world: World) -> None:
 
 
 def take_advice(world: World, _nodes: list[Node]) -> None:
-    """Heal the world. If it does not calm down soon, do what ``check`` and ``doctor`` advise."""
+    """Heal the world. If it does not converge soon, do what ``check`` and ``doctor`` advise."""
     repair(world)
     world.check()
 
 
 def call_operator(world: World, _nodes: list[Node]) -> None:
-    """Let the next wait for a converged world begin with that advice. A blow can take this step in the background."""
+    """Let the next wait for a converged world begin with that advice.
+
+    A disruptive fault can take this step in the background.
+    """
     world.remedy = lambda: repair(world)
 
 
 def examine(world: World, _nodes: list[Node]) -> None:
-    """Heal the world, and follow all advice although the world is calm. ``check`` must then find no error."""
+    """Heal the world, and follow all advice although the world has converged. ``check`` must then find no error."""
     take_advice(world, [])
     if all(follow_advice(world) for _ in range(ROUNDS)):
         world.fail(f"the advice does not help: {world.cli.lines[-3:]}")

@@ -1,4 +1,4 @@
-"""The jobs ``backup``, ``restore`` and ``import``. A restore and an import use the last backup of the story."""
+"""The jobs ``backup``, ``restore`` and ``import``. A restore and an import use the last backup of the script."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ class Backup(Job):
         self._changes: object = None
         self._children: set[tuple[Node, int]] = set()
         self._saved: Content = {}
-        """The ballast that the backup must have."""
+        """The canary keys that the backup must have."""
         self._earlier: list[str] = []
         self._seen: list[tuple[bool, set[bytes]]] = []
         """The libraries and users of each node before and after the run, and whether that node was a master."""
@@ -259,7 +259,7 @@ class Import(Load):
         super().__init__(world, {}, "--overwrite" if "--replace" in options else "--missing")
         self._sources, self._options = sources, options
         self._changed: set[Item] = set()
-        """The ballast that a client has written at the source during the run."""
+        """The canary keys that a client has written at the source during the run."""
         self._creations = world.rng.choice((0, 0, 0, 4))
         """The number of further steps before which it creates a key there."""
         self._has_created = False

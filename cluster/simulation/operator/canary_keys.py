@@ -21,7 +21,7 @@ from cluster.simulation.steps.flow import Steps
 from cluster.simulation.world import World
 
 Content: TypeAlias = dict[Item, Value]
-"""The values of items or of ballast: in a file, on a server, or in a cluster."""
+"""The values of items or of canary keys: in a file, on a server, or in a cluster."""
 _KEY: Final = re.compile(rb"\{\d+\}ballast(\d+)\r\n")
 _FAR_MS: Final = 1_800_000_000_000
 _DAY_MS: Final = 86_400_000
@@ -63,7 +63,7 @@ def values_in(world: World, items: list[Item]) -> Content:
 
 
 def canary_keys_in(world: World) -> Content:
-    """Return the ballast without the keys whose write has no reply. MIGRATE makes an expiry time a little later."""
+    """Return the canary keys without the keys whose write has no reply. MIGRATE makes an expiry time a little later."""
     values = values_in(world, [item for item in world.cli.canary_keys if item not in world.cli.undecided])
     return {
         item: Expiring(value.value, About(value.unix_ms)) if type(value) is Expiring else value
@@ -92,7 +92,7 @@ def _setting(world: World, item: Item) -> tuple[list[Word], Value]:
 
 
 class Writer:
-    """The client of the ballast during one run of the CLI."""
+    """The client of the canary keys during one run of the CLI."""
 
     def __init__(self, world: World) -> None:
         self._world = world

@@ -33,11 +33,11 @@ class Job(abc.ABC):
     def __init__(self, world: World) -> None:
         self.world, self.cli = world, world.cli
         self.is_troubled = False
-        """True during a run that can meet a blow."""
+        """True during a run that can meet a disruptive fault."""
         self.writer = Writer(world)
         self._servers: dict[Node, _State] = {}
         self._canary_keys: Content | None = None
-        """The ballast before the writer's writes. None: the next run reads it."""
+        """The canary keys before the writer's writes. None: the next run reads it."""
 
     # -- the parts in which commands differ -------------------------------------------------------------
 
@@ -77,17 +77,17 @@ class Job(abc.ABC):
         self.world.heal()
 
     def expected_canary_keys(self, before: Content) -> Content:
-        """Return the ballast that must be there after a success, apart from the writer's writes."""
+        """Return the canary keys that must be there after a success, apart from the writer's writes."""
         return before
 
     def forget_canary_keys(self) -> None:
-        """Let the next run begin with the ballast that it finds."""
+        """Let the next run begin with the canary keys that it finds."""
         self._canary_keys = None
 
     # -- the course of a job ----------------------------------------------------------------------------
 
     def carry_out(self) -> None:
-        """Run the command, and again if blows have come between.
+        """Run the command, and again if disruptive faults have come between.
 
         Fail unless its effect is there in a converged world.
         """
@@ -132,7 +132,7 @@ class Job(abc.ABC):
         return has_succeeded
 
     def require_canary_keys(self, *, is_done: bool = True) -> None:
-        """Fail unless the writer's writes are there. If the command is done, compare all other ballast too."""
+        """Fail unless the writer's writes are there. If the command is done, compare all other canary keys too."""
         if self._canary_keys is not None:
             expected = (self.expected_canary_keys(self._canary_keys) if is_done else {}) | self.writer.written
             if wrong := differences(expected, canary_keys_in(self.world)):

@@ -55,7 +55,7 @@ def _distinct(values: Iterable[Value]) -> list[Value]:
 
 
 def content_of(world: World, servers: Iterable[Node]) -> Content:
-    """Return the items and the ballast on some masters."""
+    """Return the items and the canary keys on some masters."""
     content: Content = dict.fromkeys([*world.clients.items, *world.cli.canary_keys])
     for server in servers:
         content |= {item: value for item in content if (value := item.value_on(server)) is not None}

@@ -1,6 +1,6 @@
 """The jobs that form a cluster, and that add, move, remove or replace its nodes.
 
-Names       A step gives the name ``newcomer`` to the node that it adds.
+A step gives the name ``newcomer`` to the node that it adds.
 """
 
 from __future__ import annotations
@@ -173,7 +173,7 @@ class HandOver(Removal):
         self._new = new
 
     def recover(self) -> None:
-        """Mend an undo that was cut short too. Nodes then know the new node's old id."""
+        """Repair an undo that was cut short too. Nodes then know the new node's old id."""
         super().recover()
         remove_ghosts(self.world)
 

@@ -28,7 +28,7 @@ def _open_slots(nodes: list[Node]) -> str:
 
 
 def _save_moved_keys(world: World) -> None:
-    """Bring a move key by key into the files. As in Redis, a start from older files brings its keys back."""
+    """Bring a key-by-key migration into the files. As in Redis, a start from older files brings its keys back."""
     for node in world.present:
         if not node.settings.appendonly and node.settings.save:
             world.run_until(lambda: node.order("SAVE"))  # noqa: B023

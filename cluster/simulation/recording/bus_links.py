@@ -1,6 +1,6 @@
 """The messages of the cluster bus as events.
 
-Heartbeats  A PING or PONG is a heartbeat unless it has news for its receiver: another claim, or a new suspicion.
+A PING or PONG is a heartbeat unless it has news for its receiver: another claim, or a new suspicion.
 """
 
 from __future__ import annotations

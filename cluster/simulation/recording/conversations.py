@@ -1,7 +1,7 @@
 """The requests of one client's connection, each with its reply. A transaction is one request.
 
-Lanes       The world's own clients connect from the server's machine. Such a connection gets the lane of the client
-            whose key it uses first. The others are the operator's.
+The world's own clients connect from the server's machine. Such a connection gets the lane of the client whose key it
+uses first. The others are the operator's.
 """
 
 from __future__ import annotations

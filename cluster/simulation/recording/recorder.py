@@ -130,7 +130,7 @@ class Recording:
     # -- connections ------------------------------------------------------------------------------------
 
     def sent(self, end: Endpoint, data: bytes) -> None:
-        """Hear that one end of a connection sends data."""
+        """Called when one end of a connection sends data."""
         if not end.port:  # A pair of sockets within one process.
             return
         self._catch_up()
@@ -141,7 +141,7 @@ class Recording:
         direction.under_way.append((direction.sent_bytes, direction.read(data)))
 
     def arrived(self, end: Endpoint, size: int) -> None:
-        """Hear that further bytes of that end have reached the other machine."""
+        """Called when further bytes of that end have reached the other machine."""
         if (direction := self._directions.get(end)) is not None:
             direction.arrived_bytes += size
             while direction.under_way and direction.under_way[0][0] <= direction.arrived_bytes:

@@ -1,4 +1,4 @@
-"""The scenarios in which a master of an ordinary shard crashes or its machine falls silent, or only seems to.
+"""The scenarios in which a master of an ordinary shard crashes or its machine becomes unresponsive, or only seems to.
 
 The node timeout is long. So only the crash timeout or the silence timeout explains a master that is replaced in time.
 """

@@ -1,4 +1,4 @@
-"""The scenarios of clusters that form themselves, and of shared users and functions."""
+"""The scenarios of clusters that bootstrap themselves, and of shared users and functions."""
 
 from typing import Final
 

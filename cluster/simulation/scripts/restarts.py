@@ -1,6 +1,6 @@
-"""The scenarios about masters that stop and come back before the node timeout. Redis loses nothing in their stories.
+"""The scenarios about masters that stop and come back before the node timeout. Redis loses nothing in their scripts.
 
-The rules cover one another, so drawn stories need many seeds to show that one is missing.
+The rules cover one another, so drawn scripts need many seeds to show that one is missing.
 """
 
 from typing import Final

@@ -1,4 +1,4 @@
-"""The scenarios with Sentinels. A story has one Sentinel, unless it is about their votes."""
+"""The scenarios with Sentinels. A script has one Sentinel, unless it is about their votes."""
 
 from typing import Final
 

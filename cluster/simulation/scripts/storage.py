@@ -10,7 +10,7 @@ _BEGINNING: Final = """
 """
 _FILL: Final = "fill-stream node0 30000; wait 75"
 _COPY: Final = f"freeze node1; send node0 CLIENT KILL TYPE replica; {_FILL}; {_FILL}; thaw node1; wait 1"
-"""node1 misses more than the backlog holds, and so loads a full copy."""
+"""node1 misses more than the backlog holds, and so loads a full sync."""
 _MEMBERS: Final = "cluster 3:yes; clients log; name master0 =master; name replica0 =member; wait 200"
 
 

@@ -14,7 +14,7 @@ from cluster.simulation.world import WAIT_MS_MAX, World
 
 
 def new_history(node: Node) -> None:
-    """Give the stream of a master a new id, and disconnect its replicas. They load a full copy."""
+    """Give the stream of a master a new id, and disconnect its replicas. They load a full sync."""
     if node.is_master and node.is_awake and not node.is_loading:
         node.request([["DEBUG", "CHANGE-REPL-ID"], ["CLIENT", "KILL", "TYPE", "replica"]], lambda _replies: None)
         node.process.run_now()

@@ -1,4 +1,4 @@
-"""The orders, faults and expectations that only durable shards have."""
+"""The commands, faults and expectations that only durable shards have."""
 
 from __future__ import annotations
 

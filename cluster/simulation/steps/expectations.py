@@ -1,4 +1,4 @@
-"""The checks that a fixed story makes at certain moments, beyond the rules of the checker."""
+"""The checks that a fixed script makes at certain moments, beyond the rules of the checker."""
 
 from __future__ import annotations
 

@@ -41,7 +41,7 @@ FIXED_NAMES: Final = (*_GROUPS, *(f"any-{group[:-1]}" for group in _GROUPS if gr
 
 
 def is_name(word: str, given: Collection[str]) -> bool:
-    """Return whether a word is a name of machines, in a story whose steps have given these names."""
+    """Return whether a word is a name of machines, in a script whose steps have given these names."""
     if word in given or word in FIXED_NAMES or _MACHINE.fullmatch(word):
         return True
     if word.startswith(_STRANGER):
@@ -78,7 +78,7 @@ def machines_named(world: World, word: str) -> list[Node] | None:
 
 
 def _is_spare(world: World, node: Node) -> bool:
-    """Return whether the world can be calm without this node."""
+    """Return whether the world can converge without this node."""
     others = [other for other in world.shard_of(node) if other is not node and other not in world.away]
     if node.is_durable:
         return len(others) >= node.shard.shard_config.quorum

@@ -1,4 +1,6 @@
-"""The steps for clusters that form themselves from ``cluster-members``, and for the names and addresses of machines."""
+"""The steps for clusters that bootstrap themselves from ``cluster-members``, and for the names and addresses of
+machines.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +48,7 @@ def zones(world: World, _nodes: list[Node], count: int) -> None:
 
 
 def expect_whole(world: World, _nodes: list[Node], within_ms: int | None = None) -> None:
-    """Fail unless the world becomes calm with complete shards, which are durable if ``create`` would make them so."""
+    """Fail unless the world converges with complete shards, which are durable if ``create`` would make them so."""
 
     def gap() -> str:
         size = world.nodes[0].settings.cluster_replicas + 1

@@ -33,7 +33,10 @@ _USUAL_WAYS: Final[tuple[list[ExportState | ImportState], ...]] = (
     [state for state in ExportState if state.name not in ("RESUMING", "TAKING_BACK")],
     [state for state in ImportState if state.name not in ("IN_DOUBT", "DELETING", "DENYING")],
 )
-"""The states of each side in a move without faults, in their order. One pass of a node can go through several."""
+"""The states of each side in a move without faults, in their order.
+
+One event-loop iteration of a node can go through several.
+"""
 ROUSING_MS: Final = 1000
 ROUSING_PAUSE_MS: Final = 60
 KEYS_AT_ONCE: Final = 5

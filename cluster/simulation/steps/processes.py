@@ -62,7 +62,7 @@ def come_back(world: World, nodes: list[Node]) -> None:
 
 
 def read_files(world: World, _nodes: list[Node]) -> None:
-    """End a story: start each server alone, so that the checker checks what it loads, and then switch it off for
+    """End a script: start each server alone, so that the checker checks what it loads, and then switch it off for
     good.
     """
     world.clients.is_reading = False

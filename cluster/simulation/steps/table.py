@@ -119,7 +119,7 @@ _FORMS: Final = {
 
 
 class StoryError(Exception):
-    """A mistake of a story's author. It says nothing about the nodes."""
+    """A mistake of a script's author. It says nothing about the nodes."""
 
 
 def unknown(kind: str, word: str, known: Collection[str]) -> StoryError:

@@ -1,6 +1,6 @@
 """A simulated machine with one process at a time: address, clocks, disk and power.
 
-Units       Milliseconds. Every machine has its own monotonic clock and its own wall clock.
+Units: milliseconds. Every machine has its own monotonic clock and its own wall clock.
 """
 
 from __future__ import annotations

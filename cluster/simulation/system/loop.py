@@ -51,7 +51,7 @@ class SimulatedLoop(Loop, trio.abc.Clock, trio.abc.Instrument):
         self._deadline: float | None = None
         """The time until which trio has nothing to do; None while it has tasks to run."""
         self.is_idle = False
-        """True while the loop waits between two passes. Otherwise the process may be in the middle of a command."""
+        """True while the loop waits between two iterations. Otherwise the process may be in the middle of a command."""
         self._reached = 0.0
         """The last deadline that has come. A time in milliseconds can be a rounding error short of it."""
 

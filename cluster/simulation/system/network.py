@@ -1,9 +1,8 @@
 """Simulated TCP: connections that can be slow, interrupted by partitions or firewalls, or broken.
 
-Invariants  The bytes of one direction arrive once and in order. After lost data none other arrives: the kernel sends
-            the lost packet again, and what follows waits for it. A partition therefore delays data until it ends or one
-            side closes the connection. Only :attr:`Network.tamper` may break this rule.
-            Within one machine, data arrives at once.
+The bytes of one direction arrive once and in order. After lost data none other arrives: the kernel sends the lost
+packet again, and what follows waits for it. A partition therefore delays data until it ends or one side closes the
+connection. Only :attr:`Network.tamper` may break this rule. Within one machine, data arrives at once.
 """
 
 from __future__ import annotations
@@ -165,10 +164,10 @@ class Tap(Protocol):
     """A listener to the data of all connections, also of those within one machine. It changes nothing."""
 
     def sent(self, end: Endpoint, data: bytes) -> None:
-        """Hear that ``end`` sends data."""
+        """Called when ``end`` sends data."""
 
     def arrived(self, end: Endpoint, size: int) -> None:
-        """Hear that further bytes of ``end`` have reached its peer, which has not read them yet."""
+        """Called when further bytes of ``end`` have reached its peer, which has not read them yet."""
 
 
 class Network:

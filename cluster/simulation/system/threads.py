@@ -1,7 +1,7 @@
 """The threads of simulated processes. They are real threads, so their code can block anywhere. Only one runs at a time.
 
-Invariants  A thread runs from :meth:`Thread.resume` until it waits, and no virtual time passes meanwhile. So the seed
-            alone decides the order of all steps. While it runs, ``MACHINE`` and the clocks are those of its process.
+A thread runs from :meth:`Thread.resume` until it waits, and no virtual time passes meanwhile. So the seed alone decides
+the order of all steps. While it runs, ``MACHINE`` and the clocks are those of its process.
 """
 
 from __future__ import annotations

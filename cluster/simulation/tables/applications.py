@@ -1,10 +1,10 @@
 """The faults that meet a user's application (../testing/), and the names by which a test chooses them.
 
-A fault begins when a copy of the application sends a request. ``{x}a`` is the server that gets the request, ``{x}`` the
-victim, and ``{slot}`` the slot of the request's first key. Beside the usual steps, a row has those of
+A fault begins when an instance of the application sends a request. ``{x}a`` is the server that gets the request,
+``{x}`` the victim, and ``{slot}`` the slot of the request's first key. Beside the usual steps, a row has those of
 ../testing/steps.py. ``needs`` has the words ``cluster``, ``shards``, ``durable``, ``replication``, ``sentinels`` and
 ``replicas``. A plan adds the kinds that the test has chosen, and ``new-keys`` if the application writes a key that a
-server lacks. No story draws these rows.
+server lacks. No script draws these rows.
 """
 
 from __future__ import annotations
@@ -28,7 +28,10 @@ class Disturbance(NamedTuple):
     needs: str = ""
     victim: str = _MASTER
     is_disruptive_fault: bool = True
-    """True if it hits the servers. Blows come one after the other, so the servers recover without an operator."""
+    """True if it hits the servers.
+
+    Disruptive faults come one after the other, so the servers recover without an operator.
+    """
     weight: int = 1
 
     @property

@@ -22,7 +22,7 @@ _OUTAGE: Final = (
 )
 _NEW_SHARD: Final = "add-node; reshard newcomer"
 _KEY_BY_KEY: Final = "two-ordinary !blow !absence !aof-unsynced !counters !sessions"
-"""As in Redis, a move key by key loses or revives keys if a master fails, or starts from older files. MIGRATE also
+"""As in Redis, a key-by-key migration loses or revives keys if a master fails, or starts from older files. MIGRATE also
 makes each expiry time a little later.
 """
 _ALL_PRESENT: Final = "cluster !absence"
@@ -37,7 +37,9 @@ _ONE_MORE_DOWN: Final = "!durable|aof-always|!blow"
 def _cli(
     steps: str, needs: str, weight: float, run_ms: int = 150, *, before: str = "ballast 12", after: str = ""
 ) -> Operation:
-    """Return an operation whose blows come at a step of a command, or up to ``run_ms`` later; and ``after`` a text."""
+    """Return an operation whose disruptive faults come at a step of a command, or up to ``run_ms`` later; and ``after``
+    a text.
+    """
     moments = f"until-tool '{after}' 4000; until-step 1|1..4|1..12; wait 0..3|0..{run_ms}"
     return Operation(steps, "tool", needs, weight, moments, before)
 

@@ -22,7 +22,10 @@ _WEAK: Final = "durable !aof-always"
 
 
 def _absence(begin: str, end: str, *, needs: str = "", weight: float = 1, victim: str = "any-spare-node") -> Fault:
-    """Return a fault that encloses the operations. It meets no blow, which could take a node that the others need."""
+    """Return a fault that encloses the operations.
+
+    It meets no disruptive fault, which could take a node that the others need.
+    """
     return Fault(begin, end, victim, "absence", f"!blow {needs}", weight)
 
 
@@ -203,7 +206,7 @@ FAULTS: Final = {
     "other-appendfsync": Fault(
         "send {x} CONFIG SET appendfsync always|everysec|no; hurry 300", _CRASH, needs="aof", weight=0.5
     ),
-    # The rows for durable shards count on the files of their set-up.
+    # The rows for durable shards count on the files of their setup.
     "other-appendonly": Fault(
         f"{_STOP}; set {{x}} appendonly yes|no", "start {x}", needs="files !durable !waitaof", weight=1.5
     ),
@@ -237,7 +240,7 @@ FAULTS: Final = {
     "cut-tool": Fault("cut-tool {x}", "mend", gives="tool-blow", needs="tool", weight=1.5),
     "broken-tool-link": Fault("reset-tool {x}", "wait 0", gives="tool-blow", needs="tool", weight=2.5),
     "lagging-replicas": Fault("hold-back masters stream 300|900", "wait 0", needs="tool", weight=8),
-    # The master has acknowledged the CLI's orders, and its replicas never get them.
+    # The master has acknowledged the CLI's commands, and its replicas never get them.
     "unreplicated-orders": Fault(
         "hold-back {x} stream 900; wait 5..40; lose-stream {x} killed|killed|replaced",
         "start {x}",

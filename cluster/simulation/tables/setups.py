@@ -1,4 +1,4 @@
-"""The tables of set-ups. A seed draws one shape, one kind of files, and some options.
+"""The tables of setups. A seed draws one shape, one kind of files, and some options.
 
 Small shapes have the greater weights, because a simulation costs the square of its nodes. The second field of a
 row has the words that it gives (words.py).

@@ -27,7 +27,7 @@ class Workload(NamedTuple):
     """The speed at which the client reads; 0: no limit."""
     database: int = 0
     needs: str = ""
-    """The set-ups in which a seed draws the row; see words.py."""
+    """The setups in which a seed draws the row; see words.py."""
     weight: int = 1
 
 

@@ -1,7 +1,7 @@
 """The faults of one run: each begins at its request, and runs its steps in the background.
 
-Invariants  Each fault draws from a random stream of its own, so removing one keeps the choices of the others.
-            A blow waits for a later request while another blow lasts, or while a durable shard recovers.
+Each fault draws from a random stream of its own, so removing one keeps the choices of the others. A disruptive fault
+waits for a later request while another disruptive fault lasts, or while a durable shard recovers.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ class Faults:
                 self._after(wait, hit, advance)
 
         world.scripts += 1
-        world.scheduler.after(0, advance)  # The copy's thread must not run the steps.
+        world.scheduler.after(0, advance)  # The instance's thread must not run the steps.
 
     def _after(self, wait: Wait, hit: Hit, action: Callable[[], None]) -> None:
         scheduler, actions = self._world.scheduler, [action]

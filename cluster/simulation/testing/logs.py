@@ -1,4 +1,7 @@
-"""The application's log records, as lines of a recording. The page shows each with its copy and its virtual time."""
+"""The application's log records, as lines of a recording.
+
+The page shows each with its instance and its virtual time.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """The search for a seed with which a test fails, and for the fewest of its faults that cause the failure.
 
-Order       A run without faults counts the requests. The seeds follow, and nothing records them. The last run repeats
-            a failure with a recording, or a passing seed to see whether runs repeat.
+A run without faults counts the requests. The seeds follow, and nothing records them. The last run repeats a failure
+with a recording, or a passing seed to see whether runs repeat.
 """
 
 from __future__ import annotations

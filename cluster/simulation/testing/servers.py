@@ -55,7 +55,7 @@ class RefusedSetup(ValueError):
 
 
 class _Bystander(InvariantChecker):
-    """A judge with only the rules that steps need. The others take time, and know only the world's own clients."""
+    """A checker with only the rules that steps need. The others take time, and know only the world's own clients."""
 
     def __init__(self, world: World) -> None:
         self.world, self.roles, self.exits = world, Roles(world), Exits(world)
@@ -102,7 +102,7 @@ class Servers(World):
             self.provider = Provider(self)
 
     def settle(self) -> None:
-        """Let the faults run to their end, and wait until the servers are calm."""
+        """Let the faults run to their end, and wait until the servers have converged."""
         self.end_faults()
         self.run_while(
             lambda: convergence.why_not_converged(self) or (self.provider and self.provider.why_not_converged()),

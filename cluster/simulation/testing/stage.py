@@ -1,4 +1,4 @@
-"""One run of a test: its servers, the copies of its application, and its faults. ``hashslot.World`` shows it."""
+"""One run of a test: its servers, the instances of its application, and its faults. ``hashslot.World`` shows it."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class Stage:
         self.world, self._is_trial = world, is_trial
         self.traffic = Traffic(world)
         self._wanted: list[AppInstance] = []
-        """The copies of the present ``run``, and the workers."""
+        """The instances of the present ``run``, and the workers."""
         self._allowed: dict[AppInstance, Allowed] = {}
         self._uncaught: list[BaseException] = []
         """The exceptions of further threads and tasks that the test does not allow."""
@@ -69,7 +69,7 @@ class Stage:
 
     @property
     def environment(self) -> dict[str, str]:
-        """The variables of the kit."""
+        """The variables of the pytest plugin."""
         kind, addresses, plain_url = self.world.setup.kind, self.world.addresses, f"redis://localhost:{PORT}"
         sentinel_url = ";".join(f"sentinel://{address}" for address in addresses)
         variables = {
@@ -94,7 +94,7 @@ class Stage:
             ports |= dict.fromkeys(map(int, _LOCAL_PORT.findall(text)), target)
         return ports | ({SENTINEL_PORT: world.sentinel_endpoint} if world.setup.kind in ("sentinel", "shard") else {})
 
-    # -- copies -----------------------------------------------------------------------------------------
+    # -- instances --------------------------------------------------------------------------------------
 
     def start(self, main: Callable[[], object], count: int, allowed: Allowed) -> list[Any]:
         """Start workers. Return the list to which they add their results."""
@@ -110,7 +110,7 @@ class Stage:
         return results
 
     def run(self, main: Callable[[], object], count: int, allowed: Allowed, limit_s: float) -> list[Any]:
-        """Run copies to their end while the faults hit, and let the servers recover. Return the results."""
+        """Run instances to their end while the faults hit, and let the servers recover. Return the results."""
         world = self.world
         copies, results = self._add(main, count, allowed)
 
@@ -199,7 +199,7 @@ def _with_origin(failure: BaseException, place: str, at_ms: int) -> BaseExceptio
 
 
 def _copy_of(hosts: Hosting, main: Callable[[], object], results: list[Any]) -> AppInstance:
-    """Add a copy. A yielded value is one result, and a returned list has several."""
+    """Add an instance. A yielded value is one result, and a returned list has several."""
 
     def add_returned(value: object) -> None:
         results.extend(value if isinstance(value, list) else [] if value is None else [value])
@@ -217,7 +217,7 @@ def _copy_of(hosts: Hosting, main: Callable[[], object], results: list[Any]) -> 
 
 
 def _without_simulator(traceback: TracebackType | None) -> TracebackType | None:
-    """Return a copy's traceback from the first line of the application on."""
+    """Return an instance's traceback from the first line of the application on."""
     rest = traceback
     while rest is not None and str(rest.tb_frame.f_globals.get("__name__")).startswith(_STARTERS):
         rest = rest.tb_next

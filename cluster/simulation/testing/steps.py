@@ -1,4 +1,4 @@
-"""The steps that concern the request at which a fault begins, its connection, or the copy that has sent it."""
+"""The steps that concern the request at which a fault begins, its connection, or the instance that has sent it."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class Hit(NamedTuple):
     rng: Random
     copies: list[Host]
     may_restart: Callable[[], bool]
-    """A function that returns whether the test still wants the request's copy."""
+    """A function that returns whether the test still wants the request's instance."""
 
     @property
     def server_end(self) -> Endpoint:
@@ -43,7 +43,7 @@ class Hit(NamedTuple):
         return self.request.end.peer
 
     def tell(self, step: str, *values: object) -> None:
-        """Add a step that hits the request's copy to the trace."""
+        """Add a step that hits the request's instance to the trace."""
         self.world.trace("world", " ".join(map(str, ("STEP", step, self.request.copy, *values))))
 
 
@@ -82,20 +82,20 @@ def _cut(world: Servers, side: list[Host], others: list[Host]) -> None:
 
 
 def split(hit: Hit, victim: str) -> None:
-    """Cut a server and the request's copy off from all other servers and copies."""
+    """Cut a server and the request's instance off from all other servers and instances."""
     side: list[Host] = [*hit.world.names[victim], hit.request.copy]
     hit.world.trace("world", " ".join(map(str, ("STEP split", *side))))
     _cut(hit.world, side, [*hit.world.machines, *hit.copies])
 
 
 def cut_copy(hit: Hit) -> None:
-    """Cut the copy off from the servers."""
+    """Cut the instance off from the servers."""
     hit.tell("cut-copy")
     _cut(hit.world, [hit.request.copy], list(hit.world.machines))
 
 
 def lose_request(hit: Hit) -> None:
-    """Break the connection at the copy's end."""
+    """Break the connection at the instance's end."""
     hit.tell("lose-request")
     hit.world.network.reset(hit.request.end)
 
@@ -127,7 +127,7 @@ def force_failover(hit: Hit, victim: str) -> Iterator[Wait]:
 
 
 def overtake_copy(hit: Hit, victim: str) -> Iterator[Wait]:
-    """Replace a master while the copy stands still. So the other copies reach the new master first."""
+    """Replace a master while the instance stands still. So the other instances reach the new master first."""
     copy, master = hit.request.copy, hit.world.names[victim][0]
     if pauses := copy.is_awake:
         hit.tell("freeze")
@@ -141,13 +141,13 @@ def overtake_copy(hit: Hit, victim: str) -> Iterator[Wait]:
 
 
 def shift_copy_clock(hit: Hit) -> None:
-    """Move the wall clock of the copy."""
+    """Move the wall clock of the instance."""
     hit.tell("shift-clock", shift_ms := hit.rng.randint(-3000, 3000))
     hit.request.copy.unix_offset_ms += shift_ms
 
 
 def pause_copy(hit: Hit) -> Iterator[Wait]:
-    """Stop the copy for a while, as a long garbage collection or a frozen virtual machine does."""
+    """Stop the instance for a while, as a long garbage collection or a frozen virtual machine does."""
     if (copy := hit.request.copy).is_awake:
         hit.tell("freeze")
         copy.stop()
@@ -157,7 +157,7 @@ def pause_copy(hit: Hit) -> Iterator[Wait]:
 
 
 def kill_copy(hit: Hit) -> Iterator[Wait]:
-    """Kill the copy, and start it again."""
+    """Kill the instance, and start it again."""
     if (copy := hit.request.copy).is_running and not copy.has_finished:
         hit.tell("kill")
         copy.kill()

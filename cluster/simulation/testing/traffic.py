@@ -25,12 +25,12 @@ _CHATTER: Final = frozenset(
 
 
 class Request(NamedTuple):
-    """A command that a copy sends to a server."""
+    """A command that an instance sends to a server."""
 
     copy: AppInstance
     node: Node
     end: Endpoint
-    """The copy's end of the connection."""
+    """The instance's end of the connection."""
     name: str
     words: list[bytes]
     is_write: bool
@@ -64,7 +64,7 @@ class Traffic:
         self._scheduler = world.scheduler
         self.sends: list[Send] = []
         self.on_request: Callable[[Request], None] = lambda _request: None
-        """Called in the copy's thread, before the request is under way."""
+        """Called in the instance's thread, before the request is under way."""
         self._readers: dict[Endpoint, Reader] = {}
         self._in_transaction: set[Endpoint] = set()
         self._awaited: dict[Endpoint, list[Callable[[], None]]] = {}

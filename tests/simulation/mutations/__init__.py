@@ -1,11 +1,11 @@
-"""Mutations: small errors in the engines, which the simulator must find.
+"""Mutation testing: small deliberate bugs that the simulator must find.
 
-Role        Each row of :data:`MUTATIONS` replaces a piece of source by a wrong one. The command applies one row at a
-            time to a copy of the package, and runs seeds there until a check fails or the time is over.
-            A row that names a test runs that test instead.
-Tables      The rows are in ``subjects/``, one module for each subject.
-Use         ``make mutations MINUTES=10 ONLY=second-vote``, or ``python -m tests.simulation.mutations --list``.
-Units       Minutes and seconds of CPU time, so that a busy machine finds as much as an idle one.
+    make mutations MINUTES=10 ONLY=second-vote
+    python -m tests.simulation.mutations --list
+
+Each row of :data:`MUTATIONS`, collected from ``subjects/``, replaces a piece of source with a wrong one. The command
+applies one row at a time to a copy of the package, and runs seeds until a check fails or time runs out. A row that
+names a test runs that test instead. Limits are in CPU time, so that a busy machine finds as much as an idle one.
 """
 
 import importlib

@@ -1,4 +1,4 @@
-"""The stories about terms, votes and leases, and about the signs by which members miss their master."""
+"""The scripts about terms, votes and leases, and about the signs by which members miss their master."""
 
 from typing import Final
 

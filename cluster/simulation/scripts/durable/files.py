@@ -1,4 +1,4 @@
-"""The stories about the files of members, and about the votes of members that have lost writes."""
+"""The scripts about the files of members, and about the votes of members that have lost writes."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""The stories about changes of the members."""
+"""The scripts about changes of the members."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""The stories about the beginning and the end of durable writes."""
+"""The scripts about the beginning and the end of durable writes."""
 
 from typing import Final
 
@@ -10,7 +10,7 @@ _ABSENT: Final = """# A new shard serves only when all replicas have joined.
 _ORDERS: Final = """# Only answers that are later than the order let a master end durable writes.
     partition node0; wait 20..280; switch node0 no; wait 1700; expect node0 durable; expect node0 switched-on"""
 
-# In the stories with three shards, node3 and node4 are the replicas of node0.
+# In the scripts with three shards, node3 and node4 are the replicas of node0.
 _THREE_ORDINARY: Final = beginning(shards="3 1 1")
 _BEGINNINGS: Final = (
     f"""# The other masters do not elect a replica that has missed the beginning of durable writes.

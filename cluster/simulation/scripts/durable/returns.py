@@ -1,4 +1,4 @@
-"""The stories about members that come back: writes go on soon, and without a full copy if the stream suffices."""
+"""The scripts about members that come back: writes go on soon, and without a full sync if the stream suffices."""
 
 from typing import Final
 

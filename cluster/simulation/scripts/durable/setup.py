@@ -1,9 +1,9 @@
-"""The beginning of the fixed stories about durable shards."""
+"""The beginning of the fixed scripts about durable shards."""
 
 from typing import Final
 
 PATIENT: Final = "set cluster-node-timeout 15000"
-"""The story ends before any node timeout."""
+"""The script ends before any node timeout."""
 IN_MEMORY: Final = "set appendonly no; set save ''"
 VALKEY: Final = "set compatible-with valkey-9.1"
 """Only this compatibility mode has CLUSTER REPLICATE NO ONE, and can shorten the hearing before a takeover."""

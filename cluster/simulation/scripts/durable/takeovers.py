@@ -1,4 +1,4 @@
-"""The stories about CLUSTER FAILOVER TAKEOVER, and about shards that have split."""
+"""The scripts about CLUSTER FAILOVER TAKEOVER, and about shards that have split."""
 
 from typing import Final
 

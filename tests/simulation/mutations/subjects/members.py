@@ -1,4 +1,4 @@
-"""Errors in clusters that form themselves."""
+"""Errors in clusters that bootstrap themselves."""
 
 from tests.simulation.mutations.mutation import Mutation
 
