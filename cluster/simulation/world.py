@@ -207,7 +207,7 @@ class World:
         return self.now_ms - begin_ms
 
     def when(self, condition: Callable[[], object], limit_ms: int, action: Callable[[], None]) -> None:
-        """Run ``action`` after the event-loop iteration of a node that makes ``condition`` true, or after ``limit_ms``."""
+        """Run ``action`` after the event-loop iteration that makes ``condition`` true, or after ``limit_ms``."""
 
         def end() -> None:
             if self._waits.pop(end, None) is not None:

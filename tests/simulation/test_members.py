@@ -185,7 +185,7 @@ def test_a_master_without_a_copy_takes_its_slots_again_and_its_former_self_keeps
 def test_a_replaced_node_at_the_address_of_its_successor_keeps_its_keys_and_leaves_the_master_alone(
     was_master: bool,
 ) -> None:
-    """A former master hears of its successor in the pings for the successor.
+    """A former master hears of its successor in the pings for the replacement node.
 
     A former replica can continue the stream.
     """

@@ -3,7 +3,7 @@
     links = CuttableLinks(cluster.nodes)        # before the servers start
     with links, cluster:
         links.isolate(cluster.nodes[0])
-        links.mend()
+        links.repair()
 
 Servers connect to each other through a relay at RELAY_HOST, each from an address of its own. So the relay knows both
 ends of a connection, and can hold back its data. This also works with redis-server. Clients connect to the servers

@@ -1,14 +1,13 @@
 """A server in the test's own process, which works only when the test sends a request.
 
-The server has no listening socket, no trio and no cron. The reactor runs its iterations when a client sends something,
-or when the test calls `run`. The clock is the real one, but a busy machine ends no pass, pauses no query, and adds
-nothing to the slow log. Each client is one end of a socket pair, so it reads what a real client would read, and sees
-when the server closes the connection.
+The server has no listening socket, no trio and no cron. The reactor iterates when a client sends something, or
+when the test calls `run`. The clock is the real one, but a busy machine ends no iteration, pauses no query, and adds
+nothing to the slow log. Each client is one end of a socket pair, so it reads what a real client would, and sees when the
+server closes the connection.
 
     bench = ServerHarness(requirepass="sesame")
     client = bench.connect()
-    assert client.ask("PING") == b"-NOAUTH Authentication required.
-"
+    assert client.ask("PING") == b"-NOAUTH Authentication required.\r\n"
 """
 
 from __future__ import annotations

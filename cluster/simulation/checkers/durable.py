@@ -47,7 +47,7 @@ class DurableElections(Rule):
         self._votes: dict[tuple[Term, str], str] = {}
         """The id for which the node with each id has voted."""
         self._slots: dict[Term, list[int]] = {}
-        """The slots in use that the master of each term had in its last pass."""
+        """The slots in use that the master of each term had in its last event-loop iteration."""
 
     def before_start(self, node: Node) -> None:
         """Forget the past terms if an operator has replaced a nodes.conf, and with it the record of a vote."""

@@ -44,7 +44,7 @@ NO_PROMISE: Final = -1
 _SAVES: Final = ("Background saving started", "DB saved on disk")
 _FAILS_IN_LOAD: Final = "sending an error to its AOF-loading-client"
 _DROPS_SNAPSHOT: Final = "the data has changed, and saving is off."
-"""A cache puts the snapshot of the cluster's stop aside, so that it brings no old data back."""
+"""A cache sets its cluster-wide shutdown snapshot aside, so that a later restart does not load stale data."""
 
 
 class Copy(NamedTuple):
@@ -66,13 +66,13 @@ def _data_files(node: Node) -> dict[str, bytes]:
 
 
 class LogFloors:
-    """The promises of one server's append-only file."""
+    """The oldest states that one server's AOF may contain."""
 
     def __init__(self, node: Node, state_history: StateHistory) -> None:
         self._node, self._state_history = node, state_history
         self.written = self.synced = 0
         self._unsynced: deque[tuple[int, int]] = deque()
-        """The pages that are written, each behind its position in the file."""
+        """The written states, as pairs of a file position and an index into the state history."""
         self._ends: list[tuple[str, int, int]] = []
         """The last file and its size at each page that the latest process has written."""
         self._syncing_ms = 0
@@ -128,7 +128,7 @@ class LogFloors:
 
 
 class SnapshotFloor:
-    """The promise of one server's snapshot."""
+    """The oldest state that one server's snapshot may contain."""
 
     def __init__(self, node: Node, state_history: StateHistory) -> None:
         self._node, self._state_history = node, state_history
@@ -326,7 +326,7 @@ class Files(Rule):
             self._logs[node].promise(page, is_synced=True)
 
     def flushed(self, node: Node) -> None:
-        """Hear the OK to FLUSHALL. With save points, the server has saved the empty data set."""
+        """Called at the OK to FLUSHALL. With save points, the server has saved the empty data set."""
         if node.is_master and node.settings.save and not node.has_bad_disk and not node.key_count:
             self[node].read_memory()
             self._snapshots[node].check_flush()

@@ -40,7 +40,7 @@ _EVENTS: Final = [name for name in vars(Rule) if not name.startswith("_") and na
 
 
 class InvariantChecker(Rule):
-    """The checker of one world. The rules hear each event in the order in which they stand here."""
+    """The checker of one world. The rules receive each event in the order in which they are listed here."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

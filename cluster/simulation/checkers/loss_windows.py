@@ -82,7 +82,7 @@ def _is_backup(change: Succession) -> bool:
 
 
 def _is_lost_cache(change: Succession) -> bool:
-    """Return whether the successor saves nothing, and reaches no node of its shard that has a complete copy with keys."""
+    """Return whether the successor has no persistence, and reaches no fully synced node of its shard with keys."""
     world, successor = change.checker.world, change.successor
     others = [node for node in world.shard_of(successor) if node.is_ready and node.is_awake and node is not successor]
     reached = [node for node in others if world.network.is_reachable(successor, node)]
@@ -105,20 +105,20 @@ AT_SUCCESSION: Final[dict[str, Callable[[Succession], bool]]] = {
     # The Sentinels have waited for ``failover-timeout``, and promote a replica without data.
     "last resort": lambda change: change.checker.sentinels.choices.get(change.successor) == "last resort",
 }
-"""The windows of a new master. The first that applies counts.
+"""The loss windows of a new master, of which the first match applies.
 
-All must remain that the new master has had since it last loaded a data set.
+Everything that the new master has had since it last loaded a data set must survive.
 """
 
 AT_START: Final[dict[str, Callable[[InvariantChecker, Node], bool]]] = {
-    # An operator has replaced, deleted or cut off its files.
+    # An operator has replaced, deleted or truncated its files.
     "other files": lambda checker, node: checker.files[node].is_edited,
     # It has no append-only file, and has ended without a snapshot.
     "unsaved": lambda checker, node: not checker.files[node].is_whole and not node.settings.appendonly,
     # The last writes have not reached its append-only file, or were not synced at a power cut.
     "unsynced": lambda checker, node: not checker.files[node].is_whole,
 }
-"""The windows of a master that starts again. All must remain that it has loaded, which files.py has checked."""
+"""The loss windows of a restarted master. Everything that it has loaded, as checked by files.py, must survive."""
 
 
 def window_of_succession(change: Succession) -> str | None:

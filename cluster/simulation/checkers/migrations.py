@@ -130,7 +130,7 @@ class Migrations(Rule):
         job = arrival.target.migrations.engine.jobs.get(entry.attempt) if arrival else None
         state_history = checker.files[source]
         state_history.read_memory()
-        # A FLUSHALL that has waited for the grant runs in the same pass.
+        # A FLUSHALL that has waited for the grant runs in the same event-loop iteration.
         is_flushed = source.migrations.engine.jobs[entry.name].failure == FLUSHED
         granted = state_history.states[-2].versions if is_flushed else state_history.versions
         for slot in self.world.slots:

@@ -15,13 +15,13 @@ if TYPE_CHECKING:
 TICKS_MS: Final = 500
 """The time in which a node acts on a change, if network and disks are quick."""
 TRIPS: Final = 6
-"""News crosses the network so often at most: for a new connection, a ping, and the answers."""
+"""The most network traversals that an update needs: for a new connection, a ping, and the replies."""
 AFTERMATH_MS: Final = 10_000
 """A delay counts for so long after its end, because what it has held back is still under way."""
 
 
 class Reachability(Rule):
-    """The reach and the speed of the cluster bus."""
+    """The connectivity and latency of the cluster bus."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 class ReplicaConsistency(Rule):
-    """The comparison of each server with the first one that was at its place in the stream."""
+    """Compares each server with the first one that reached the same replication id and offset."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -83,7 +83,7 @@ class ReplicaConsistency(Rule):
         )
 
     def at_rest(self) -> None:
-        self._places.clear()  # A server may have changed its data without a word in the stream.
+        self._places.clear()  # A server may have changed its data without replicating that.
         for node in self.world.servers:
             if node.is_ready:
                 self.after_iteration(node)

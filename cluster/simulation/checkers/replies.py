@@ -38,7 +38,7 @@ class Window(NamedTuple):
 
 @attrs.define
 class Line:
-    """The values that a master may show of one item."""
+    """One branch of an item's history: the values that a master on that branch may return."""
 
     values: list[Value] = attrs.field(factory=lambda: [None])
     """The last value that a reply has confirmed, and those of later writes without a reply."""
@@ -278,7 +278,7 @@ class Replies(Rule):
             self._forgetful.remove(node)
 
     def at_rest(self) -> None:
-        """Let durable shards promise again, and end the promises of shards that have become ordinary."""
+        """Restore the guarantee of durable shards, and end it for shards that have become ordinary."""
         self.had_takeover = False
         self._forgetful.clear()
         for item, record in self._records.items():

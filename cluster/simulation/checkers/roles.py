@@ -43,7 +43,7 @@ class Role:
     forced_ms: int = 0
     """The same for a manual failover that does not ask the master."""
     left_by: tuple[Node, int] | None = None
-    """The master that has stopped in order while this process was in sync, and the number of that master's start."""
+    """The master that shut down gracefully while this process was in sync, and that master's start count."""
 
 
 class Roles(Rule):

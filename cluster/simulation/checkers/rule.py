@@ -35,24 +35,24 @@ class Rule:
         """Called when a server has run, and waits again."""
 
     def on_log(self, node: Node, text: str) -> None:
-        """Hear a line of a server's log."""
+        """Called with each line of a server's log."""
 
     def on_sentinel_log(self, sentinel: Sentinel, text: str) -> None:
-        """Hear a line of a Sentinel's log."""
+        """Called with each line of a Sentinel's log."""
 
     def ended(self, node: Node) -> None:
-        """Hear of the end of a server's process, whose memory is still as it was."""
+        """Called when a server's process has ended. Its memory can still be inspected."""
 
     def lost_power(self, node: Node) -> None:
-        """Hear of a power cut. The process has ended before."""
+        """Called at a power failure, after the process has ended."""
 
     # -- the network ------------------------------------------------------------------------------------
 
     def on_packet(self, sender: Node, receiver: Node, kind: int, packet: bytes) -> None:
-        """Hear a bus message that leaves a node."""
+        """Called with each cluster bus message that a node sends."""
 
     def on_data(self, end: Endpoint, data: bytes) -> None:
-        """Hear other bytes that leave a machine."""
+        """Called with all other bytes that a machine sends."""
 
     # -- clients ----------------------------------------------------------------------------------------
 
@@ -63,7 +63,7 @@ class Rule:
         """Called when a member of a durable shard shows or acknowledges a value, to a client that has its promise."""
 
     def confirmed(self, item: Item, node: Node, reply: Reply) -> None:
-        """Hear the reply to the WAIT or WAITAOF behind that write."""
+        """Called with the reply to the WAIT or WAITAOF that follows a write."""
 
     # -- time -------------------------------------------------------------------------------------------
 
@@ -78,4 +78,4 @@ class Rule:
         """Called when the world has converged. The clients now read every item."""
 
     def at_rest(self) -> None:
-        """Called when they have done so, write nothing, and that all replicas are in sync."""
+        """Called after convergence, once the clients have read every item and are idle, and replicas are in sync."""

@@ -1,6 +1,4 @@
-"""The steps for clusters that bootstrap themselves from ``cluster-members``, and for the names and addresses of
-machines.
-"""
+"""Steps for clusters that bootstrap from ``cluster-members``, and for the names and addresses of machines."""
 
 from __future__ import annotations
 

@@ -37,8 +37,9 @@ _ONE_MORE_DOWN: Final = "!durable|aof-always|!blow"
 def _cli(
     steps: str, needs: str, weight: float, run_ms: int = 150, *, before: str = "ballast 12", after: str = ""
 ) -> Operation:
-    """Return an operation whose disruptive faults come at a step of a command, or up to ``run_ms`` later; and ``after``
-    a text.
+    """Return a CLI operation.
+
+    Its disruptive faults come at a step of the command or up to ``run_ms`` later, and ``after`` a text is printed.
     """
     moments = f"until-tool '{after}' 4000; until-step 1|1..4|1..12; wait 0..3|0..{run_ms}"
     return Operation(steps, "tool", needs, weight, moments, before)
