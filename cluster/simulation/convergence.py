@@ -17,10 +17,10 @@ if TYPE_CHECKING:
 
 def why_not_converged(world: World) -> str:
     """Return why the world has not converged, or nothing."""
-    return "steps in the background go on" if world.scripts else unrest_of_machines(world)
+    return "steps in the background go on" if world.scripts else why_machines_not_converged(world)
 
 
-def unrest_of_machines(world: World) -> str:
+def why_machines_not_converged(world: World) -> str:
     """Return the same, whatever steps go on in the background."""
     machines = [machine for machine in world.machines if machine not in world.away]
     for machine in machines:

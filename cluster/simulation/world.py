@@ -262,7 +262,7 @@ class World:
                 machine.resume()
                 machine.start_when_down()
 
-    def is_calm(self) -> bool:
+    def is_converged(self) -> bool:
         """Return whether all present machines run, serve, and agree."""
         return not convergence.why_not_converged(self)
 
@@ -276,7 +276,7 @@ class World:
     def check(self) -> None:
         """Require a converged world that shows every item to its client. All loss windows close then."""
         self.converge()
-        self.checker.calmed()
+        self.checker.converged()
         with self.clients.resting():
             self.run_while(
                 lambda: (

@@ -59,7 +59,7 @@ def add_master(world: World) -> Node:
     """Return a new master without slots, when it has the indexes of the cluster."""
     node = world.add_node()
     perform(world, f"until {node} ready; send {node} CLUSTER MEET ip:node0 {PORT}")
-    world.run_until(lambda: node.server.search is not None and world.is_calm())
+    world.run_until(lambda: node.server.search is not None and world.is_converged())
     return node
 
 

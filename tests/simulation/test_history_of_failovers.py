@@ -40,7 +40,7 @@ class Observed:
         return [event.cause for event in self.events(Kind.FAILOVER)]
 
     def wait_for_master(self, node: Node) -> None:
-        self.run_until(lambda: node.state.myself.slot_count and self.world.is_calm())
+        self.run_until(lambda: node.state.myself.slot_count and self.world.is_converged())
         self.world.run(200)  # The nodes look for events with their next tick.
 
 

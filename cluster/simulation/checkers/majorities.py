@@ -85,7 +85,7 @@ class Majorities(Rule):
     def why_not_converged(self) -> str:
         return "CONFIG SET durable-writes has no reply" if self._open_orders else ""
 
-    def calmed(self) -> None:
+    def converged(self) -> None:
         while self._promises:
             promiser, mode = self._promises.popitem()
             self._check_mode(promiser.master, mode)

@@ -242,7 +242,7 @@ class Replies(Rule):
     def end_side_line(self, item: Item, node: Node) -> None:
         self._records[item].sides.pop(node, None)
 
-    def calmed(self) -> None:
+    def converged(self) -> None:
         for record in self._records.values():
             record.sides.clear()
 

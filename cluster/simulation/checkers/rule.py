@@ -74,7 +74,7 @@ class Rule:
         """Return why the world has not converged yet, beyond the reasons of convergence.py."""
         return ""
 
-    def calmed(self) -> None:
+    def converged(self) -> None:
         """Called when the world has converged. The clients now read every item."""
 
     def at_rest(self) -> None:

@@ -115,18 +115,18 @@ def follow_advice(world: World) -> bool:
     return False
 
 
-def _calms_down_soon(world: World) -> bool:
+def _converges_soon(world: World) -> bool:
     end_ms = world.now_ms + SOON_MS + 2 * int(world.settings["cluster_node_timeout"]) + 2 * world.load_ms
     while convergence.why_not_converged(world) and world.now_ms < end_ms:
         world.run(POLL_MS)
-    return world.is_calm()
+    return world.is_converged()
 
 
 def repair(world: World) -> None:
     """End the faults, and follow advice until the world has converged."""
     world.end_faults()
     for _ in range(ROUNDS):
-        if _calms_down_soon(world):
+        if _converges_soon(world):
             return
         _empty_replaced_nodes(world)
         follow_advice(world)

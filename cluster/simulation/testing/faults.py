@@ -59,7 +59,9 @@ class Faults:
 
     def _admits_disruptive_fault(self) -> bool:
         world = self._world
-        return not self._has_disruptive_fault and not (world.setup.is_durable and convergence.unrest_of_machines(world))
+        return not self._has_disruptive_fault and not (
+            world.setup.is_durable and convergence.why_machines_not_converged(world)
+        )
 
     def _begin(self, fault: Planned, request: Request) -> None:
         world, is_disruptive_fault = self._world, ROWS[fault.row].is_disruptive_fault

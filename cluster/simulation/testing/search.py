@@ -68,14 +68,14 @@ class Search:
     def explore(self, seeds: int, *, records: bool = False) -> Finding:
         """Run seeds until one fails. With ``records``, the finding has a recording also if all pass."""
         with _own_collections():
-            calm = sample = self._run(0, ())
+            baseline = sample = self._run(0, ())
             gc.freeze()  # The first run has imported modules.
-            if calm.failure is not None:
-                return self._repeat(calm, 0)
-            if self.kinds and not calm.census.counts:
-                return Finding(calm, has_no_requests=True)
+            if baseline.failure is not None:
+                return self._repeat(baseline, 0)
+            if self.kinds and not baseline.census.counts:
+                return Finding(baseline, has_no_requests=True)
             for seed in range(FIRST_SEED, FIRST_SEED + seeds):
-                run = self._run(seed, self._plan_of(seed, calm))
+                run = self._run(seed, self._plan_of(seed, baseline))
                 if run.failure is not None:
                     return self._repeat(self._shorten(run), len(run.accounts))
                 if seed == FIRST_SEED:
@@ -92,8 +92,8 @@ class Search:
             run = self._run(seed, plan, records=True)
             return Finding(run, len(run.accounts))
 
-    def _plan_of(self, seed: int, calm: Run) -> tuple[Planned, ...]:
-        return draw_plan(seed, self.kinds, self._setup.words, calm.census)
+    def _plan_of(self, seed: int, baseline: Run) -> tuple[Planned, ...]:
+        return draw_plan(seed, self.kinds, self._setup.words, baseline.census)
 
     def _shorten(self, run: Run) -> Run:
         """Return a run with the fewest faults that fails in the same place. A plan is short, so all parts get a try."""

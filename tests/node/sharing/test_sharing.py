@@ -280,7 +280,7 @@ def test_replication_and_the_plain_port_outlast_a_new_password_and_a_restart_wit
         node.kill()
     for node in world.nodes:
         node.start()
-    world.run_until(lambda: world.is_calm() and replica.replication.state.link_up, 5000)
+    world.run_until(lambda: world.is_converged() and replica.replication.state.link_up, 5000)
 
     assert ask(replica, ["AUTH", "new"], ["INCR", "k"], port=PLAIN_PORT) == 3
     assert [ask(node, ["AUTH", "old"]) for node in world.nodes] == ["WRONGPASS"] * 3
@@ -445,7 +445,7 @@ def test_every_change_of_libraries_holds_on_all_masters_their_replicas_and_later
     until_started(one)  # Its append-only file has the deleted library.
     join(world.add_node(), two)
 
-    world.run_until(world.is_calm, 5000)
+    world.run_until(world.is_converged, 5000)
     assert holds(second)
 
 
