@@ -32,7 +32,7 @@ class Verdict(enum.Enum):
     DISPLACED = enum.auto()
 
 
-def judge(new: Backup, older: Sequence[Backup], keep: int) -> Iterator[tuple[Backup, Verdict]]:
+def decide_retention(new: Backup, older: Sequence[Backup], keep: int) -> Iterator[tuple[Backup, Verdict]]:
     """Yield the verdict for each backup in ``older``, which is sorted newest first.
 
     A backup is deleted once ``keep`` newer ones of its cluster are retained, none of which has far fewer keys.

@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from typing import Final, Self
 
 from cluster.admin.backups.manifest import FUNCTIONS_NAME, MANIFEST_NAME, USERS_NAME, Manifest, read_manifest, verify
-from cluster.admin.backups.rotation import Backup, Verdict, judge
+from cluster.admin.backups.rotation import Backup, Verdict, decide_retention
 from cluster.admin.console import Console
 from cluster.admin.errors import Refused
 from cluster.clock import unix_ms
@@ -90,7 +90,7 @@ class Series:
         with self._naming_failures():
             names = sorted((name for name in self._directories(_NAME) if name != self._name), reverse=True)
         older, foreign = self._read_backups(console, names)
-        verdicts = list(judge(Backup(self._name, manifest), older, keep))
+        verdicts = list(decide_retention(Backup(self._name, manifest), older, keep))
         in_use = next((backup.name for backup in older if self._is_in_use(backup)), None)
         if in_use is not None:
             console.warn(f"*** WARNING: A restore reads {self._at(in_use)}, so this run deletes no backup.")

@@ -174,7 +174,7 @@ class AtomicMigration:
         if stop.is_requested:
             raise Cancelled("*** Stopped.")
         if ended is not None:
-            self._judge(ended)
+            self._check_outcome(ended)
         if not has_target:
             raise NodeError(self.target.master.address, f"The shard of {self.target.master.address} has no master.")
         self._start(jobs or [])
@@ -201,7 +201,7 @@ class AtomicMigration:
                 f"{source.address} keeps its copy of the keys until that disk is repaired.",
             )
 
-    def _judge(self, job: Job) -> None:
+    def _check_outcome(self, job: Job) -> None:
         """Raise the error for a job that has not moved its slots, unless another attempt can succeed."""
         source, target = self.source.master.address, self.target.master.address
         pair = f"from {source} to {target}"

@@ -53,7 +53,7 @@ class Client:
     """The only writer of one item."""
 
     def __init__(self, world: World, workload: Workload, item: Item) -> None:
-        self._world, self._judge, self._workload, self.item = world, world.checker.replies, workload, item
+        self._world, self._checker, self._workload, self.item = world, world.checker.replies, workload, item
         self._rng = Random(world.rng.getrandbits(64))
         self.read_ms = 0
         """The time at which the last successful read was sent."""
@@ -95,9 +95,9 @@ class Client:
                 return self._retry(outcome)
             value = self._workload.value_of(outcome)
             if not self._node.in_cluster and not (was_master and self._node.is_master):
-                self._judge.shown(self.item, self._node, value, sent_ms)
+                self._checker.shown(self.item, self._node, value, sent_ms)
                 return self._retry(LookupError("a replica's answer"))
-            self._judge.read(self.item, self._master, value, sent_ms)
+            self._checker.read(self.item, self._master, value, sent_ms)
             self.read_ms, self.last_error = sent_ms, ""
             # A slow reader can get its reply after the end of the process.
             return self._write(value) if self._world.clients.is_writing and self._node.is_ready else self._pause()
@@ -114,7 +114,7 @@ class Client:
         master, sent_ms = self._master, self._world.now_ms
         unix_ms, padding = sent_ms + UNIX_OFFSET_MS, self._world.clients.padding
         write = self._workload.write(Turn(self.item.keys[0], value, self._time_slices, unix_ms, self._rng, padding))
-        attempt = self._judge.sent(self.item, master, [*write.passes, write.value], write.on_nothing)
+        attempt = self._checker.sent(self.item, master, [*write.passes, write.value], write.on_nothing)
         outcomes: list[Outcome] = []
 
         def on_outcome(outcome: Outcome) -> None:
@@ -124,10 +124,10 @@ class Client:
             errors = [each for each in outcomes if isinstance(each, Exception)]
             if not errors:
                 is_left = bool(write.waiter) and [None] in outcomes
-                self._judge.acknowledged_write(attempt, write.passes[-1] if is_left else write.value)
+                self._checker.acknowledged_write(attempt, write.passes[-1] if is_left else write.value)
                 return self._confirm() if self._workload.confirmation else self._pause()
             is_undecided = write.passes or any(isinstance(error, ConnectionError) for error in errors)
-            self._judge.unanswered(attempt) if is_undecided else self._judge.refused(attempt)
+            self._checker.unanswered(attempt) if is_undecided else self._checker.refused(attempt)
             return self._retry(errors[0])
 
         def send() -> None:
@@ -164,7 +164,7 @@ class Client:
             def on_outcome(outcome: Outcome) -> None:
                 connection.close()
                 if isinstance(outcome, list):
-                    self._judge.shown(self.item, node, self._workload.value_of(outcome), sent_ms)
+                    self._checker.shown(self.item, node, self._workload.value_of(outcome), sent_ms)
 
             connection.send([["READONLY"]], lambda _replies: None)
             self._send(_atomic(self._workload.read(self.item.keys[0])), on_outcome, connection)

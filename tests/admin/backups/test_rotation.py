@@ -6,7 +6,7 @@ import attrs
 import pytest
 
 from cluster.admin.backups.manifest import File, Manifest, ShardFile
-from cluster.admin.backups.rotation import Backup, is_much_fuller, is_same_cluster, judge
+from cluster.admin.backups.rotation import Backup, decide_retention, is_much_fuller, is_same_cluster
 
 
 def backup(*keys: int, masters: str = "abcd", replicas: str = "", accepts: bool = False) -> Manifest:
@@ -21,7 +21,7 @@ def backup(*keys: int, masters: str = "abcd", replicas: str = "", accepts: bool 
 def fates(keep: int, *manifests: Manifest) -> str:
     """Return the verdicts on all backups but the first, which is the new one."""
     new, *older = (Backup("", manifest) for manifest in manifests)
-    return " ".join(verdict.name.lower() for _, verdict in judge(new, older, keep))
+    return " ".join(verdict.name.lower() for _, verdict in decide_retention(new, older, keep))
 
 
 @pytest.mark.parametrize(
