@@ -1,5 +1,4 @@
-"""``backup``: saves a cluster or a single server at one point in time, as RDB files, functions, users and a manifest.
-"""
+"""``backup``: saves a cluster or a single server at one point in time, as RDB files, functions, users and a manifest."""
 
 from __future__ import annotations
 
@@ -24,7 +23,7 @@ from cluster.admin.backups.manifest import (
     manifest_text,
 )
 from cluster.admin.backups.plan import ShardPlan
-from cluster.admin.backups.point_in_time import PointInTime, catch_moment, cause_of
+from cluster.admin.backups.point_in_time import PointInTime, capture_point_in_time, cause_of
 from cluster.admin.backups.series import Series
 from cluster.admin.cli_context import Context
 from cluster.admin.command_table import PROGRAM
@@ -79,7 +78,7 @@ def _save(
     console = context.console
     with interrupted_by_signals(), NewDirectory(path) as directory:
         console.info(f">>> Taking one moment of {contact}")
-        moment = catch_moment(context, contact, pause_ms)
+        moment = capture_point_in_time(context, contact, pause_ms)
         try:
             links = [context.connect(source.address) for _, source in moment.shards]
             functions = _save_functions(context, links, directory)

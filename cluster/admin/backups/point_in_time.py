@@ -43,7 +43,7 @@ class PointInTime:
     pause_ms: int  # From the first pause request until the last master has forked.
 
 
-def catch_moment(context: Context, contact: Address, pause_ms: int | None) -> PointInTime:
+def capture_point_in_time(context: Context, contact: Address, pause_ms: int | None) -> PointInTime:
     """Retry until all masters have consistent snapshots. Raises Refused with the last cause."""
     began_ms, slow_attempts = context.now_ms(), 0
     for attempt in itertools.count(1):

@@ -103,9 +103,9 @@ def test_a_master_that_confirms_after_the_first_pause_has_ended_gives_no_backup(
     context = Context(Mock(), now_ms=lambda: sum(waits), sleep_s=lambda _seconds: None)
 
     with pytest.raises(Refused, match="12 attempts: h:7001 has not confirmed the pause within 80 ms"):
-        backup_moment.catch_moment(context, states[0].address, 80)
+        backup_moment.capture_point_in_time(context, states[0].address, 80)
 
-    assert len(backup_moment.catch_moment(context, states[0].address, 90).shards) == 2
+    assert len(backup_moment.capture_point_in_time(context, states[0].address, 90).shards) == 2
 
 
 def test_a_former_master_that_the_contact_still_lists_is_left_out(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -116,7 +116,7 @@ def test_a_former_master_that_the_contact_still_lists_is_left_out(monkeypatch: p
     monkeypatch.setattr(backup_moment, "read_nodes", Mock(return_value=state.rows))
     monkeypatch.setattr(backup_moment, "open_source", Mock(side_effect=[successor, former]))
 
-    moment = backup_moment.catch_moment(Context(Mock(), open_link=Mock(), now_ms=lambda: 0), state.address, 80)
+    moment = backup_moment.capture_point_in_time(Context(Mock(), open_link=Mock(), now_ms=lambda: 0), state.address, 80)
 
     assert [source for _, source in moment.shards] == [successor]
     former.pause.assert_not_called()
