@@ -34,7 +34,7 @@ class Faults:
         self._world, self._traffic, self._waiting, self._wanted = world, traffic, list(plan), wanted
         self.is_armed = False
         """True while requests count, and faults begin."""
-        self.census = RequestCounts()
+        self.request_counts = RequestCounts()
         self.accounts: dict[Planned, list[str]] = {}
         """The lines of a report for each fault that has begun."""
         self._has_disruptive_fault = False
@@ -43,12 +43,12 @@ class Faults:
     def _count(self, request: Request) -> None:
         if not self.is_armed:
             return
-        counts = self.census.counts
+        counts = self.request_counts.counts
         counts[request.name] += 1
         if request.is_write:
-            self.census.writes.add(request.name)
+            self.request_counts.writes.add(request.name)
         if has_new_key := _writes_new_key(request):
-            self.census.new_keys.append((request.name, counts[request.name]))
+            self.request_counts.new_keys.append((request.name, counts[request.name]))
         for fault in [each for each in self._waiting if each.command == request.name]:
             if ROWS[fault.row].awaits_new_key and not has_new_key:
                 continue

@@ -48,14 +48,14 @@ def fitting_rows(kind: str, words: set[str]) -> list[str]:
     return [name for name, row in KINDS[kind].items() if is_met(row.needs, words)]
 
 
-def draw_plan(seed: int, kinds: Sequence[str], words: set[str], census: RequestCounts) -> tuple[Planned, ...]:
+def draw_plan(seed: int, kinds: Sequence[str], words: set[str], request_counts: RequestCounts) -> tuple[Planned, ...]:
     """Return the faults of a seed. Each of the kinds has a row that fits."""
-    if not kinds or not census.counts:
+    if not kinds or not request_counts.counts:
         return ()
-    rng, commands = Random(f"plan {seed}"), sorted(census.counts)
-    weights = [_WEIGHT_OF_WRITES if command in census.writes else 1 for command in commands]
+    rng, commands = Random(f"plan {seed}"), sorted(request_counts.counts)
+    weights = [_WEIGHT_OF_WRITES if command in request_counts.writes else 1 for command in commands]
     time_slices = [kind for turn in range(max(WEIGHTS.values())) for kind in kinds if turn < WEIGHTS.get(kind, 1)]
-    words = {*words, *kinds, *([NEW_KEYS] if census.new_keys else [])}
+    words = {*words, *kinds, *([NEW_KEYS] if request_counts.new_keys else [])}
     plan = []
     for kind in [
         time_slices[(seed - 1) % len(time_slices)],
@@ -65,9 +65,9 @@ def draw_plan(seed: int, kinds: Sequence[str], words: set[str], census: RequestC
         rows = fitting_rows(kind, words)
         (row,) = rng.choices(rows, [ROWS[name].weight for name in rows])
         if ROWS[row].awaits_new_key:
-            plan.append(Planned(row, *rng.choice(census.new_keys)))
+            plan.append(Planned(row, *rng.choice(request_counts.new_keys)))
         else:
-            plan.append(Planned(row, command, rng.randint(1, census.counts[command])))
+            plan.append(Planned(row, command, rng.randint(1, request_counts.counts[command])))
     return tuple(dict.fromkeys(plan))
 
 

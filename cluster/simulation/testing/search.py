@@ -37,7 +37,7 @@ class Run(NamedTuple):
     plan: tuple[Planned, ...]
     failure: BaseException | None
     accounts: dict[Planned, list[str]]
-    census: RequestCounts
+    request_counts: RequestCounts
     sends: list[Send]
     recording: Recording | None
 
@@ -72,7 +72,7 @@ class Search:
             gc.freeze()  # The first run has imported modules.
             if baseline.failure is not None:
                 return self._repeat(baseline, 0)
-            if self.kinds and not baseline.census.counts:
+            if self.kinds and not baseline.request_counts.counts:
                 return Finding(baseline, has_no_requests=True)
             for seed in range(FIRST_SEED, FIRST_SEED + seeds):
                 run = self._run(seed, self._plan_of(seed, baseline))
@@ -93,7 +93,7 @@ class Search:
             return Finding(run, len(run.accounts))
 
     def _plan_of(self, seed: int, baseline: Run) -> tuple[Planned, ...]:
-        return draw_plan(seed, self.kinds, self._setup.words, baseline.census)
+        return draw_plan(seed, self.kinds, self._setup.words, baseline.request_counts)
 
     def _shorten(self, run: Run) -> Run:
         """Return a run with the fewest faults that fails in the same place. A plan is short, so all parts get a try."""
@@ -127,7 +127,9 @@ class Search:
                 failure = error
         finally:
             close_worlds()
-        return Run(seed, plan, failure, stage.faults.accounts, stage.faults.census, stage.traffic.sends, recording)
+        return Run(
+            seed, plan, failure, stage.faults.accounts, stage.faults.request_counts, stage.traffic.sends, recording
+        )
 
 
 def _interrupts(error: BaseException) -> bool:

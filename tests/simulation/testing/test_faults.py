@@ -56,9 +56,9 @@ def test_rows_and_sentences_have_only_steps_that_exist() -> None:
 
 
 def test_seeds_reach_each_fitting_row_and_hit_a_rare_write_beside_a_frequent_read() -> None:
-    census = RequestCounts(Counter(GET=100_000, SET=2), {"SET"}, [("SET", 1)])
+    request_counts = RequestCounts(Counter(GET=100_000, SET=2), {"SET"}, [("SET", 1)])
     kinds = ["kill", "lagging", "delay", "pause_copy"]
-    plans = [draw_plan(seed, kinds, REPLICATION.words, census) for seed in range(1, 101)]
+    plans = [draw_plan(seed, kinds, REPLICATION.words, request_counts) for seed in range(1, 101)]
     faults = [fault for plan in plans for fault in plan]
 
     assert {fault.row for fault in faults} == {row for kind in kinds for row in KINDS[kind]}
@@ -75,8 +75,10 @@ def test_seeds_reach_each_fitting_row_and_hit_a_rare_write_beside_a_frequent_rea
     ],
 )
 def test_a_writer_is_paused_only_at_a_new_key_and_if_copies_may_pause(kinds, new_keys, expected) -> None:
-    census = RequestCounts(Counter(SET=50), {"SET"}, new_keys)
-    faults = {str(fault) for seed in range(1, 30) for fault in draw_plan(seed, kinds, REPLICATION.words, census)}
+    request_counts = RequestCounts(Counter(SET=50), {"SET"}, new_keys)
+    faults = {
+        str(fault) for seed in range(1, 30) for fault in draw_plan(seed, kinds, REPLICATION.words, request_counts)
+    }
 
     assert {fault for fault in faults if "writer" in fault} == expected
 
