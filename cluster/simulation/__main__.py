@@ -147,13 +147,15 @@ def _until(end_ms: int, first: int) -> Iterator[int]:
 
 def story_of(name: str, seed: int, options: argparse.Namespace) -> Story:
     """Return the script of a seed, as the options change it."""
-    wishes = GeneratorOptions(options.compatible_with or Random(f"dialect {seed}").choice(IN_ALL), nodes=options.nodes)
+    generator_options = GeneratorOptions(
+        options.compatible_with or Random(f"dialect {seed}").choice(IN_ALL), nodes=options.nodes
+    )
     if options.minutes is not None:
-        wishes = wishes._replace(episodes=max(1, round(options.minutes * EPISODES_PER_MINUTE)))
-    steps = options.story.steps if options.story else SCENARIOS[name].steps(seed, wishes)
+        generator_options = generator_options._replace(episodes=max(1, round(options.minutes * EPISODES_PER_MINUTE)))
+    steps = options.story.steps if options.story else SCENARIOS[name].steps(seed, generator_options)
     if options.sentinels:
         steps = tuple(re.sub(r"^watch \d+", f"watch {options.sentinels}", step) for step in steps)
-    return Story(seed, steps, {"compatible_with": wishes.compat_mode}, is_strict=options.story is not None)
+    return Story(seed, steps, {"compatible_with": generator_options.compat_mode}, is_strict=options.story is not None)
 
 
 def _survey(stories: list[tuple[str, Story]], jobs: int) -> int:

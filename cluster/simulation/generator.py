@@ -207,18 +207,21 @@ def _beside(mate: Fault, victim: str, disruptive_fault: str) -> str:
 
 
 def draw(
-    seed: int, only: Collection[str], wishes: GeneratorOptions, faults_at_once: Sequence[int] = FAULTS_AT_ONCE
+    seed: int,
+    only: Collection[str],
+    generator_options: GeneratorOptions,
+    faults_at_once: Sequence[int] = FAULTS_AT_ONCE,
 ) -> tuple[str, ...]:
     """Return the steps of a seed."""
     choices = _Draw(seed, only)
-    choices.given.add(wishes.compat_mode)
+    choices.given.add(generator_options.compat_mode)
     operation, fault = (
         choices.in_turn(OPERATIONS, seed * _OPERATION_STRIDE % 1),
         choices.in_turn(FAULTS, seed * _FAULT_STRIDE % 1),
     )
     leads: list[Operation | Fault] = [OPERATIONS[operation], FAULTS[fault]]
-    texts = [_COMMON, *choices.setup_for(leads[::-1] if seed % 2 else leads, wishes.nodes)]
-    for number in range(wishes.episodes):
+    texts = [_COMMON, *choices.setup_for(leads[::-1] if seed % 2 else leads, generator_options.nodes)]
+    for number in range(generator_options.episodes):
         texts += choices.episode(faults_at_once, operation if number == 0 else "", fault if number == 1 else "")
     if "files" in choices.given:
         texts.append(_ENDING)

@@ -22,8 +22,8 @@ class Scenario:
     faults_at_once: tuple[int, ...] = FAULTS_AT_ONCE
     """Without fixed scripts: the numbers of faults that an episode can have."""
 
-    def steps(self, seed: int, wishes: GeneratorOptions) -> tuple[str, ...]:
+    def steps(self, seed: int, generator_options: GeneratorOptions) -> tuple[str, ...]:
         """Return the steps of a seed. A fixed script has its own length and its own nodes."""
         if self.stories:
             return steps_in(f"{self.beginning}\n{self.stories[seed % len(self.stories)]}")
-        return steps_in(self.beginning) + draw(seed, self.only.split(), wishes, self.faults_at_once)
+        return steps_in(self.beginning) + draw(seed, self.only.split(), generator_options, self.faults_at_once)
