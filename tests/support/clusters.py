@@ -252,8 +252,7 @@ class ClusterFixture:
 
     @contextlib.contextmanager
     def detecting_failures(self, node_timeout: int = 2000) -> Iterator[None]:
-        """Set short timeouts (milliseconds) for a block that waits for a failover, and a long node timeout afterwards.
-        """
+        """Set short timeouts (milliseconds) for a block that waits for a failover. Afterwards, set a long one."""
         self._set_timeouts(node_timeout, 500)
         yield
         self.calm()

@@ -2,7 +2,7 @@
 
 The server has no listening socket, no trio and no cron. The reactor iterates when a client sends something, or
 when the test calls `run`. The clock is the real one, but a busy machine ends no iteration, pauses no query, and adds
-nothing to the slow log. Each client is one end of a socket pair, so it reads what a real client would, and sees when the
+nothing to the slow log. Each client is one end of a socket pair, so it reads as a real client does, and sees when the
 server closes the connection.
 
     bench = ServerHarness(requirepass="sesame")

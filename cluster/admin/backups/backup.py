@@ -1,4 +1,4 @@
-"""``backup``: saves a cluster or a single server at one point in time, as RDB files, functions, users and a manifest."""
+"""``backup``: saves a cluster or a server at one point in time, as RDB files, functions, users and a manifest."""
 
 from __future__ import annotations
 
