@@ -12,13 +12,13 @@ BARS: Final = (
     ("restore, beside redis-cli's import", "backup-speed", "restore, 100,000 keys"),
     ("BGSAVE", "persistence", "BGSAVE"),
     ("memory of a key", "key-memory", "string of 64 bytes"),
-    ("failover after silence", "outage", "SIGSTOP"),
-    ("whole move, processor time", "whole-moves", "2,000,000 keys"),
-    ("everyday requests, processor time", "everyday", "all cases, -P 16"),
+    ("failover after a hang", "outage", "SIGSTOP"),
+    ("atomic migration, CPU time", "whole-moves", "2,000,000 keys"),
+    ("everyday requests, CPU time", "everyday", "all cases, -P 16"),
     ("loading a snapshot", "persistence", "load at start"),
-    ("every command, processor time", "every-command", "all cases, -P 16"),
+    ("every command, CPU time", "every-command", "all cases, -P 16"),
     ("memory of an idle node", "memory", "resident memory"),
-    ("start of a node", "start", "exec to first PONG"),
+    ("startup time", "start", "exec to first PONG"),
 )
 """The text of each bar, its file, and its name in this file. All are costs, so less is better."""
 

@@ -37,7 +37,7 @@ SAMPLE_SECONDS: Final = 0.15
 PEERS: Final[Mapping[Kind, str]] = {"real": "Redis 7.0", "redis-8.8": "Redis 8.8", "valkey-9.1": "Valkey 9.1"}
 UNOPTIMISED: Final = f"all cases, -P {PIPELINES[-1]}, Python not optimised"
 METHOD: Final = (
-    "The server's processor time for one request, user and system. One node in cluster mode that owns all slots. "
+    "The server's CPU time for one request, user and system. One node in cluster mode that owns all slots. "
     "Repetitions: {repetitions}, in which all servers get the same requests. Each case is compared with the best of "
     "Redis 7.0, Redis 8.8 and Valkey 9.1. With -P 1 a connection sends one run of a case at once, such as a whole "
     "transaction. With -P 16 it sends as many runs as fit into 16 requests. Channels have no subscribers. Means are "

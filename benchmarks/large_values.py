@@ -47,7 +47,7 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
     elements, text = int(ELEMENTS * scale), random.Random(1).randbytes(int(STRING_BYTES * scale))
     payloads = _payloads(elements, text)
     return Section(
-        command="`RESTORE`: processor time; waits: `PING` of another client",
+        command="`RESTORE`: CPU time; waits: `PING` of another client",
         unit="ms",
         rows=[
             *_restore_rows(repetitions, payloads, elements, progress),
@@ -99,7 +99,7 @@ def _wait_rows(repetitions: int, payloads: Mapping[str, bytes], text: bytes, pro
     for kind in RECEIVING:
         for name, wait in (*_writes(kind, repetitions, payloads, text), *_moves(kind, repetitions, payloads)):
             waits[name][kind].append(wait)
-            progress(f"{kind}: {name}: {wait[0]:.0f} ms, {wait[1]:.0f} ms of processor time")
+            progress(f"{kind}: {name}: {wait[0]:.0f} ms, {wait[1]:.0f} ms of CPU time")
     rows = []
     for name, by_kind in waits.items():
         ours, valkey = (list(zip(*by_kind[kind], strict=True)) for kind in RECEIVING)

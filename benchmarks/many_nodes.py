@@ -47,7 +47,7 @@ RUNS: Final = 5
 """The number of times that MANY masters are killed. Redis 7.0 needs half a minute for them, and runs only once."""
 
 FORM: Final = "`create`, until all nodes serve, s"
-IDLE: Final = "processor time of an idle node, node timeout {} s, ms/s"
+IDLE: Final = "CPU time of an idle node, node timeout {} s, ms/s"
 BUS: Final = "sent on the bus by an idle node, node timeout {} s, kB/s"
 CHECK: Final = "`check`, s"
 REBALANCE: Final = "`rebalance` after a master gets the weight 1.25, no keys, s"

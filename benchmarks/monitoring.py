@@ -46,7 +46,7 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
         command=f"`INFO` on {CONNECTIONS} connections; `/metrics` beside one scrape of redis-server by redis_exporter",
         unit="µs",
         rows=rows,
-        remark="The server's processor time, without that of the exporter. One node in cluster mode with all slots.",
+        remark="The server's CPU time, without that of the exporter. One node in cluster mode with all slots.",
     )
 
 

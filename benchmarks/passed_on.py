@@ -89,6 +89,6 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
         unit="µs",
         rows=list(map(row, LOADS)),
         remark=f"{repetitions} repetitions. The second figure is that through HAProxy to the plain port of the same "
-        "master. Both figures add the processor time of the master, of the replica and of HAProxy. The replica "
+        "master. Both figures add the CPU time of the master, of the replica and of HAProxy. The replica "
         "replicates on both ways.",
     )

@@ -31,7 +31,7 @@ SHOWN: Final = {
     "Requests": (
         ("requests per second, mean of redis-benchmark's tests", "commands", "geometric mean, -P 1"),
         ("the same with pipelines of 16 requests", "commands", "geometric mean, -P 16"),
-        ("processor time of a request, mean of 48 everyday cases", "everyday", "all cases, -P 1"),
+        ("CPU time of a request, mean of 48 everyday cases", "everyday", "all cases, -P 1"),
         ("of these, transactions, scripts, queues and `PUBLISH`", "everyday", f"{COMPOUND}, -P 1"),
         ("of these, the worst case ({case})", "everyday", "worst case, -P 1"),
         ("the 48 cases with pipelines of 16 requests", "everyday", "all cases, -P 16"),
@@ -42,14 +42,14 @@ SHOWN: Final = {
         ("of these, the worst case (`{case}`)", "every-command", "worst case, -P 16"),
         ("`SET` in cluster mode, pipelines of 16", "cluster-mode", "SET, -P 16"),
         ("`PUBLISH` of 100 bytes among six nodes, time of the sender", "publishing", "sender, 6 nodes, 100 bytes"),
-        ("the same, processor time of a receiving node", "publishing", "receiver, 6 nodes, 100 bytes"),
+        ("the same, CPU time of a receiving node", "publishing", "receiver, 6 nodes, 100 bytes"),
         ("`SET` with TLS", "tls", "SET, -P 1"),
-        ("wait for a `GET`, the slowest of 100 requests", "latency", "GET, -c 50, p99"),
+        ("`GET` latency, 99th percentile", "latency", "GET, -c 50, p99"),
         ("a script with 200,000 calls", "scripts", "read and write strings"),
-        ("processor time of `INFO` on a node of a cluster", "monitoring", "INFO default, -P 1"),
-        ("a scrape of `/metrics`, processor time of the server", "monitoring", "scrape"),
-        ("`JSON.SET` of 1 kB, processor time", "json", "JSON.SET, -P 1"),
-        ("`JSON.GET` of 1 kB, processor time", "json", "JSON.GET, -P 1"),
+        ("CPU time of `INFO` on a node of a cluster", "monitoring", "INFO default, -P 1"),
+        ("a scrape of `/metrics`, CPU time of the server", "monitoring", "scrape"),
+        ("`JSON.SET` of 1 kB, CPU time", "json", "JSON.SET, -P 1"),
+        ("`JSON.GET` of 1 kB, CPU time", "json", "JSON.GET, -P 1"),
         ("tag query with ten results in 100,000 documents", "search", "tag query"),
         (
             "grouping and sorting by a `SORTABLE` tag, for each document with an embedding",
@@ -63,40 +63,40 @@ SHOWN: Final = {
     "Replicas, durable shards and the plain port": (
         ("`SET` with a replica", "replicated", "SET, -P 1, one replica"),
         ("`SET` in a durable shard", "durable", "SET; redis-server: then WAIT 1"),
-        ("`GET` through a replica's plain port, processor time", "passed-on", "GET, -P 1"),
+        ("`GET` through a replica's plain port, CPU time", "passed-on", "GET, -P 1"),
         ("the same for `SET`", "passed-on", "SET, -P 1"),
         ("`SET` with an append-only file", "replicated", "SET, -P 1, appendonly yes"),
     ),
     "Caches": (
-        ("new key in a full cache (`allkeys-lru`), processor time", "cache", "new keys at maxmemory, allkeys-lru"),
-        ("`SETEX` of a session, processor time", "cache", "SETEX on existing keys"),
-        ("`HSET` of a session with six fields, processor time", "cache", "HSET of six fields on existing hashes"),
-        ("longest wait in a full cache", "cache-waits", "new keys at maxmemory"),
+        ("new key in a full cache (`allkeys-lru`), CPU time", "cache", "new keys at maxmemory, allkeys-lru"),
+        ("`SETEX` of a session, CPU time", "cache", "SETEX on existing keys"),
+        ("`HSET` of a session with six fields, CPU time", "cache", "HSET of six fields on existing hashes"),
+        ("max latency in a full cache", "cache-waits", "new keys at maxmemory"),
     ),
     "Memory and start": (
         ("memory of a string of 64 bytes", "key-memory", "string of 64 bytes"),
         ("memory of a hash of 10 fields", "key-memory", "hash of 10 fields"),
         ("memory of an idle node", "memory", "resident memory"),
-        ("start of a node", "start", "exec to first PONG"),
+        ("startup time", "start", "exec to first PONG"),
     ),
     "Snapshots": (
         ("`BGSAVE` of 1,000,000 keys", "persistence", "BGSAVE"),
         ("loading them at the start", "persistence", "load at start"),
-        ("copying them to a new replica", "persistence", "full synchronisation, diskless"),
+        ("full sync to a new replica", "persistence", "full synchronisation, diskless"),
     ),
     "Large values": (
         ("`RESTORE` of a list of {elements} elements; Valkey {Valkey} ms", "large-values", "RESTORE, list"),
         ("the same for a stream; Valkey {Valkey} ms", "large-values", "RESTORE, stream"),
         ("the same for a hash; Valkey {Valkey} ms", "large-values", "RESTORE, hash"),
-        ("longest wait during a `SET` of 100 MB", "large-values", "wait, SET"),
+        ("max latency during a `SET` of 100 MB", "large-values", "wait, SET"),
         ("the same during `RESTORE`", "large-values", "wait, RESTORE"),
         ("the same at a replica", "large-values", "wait, replica"),
-        ("the same at the target of a whole move, with large collections", "large-values", "wait, whole move"),
+        ("the same at the target of an atomic migration of large collections", "large-values", "wait, whole move"),
     ),
     "Failovers": (
         ("time without writes after a master is killed, cluster", "outage", "SIGKILL"),
         ("time without writes after a master shuts down (SIGTERM), cluster", "outage", "SIGTERM"),
-        ("time without writes after a master falls silent (SIGSTOP), cluster", "outage", "SIGSTOP"),
+        ("time without writes after a master hangs (SIGSTOP), cluster", "outage", "SIGSTOP"),
         ("time without writes after a master is killed, Sentinel", "sentinel", "down-after-milliseconds 30000"),
     ),
     "Replication and failover at full load": (
@@ -121,13 +121,17 @@ SHOWN: Final = {
     "Moving slots": (
         ("keys moved by resharding", "resharding", "4,000 slots, 24,000 keys"),
         ("`reshard` of 200,000 keys", "whole-reshard", "200,000 keys"),
-        ("whole move, processor time per million keys; longest wait {wait ms} ms", "whole-moves", "200,000 keys"),
-        ("whole move of ten times the keys; longest wait {wait ms} ms", "whole-moves", "2,000,000 keys"),
-        ("`CLUSTER SETSLOT`, processor time", "setslot", "2,000 empty slots"),
-        ("wait of others while a hash of 1,000,000 fields moves", "large-hash", "p99 wait at the giving node"),
+        ("atomic migration, CPU time per million keys; max latency {wait ms} ms", "whole-moves", "200,000 keys"),
+        ("the same with ten times the keys; max latency {wait ms} ms", "whole-moves", "2,000,000 keys"),
+        ("`CLUSTER SETSLOT`, CPU time", "setslot", "2,000 empty slots"),
+        (
+            "latency of other clients while a hash of 1,000,000 fields moves",
+            "large-hash",
+            "p99 wait at the giving node",
+        ),
     ),
     "Backup, restore and import": (
-        ("`backup` of 100,000 keys; the tool needs {peak MB} MB", "backup-speed", "backup, 100,000 keys"),
+        ("`backup` of 100,000 keys; the CLI needs {peak MB} MB", "backup-speed", "backup, 100,000 keys"),
         ("`backup` of ten times the keys; {peak MB} MB", "backup-speed", "backup, 1,000,000 keys"),
         ("`restore` of 100,000 keys; {peak MB} MB", "backup-speed", "restore, 100,000 keys"),
         ("`import` of 100,000 keys; {peak MB} MB", "backup-speed", "import, 100,000 keys"),
@@ -150,7 +154,7 @@ PEER_OF_SECTION: Final = {
     "json": "{peer}",
     "search": "FTS5 of SQLite {sqlite}",
     "durable": f"{REDIS}, `SET` and `WAIT 1`",
-    "passed-on": "HAProxy before Hashslot's master",
+    "passed-on": "HAProxy in front of Hashslot's master",
     "large-values": VALKEY,
     "full-load": VALKEY,
     "sentinel": f"{REDIS} with Sentinel",
@@ -177,40 +181,41 @@ PEER_OF_ROW: Final = {
 """The rows whose peer is not that of their section."""
 
 HEAD: Final = """\
-# Results
+# Benchmark results
 
-This page compares Hashslot's speed and memory with those of a peer, which each row names. Each ratio is Hashslot's
-figure divided by the peer's, from one run. For a rate (/s) more is better, and for all other figures less is better.
-Two figures with a slash are Hashslot's and the peer's. The last column has the number of the row's [method](#method).
+This page compares Hashslot's throughput, latency and memory use with those of a peer, usually Redis or Valkey. Each
+ratio is Hashslot's figure divided by the peer's from the same run, so higher is better for rates (/s) and lower is
+better for everything else. Where two figures are separated by a slash, Hashslot's comes first. The last column refers
+to the table of [methods](#method).
 
 ![Hashslot's time and memory as multiples of the peer's; the tables below have the figures](results/results.svg)
 """
-COLUMNS: Final = "| | Hashslot | peer | ratio | the peer is | method |\n|---|---|---|---|---|---|\n"
+COLUMNS: Final = "| | Hashslot | peer | ratio | compared with | method |\n|---|---|---|---|---|---|\n"
 METHOD: Final = """
 ## Method
 
-`make bench` measures Hashslot's compiled build and the peer in turn, on one machine with the same settings,
-and writes this page. Each figure is the median of its repetitions. Clients and servers share two cores.
-Redis 7.0 is redis-server 7.0.15.
-`make bench ONLY=NAME` repeats one part, and writes `results/NAME.json`.
+`make bench` measures Hashslot and the peer in turn, on one machine with the same settings, and generates this page.
+Clients and servers share two cores. Each figure is the median of its repetitions, means are geometric, and "Redis
+7.0" is redis-server 7.0.15. `make bench ONLY=NAME` reruns one part and writes `results/NAME.json`, which also holds
+the individual repetitions, further measurements and the date.
 
-The build is compiled as for the wheels, with `-O2` and a profile.
-[The build that pip compiles](../docs/reference/builds.md) is a little slower.
-`make bench` prefers a Python that was itself built with optimisation.
-[Machines](#machines) names the Python of each part.
+Hashslot is compiled as for the wheels, with `-O2` and profile-guided optimisation, so [pip's
+build](../docs/reference/builds.md) is a little slower. `make bench` also prefers an optimised Python;
+[Machines](#machines) shows which one each part used.
 
-Means are geometric. In the everyday cases and those for each command, all servers get the same requests, and only
-the server's processor time counts. Each such case is compared with the best of Redis 7.0, Redis 8.8 and Valkey 9.1.
-The samples of a command are short, so its ratio varies from run to run.
-After SIGSTOP the master's kernel still answers, so `cluster-node-timeout`, 15 s by default, must pass first.
+In the everyday and per-command cases, all servers receive the same requests and only the server's CPU time counts.
+Each case is compared with the best of Redis 7.0, Redis 8.8 and Valkey 9.1. The per-command samples are short, so
+their ratios vary between runs.
 
-An unplugged machine is a network namespace whose packets the bridge drops. All servers have their default timeouts,
-unless the row names one. The time ends with the first later write of a client on another machine. The clients of
-Sentinels and of etcd repeat a request after 0.2 s. Sentinel with its default runs only three times.
-One more client is unplugged with the master, and goes on writing there. Each acknowledged write is looked up
-afterwards, and the lost ones of all runs are added up. A load above 2 means that other work kept both cores busy.
+After SIGSTOP the master's kernel still responds, so the failover has to wait for `cluster-node-timeout`, which is 15
+s by default.
 
-The JSON files in `results/` list the repetitions, further measurements, and the date of each.
+A machine is "unplugged" by making the bridge drop the packets of its network namespace, and the outage lasts until a
+client on another machine can write again. Servers use their default timeouts unless the row says otherwise, and the
+Sentinel and etcd clients retry after 0.2 s. Sentinel with its default timeout is run only three times. To measure
+lost writes, another client is unplugged along with the master and keeps writing to it; every acknowledged write is
+looked up afterwards, and the losses of all runs are summed. A load above 2 means that other work kept both cores
+busy.
 
 """
 

@@ -28,10 +28,10 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
                 cpu_ns, wait_ns = _move(cluster.calm(), slots)
             cpu_us[kind].append(cpu_ns / 1000 / slots / REQUESTS_PER_SLOT)
             wait_us[kind].append(wait_ns / 1000 / slots / REQUESTS_PER_SLOT)
-            progress(f"{kind} {cpu_us[kind][-1]:.0f} µs of processor time, reply after {wait_us[kind][-1]:.0f} µs")
+            progress(f"{kind} {cpu_us[kind][-1]:.0f} µs of CPU time, reply after {wait_us[kind][-1]:.0f} µs")
     notes = {"µs until the reply": medians(wait_us["ours"], wait_us["real"])}
     return Section(
-        command="`CLUSTER SETSLOT`, processor time of all nodes per request",
+        command="`CLUSTER SETSLOT`, CPU time of all nodes per request",
         unit="µs",
         rows=[Row(f"{slots:,} empty slots", cpu_us["ours"], cpu_us["real"], notes)],
         remark=(

@@ -14,7 +14,7 @@ import sys
 from collections.abc import Collection, Sequence
 from typing import NoReturn
 
-from cluster.admin.command_table import CHORES, COMMANDS, PROGRAM, TLS_VALUES, common_options
+from cluster.admin.command_table import COMMAND_GROUPS, COMMANDS, PROGRAM, TLS_VALUES, common_options
 
 _WRONG_COUNT = "[ERR] Wrong number of arguments for specified --cluster sub command"
 
@@ -155,13 +155,13 @@ def overview() -> str:
     """Return the help text that lists all commands by task."""
     width = max(len(name) for name in COMMANDS) + 2
     lines = [f"Usage: {called_name()} [-a <password>] [--user <name>] <command> [options] [arguments]", ""]
-    for chore, names in CHORES.items():
-        lines += [f"{chore}:", *(f"  {name:<{width}}{COMMANDS[name].summary}" for name in names), ""]
+    for task, names in COMMAND_GROUPS.items():
+        lines += [f"{task}:", *(f"  {name:<{width}}{COMMANDS[name].summary}" for name in names), ""]
     lines += [
         "Read more:",
         f"  {'help':<{width}}show the options of a command: {called_name()} help <command>",
         "",
-        "The address can be that of any working node of the cluster. New nodes are named as well.",
+        "Pass the address of any working node of the cluster, plus the addresses of any new nodes.",
         "The options of redis-cli --cluster work too, with their prefix --cluster-.",
         "",
         "Start with:",

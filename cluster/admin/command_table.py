@@ -16,12 +16,12 @@ CERTIFICATE_DAYS = 14
 _CONTACT = "<host:port> or <host> <port>"
 TLS_VALUES = {
     "--sni": ("HOST", "server name to ask for"),
-    "--cacert": ("FILE", "certificate of the authority that signed those of the nodes"),
-    "--cacertdir": ("DIR", "folder with such certificates (default: those of this system)"),
+    "--cacert": ("FILE", "CA certificate used to verify the nodes"),
+    "--cacertdir": ("DIR", "directory of CA certificates (default: the system's)"),
     "--cert": ("FILE", "client certificate"),
     "--key": ("FILE", "private key of the client certificate"),
-    "--tls-ciphers": ("LIST", "ciphers for TLS 1.2 and older, with colons between"),
-    "--tls-ciphersuites": ("LIST", "cipher suites for TLS 1.3, with colons between"),
+    "--tls-ciphers": ("LIST", "colon-separated ciphers for TLS 1.2 and older"),
+    "--tls-ciphersuites": ("LIST", "colon-separated cipher suites for TLS 1.3"),
 }
 """The options for TLS that take a value, with the value's name and the help. They are those of redis-cli."""
 
@@ -82,7 +82,7 @@ def common_options(*, connects: bool = True) -> argparse.ArgumentParser:
     for option, (value, explanation) in TLS_VALUES.items():
         add(option, metavar=value, help=explanation)
     add("--insecure", action="store_true", help="accept any certificate")
-    parser.add_argument("--no-hints", action="store_true", help="print no advice on what to do next")
+    parser.add_argument("--no-hints", action="store_true", help="do not suggest next steps")
     parser.add_argument("--yes", action="store_true", help="accept the plan without asking (REDISCLI_CLUSTER_YES=1)")
     parser.add_argument("--verbose", action="store_true", help="print details")
     for flag in ("-e", "--raw", "--no-raw"):
@@ -92,7 +92,7 @@ def common_options(*, connects: bool = True) -> argparse.ArgumentParser:
 
 def json_option(parser: argparse.ArgumentParser) -> None:
     """Add ``--json``. The operation passes its result to ``Console.result``."""
-    parser.add_argument("--json", action="store_true", help="print the result as JSON, and all else on standard error")
+    parser.add_argument("--json", action="store_true", help="print the result as JSON; other output goes to stderr")
 
 
 def _create_options(parser: argparse.ArgumentParser) -> None:
@@ -111,14 +111,14 @@ def _key_options(
     parser: argparse.ArgumentParser, replace_help: str = "overwrite keys that the target has with another value"
 ) -> None:
     parser.add_argument(
-        "--timeout", type=int, default=60_000, metavar="MS", help="time-out of one MIGRATE (default 60000)"
+        "--timeout", type=int, default=60_000, metavar="MS", help="timeout for each MIGRATE (default 60000)"
     )
     parser.add_argument("--pipeline", type=int, default=10, metavar="N", help="keys per MIGRATE (default 10)")
     parser.add_argument("--replace", action="store_true", help=replace_help)
 
 
 def _move_options(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--key-by-key", action="store_true", help="use MIGRATE even if both nodes have whole moves")
+    parser.add_argument("--key-by-key", action="store_true", help="use MIGRATE instead of atomic slot migration")
     _key_options(parser)
     json_option(parser)
 
@@ -128,16 +128,16 @@ def _fix_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--fix-with-unreachable-masters",
         action="store_true",
-        help="repair although masters do not answer; their keys are lost, and their slots given away",
+        help="reassign the slots of unreachable masters, losing their keys",
     )
     _key_options(parser, replace_help="no effect: fix always keeps the value that clients see")
 
 
 def _reshard_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
-        "--from", dest="from_", metavar="NODES", help="masters that give: ids or host:port, with commas between; or all"
+        "--from", dest="from_", metavar="NODES", help="source masters: comma-separated ids or host:port, or all"
     )
-    parser.add_argument("--to", metavar="NODE", help="the master that takes: id or host:port")
+    parser.add_argument("--to", metavar="NODE", help="target master: id or host:port")
     parser.add_argument("--slots", type=int, metavar="N", help="number of slots to move")
     parser.add_argument("--ranges", metavar="SLOTS", help="slots such as 0-99,120, instead of --slots and --from")
     _move_options(parser)
@@ -147,9 +147,9 @@ def _rebalance_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--weight", nargs="+", action="extend", metavar="NODE=W", help="weight of a master (default 1; 0 empties it)"
     )
-    parser.add_argument("--use-empty-masters", action="store_true", help="give slots to masters without any, too")
+    parser.add_argument("--use-empty-masters", action="store_true", help="include masters that have no slots")
     parser.add_argument(
-        "--threshold", type=float, default=2.0, metavar="PERCENT", help="leave smaller differences alone (default 2)"
+        "--threshold", type=float, default=2.0, metavar="PERCENT", help="ignore smaller imbalances (default 2)"
     )
     parser.add_argument(
         "--by", choices=("slots", "keys", "memory", "requests"), default="slots", help="what to balance (default slots)"
@@ -166,27 +166,27 @@ def _del_node_options(parser: argparse.ArgumentParser) -> None:
 def _shrink_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--replicas", type=int, metavar="N", help="replicas of each shard (default: cluster-replicas)")
     parser.add_argument("--simulate", action="store_true", help="only show the plan")
-    parser.add_argument("--ignore-maxmemory", action="store_true", help="go on although nodes may have to evict keys")
+    parser.add_argument("--ignore-maxmemory", action="store_true", help="continue even if nodes may have to evict keys")
     _move_options(parser)
 
 
 def _add_node_options(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--slave", action="store_true", help="add it as a replica, of the master with the fewest")
+    parser.add_argument("--slave", action="store_true", help="replicate the master with the fewest replicas")
     parser.add_argument("--master-id", metavar="NODE", help="add it as a replica of this master: id or host:port")
     json_option(parser)
 
 
 def _doctor_options(parser: argparse.ArgumentParser) -> None:
-    text = f"fail if a certificate ends within N days (default {CERTIFICATE_DAYS})"
+    text = f"fail if a certificate expires within N days (default {CERTIFICATE_DAYS})"
     parser.add_argument("--certificate-days", type=int, default=CERTIFICATE_DAYS, metavar="N", help=text)
     json_option(parser)
 
 
 def _backup_options(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--keep", type=int, metavar="N", help="save into a new folder in DIR, and keep the last N")
+    parser.add_argument("--keep", type=int, metavar="N", help="save into a new subdirectory of DIR and keep the last N")
     parser.add_argument("--allow-shrink", action="store_true", help="let --keep delete backups with far more keys")
-    parser.add_argument("--pause", type=int, metavar="MS", help="longest pause of writes (default 80)")
-    parser.add_argument("--no-users", action="store_true", help="save no users")
+    parser.add_argument("--pause", type=int, metavar="MS", help="maximum write pause (default 80)")
+    parser.add_argument("--no-users", action="store_true", help="do not save users")
     json_option(parser)
 
 
@@ -197,9 +197,9 @@ def _history_options(parser: argparse.ArgumentParser) -> None:
 
 def _shutdown_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
-        "--wait", type=int, default=60, metavar="SECONDS", help="wait so long for moves and replicas (default 60)"
+        "--wait", type=int, default=60, metavar="SECONDS", help="time to wait for migrations and replicas (default 60)"
     )
-    parser.add_argument("--allow-unsaved", action="store_true", help="stop although a start undoes settings or users")
+    parser.add_argument("--allow-unsaved", action="store_true", help="stop even if settings or users are unsaved")
     json_option(parser)
 
 
@@ -224,16 +224,16 @@ def _restore_options(parser: argparse.ArgumentParser) -> None:
     add("--slots", metavar="SLOTS", help="only the keys of slots such as 0-99,120")
     add("--match", action="append", default=[], metavar="PATTERN", help="only keys that match, as in SCAN; repeatable")
     mode = parser.add_mutually_exclusive_group()
-    mode.add_argument("--missing", action="store_true", help="only the keys that the target lacks; its others stay")
-    mode.add_argument("--overwrite", action="store_true", help="also the keys that the target has; its others stay")
+    mode.add_argument("--missing", action="store_true", help="write only the keys that the target lacks")
+    mode.add_argument("--overwrite", action="store_true", help="overwrite existing keys, and keep all others")
     mode.add_argument(
         "--replace", action="store_true", help="first delete the target's keys: all, or those of --slots and --match"
     )
-    add("--skip-unreadable", action="store_true", help="name and skip damaged files and values that cannot be loaded")
+    add("--skip-unreadable", action="store_true", help="report and skip corrupt files and values that cannot be loaded")
     add("--check", action="store_true", help="only verify, and show the plan; without an address, only the files")
     users = parser.add_mutually_exclusive_group()
     users.add_argument("--users", action="store_true", help="create the users that the target lacks, even deleted ones")
-    users.add_argument("--no-users", action="store_true", help="create no users")
+    users.add_argument("--no-users", action="store_true", help="do not create users")
     json_option(parser)
 
 
@@ -244,16 +244,16 @@ def _import_options(parser: argparse.ArgumentParser) -> None:
     add("--from-pass", metavar="PASSWORD", help="password of the source")
     add("--from-askpass", action="store_true", help="ask for the password of the source")
     add("--all-databases", action="store_true", help="import every database of a single server under its number")
-    add("--no-functions", action="store_true", help="import no function libraries")
+    add("--no-functions", action="store_true", help="do not import function libraries")
     add("--copy", action="store_true", help="keep the keys at the source")
     add("--replace", action="store_true", help="overwrite keys that the target has with another value")
-    add("--timeout", type=int, default=60_000, metavar="MS", help="time-out of one reply (default 60000)")
+    add("--timeout", type=int, default=60_000, metavar="MS", help="timeout for each reply (default 60000)")
     json_option(parser)
 
 
 def _call_options(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--only-masters", action="store_true", help="leave the replicas out")
-    parser.add_argument("--only-replicas", action="store_true", help="leave the masters out")
+    parser.add_argument("--only-masters", action="store_true", help="skip replicas")
+    parser.add_argument("--only-replicas", action="store_true", help="skip masters")
     json_option(parser)
 
 
@@ -293,7 +293,7 @@ def _set_options(parser: argparse.ArgumentParser) -> None:
     add("--tls", action="store_const", const=True, help="encrypt all connections, with new certificates")
     add("--unix-socket", action="store_const", const=True, help="with --single: REDIS_URL names a Unix socket")
     add("--server", metavar="PROGRAM", help="hashslot (default), redis-server, valkey-server or a path")
-    add("--version", help="let Hashslot answer like redis-7.0 (default), redis-8.0 or valkey-9.1")
+    add("--version", help="compatibility mode: redis-7.0 (default), redis-8.0 or valkey-9.1")
     add("--strict", action="store_const", const=True, help="refuse the commands and options that this version lacks")
     add("--directory", metavar="DIR", help="keep the data here at the end (default: it is deleted)")
     add("--set", action="append", metavar="NAME=VALUE", help="a directive of redis.conf for all servers")
@@ -305,16 +305,16 @@ def _option(flag: str, text: str, **details: Any) -> Callable[[argparse.Argument
 
 
 _BY_KEY = _option("--key", "choose the node by a key that it holds", dest="node_of", metavar="KEY")
-_UNNOTICED = _option("--unnoticed", "let the others find out by their timeouts", dest="noticed", action="store_false")
+_UNNOTICED = _option("--unnoticed", "let the other nodes detect it by timeout", dest="noticed", action="store_false")
 _NOTICED = _option("--noticed", "tell the others at once, so that a replica takes over", action="store_true")
 _REAL = _option("--real", "kill the master, and wait until the others find out", action="store_true")
-_TO = _option("--to", "the master that takes the slot", metavar="NODE")
-_AGAIN = _option("--back-and-forth", "go on moving it until 'heal'", action="store_true")
+_TO = _option("--to", "target master", metavar="NODE")
+_AGAIN = _option("--back-and-forth", "keep moving it until 'heal'", action="store_true")
 _FREE_PORT = _option("--port", "first port of the servers (default: free ports)", type=int, default=0, metavar="N")
 _NEXT = (
-    _option("--count", "hit that many commands (default 1)", type=int, metavar="N"),
-    _option("--command", "hit only this command", dest="only_command", metavar="NAME"),
-    _option("--key", "hit only commands with this key", dest="only_key", metavar="KEY"),
+    _option("--count", "number of commands to affect (default 1)", type=int, metavar="N"),
+    _option("--command", "affect only this command", dest="only_command", metavar="NAME"),
+    _option("--key", "affect only commands with this key", dest="only_key", metavar="KEY"),
     _option("--node", "the server (default: the master of the key, or the only master)"),
 )
 
@@ -337,14 +337,14 @@ def _local(
 COMMANDS: dict[str, Command] = {
     "create": Command(
         "host1:port1 ... hostN:portN",
-        "make a cluster of empty nodes",
+        "create a cluster from empty nodes",
         at_least=2,
         add_options=_create_options,
         example="create --replicas 1 127.0.0.1:7000 127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003 127.0.0.1:7004 "
         "127.0.0.1:7005",
-        more="The nodes must run in cluster mode, hold no keys and know no others; at least three become masters.\n"
-        "With --replicas 2 or more, one or two masters are enough: their shards get durable-writes yes.\n"
-        "Replicas are put on other hosts than their masters where possible.",
+        more="The nodes must run in cluster mode, hold no keys and know no other nodes. A cluster needs at least\n"
+        "three masters, except that with --replicas 2 or more, one or two are enough and their shards get\n"
+        "durable-writes yes. Where possible, replicas are placed on different hosts from their masters.",
     ),
     "check": Command(
         _CONTACT,
@@ -366,7 +366,7 @@ COMMANDS: dict[str, Command] = {
         at_most=2,
         add_options=_watch_options,
         example="watch 127.0.0.1:7000",
-        more="The address can also be a Sentinel's. Needs Textual: pip install textual textual-serve",
+        more="Also accepts a Sentinel's address. Needs Textual: pip install textual textual-serve",
     ),
     "reshard": Command(
         _CONTACT,
@@ -374,7 +374,7 @@ COMMANDS: dict[str, Command] = {
         at_most=2,
         add_options=_reshard_options,
         example="reshard 127.0.0.1:7000 --from all --to 127.0.0.1:7001 --slots 1000 --yes",
-        more="You are asked for missing options. Ctrl-C leaves no slot open, and prints the command for the rest.",
+        more="Prompts for missing options. Ctrl-C stops without leaving a slot open, and prints how to resume.",
     ),
     "rebalance": Command(
         _CONTACT,
@@ -385,19 +385,19 @@ COMMANDS: dict[str, Command] = {
     ),
     "fix": Command(
         _CONTACT,
-        "close open slots, cover uncovered ones",
+        "repair open and uncovered slots",
         at_most=2,
         add_options=_fix_options,
         example="fix 127.0.0.1:7000",
     ),
     "doctor": Command(
         _CONTACT,
-        "look for problems on every node, with advice",
+        "diagnose problems on every node and suggest fixes",
         at_most=2,
         add_options=_doctor_options,
         example="doctor 127.0.0.1:7000",
-        more="Reports more than check: masters without replicas, replicas that are behind or on their master's host,\n"
-        "suspected nodes, and settings, users, functions and versions that differ.",
+        more="In addition to what check finds, this reports masters without replicas, replicas that lag or share\n"
+        "their master's host, suspected nodes, and differences in settings, users, functions and versions.",
     ),
     "copy-config": Command(
         "source_host:port target_host:port ...",
@@ -405,44 +405,44 @@ COMMANDS: dict[str, Command] = {
         at_least=2,
         add_options=_copy_config_options,
         example="copy-config 127.0.0.1:7000 127.0.0.1:7006 --acl-user app",
-        more="The targets write the changes to their files. No password is shown.",
+        more="The targets save the changes to their files. Passwords are never shown.",
     ),
     "shutdown": Command(
         _CONTACT,
-        "stop all nodes with their roles and data",
+        "stop all nodes, preserving their roles and data",
         at_most=2,
         add_options=_shutdown_options,
         example="shutdown 127.0.0.1:7000 --yes",
-        more="A start of the nodes brings back the same cluster. If a node does not answer, cannot save or\n"
-        "refuses the command, no node is stopped.",
+        more="Starting the nodes again restores the same cluster. If any node does not respond, cannot save or\n"
+        "refuses the command, none is stopped.",
     ),
     "backup": Command(
         "host:port DIR",
-        "save one moment of the whole cluster",
+        "take a point-in-time backup of the whole cluster",
         at_least=2,
         at_most=2,
         add_options=_backup_options,
         example="backup 127.0.0.1:7000 backup-1",
-        more="The new folder gets an RDB file for each shard, functions, users and a manifest. It appears complete or\n"
-        "not at all. The address can also be a single server's.",
+        more="Atomically creates a directory with an RDB file for each shard, the functions, the users and a\n"
+        "manifest. Also works with a standalone server.",
     ),
     "history": Command(
         _CONTACT,
-        "list failovers with their causes, moves, and changes of nodes",
+        "list failovers and their causes, slot migrations and membership changes",
         at_most=2,
         add_options=_history_options,
         example="history 127.0.0.1:7000 --failovers",
-        more="Merges the last events of all nodes that answer. Nodes of Redis and Valkey keep none.",
+        more="Merges the recent events of all nodes that respond. Redis and Valkey nodes do not record events.",
     ),
     "lost-writes": Command(
         "host:port [file ...]",
-        "list lost writes and erased keys; write the writes back",
+        "list or replay lost writes, and inspect safety snapshots",
         add_options=_lost_writes_options,
         example="lost-writes 127.0.0.1:7000 --write-back",
-        more="A master that was cut off saves the writes that its successor does not have, in its directory. Files on\n"
-        "this machine are found. Copy others here and name them.\n"
-        "A node also keeps keys that it erases. The command compares them with the cluster, and prints the\n"
-        "restore command that brings them back.",
+        more="After a network partition, a former master saves the writes that its successor lacks in its data\n"
+        "directory. Files on this machine are found automatically; copy others here and pass their names. The\n"
+        "command also compares safety snapshots with the cluster, and prints the restore command that recovers\n"
+        "their keys.",
     ),
     "meet": Command(
         "host:port new_host:new_port ...",
@@ -481,18 +481,18 @@ COMMANDS: dict[str, Command] = {
         at_least=2,
         add_options=_shrink_options,
         example="shrink node-0:6379 node-6 node-7",
-        more="A member is an entry of cluster-members, its host, the first label of that host, or a node's host:port.\n"
-        "Afterwards stop these nodes, and shorten the list. After an interruption, repeat the command.",
+        more="Identify a member by its cluster-members entry, its host, the first label of that host, or host:port.\n"
+        "Afterwards, stop the removed nodes and shorten the list. If interrupted, run the command again.",
     ),
     "hand-over": Command(
         "host:port new_host:new_port ...",
-        "replace the nodes by others while clients work",
+        "replace the nodes of a cluster without downtime",
         at_least=2,
         add_options=_hand_over_options,
         example="hand-over 127.0.0.1:7000 127.0.0.1:7001=127.0.0.1:8001",
-        more="Hashslot by redis-server, or back, or old machines by new ones. Give as many new nodes as the cluster\n"
-        "has, or old=new for each node to replace. The new nodes are empty and run in cluster mode. The old ones\n"
-        "redirect clients until you stop them.",
+        more="Migrates a cluster between Hashslot and Redis or Valkey, to a new version, or to new machines. Pass as\n"
+        "many new nodes as the cluster has, or old=new for each node to replace. The new nodes must be empty\n"
+        "and run in cluster mode. The old ones redirect clients until you stop them.",
     ),
     "restore": Command(
         "host:port DIR | FILE ...",
@@ -500,8 +500,8 @@ COMMANDS: dict[str, Command] = {
         add_options=_restore_options,
         example="restore 127.0.0.1:7000 backups/monday",
         more="The target can have any number of shards. Files, types and memory are checked before the first write.\n"
-        "A target with other keys needs --missing, --slots, --match or --replace. --replace asks on a terminal.\n"
-        "After an interruption, repeat the command.",
+        "A target that has other keys needs --missing, --slots, --match or --replace, the last of which asks\n"
+        "for confirmation on a terminal. If interrupted, run the command again.",
     ),
     "import": Command(
         _CONTACT,
@@ -509,7 +509,7 @@ COMMANDS: dict[str, Command] = {
         at_most=2,
         add_options=_import_options,
         example="import 127.0.0.1:7000 --from 127.0.0.1:6379 --copy",
-        more="Without --copy, each key is deleted at the source when the target and its replicas have it.",
+        more="Without --copy, each key is deleted at the source once the target and its replicas have it.",
     ),
     "set-timeout": Command(
         "host:port milliseconds",
@@ -528,73 +528,78 @@ COMMANDS: dict[str, Command] = {
     ),
     "run": _local(
         "-- program ...",
-        "start servers, run a program, and end the servers",
+        "run a program against temporary servers",
         "run --cluster -- npm test",
         _set_options,
         _FREE_PORT,
-        more="The program finds the servers in REDIS_URL and other variables. Its exit status is returned.",
+        more="The program finds the servers through REDIS_URL and other variables, and its exit status is returned.",
     ),
     "up": _local(
         "",
         "start a cluster, a master with Sentinels, a durable shard, or one server",
         "up --masters 3 --replicas 1 --port 7000",
         _set_options,
-        more="The servers go on until 'down'. Called again, it starts those that were killed.\n"
-        "--port 0 takes free ports.",
+        more="The servers keep running until 'down', and running 'up' again restarts any that were killed. Use\n"
+        "--port 0 to choose free ports.",
     ),
-    "status": _local("", "show who is master and who is replica", "status --json"),
-    "reset": _local("", "delete all data, end all faults, and restore the first roles", "reset"),
-    "down": _local("", "end the servers", "down"),
+    "status": _local("", "show the role of each server", "status --json"),
+    "reset": _local("", "delete all data, clear all faults, and restore the initial roles", "reset"),
+    "down": _local("", "stop the servers", "down"),
     "kill": _local(
         "[node]",
-        "end a server as a crash would",
+        "kill a server, as in a crash",
         "kill --key order:17",
         _BY_KEY,
         _UNNOTICED,
-        more="A node is named by its port, its address, or the role it was started in, such as master-2.",
+        more="Identify a node by its port, its address, or the role it started in, such as master-2.",
     ),
-    "pause": _local("[node]", "stop a server's process, with open connections", "pause 7001", _BY_KEY, _NOTICED),
-    "resume": _local("[node]", "let a paused server go on", "resume 7001"),
-    "restart": _local("[node]", "start a server again, running or killed", "restart 7001", _BY_KEY),
+    "pause": _local("[node]", "suspend a server, leaving its connections open", "pause 7001", _BY_KEY, _NOTICED),
+    "resume": _local("[node]", "resume a paused server", "resume 7001"),
+    "restart": _local("[node]", "restart a running or killed server", "restart 7001", _BY_KEY),
     "partition": _local(
         "node,node ...",
-        "cut servers off from the others",
+        "create a network partition between servers",
         "partition 7000,7003",
         _UNNOTICED,
-        more="Each word is a group; the nodes that are not named are another one. Clients still reach all of them.",
+        more="Each argument is one group of nodes, and the remaining nodes form another. Clients can still reach all\n"
+        "of them.",
     ),
-    "delay": _local("[node] milliseconds", "have a server answer that much later", "delay 7001 200", _BY_KEY),
-    "refuse": _local("[node]", "have a server refuse its clients", "refuse 7001", _BY_KEY),
-    "loading": _local("[node]", "have a server answer LOADING", "loading 7001", _BY_KEY),
-    "read-only": _local("[node]", "have a server answer READONLY to writes", "read-only 7001", _BY_KEY),
-    "out-of-memory": _local("[node]", "have a server answer OOM to writes", "out-of-memory 7001", _BY_KEY),
-    "lag": _local("[node]", "have a replica apply no more writes", "lag replica-1", _BY_KEY),
-    "fail-over": _local("[node]", "have a replica take over from a master", "fail-over 7001", _BY_KEY, _REAL),
+    "delay": _local("[node] milliseconds", "add latency to a server's replies", "delay 7001 200", _BY_KEY),
+    "refuse": _local("[node]", "make a server refuse its clients", "refuse 7001", _BY_KEY),
+    "loading": _local("[node]", "make a server reply LOADING", "loading 7001", _BY_KEY),
+    "read-only": _local("[node]", "make a server reply READONLY to writes", "read-only 7001", _BY_KEY),
+    "out-of-memory": _local("[node]", "make a server reply OOM to writes", "out-of-memory 7001", _BY_KEY),
+    "lag": _local("[node]", "stop a replica from applying writes", "lag replica-1", _BY_KEY),
+    "fail-over": _local("[node]", "fail a master over to its replica", "fail-over 7001", _BY_KEY, _REAL),
     "half-migrate": _local("key", "move half of a key's slot, so that clients get ASK", "half-migrate order:17", _TO),
     "move-slot": _local("key", "move a key's slot to another master", "move-slot order:17", _TO, _AGAIN),
-    "without-quorum": _local("[node]", "have one node or all answer CLUSTERDOWN", "without-quorum", _BY_KEY),
-    "lose-reply": _local("", "do the next write, and disconnect before its reply", "lose-reply --key order:17", *_NEXT),
+    "without-quorum": _local("[node]", "make one node or all nodes reply CLUSTERDOWN", "without-quorum", _BY_KEY),
+    "lose-reply": _local(
+        "", "execute the next write, but disconnect before replying", "lose-reply --key order:17", *_NEXT
+    ),
     "fail-next": _local("[error]", "refuse the next commands", "fail-next TRYAGAIN --count 3 --key order:17", *_NEXT),
-    "slow-next": _local("milliseconds", "answer the next commands late", "slow-next 2000 --key order:17", *_NEXT),
-    "heal": _local("", "end all faults but the death of servers", "heal"),
+    "slow-next": _local(
+        "milliseconds", "delay the replies to the next commands", "slow-next 2000 --key order:17", *_NEXT
+    ),
+    "heal": _local("", "clear all faults, without restarting killed servers", "heal"),
     "advance": _local("seconds", "move the servers' clocks forward, so that keys expire", "advance 3600"),
     "record": _local("start|show|stop", "list the commands that clients send", "record show --json"),
 }
 
-CHORES: dict[str, tuple[str, ...]] = {
-    "Form a cluster, and change its nodes": ("create", "add-node", "del-node", "meet", "replicate"),
+COMMAND_GROUPS: dict[str, tuple[str, ...]] = {
+    "Create a cluster and change its nodes": ("create", "add-node", "del-node", "meet", "replicate"),
     "Shrink a cluster, or replace its nodes": ("shrink", "hand-over"),
-    "Look at a cluster": ("info", "check", "doctor", "watch", "history"),
+    "Inspect a cluster": ("info", "check", "doctor", "watch", "history"),
     "Move slots": ("reshard", "rebalance"),
     "Repair after a failure": ("fix", "lost-writes"),
     "Back up and load data": ("backup", "restore", "import"),
     "Configure or stop all nodes": ("call", "set-timeout", "copy-config", "shutdown"),
-    "Run servers on this machine, for tests and trials": ("up", "run", "status", "reset", "down", "record"),
-    "Change the time of these servers": ("advance",),
-    "Fail their processes and their network": ("kill", "restart", "pause", "resume", "partition", "delay", "refuse"),
-    "Have them answer with errors": ("loading", "read-only", "out-of-memory", "without-quorum"),
-    "Fail their next commands": ("fail-next", "slow-next", "lose-reply"),
-    "Disturb their roles and slots": ("fail-over", "lag", "move-slot", "half-migrate"),
-    "End their faults": ("heal",),
+    "Run local test servers": ("up", "run", "status", "reset", "down", "record"),
+    "Control their clocks": ("advance",),
+    "Inject process and network faults": ("kill", "restart", "pause", "resume", "partition", "delay", "refuse"),
+    "Inject error replies": ("loading", "read-only", "out-of-memory", "without-quorum"),
+    "Inject faults into the next commands": ("fail-next", "slow-next", "lose-reply"),
+    "Inject failovers, lag and slot migrations": ("fail-over", "lag", "move-slot", "half-migrate"),
+    "Clear faults": ("heal",),
 }
-"""The headings of the help, with their commands. Each command stands under one heading."""
+"""The headings of the help, with their commands. Each command belongs to exactly one group."""

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from cluster import __version__
-from cluster.admin.command_table import CHORES
+from cluster.admin.command_table import COMMAND_GROUPS
 from cluster.admin.passwords import shown_arguments
 from tests.support.servers import REPOSITORY, hashslot_cli
 from tools import redis_cluster_cli as cli
@@ -34,8 +34,8 @@ def test_help_lists_every_command(argument: str) -> None:
     assert max(len(line) for line in done.stdout.splitlines()[:-1]) <= 100
 
 
-def test_each_command_stands_under_one_chore() -> None:
-    assert sorted(name for names in CHORES.values() for name in names) == sorted(cli.COMMANDS)
+def test_each_command_belongs_to_one_group() -> None:
+    assert sorted(name for names in COMMAND_GROUPS.values() for name in names) == sorted(cli.COMMANDS)
     assert "\n\nMove slots:\n  reshard " in cli.help_text([])
 
 
