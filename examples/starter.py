@@ -1,4 +1,4 @@
-"""The starter of the three examples. Each script takes one of these words:
+"""The launcher shared by the three examples. Each script takes one of these subcommands:
 
     start [PORT]   start the servers that are not running, and wait until all are ready
     status         show the role of each server
@@ -7,7 +7,7 @@
 
 redis-cluster-cli up, status and down do the work. The servers read common.conf, and write to data/<port>/.
 
-If a port is in use, start shifts all ports of the example by the same amount, and the kept data moves with them.
+If a port is in use, start shifts all ports of the example by the same amount, and existing data moves with them.
 With PORT, the servers begin at that port, or do not start. The file data/first-port has the choice.
 """
 
@@ -66,7 +66,7 @@ class Example:
 
     @property
     def first_port(self) -> int:
-        """The first port of the running servers, or of the kept data."""
+        """The first port of the running servers, or of existing data."""
         try:
             return int((self.data / "first-port").read_text())
         except (OSError, ValueError):
@@ -77,7 +77,7 @@ class Example:
         return {port: port - self.ports[0] + first for port in (*self.ports, *self.further_ports)}
 
     def directories_from(self, first: int) -> list[Path]:
-        """Return the folder of each server if the servers begin at ``first``."""
+        """Return the directory of each server if the servers begin at ``first``."""
         return [self.data / str(self.ports_from(first)[port]) for port in self.ports]
 
     def with_real_ports(self, text: str) -> str:
@@ -112,7 +112,7 @@ class Example:
             self.move_data(first)
 
     def move_data(self, first: int) -> None:
-        """Rename the folders of the stopped servers, and write the new ports into their files."""
+        """Rename the directories of the stopped servers, and write the new ports into their files."""
         former = self.first_port
         new_ports = dict(zip(self.ports_from(former).values(), self.ports_from(first).values(), strict=True))
         migrations = list(zip(self.directories_from(former), self.directories_from(first), strict=True))
@@ -169,7 +169,7 @@ class Example:
         for directory in self.directories_from(self.first_port):
             directories.remove(directory)
         (self.data / "first-port").unlink(missing_ok=True)
-        with contextlib.suppress(OSError):  # The folder is missing, or has other files.
+        with contextlib.suppress(OSError):  # The directory is missing, or has other files.
             self.data.rmdir()
 
     def main(self) -> None:
@@ -205,7 +205,7 @@ def replace_ports(text: str, new_ports: dict[int, int]) -> str:
 
 
 def readdress(directory: Path, new_ports: dict[int, int]) -> None:
-    """Write other ports, and the folder's own name, into the files of a stopped server."""
+    """Write other ports, and the directory's own name, into the files of a stopped server."""
     for name, pattern in PORTS_IN_FILES.items():
         if (path := directory / name).exists():
             text = path.read_text(errors="surrogateescape")

@@ -7,7 +7,7 @@
         cluster.kill(cluster.master_of("order:17"))
         cluster.wait_until_ok()
 
-Five kinds of sets, all with the same methods (see ``ServerSet``):
+There are five kinds of server set, which share their methods (see ``ServerSet``):
 
     Node()                                one server
     Replication(replicas=2)               a master with replicas
@@ -24,7 +24,7 @@ It needs only the standard library, so the server may be in another environment 
 
 ``simulate`` runs a test with simulated servers and the faults of many seeds. Only such a test imports ``cluster``.
 
-Pytest loads this package in every run. So it imports nothing until one of its classes is used.
+Because pytest loads this package in every run, it imports nothing until one of its classes is used.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ if TYPE_CHECKING:
     from hashslot.world import World
 
 __version__ = "0.4.0"
-"""The version of the kit, which is that of the server. The kit may be installed without ``cluster``."""
+"""Repeats the server's version, because this package may be installed without ``cluster``."""
 
 _MODULES = {
     "Clock": "clock",

@@ -1,4 +1,4 @@
-"""``python -m hashslot``, which is ``redis-cluster-cli``. The kit alone runs the CLI of the server that it finds."""
+"""``python -m hashslot``, which is ``redis-cluster-cli``. With only hashslot-kit, it runs the server's CLI."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Passwords, users and TLS: the directives for servers, and the matching settings for clients.
 
-The users of a test may lack any permission. So servers with users get one more, ``hashslot``, for this package,
-replicas and Sentinels.
+A test's ACL users may lack any permission, so servers with users get an additional one, ``hashslot``, which this
+package, replicas and Sentinels authenticate as.
 """
 
 from __future__ import annotations
@@ -135,7 +135,7 @@ def _with_all_permissions(name: str, password: str) -> str:
 
 
 def _operator_password(directory: Path) -> str:
-    """Return a random password. It stays in the set's folder, for servers that start again with their old files."""
+    """Return a random password. It stays in the set's directory, for servers that start again with their old files."""
     path = directory / "hashslot.password"
     if not path.exists():
         write_private(path, os.urandom(16).hex())

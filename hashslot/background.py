@@ -1,11 +1,11 @@
 """Sets of servers that keep running after the command that started them. Each set has a keeper process.
 
-Role        The keeper owns a set and answers requests: status, faults, stop. The command
-            line uses ``ask`` and ``new_keeper``. The first port of a set identifies its keeper.
-Invariants  Only the user who started a set can reach its keeper. The servers end with the keeper.
-            The keeper ends with the process that started it, unless that has released it.
-            A set with a given directory keeps its data: the servers save it at the end, and the next start loads it.
-Protocol    One request and one answer, each a JSON object on one line, over a Unix socket.
+The keeper owns the set, is identified by its first port, and serves the CLI's requests for status, faults and
+shutdown (see ``ask`` and ``new_keeper``). Requests and responses are single lines of JSON on a Unix socket that only
+the user who started the set can reach.
+
+The servers exit with the keeper, and the keeper exits with its parent unless the parent has released it. If the set
+was given a directory, the servers save their data there on exit and load it at the next start.
 """
 
 from __future__ import annotations
@@ -204,8 +204,8 @@ class Keeper:
             }
             for command in self._record.commands
         ]
-        lasting = _texts(self.servers.keys_without_expiry())
-        return {"commands": commands, "round_trips": self._record.round_trips, "keys_without_expiry": lasting}
+        persistent_keys = _texts(self.servers.keys_without_expiry())
+        return {"commands": commands, "round_trips": self._record.round_trips, "keys_without_expiry": persistent_keys}
 
     def status(self) -> dict[str, Any]:
         """Return the status of the set, as ``status --json`` prints it."""

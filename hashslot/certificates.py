@@ -41,7 +41,7 @@ class Certificates(NamedTuple):
 
 
 def certificates_in(directory: Path, host: str) -> Certificates:
-    """Return the certificates of a folder. Make them if they are missing."""
+    """Return the certificates of a directory. Make them if they are missing."""
     paths = [directory / name for name in ("ca.crt", "redis.crt", "redis.key")]
     if not all(path.exists() for path in paths):
         directories.make_empty(directory, 0o700)
@@ -52,14 +52,14 @@ def certificates_in(directory: Path, host: str) -> Certificates:
 
 
 def make_authority(directory: Path, host: str) -> None:
-    """Make ca.crt and ca.key in a folder. The authority signs certificates for ``host`` and for localhost."""
+    """Make ca.crt and ca.key in a directory. The authority signs certificates for ``host`` and for localhost."""
     (directory / "openssl.cnf").write_text(_EXTENSIONS.format(host=_alternative_name(host)))
     subject = "-subj /CN=hashslot-authority"
     _openssl(directory, f"{_NEW_KEY} -x509 -extensions authority -days 3650 {subject} -keyout ca.key -out ca.crt")
 
 
 def sign(directory: Path, stem: str, common_name: str) -> None:
-    """Make ``stem``.key and ``stem``.crt with the authority of a folder."""
+    """Make ``stem``.key and ``stem``.crt with the authority of a directory."""
     _openssl(directory, f"{_NEW_KEY} -subj /CN={common_name} -keyout {stem}.key -out {stem}.csr")
     _openssl(
         directory,

@@ -78,7 +78,7 @@ class Clock:
                 FOLLOWERS.update()
 
     def set(self, moment: Moment, *, running: bool = False) -> None:
-        """Set all clocks to a time in the past or future. They stand still there, unless ``running`` is true."""
+        """Set all clocks to a time in the past or future. They stay frozen there, unless ``running`` is true."""
         unix_us = _unix_us(moment)
         self._change(lambda _now_us, _runs: (unix_us, running))
 
@@ -92,11 +92,11 @@ class Clock:
         self._change(lambda now_us, _runs: (now_us, False))
 
     def resume(self) -> None:
-        """Let all clocks run on from their present time."""
+        """Restart all clocks from their current time."""
         self._change(lambda now_us, _runs: (now_us, True))
 
     def sync(self) -> None:
-        """Hand the test's time to the servers now. Only other clients and other processes need this call."""
+        """Send the test's time to the servers now. Only other clients and other processes need this call."""
         self._require_open()
         FOLLOWERS.update()
 

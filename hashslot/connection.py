@@ -15,7 +15,7 @@ from typing import Any, Final
 from hashslot import resp
 
 REPLY_TIMEOUT_S: Final = 60.0
-"""The longest wait for a reply. A server on a busy machine may get no processor time for many seconds."""
+"""The longest wait for a reply. A server on a busy machine may get no CPU time for many seconds."""
 _ADDRESS_BYTES: Final = 103
 """The longest path of a Unix socket on macOS. Linux takes 107 bytes."""
 Argument = str | bytes | int

@@ -1,6 +1,6 @@
-"""The folders of servers and certificates. This package changes only folders that it has made, or found empty.
+"""Manages server and certificate directories, changing only those that this package created or found empty.
 
-A file marks each of them. A folder without the mark counts too if its redis.conf is one that this package writes.
+It recognises them by a marker file or, failing that, by a redis.conf that this package wrote.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ _MARK: Final = ".hashslot"
 _MARK_TEXT: Final = "Hashslot's servers for tests use this folder. A reset deletes all that it contains.\n"
 _FIRST_DIRECTIVES: Final = ([b"dir", b"bind", b"port"], [b"port", b"bind", b"dir"])
 _FURTHER_DIRECTIVES: Final = {b"enable-debug-command", b"repl-diskless-sync-delay", b"unixsocket"}
-"""These two describe the redis.conf of every own folder without the mark, also after a server has rewritten it."""
+"""These two describe the redis.conf of our unmarked directories, even after a server has rewritten it."""
 
 
 def is_own(directory: Path) -> bool:
-    """Return whether this package has made a folder."""
+    """Return whether this package has made a directory."""
     if (directory / _MARK).is_file():
         return True
     try:
@@ -32,7 +32,7 @@ def is_own(directory: Path) -> bool:
 
 
 def contents(directory: Path) -> list[Path]:
-    """Return the entries of a folder, without the mark. A missing folder has none."""
+    """Return the entries of a directory, without the marker. A missing directory has none."""
     return [path for path in directory.iterdir() if path.name != _MARK] if directory.is_dir() else []
 
 
@@ -45,7 +45,7 @@ def refuse_foreign(directories: Iterable[Path]) -> None:
 
 
 def make_empty(directory: Path, mode: int = 0o777) -> None:
-    """Make a folder, or delete the contents of one that this package has made. Raises StartError for any other."""
+    """Make a directory, or delete the contents of one that this package has made. Raises StartError for any other."""
     refuse_foreign([directory])
     directory.mkdir(mode=mode, parents=True, exist_ok=True)
     (directory / _MARK).write_text(_MARK_TEXT)
@@ -57,7 +57,7 @@ def make_empty(directory: Path, mode: int = 0o777) -> None:
 
 
 def remove(directory: Path) -> None:
-    """Delete a folder if this package has made it."""
+    """Delete a directory if this package has made it."""
     with contextlib.suppress(OSError):
         if is_own(directory):
             shutil.rmtree(directory)

@@ -10,7 +10,7 @@ from typing import Any
 
 
 class StartError(RuntimeError):
-    """The error for servers that do not start. Its message has the server's last words."""
+    """Raised when servers fail to start. The message includes the end of the server's log."""
 
 
 class ReplyError(Exception):
@@ -22,15 +22,15 @@ class ReplyError(Exception):
 
 
 class Unsupported(unittest.SkipTest):
-    """The error for a fault that the chosen server program lacks. Pytest and unittest skip the test."""
+    """Raised when the chosen server does not support a fault. Pytest and unittest skip the test."""
 
 
 class UnusedFault(UserWarning):
-    """The warning for a fault that has waited for a command in vain. It fails a simulated test without requests."""
+    """Warns that an injected fault matched no command. Also raised by a simulated test that sends no requests."""
 
 
 class UnrepeatableRun(UserWarning):
-    """The warning for a simulated test that passes, and whose second run of a seed differs from the first."""
+    """Warns that a simulated test passed but is not deterministic: two runs of one seed differed."""
 
 
 def for_earlier_programs(failure: ReplyError | OSError, host: str, port: int) -> Exception:

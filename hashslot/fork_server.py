@@ -1,16 +1,16 @@
 """The process that starts the servers of one test process. It imports the server once, and forks for each node.
 
-It ends with the test process, even if that is killed. The nodes end then, and their directory is deleted.
-It runs in the environment of the server, which may be another than that of the test process.
+It runs in the server's Python environment, which may differ from the test's. When the test process exits or is killed,
+it stops the nodes and deletes their directory. Requests and responses are lines of JSON on standard input and output:
 
-Protocol    Each request and each answer is a JSON object on one line, over standard input and output:
-            {"start": ["hashslot", "redis.conf"], "log": "log.txt"} → {"result": 4711}, the process id;
-            {"wait": [4711], "timeout": 0.5} → {"result": [0]}, the exit statuses, with null for running nodes.
-            An answer repeats the "number" of its request. A program other than "hashslot" is given by its path.
-            A request to start may also give the program's working "directory" and its "environment".
-Invariants  This process has no threads, because a fork copies only one.
-            A node that has ended keeps its process id until a request has waited for it. So the test process cannot
-            signal another process by mistake.
+    {"start": ["hashslot", "redis.conf"], "log": "log.txt"} → {"result": 4711}, the process id
+    {"wait": [4711], "timeout": 0.5} → {"result": [0]}, the exit statuses, with null for running nodes
+
+A response repeats the "number" of its request. "start" names any other program by its path, and may also give a
+working "directory" and an "environment".
+
+The process starts no threads, because a fork would copy only one. It reaps a node only on request, so that the node's
+process id cannot be reused while the test might still send a signal to it.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ _running: set[int] = set()
 def main() -> None:
     """Answer requests until the test process ends.
 
-    The arguments are its id, the directory of its servers, and the folder of another build of the server or "".
+    The arguments are its id, the directory of its servers, and the directory of another build of the server or "".
     """
     parent, directory, build = int(sys.argv[1]), sys.argv[2], sys.argv[3]
     if build:

@@ -1,4 +1,4 @@
-"""The things that a test leaves in a server besides keys, as INFO and CLIENT LIST show them."""
+"""Detects state other than keys that a test has left in a server, using INFO and CLIENT LIST."""
 
 from __future__ import annotations
 

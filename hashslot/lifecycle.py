@@ -1,4 +1,4 @@
-"""The life of a set of servers: its options, start and stop, and its logs.
+"""The lifecycle of a server set: its options, start and stop, and its logs.
 
 After ``start``, all servers answer and are in the state that the set promises.
 """
@@ -368,7 +368,7 @@ class Lifecycle(ABC):
         self.wait_for(is_done, what)
 
     def find_ended(self) -> dict[Server, int]:
-        """Return the exit statuses of servers that this object has not ended. They count as killed from now on."""
+        """Return the exit statuses of servers that exited unexpectedly. They count as killed from now on."""
         assert self._processes is not None
         running = [node for node in self.nodes if node.pid]
         statuses = self._processes.wait([node.pid for node in running], 0)
@@ -387,7 +387,7 @@ class Lifecycle(ABC):
     def _writable(self) -> list[Server]:
         """Return the reachable masters."""
         nodes = [node for node in self._data_nodes if node.is_reachable]
-        return [node for node in nodes if node.order("ROLE")[0] == b"master"]
+        return [node for node in nodes if node.call_with_retry("ROLE")[0] == b"master"]
 
     # Logs ---------------------------------------------------------------------------------------------------
 

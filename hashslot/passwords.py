@@ -1,4 +1,4 @@
-"""The passwords among the arguments of commands, which nothing prints."""
+"""Redacts passwords in command arguments before they are printed."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Sets of servers that keep their data: the servers save it at the end, and the next start loads it.
 
-``redis-cluster-cli up --directory`` uses them. Each server has a folder with the name of its port.
+``redis-cluster-cli up --directory`` uses them. Each server has a directory with the name of its port.
 """
 
 from __future__ import annotations
@@ -100,7 +100,7 @@ class PersistentSentinel(_KeepsData, Sentinel):
 
     def _use_files(self) -> None:
         assert self.directory is not None
-        # The file lies in the first node's folder, or else beside the servers' folders.
+        # The file lies in the first node's directory, or else beside the servers' directories.
         paths = [
             path
             for directory in (self.nodes[0].directory, self.directory)

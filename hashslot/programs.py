@@ -1,15 +1,15 @@
-"""The search for the servers' program, which may be in another environment than the kit.
+"""Finds the server executable, which may be installed in a different environment from this package.
 
-Order       For the name ``hashslot``: the program in HASHSLOT_SERVER, the server in the kit's own environment, and then
-            each ``redis-cluster-node`` on PATH and in the folders of ``uv tool`` and pipx. Any other name is a program.
-Protocol    The kit runs ``PROGRAM --version`` with HASHSLOT_DESCRIBE=1. Hashslot's installed program then prints a JSON
-            object with its "version", its own "script", its "python" and that Python's search "path"
-            (tools/redis_cluster_node.py).
-            Other programs ignore the variable. The usual line of a Hashslot server has "(Hashslot 0.2.0,".
-Invariants  The kit causes faults only in Hashslot's server of its own version, because they are no stable interface.
-            The search passes over other versions. If the user names one, it runs like redis-server.
-            A wrapper script runs for each node, and so does any program in the option ``server``.
-            A process asks each program once. So a test that changes PATH or HOME does not lose the server.
+For the name ``hashslot``, it tries HASHSLOT_SERVER, this environment, and then each ``redis-cluster-node`` on PATH and
+in the directories of ``uv tool`` and pipx. Any other name is taken as a program.
+
+A candidate is identified by running ``PROGRAM --version`` with HASHSLOT_DESCRIBE=1. An installed Hashslot then prints
+its "version", "script", "python" and module search "path" as JSON (tools/redis_cluster_node.py). Other programs ignore
+the variable, and an ordinary version line identifies Hashslot by a text such as "(Hashslot 0.2.0,". Results are
+cached, so a test that changes PATH or HOME does not lose the server.
+
+Fault injection is not a stable interface, so the search skips other versions of Hashslot, and one that the user names
+is treated like redis-server. Wrapper scripts and programs from the ``server`` option are executed once per node.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from hashslot.errors import StartError
 HASHSLOT: Final = "hashslot"
 """The name for Hashslot's server, wherever it is installed."""
 ROOT: Final = Path(__file__).resolve().parent.parent
-"""The folder that has this package."""
+"""The directory that has this package."""
 ON_WINDOWS: Final = (
     "Hashslot does not run on Windows, because its servers need fork and Unix sockets. "
     "Run the tests or the command in WSL 2, or in a Linux container."
@@ -84,11 +84,11 @@ class Program(NamedTuple):
 
 
 OWN: Final = Program(HASHSLOT, __version__, is_forked=True)
-"""The server in the kit's own environment."""
+"""The server in this package's environment."""
 
 
 def find(name: str) -> Program:
-    """Return the program for a value of the option ``server``. Raises StartError if the kit cannot run it."""
+    """Return the program for a value of the option ``server``. Raises StartError if it cannot be run."""
     if sys.platform == "win32":
         raise StartError(ON_WINDOWS)
     if name == HASHSLOT:
@@ -112,7 +112,7 @@ def obstacle(name: str) -> str:
 
 
 def has_own_server() -> bool:
-    """Return whether the server is installed beside the kit."""
+    """Return whether the server is installed beside this package."""
     return (ROOT / "cluster" / "node" / "__main__.py").is_file()
 
 

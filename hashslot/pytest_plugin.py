@@ -3,12 +3,12 @@
     def test_order(hashslot_cluster):
         client = hashslot_cluster.client()
 
-Role        One set of each kind lasts for the whole run. ``hashslot_cluster`` and its like reset the set before a test,
-            ``hashslot_session_cluster`` and its like do not. A test whose marker asks for other options gets another
-            set, which replaces that of ``hashslot_environment`` meanwhile. The report of a failed test includes
-            what its servers have logged.
-Invariants  A run without these fixtures and without ``hashslot_environment`` starts no process.
-            The plugin works from pytest 6.2 and pluggy 0.13 on. These have no stash, and another form of wrappers.
+One server set of each kind is shared by the whole session. Fixtures such as ``hashslot_cluster`` reset it before each
+test, while their ``hashslot_session_*`` variants do not. A test whose marker asks for different options gets its own
+set, which temporarily replaces that of ``hashslot_environment``. A failed test's report includes the server logs.
+
+No process starts unless a fixture or ``hashslot_environment`` is used. The plugin supports pytest 6.2 and pluggy 0.13,
+so it cannot use the stash or rely on new-style hook wrappers.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class _Sets:
 
     def __init__(self, config: pytest.Config) -> None:
         self.settings = pytest_settings.Settings(config)
-        self.lasting: dict[str, ServerSet] = {}
+        self.session_sets: dict[str, ServerSet] = {}
         """The sets with the options of the ini file, by kind."""
         self.shared: list[ServerSet] = []
         """The sets that any test may use without a fixture of its own."""
@@ -42,8 +42,8 @@ class _Sets:
         """The last set with other options, by kind and version."""
 
     def share(self, kind: str) -> ServerSet:
-        """Return the lasting set of a kind, for all further tests."""
-        servers = self.lasting.get(kind) or self._start_lasting(kind)
+        """Return the session-wide set of a kind, for all further tests."""
+        servers = self.session_sets.get(kind) or self._start_session_set(kind)
         if servers not in self.shared:
             servers.reset()  # Earlier tests may have used the set.
             servers.mark_logs()
@@ -53,9 +53,9 @@ class _Sets:
     def fresh(self, kind: str, options: dict[str, Any]) -> ServerSet:
         """Return a set with these options in its initial state."""
         if options == self.settings.options(kind):
-            if kind not in self.lasting:
-                return self._start_lasting(kind)
-            servers = self.lasting[kind]
+            if kind not in self.session_sets:
+                return self._start_session_set(kind)
+            servers = self.session_sets[kind]
         else:
             key = (kind, options["version"])
             if key in self._others and self._others[key][0] != options:
@@ -78,7 +78,7 @@ class _Sets:
                 servers = self.fresh(kind, options)
             else:
                 servers = _new(kind, options)
-                stack.enter_context(self.lasting[kind].replaced_by(servers))
+                stack.enter_context(self.session_sets[kind].replaced_by(servers))
                 servers.mark_logs()
             patch = stack.enter_context(pytest.MonkeyPatch.context())
             for name in self.variables:
@@ -95,16 +95,16 @@ class _Sets:
                 stack.enter_context(servers.keeping_clients())
             yield
 
-    def _start_lasting(self, kind: str) -> ServerSet:
+    def _start_session_set(self, kind: str) -> ServerSet:
         ports = self.settings.ports(kind)
-        if self.lasting:
+        if self.session_sets:
             ports.pop("port", None)  # The first set has it.
-        self.lasting[kind] = _start(kind, {**self.settings.options(kind), **ports})
-        return self.lasting[kind]
+        self.session_sets[kind] = _start(kind, {**self.settings.options(kind), **ports})
+        return self.session_sets[kind]
 
     def stop(self) -> None:
         """Stop all servers."""
-        for servers in [*self.lasting.values(), *(servers for _, servers in self._others.values())]:
+        for servers in [*self.session_sets.values(), *(servers for _, servers in self._others.values())]:
             servers.stop()
 
 

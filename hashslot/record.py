@@ -1,4 +1,4 @@
-"""The record of the commands that an application sends. Each server appends them to a file (DEBUG FAULT RECORD)."""
+"""Records the commands that an application sends. Each server appends them to a file (DEBUG FAULT RECORD)."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ class Record:
         return f"Record({self.commands})"
 
     def stop(self) -> None:
-        """Add no further commands."""
+        """Stop recording."""
         if self._readers:
             self._collect()
             self._readers = {}

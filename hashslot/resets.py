@@ -1,4 +1,4 @@
-"""The return of a set to its initial state, between tests.
+"""Resets a server set to its initial state between tests.
 
 A reset empties the servers if a test has changed only data, and otherwise restarts them on the same ports.
 """
@@ -100,7 +100,7 @@ class Resettable(Lifecycle):
 
     @contextlib.contextmanager
     def keeping_clients(self) -> Iterator[None]:
-        """Let resets spare the clients that block, subscribe, monitor or track from within this block on."""
+        """Exempt from resets any client that starts to block, subscribe, monitor or track inside this block."""
         before = self._busy_clients()
         yield
         self._kept_clients |= self._busy_clients() - before
@@ -113,7 +113,7 @@ class Resettable(Lifecycle):
 
     @contextlib.contextmanager
     def replaced_by(self, other: Lifecycle) -> Iterator[None]:
-        """Run another set on the ports and in the folder of this one. Afterwards, this one is in its initial state."""
+        """Temporarily run another set on this one's ports and directory, and reset this one afterwards."""
         assert self._processes is not None
         self._processes.kill([node.pid for node in self.nodes if node.pid])
         for node in self.nodes:

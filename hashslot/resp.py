@@ -1,4 +1,4 @@
-"""The protocol RESP, in Python. The kit does not use hiredis, because redis-py changes its parser if it finds that."""
+"""RESP in pure Python. Depending on hiredis would change the parser that the application's redis-py uses."""
 
 from __future__ import annotations
 

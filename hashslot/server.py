@@ -97,7 +97,7 @@ class Server:
 
     @property
     def netloc(self) -> str:
-        """The address as it stands in a URL."""
+        """The address as written in a URL."""
         return f"[{self.host}]:{self.port}" if ":" in self.host else self.address
 
     @property
@@ -186,8 +186,8 @@ class Server:
         self.send(*command)
         return self.receive()
 
-    def order(self, *command: Argument) -> Any:
-        """Run a command that does no harm if it runs twice: once more, if the connection was closed meanwhile.
+    def call_with_retry(self, *command: Argument) -> Any:
+        """Run an idempotent command, and retry it once if the connection was closed. ``order`` is an alias.
 
         A Sentinel disconnects all clients of a server whose role it changes.
         """
@@ -234,8 +234,11 @@ class Server:
                 probe.receive()
         return not connection.is_readable()
 
-    def order_aside(self, *command: Argument) -> bool:
-        """Run a harmless DEBUG command on a new connection, from any thread. Return False if the server holds it."""
+    def call_on_new_connection(self, *command: Argument) -> bool:
+        """Run a harmless DEBUG command on a new connection, from any thread. Return False if the server holds it.
+
+        ``order_aside`` is an alias.
+        """
         commands = [*self._greeting(), command]
         with contextlib.closing(Connection(self.unix_socket)) as connection:
             connection.send_all(commands)
@@ -246,6 +249,10 @@ class Server:
             raise reply
         self.own_debug_calls += 1
         return True
+
+    # The names up to 0.3.
+    order = call_with_retry
+    order_aside = call_on_new_connection
 
     def receive(self) -> Any:
         """Return the reply to the oldest command whose reply was not returned yet."""
@@ -265,7 +272,7 @@ class Server:
 
     def info(self, section: str = "default") -> dict[str, str]:
         """Return the fields of INFO."""
-        return fields(self.order("INFO", section))
+        return fields(self.call_with_retry("INFO", section))
 
     def hang_up(self) -> None:
         """Close the control connection. The next command opens a new one."""

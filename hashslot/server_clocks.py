@@ -1,8 +1,7 @@
 """The clocks of the servers. Each set gives its servers the test's time, plus its own ``advance``.
 
-Invariants  A server gets its time before it loads data. A server that has missed a change gets it at the next occasion.
-            Sentinels keep the real time.
-            Any thread may give the time, because each order has its own connection.
+A server receives its time before it loads data, and catches up on a missed change at the next opportunity. Sentinels
+stay on real time. Each update uses its own connection, so any thread may send one.
 """
 
 from __future__ import annotations
@@ -121,7 +120,7 @@ class ServerClocks:
     def _give(self, node: Server, wanted: Setting) -> bool:
         before, self._given[node] = self._given.get(node, REAL), None
         try:
-            if not node.order_aside("DEBUG", "FAULT", "TIME", *wanted):
+            if not node.call_on_new_connection("DEBUG", "FAULT", "TIME", *wanted):
                 return False
         except OSError:  # The server is starting, or has ended.
             return False

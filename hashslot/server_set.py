@@ -260,7 +260,7 @@ class ServerSet(Resettable):
         return server
 
     def partition(self, *groups: AnyServer | Iterable[AnyServer], noticed: bool = True) -> None:
-        """Cut the connections between groups of servers. All servers that are not named form another group.
+        """Partition the network between groups of servers. Servers that are not named form another group.
 
         Clients can still reach all servers. ``noticed`` is as for :meth:`kill`.
         """
@@ -307,24 +307,24 @@ class ServerSet(Resettable):
     # States -------------------------------------------------------------------------------------------------
 
     def loading(self, node: AnyServer | None = None) -> Server:
-        """Have a server answer LOADING, as during the load of a big data set, until :meth:`heal`."""
+        """Make a server return LOADING, as during the load of a big data set, until :meth:`heal`."""
         return self._fault("loading", node, "LOAD")
 
     def read_only(self, node: AnyServer | None = None) -> Server:
-        """Have a server answer READONLY to writes, until :meth:`heal`."""
+        """Make a server return READONLY to writes, until :meth:`heal`."""
         return self._fault("read_only", node, "REFUSE-WRITES")
 
     def out_of_memory(self, node: AnyServer | None = None) -> Server:
-        """Have a server answer OOM to writes, until :meth:`heal`."""
+        """Make a server return OOM to writes, until :meth:`heal`."""
         server = self._disturb(node)
         for name, value in (("maxmemory-policy", "noeviction"), ("maxmemory", "1")):
             self._set_until_healed(server, name, value)
         return server
 
     def lagging(self, replica: AnyServer) -> Server:
-        """Have a replica stop applying its master's commands until :meth:`heal`. It still answers clients."""
+        """Make a replica stop applying its master's commands until :meth:`heal`. It still answers clients."""
         server = self._disturb(replica)
-        _answering(server).order("CLIENT", "PAUSE", _LONG_MS, "WRITE")
+        _answering(server).call_with_retry("CLIENT", "PAUSE", _LONG_MS, "WRITE")
         self._remedies.append(partial(_order_if_reachable, server, "CLIENT", "UNPAUSE"))
         return server
 
@@ -338,7 +338,7 @@ class ServerSet(Resettable):
         command: str | None = None,
         key: str | bytes | None = None,
     ) -> Server:
-        """Have a server do the next write, and close the client's connection instead of replying.
+        """Make a server execute the next write and close the client's connection instead of replying.
 
         The fault hits ``count`` commands, and only those with the name ``command`` and the ``key``, if these are given.
         The server is ``node``, or else the master of the key, or else the only master.
@@ -354,7 +354,7 @@ class ServerSet(Resettable):
         command: str | None = None,
         key: str | bytes | None = None,
     ) -> Server:
-        """Have a server refuse the next command with an error. The other arguments are as for :meth:`lose_reply`."""
+        """Make a server refuse the next command with an error. The other arguments are as for :meth:`lose_reply`."""
         return self._hit("fail_next", node, count, command, key, error)
 
     def slow_next(
@@ -366,7 +366,7 @@ class ServerSet(Resettable):
         command: str | None = None,
         key: str | bytes | None = None,
     ) -> Server:
-        """Have a server run the next command, and reply late. The other arguments are as for :meth:`lose_reply`."""
+        """Make a server run the next command, and reply late. The other arguments are as for :meth:`lose_reply`."""
         return self._hit("slow_next", node, count, command, key, _milliseconds(seconds))
 
     def _hit(
@@ -391,7 +391,7 @@ class ServerSet(Resettable):
         return server
 
     def report_unused_faults(self) -> None:
-        """Warn of each fault of single commands that has hit no command. ``reset`` and ``stop`` do so too."""
+        """Warn about each per-command fault that never matched. ``reset`` and ``stop`` do so too."""
         self._note_unused_faults(self.nodes)
         texts, self._unused_faults = self._unused_faults, []
         for text in texts:
@@ -409,7 +409,7 @@ class ServerSet(Resettable):
             self._with_faults.remove(node)
             with contextlib.suppress(OSError, ReplyError):  # The test may have left the server in any state.
                 if node.is_reachable and self._look([node]):
-                    for fault, name, key in node.order("DEBUG", "FAULT", "UNUSED"):
+                    for fault, name, key in node.call_with_retry("DEBUG", "FAULT", "UNUSED"):
                         given = {"command": name.decode().replace("|", " ").upper(), "key": key}
                         arguments = ", ".join(f"{option}={value!r}" for option, value in given.items() if value)
                         method = fault.decode().replace("-", "_")
@@ -432,12 +432,12 @@ class ServerSet(Resettable):
             raise RuntimeError("a server has not taken the time: it is busy, has paused its clients, or has ended")
 
     def record(self) -> Record:
-        """Begin a record of the commands that clients send to the masters and replicas."""
+        """Start recording the commands that clients send to the masters and replicas."""
         self._require_hashslot("record")
         record = Record(self._data_nodes, self._end_record)
         self._records.append(record)
         for node in self._reachable():
-            node.order("DEBUG", "FAULT", "RECORD", 1)
+            node.call_with_retry("DEBUG", "FAULT", "RECORD", 1)
         return record
 
     def keys_without_expiry(self, pattern: str | bytes = "*") -> list[bytes]:
@@ -465,13 +465,13 @@ class ServerSet(Resettable):
         if not self._records:
             for node in self._reachable():
                 with contextlib.suppress(OSError, ReplyError):  # The test may have left the server in any state.
-                    node.order("DEBUG", "FAULT", "RECORD", 0)
+                    node.call_with_retry("DEBUG", "FAULT", "RECORD", 0)
 
     def _bring_up_to_date(self, server: Server) -> None:
         """Give a server the orders that it has missed while it was killed or paused."""
         self.clocks.update()
         if server in self._data_nodes and self._records:
-            server.order("DEBUG", "FAULT", "RECORD", 1)
+            server.call_with_retry("DEBUG", "FAULT", "RECORD", 1)
 
     # Implementation of faults -------------------------------------------------------------------------------
 
@@ -486,12 +486,12 @@ class ServerSet(Resettable):
     def _fault(self, name: str, node: AnyServer | None, *order: str | int) -> Server:
         self._require_hashslot(name)
         server = self._disturb(node)
-        _answering(server).order("DEBUG", "FAULT", *order)
+        _answering(server).call_with_retry("DEBUG", "FAULT", *order)
         return server
 
     def _set_until_healed(self, server: Server, name: str, value: Argument) -> None:
-        before = _answering(server).order("CONFIG", "GET", name)[1]
-        server.order("CONFIG", "SET", name, value)
+        before = _answering(server).call_with_retry("CONFIG", "GET", name)[1]
+        server.call_with_retry("CONFIG", "SET", name, value)
         self._remedies.append(partial(_order_if_reachable, server, "CONFIG", "SET", name, before))
 
     def _agrees_on_roles(self) -> bool:
@@ -499,10 +499,10 @@ class ServerSet(Resettable):
         return True
 
     def _refuse_peers(self, node: Server, ports: list[int]) -> None:
-        node.order("DEBUG", "FAULT", "REFUSE-PEERS", *ports)
+        node.call_with_retry("DEBUG", "FAULT", "REFUSE-PEERS", *ports)
 
     def _heal_one(self, node: Server) -> None:
-        node.order("DEBUG", "FAULT", "HEAL")
+        node.call_with_retry("DEBUG", "FAULT", "HEAL")
 
     @abstractmethod
     def _notice(self, lost: list[Server], among: Sequence[Server] | None = None) -> None:
@@ -532,7 +532,7 @@ def _answering(server: Server) -> Server:
 
 def _order_if_reachable(server: Server, *command: Argument) -> None:
     if server.is_reachable:
-        server.order(*command)
+        server.call_with_retry(*command)
 
 
 def _milliseconds(seconds: float) -> int:

@@ -1,4 +1,4 @@
-"""The call of a simulated test: the import of the simulator, the options, and the report of a failure."""
+"""Runs a simulated test: imports the simulator, applies the options and reports a failure."""
 
 from __future__ import annotations
 
@@ -97,7 +97,7 @@ class PytestCaller(Caller):
         self._item.user_properties.append(("hashslot_page", page))
 
 
-def run_test(test: Callable[[World], None], name: str, wishes: SimulationOptions) -> None:
+def run_test(test: Callable[[World], None], name: str, simulation: SimulationOptions) -> None:
     """Run the seeds of a test. Raise its failure, with the report as a note."""
     _require_simulator()
     from cluster.simulation.testing import plans, report, search, servers
@@ -105,10 +105,15 @@ def run_test(test: Callable[[World], None], name: str, wishes: SimulationOptions
     item = getattr(sys.modules.get("hashslot.pytest_plugin"), "running_item", lambda: None)()
     caller = Caller(name) if item is None else PytestCaller(item)
     setup = servers.Setup(
-        wishes.servers, wishes.masters, wishes.replicas, wishes.sentinels, wishes.is_durable, wishes.directives
+        simulation.servers,
+        simulation.masters,
+        simulation.replicas,
+        simulation.sentinels,
+        simulation.is_durable,
+        simulation.directives,
     )
-    runs = search.Search(lambda stage: test(World(stage)), setup, wishes.faults, caller.forget_output)
-    if unfit := [kind for kind in wishes.named_faults if kind not in runs.kinds]:
+    runs = search.Search(lambda stage: test(World(stage)), setup, simulation.faults, caller.forget_output)
+    if unfit := [kind for kind in simulation.named_faults if kind not in runs.kinds]:
         raise ValueError(f"the fault {unfit[0]} cannot hit these servers: it needs replicas, or several masters")
     seed, faults, wants_page = _number(caller, "seed", 0), caller.option("faults"), bool(caller.option("trace"))
     if seed is not None:
@@ -116,7 +121,7 @@ def run_test(test: Callable[[World], None], name: str, wishes: SimulationOptions
     elif faults is not None:
         raise ValueError("--hashslot-faults and HASHSLOT_FAULTS need a seed")
     else:
-        finding = runs.explore(_number(caller, "seeds", 1) or wishes.seeds, records=wants_page)
+        finding = runs.explore(_number(caller, "seeds", 1) or simulation.seeds, records=wants_page)
 
     if finding.has_no_requests:
         raise UnusedFault(_NO_REQUESTS)

@@ -12,10 +12,11 @@ from hashslot.directives import Directives, values_of
 
 USUAL_FAULTS: Final = (
     *("lose_reply", "partition", "lagging", "kill", "cut_power", "restart", "pause"),
-    *("disconnect", "delay", "fail_over", "move_slot", "pause_copy"),
+    *("disconnect", "delay", "fail_over", "move_slot", "pause_instance"),
 )
-FAULTS: Final = (*USUAL_FAULTS, "kill_copy", "shift_clock")
+FAULTS: Final = (*USUAL_FAULTS, "kill_instance", "shift_clock")
 _GROUPS: Final = {"default": USUAL_FAULTS, "all": FAULTS}
+_FAULT_ALIASES: Final = {"pause_copy": "pause_instance", "kill_copy": "kill_instance"}
 _SIZES: Final[dict[str, dict[str, int]]] = {
     "cluster": {"masters": 3, "replicas": 1},
     "node": {},
@@ -90,13 +91,14 @@ def simulate(
     if is_durable and servers not in ("cluster", "shard"):
         raise ValueError(f'durable writes need servers="cluster" or "shard", not {servers!r}')
     sizes = _sizes_of(servers, is_durable, {"masters": masters, "replicas": replicas, "sentinels": sentinels})
-    names = (faults,) if isinstance(faults, str) else tuple(faults)
+    given = (faults,) if isinstance(faults, str) else faults
+    names = [_FAULT_ALIASES.get(str(name), name) for name in given]
     for name in names:
         _require_one_of("faults", name, (*FAULTS, *_GROUPS))
     chosen = {kind for name in names for kind in _GROUPS.get(name, (name,))}
     kinds, named = (tuple(kind for kind in FAULTS if kind in some) for some in (chosen, names))
-    wishes = SimulationOptions(seeds, servers, *sizes, is_durable, lines, kinds, named)
-    return functools.partial(_decorate, wishes) if test is None else _decorate(wishes, test)
+    simulation = SimulationOptions(seeds, servers, *sizes, is_durable, lines, kinds, named)
+    return functools.partial(_decorate, simulation) if test is None else _decorate(simulation, test)
 
 
 def require_count(name: str, value: object, least: int) -> None:
@@ -135,7 +137,7 @@ def _lines_of(directives: Directives, version: str | None) -> dict[str, list[str
     return {name: values for name, values in lines.items() if values}
 
 
-def _decorate(wishes: SimulationOptions, test: _Test) -> Callable[..., None]:
+def _decorate(simulation: SimulationOptions, test: _Test) -> Callable[..., None]:
     if not inspect.isfunction(test):
         raise TypeError(f"simulate decorates a function or a method, and takes its arguments by name; not {test!r}")
     if inspect.iscoroutinefunction(test) or inspect.isasyncgenfunction(test) or inspect.isgeneratorfunction(test):
@@ -159,7 +161,7 @@ def _decorate(wishes: SimulationOptions, test: _Test) -> Callable[..., None]:
             else:
                 test(*arguments, world=world, **options)
 
-        run_test(call, f"{test.__module__}.{test.__qualname__}", wishes)
+        run_test(call, f"{test.__module__}.{test.__qualname__}", simulation)
 
     others = [parameter for parameter in signature.parameters.values() if parameter.name != "world"]
     vars(simulated)["__signature__"] = signature.replace(parameters=others)  # Pytest takes the others for fixtures.

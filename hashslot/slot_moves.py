@@ -1,4 +1,4 @@
-"""Moving slots between masters, in the same steps as redis-cli --cluster reshard, or whole if shards are durable."""
+"""Migrates slots key by key, as redis-cli --cluster reshard does, or atomically between durable shards."""
 
 from __future__ import annotations
 

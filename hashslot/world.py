@@ -26,27 +26,42 @@ class World:
         return f"<world of seed {self.seed}>"
 
     def run(
-        self, main: Callable[..., object], *args: object, copies: int = 1, allow: Exceptions = (), timeout: float = 120
+        self,
+        main: Callable[..., object],
+        *args: object,
+        instances: int = 1,
+        allow: Exceptions = (),
+        timeout: float = 120,
+        copies: int | None = None,
     ) -> list[Any]:
-        """Run ``main(*args)`` in several processes while the faults hit. Return the results when the servers are calm.
+        """Run ``main(*args)`` in ``instances`` processes under faults, and return once the servers have converged.
 
-        The list has each yielded value, each item of a returned list, and any other returned value but None.
-        An exception of a copy is raised here; one of the classes in ``allow`` only ends that copy.
-        Raises TimeoutError if a copy has not ended after ``timeout`` virtual seconds.
+        The result lists each yielded value, each item of a returned list, and any other return value except None.
+        An exception in an instance is re-raised here, unless ``allow`` has its class: then it only ends that instance.
+        Raises TimeoutError if an instance is still running after ``timeout`` virtual seconds.
+        ``copies`` is an older name for ``instances``.
         """
         if isinstance(timeout, bool) or not 0 < timeout < float("inf"):
             raise ValueError(f"timeout must be a positive number of seconds, not {timeout!r}")
-        return self._stage.run(_program(main, args, copies, allow), copies, allow, timeout)
+        return self._stage.run(_program(main, args, allow), _instance_count(instances, copies), allow, timeout)
 
-    def start(self, main: Callable[..., object], *args: object, copies: int = 1, allow: Exceptions = ()) -> list[Any]:
-        """Start workers, which run beside ``run`` and until the test ends. Return a list that grows by their results.
+    def start(
+        self,
+        main: Callable[..., object],
+        *args: object,
+        instances: int = 1,
+        allow: Exceptions = (),
+        copies: int | None = None,
+    ) -> list[Any]:
+        """Start background workers that run until the test ends, and return a list that collects their results.
 
-        A worker that raises one of the classes in ``allow`` starts again. Any other exception fails the test.
+        A worker that raises one of the classes in ``allow`` is restarted, and any other exception fails the test.
+        ``copies`` is an older name for ``instances``.
         """
-        return self._stage.start(_program(main, args, copies, allow), copies, allow)
+        return self._stage.start(_program(main, args, allow), _instance_count(instances, copies), allow)
 
     def client(self, **options: Any) -> Any:
-        """Return a client of redis-py, of the same class as the kit's; ``options`` are its arguments."""
+        """Return a redis-py client of the same class as the matching fixture's; ``options`` are its arguments."""
         import redis
 
         variables = self.environment
@@ -78,11 +93,20 @@ class World:
         return self._stage.environment
 
 
-def _program(main: Callable[..., object], args: tuple[object, ...], copies: int, allow: object) -> Callable[[], object]:
-    """Check the arguments for copies, and return their function."""
+def _instance_count(instances: int, copies: int | None) -> int:
+    require_count("instances", instances, 1)
+    if copies is None:
+        return instances
+    if instances != 1:
+        raise TypeError("copies is an older name for instances; pass only one of them")
+    require_count("copies", copies, 1)
+    return copies
+
+
+def _program(main: Callable[..., object], args: tuple[object, ...], allow: object) -> Callable[[], object]:
+    """Validate the arguments, and return the function that each instance runs."""
     if not callable(main):
         raise TypeError(f"pass the function and its arguments, as in world.run(main, 5); not {main!r}")
-    require_count("copies", copies, 1)
     classes = allow if isinstance(allow, tuple) else (allow,)
     if not all(isinstance(each, type) and issubclass(each, BaseException) for each in classes):
         raise TypeError(f"allow takes a class of exceptions or a tuple of them, not {allow!r}")

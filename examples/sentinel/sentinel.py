@@ -54,7 +54,7 @@ class SentinelExample(Example):
         super().stop()
 
     def adopt_directories_of_0_1(self) -> None:
-        """Stop the daemons that this script started in version 0.1, and prepare their folders for `up`."""
+        """Stop the daemons that this script started in version 0.1, and prepare their directories for `up`."""
         for port in reversed(self.ports):  # Sentinels first, or they would start a failover.
             conf = self.data / str(port) / "redis.conf"
             lines = conf.read_text(errors="replace").replace('"', "").splitlines() if conf.is_file() else []

@@ -91,7 +91,7 @@ def main(library: str, seeds: str) -> None:
 
     @hashslot.simulate(seeds=int(seeds), servers="replication", replicas=1)
     def test(world: hashslot.World) -> None:
-        world.start(worker, copies=2, allow=redis.RedisError)
+        world.start(worker, instances=2, allow=redis.RedisError)
         assert world.run(producer) == SQUARES
         stage = world._stage
         print(world.seed, len(stage.faults.accounts), hashlib.sha256(repr(stage.traffic.sends).encode()).hexdigest())

@@ -77,7 +77,7 @@ KINDS: Final[dict[str, dict[str, Disturbance]]] = {
         "lag-and-forced-failover": Disturbance(f"{_LAG}; force-failover {{x}}; wait 400", "replicas", weight=3),
         "lag-and-paused-writer": Disturbance(
             "hold-back {x} stream 4000; await-reply; wait 4; overtake-copy {x}",
-            f"replicas pause_copy {NEW_KEYS}",
+            f"replicas pause_instance {NEW_KEYS}",
             weight=4,
         ),
     },
@@ -91,8 +91,8 @@ KINDS: Final[dict[str, dict[str, Disturbance]]] = {
         "move-keys": Disturbance("move-keys {slot}; wait 100", "shards !durable"),
     },
     "shift_clock": {"clocks": _fault("clocks"), "clock-of-copy": _of_copy("any-moment; shift-copy-clock")},
-    "pause_copy": {"paused-copy": _of_copy("any-moment; pause-copy")},
-    "kill_copy": {"killed-copy": _of_copy("any-moment; kill-copy")},
+    "pause_instance": {"paused-copy": _of_copy("any-moment; pause-copy")},
+    "kill_instance": {"killed-copy": _of_copy("any-moment; kill-copy")},
 }
 """The rows of each kind. hashslot/simulation.py lists the same kinds."""
 WEIGHTS: Final = {"lagging": 4, "lose_reply": 2, "partition": 2}

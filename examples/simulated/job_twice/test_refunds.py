@@ -25,7 +25,7 @@ class Bank:
 def check(world, refund):
     bank = Bank()
     world.client().zadd("refunds", dict.fromkeys(ORDERS, 0))
-    world.run(refunds.worker, refund, bank, copies=2)
+    world.run(refunds.worker, refund, bank, instances=2)
     assert len(bank.paid) == len(set(bank.paid)), "a refund is paid twice"
     assert sorted(bank.paid) == ORDERS
 

@@ -57,7 +57,7 @@ def test_rows_and_sentences_have_only_steps_that_exist() -> None:
 
 def test_seeds_reach_each_fitting_row_and_hit_a_rare_write_beside_a_frequent_read() -> None:
     request_counts = RequestCounts(Counter(GET=100_000, SET=2), {"SET"}, [("SET", 1)])
-    kinds = ["kill", "lagging", "delay", "pause_copy"]
+    kinds = ["kill", "lagging", "delay", "pause_instance"]
     plans = [draw_plan(seed, kinds, REPLICATION.words, request_counts) for seed in range(1, 101)]
     faults = [fault for plan in plans for fault in plan]
 
@@ -69,8 +69,8 @@ def test_seeds_reach_each_fitting_row_and_hit_a_rare_write_beside_a_frequent_rea
 @pytest.mark.parametrize(
     ("kinds", "new_keys", "expected"),
     [
-        (["lagging", "pause_copy"], [("SET", 7)], {"lag-and-paused-writer@SET:7"}),
-        (["lagging", "pause_copy"], [], set()),
+        (["lagging", "pause_instance"], [("SET", 7)], {"lag-and-paused-writer@SET:7"}),
+        (["lagging", "pause_instance"], [], set()),
         (["lagging"], [("SET", 7)], set()),
     ],
 )
