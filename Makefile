@@ -61,7 +61,7 @@ help:  ## this list
 six-node: $(VENV)/.runtime  ## start a cluster of six nodes on this machine and show what to try next
 	@$(call start-example,six-node/six_node.py)
 
-six-node-status: $(VENV)/.runtime  ## who is master and who is replica in the example
+six-node-status: $(VENV)/.runtime  ## show each node's role and slots
 	@$(BIN)/python examples/six-node/six_node.py status
 
 six-node-stop:  ## stop the six nodes, keeping their data
@@ -70,7 +70,7 @@ six-node-stop:  ## stop the six nodes, keeping their data
 sentinel: $(VENV)/.runtime  ## start a master, two replicas and three Sentinels on this machine
 	@$(call start-example,sentinel/sentinel.py)
 
-sentinel-status: $(VENV)/.runtime  ## who is master and who is replica there
+sentinel-status: $(VENV)/.runtime  ## show their roles
 	@$(BIN)/python examples/sentinel/sentinel.py status
 
 sentinel-stop:  ## stop them, keeping their data
@@ -79,7 +79,7 @@ sentinel-stop:  ## stop them, keeping their data
 plain-port: $(VENV)/.runtime  ## start three nodes that replace Redis, Sentinel and HAProxy for clients without cluster support
 	@$(call start-example,plain-port/plain_port.py)
 
-plain-port-status: $(VENV)/.runtime  ## who is master and who is replica there
+plain-port-status: $(VENV)/.runtime  ## show their roles
 	@$(BIN)/python examples/plain-port/plain_port.py status
 
 plain-port-stop:  ## stop them, keeping their data
@@ -147,7 +147,7 @@ test-platforms: $(VENV)/.development  ## the C and a node on 64-bit ARM and on 3
 test-wheels: | $(BIN)/python  ## install each wheel of dist/ on its own platform without a compiler, and check nodes and a cluster
 	@MORE_PYTHONS="$(MORE_PYTHONS)" .ci/test-wheels
 
-test-sanitizer: $(VENV)/.development  ## the tests of the C with gcc's address sanitizer
+test-sanitizer: $(VENV)/.development  ## test the C code with gcc's address sanitizer
 	CC="gcc -g -fsanitize=address" LD_PRELOAD="$$(gcc -print-file-name=libasan.so) $$(gcc -print-file-name=libstdc++.so)" \
 		ASAN_OPTIONS=detect_leaks=0 PYTHONMALLOC=malloc $(BIN)/python -m pytest --capture=sys --hypothesis-profile=quick \
 		tests/native tests/keyspace/test_packed.py tests/persistence/test_kernel.py tests/persistence/test_lzf.py $(PYTEST_ARGS)
@@ -159,24 +159,24 @@ simulate: $(VENV)/.development  ## simulated clusters with faults, for MINUTES=5
 	$(BIN)/python -m cluster.simulation --for $(MINUTES) --seed $(SEED)
 
 .PHONY: fault-matrix
-fault-matrix: $(VENV)/.development  ## simulate every lasting fault of one machine, and compare with the committed outcomes
+fault-matrix: $(VENV)/.development  ## simulate every persistent fault of one machine, and compare with the committed outcomes
 	$(BIN)/python -m checks.fault_matrix
 
 simulated-examples: SEEDS = 1000
-simulated-examples: $(VENV)/.testing  ## find the five bugs of examples/simulated, and run SEEDS=1000 seeds of each repair
+simulated-examples: $(VENV)/.testing  ## find the five bugs of examples/simulated, and run SEEDS=1000 seeds of each fix
 	PYTHONHASHSEED=0 $(BIN)/python -m pytest -n $(JOBS) --durations=5 --hashslot-seeds=$(SEEDS) examples/simulated $(PYTEST_ARGS)
 
 branches: $(VENV)/.development  ## run SEEDS=3000 seeds of the simulator, and list the branches about data that none takes
 	$(BIN)/python -m checks.branches $(SEED) $$(($(SEED) + $(SEEDS))) $(addprefix --jobs ,$(filter-out auto,$(JOBS)))
 
-mutations: $(VENV)/.development  ## the simulator's regression suite: it must find each of some known errors, in MINUTES=10
+mutations: $(VENV)/.development  ## the simulator's regression suite: it must find each known bug, in MINUTES=10
 	nice $(BIN)/python -m tests.simulation.mutations --minutes $(MINUTES) $(addprefix --only ,$(ONLY)) \
 		$(addprefix --jobs ,$(filter-out auto,$(JOBS)))
 
 conditions: $(VENV)/.testing  ## negate or drop each condition of the rules about data, and list what their direct tests miss; ONLY=bootstrap
 	nice $(BIN)/python -m tests.conditions $(ONLY)
 
-chaos: $(VENV)/.development redis  ## real clusters while masters are killed, stopped and cut off, and an operator's routines; MINUTES=10 for each kind
+chaos: $(VENV)/.development redis  ## real clusters while masters are killed, paused and partitioned, and an operator's routines; MINUTES=10 for each kind
 	$(BIN)/python -m checks.chaos --minutes $(MINUTES)
 	$(BIN)/python -m checks.durable_chaos $(addprefix --increments ,$(INCREMENTS))
 	$(BIN)/python -m checks.durable_histories --minutes $(MINUTES) --seed $(SEED)
@@ -186,7 +186,7 @@ chaos: $(VENV)/.development redis  ## real clusters while masters are killed, st
 	$(BIN)/python -m checks.forming --seed $(SEED)
 	$(BIN)/python -m checks.busy_moments
 
-fuzz: $(VENV)/.development  ## damaged input for all parsers for MINUTES=5, or INPUTS=1000000 for each; ONLY="rdb acl": for some
+fuzz: $(VENV)/.development  ## fuzz all parsers for MINUTES=5, or INPUTS=1000000 for each; ONLY="rdb acl": for some
 	$(if $(wildcard $(COMPILED)/.done),PYTHONPATH=$(COMPILED):. $(BIN)/python -P,$(BIN)/python) -m tests.fuzz \
 		--minutes $(MINUTES) $(addprefix --inputs ,$(INPUTS)) $(if $(ONLY),--only $(ONLY)) \
 		$(if $(filter undefined,$(origin INPUT)),,--input "$(INPUT)")
@@ -202,14 +202,14 @@ check: $(VENV)/.development  ## lint, formatting, types and import directions
 	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin cluster hashslot tools
 	$(BIN)/lint-imports --no-logo
 
-format: $(VENV)/.development  ## put all files into the one format, and mend what ruff can mend
+format: $(VENV)/.development  ## format all files and apply ruff's fixes
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix .
 
 docs: $(VENV)/.docs  ## build/site: the manual with a search; fails on a broken link; needs npm once
 	$(BIN)/python tools/build_site.py
 
-reference: $(VENV)/.testing  ## write the generated parts of docs/reference/ anew, after a change of commands, directives, options or docstrings
+reference: $(VENV)/.testing  ## regenerate docs/reference/ after changing commands, directives, options or docstrings
 	$(BIN)/python -m tests.docs.generate
 
 compiled: $(COMPILED)/.done  ## build/compiled: the compiled build, as pip makes it

@@ -49,9 +49,9 @@ class Run(NamedTuple):
 
 RUNS: Final = {
     "failover": Run("A failover", "FAIL node0", 25, 65),
-    "split-network": Run("A split network", "partition node0", 200, 2700),
-    "whole-move": Run("A whole move", "ESTABLISH", 20, 300),
-    "durable-election": Run("A durable election", "SUPPORT", 30, 110),
+    "split-network": Run("A network partition", "partition node0", 200, 2700),
+    "whole-move": Run("An atomic slot migration", "ESTABLISH", 20, 300),
+    "durable-election": Run("An election in a durable shard", "SUPPORT", 30, 110),
 }
 
 

@@ -60,10 +60,6 @@ def test_the_first_simulation(tmp_path: Path) -> None:
     Terminal(tmp_path).type_page("docs/start/first-simulation.md")
 
 
-def test_the_first_screen_of_the_readme(tmp_path: Path) -> None:
-    Terminal(tmp_path).type_page("README.md")
-
-
 @pytest.mark.release
 def test_the_command_of_the_readme_finds_all_bugs(tmp_path: Path) -> None:
     shutil.copytree(EXAMPLES, tmp_path / "examples" / "simulated")

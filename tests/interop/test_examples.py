@@ -35,6 +35,11 @@ def test_the_first_cluster(six_node: ExampleTerminal) -> None:
     assert not (six_node.example / "data").exists()
 
 
+@with_redis_cli
+def test_the_readme(six_node: ExampleTerminal) -> None:
+    six_node.type_page("README.md")
+
+
 def test_the_client_of_the_six_nodes(six_node: ExampleTerminal) -> None:
     six_node.type_page("examples/six-node/README.md")
 
