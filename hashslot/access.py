@@ -45,7 +45,7 @@ class Login(NamedTuple):
 
 @dataclasses.dataclass(frozen=True)
 class Access:
-    """The way into a server."""
+    """The credentials and TLS settings for connecting to a server."""
 
     application: Login
     operator: Login

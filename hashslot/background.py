@@ -131,7 +131,7 @@ class Keeper:
         """The slots that move back and forth."""
 
     def answer(self, request: dict[str, Any]) -> dict[str, Any]:
-        """Carry out a request. Return its result or error. A result names the faults that have ended unused."""
+        """Carry out a request. Return its result or error. A result lists the faults that never matched."""
         with warnings.catch_warnings(record=True) as caught:
             warnings.simplefilter("always", UnusedFault)
             reports = request["do"] in ("heal", "down", "report")
@@ -147,7 +147,7 @@ class Keeper:
             self.servers.find_ended()
             do = request.pop("do")
             if do in ("heal", "reset", "down"):
-                with contextlib.suppress(OSError, ReplyError):  # Another fault has ended the moves.
+                with contextlib.suppress(OSError, ReplyError):  # Another fault has interrupted the migrations.
                     self._traffic.close()
             match do:
                 case "status" | "down" | "report":

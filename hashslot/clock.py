@@ -72,7 +72,7 @@ class Clock:
             self._freezer.release()
             while self._patches:
                 owner, name, original, replacement = self._patches.pop()
-                if vars(owner).get(name) is replacement:  # Otherwise another patch lies above this one.
+                if vars(owner).get(name) is replacement:  # Otherwise another patch wraps ours.
                     setattr(owner, name, original)
             with contextlib.suppress(ReplyError, Unsupported):  # A reset restarts a server that keeps its time.
                 FOLLOWERS.update()
@@ -83,7 +83,7 @@ class Clock:
         self._change(lambda _now_us, _runs: (unix_us, running))
 
     def shift(self, by: float | datetime.timedelta) -> None:
-        """Move all clocks by some seconds, also backwards. Stopped clocks stay stopped."""
+        """Move all clocks forwards or backwards. Stopped clocks stay stopped."""
         by_us = round((by.total_seconds() if isinstance(by, datetime.timedelta) else by) * 1_000_000)
         self._change(lambda now_us, runs: (now_us + by_us, runs))
 

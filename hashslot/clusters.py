@@ -1,4 +1,4 @@
-"""A Redis Cluster that is ok right after its start, because every node starts with a complete nodes.conf."""
+"""A Redis Cluster that is healthy immediately, because every node starts with a complete nodes.conf."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ class Cluster(ServerSet):
 
     def _files(self, server: Server) -> dict[str, str | bytes]:
         shard = self.nodes.index(server) % self.master_count
-        # With the same replication history, replicas need no full resynchronisation at the start.
+        # With the same replication history, replicas need no full sync at startup.
         files: dict[str, str | bytes] = {"nodes.conf": self._nodes_conf(server)}
         if self.replica_count:
             files["dump.rdb"] = empty_snapshot(self._histories[shard])
@@ -107,7 +107,7 @@ class Cluster(ServerSet):
         if _REFRESH_PAUSE not in signature(RedisCluster).parameters or _REFRESH_PAUSE in options:
             return RedisCluster(startup_nodes=nodes, **{**settings, **options})
         client = RedisCluster(startup_nodes=nodes, **{**settings, **options, _REFRESH_PAUSE: 0})
-        # After a failed look, redis-py pauses by time.monotonic. That pause never ends if a test has frozen the time.
+        # After a failed refresh, redis-py backs off using time.monotonic, which never advances in frozen time.
         vars(client.nodes_manager)["_refresh_due"] = lambda *_, **__: True
         return client
 
@@ -143,7 +143,7 @@ class Cluster(ServerSet):
     # States -------------------------------------------------------------------------------------------------
 
     def fail_over(self, node: AnyServer, *, real: bool = False) -> Server:
-        """Have a replica take over from a master. Return the replica when all nodes agree on it.
+        """Fail a master over to a replica, and return the replica when all nodes agree on it.
 
         No write is lost, and the old master becomes a replica. With ``real=True``, kill the master and wait until the
         other nodes detect this, which takes a second or two.
@@ -164,7 +164,7 @@ class Cluster(ServerSet):
             self.wait_for(is_replaced, what)
         else:
             successor = successors_among(self.replicas_of(master))[0]
-            self._order(lambda: successor.call("CLUSTER", "FAILOVER"), is_replaced, what)
+            self._command_and_wait(lambda: successor.call("CLUSTER", "FAILOVER"), is_replaced, what)
         self.wait_until_ok()
         return self.master_of(slot)
 
@@ -246,12 +246,12 @@ class Cluster(ServerSet):
         for failed in voters.intersection(ids):
             replicas = [node for node in nodes if views[node].master == failed]
             if replicas:
-                # A replica that has already won its election reports no such offset, and needs no order.
+                # A replica that has already won its election reports no such offset, and needs no request.
                 offsets = {node: int(node.info("replication").get("slave_repl_offset", -1)) for node in replicas}
                 if -1 not in offsets.values():
                     self._elect(max(replicas, key=offsets.__getitem__), failed)
                 replaced.add(failed)
-        # Many clients look for a new master at once, and then only after a second. So it should be there.
+        # Wait for the new master, because many clients refresh once immediately and then not for a second.
         with contextlib.suppress(TimeoutError):
             self.wait_for(
                 lambda: all(replaced.isdisjoint(view.voters) for view in self._views(nodes).values()),
@@ -272,7 +272,9 @@ class Cluster(ServerSet):
             replicas = [node for node in nodes if views[node].master == self._ids[master.name]]
             if len(replicas) > (1 + self.replica_count) // 2:
                 successor = max(replicas, key=_durable_position)
-                with contextlib.suppress(ReplyError, TimeoutError):  # Another replica has won, or other faults hinder.
+                with contextlib.suppress(
+                    ReplyError, TimeoutError
+                ):  # Another replica has won, or other faults prevent it.
                     successor.call("CLUSTER", "FAILOVER", "FORCE")
                     self.wait_for(partial(self._has_master, replicas), "a replica to take over", _ELECTION_S)
 
@@ -285,7 +287,7 @@ class Cluster(ServerSet):
         if self.is_hashslot:
             self._tell([replica], "ELECT")
         else:
-            self._order(
+            self._command_and_wait(
                 lambda: replica.call("CLUSTER", "FAILOVER", "FORCE"),
                 lambda: self._views([replica])[replica].master != master_id,
                 f"{replica!r} to take over",
@@ -294,12 +296,12 @@ class Cluster(ServerSet):
     def _agrees_on_roles(self) -> bool:
         return len({frozenset(view.voters) for view in self._views(self._reachable()).values()}) == 1
 
-    def _welcome_back(self) -> None:
+    def _rejoin(self) -> None:
         nodes = self._reachable()
         self._tell(nodes, "FORGIVE", *(self._ids[node.name] for node in nodes))
 
     def _tell(self, nodes: Sequence[Server], *order: str) -> None:
-        """Spare nodes of Hashslot a timeout. Other servers wait for it."""
+        """Notify Hashslot nodes so that they skip a timeout, which other servers have to wait for."""
         if self.is_hashslot:
             ask_all(nodes, ("DEBUG", "FAULT", *order))
 
@@ -337,7 +339,7 @@ class Cluster(ServerSet):
         if len(slots) != 1:
             return False
         if doubtful:
-            # All nodes agree on the slots. So a master that was disconnected need not wait before it serves again.
+            # All nodes agree on the slots, so a master that was disconnected need not wait before it serves again.
             self._tell(doubtful, "TRUST")
         if not has_members:
             return False
@@ -356,7 +358,7 @@ class Cluster(ServerSet):
         return [node for node in views if self._ids[node.name] in unlisted]
 
     def _announce(self, replicas: list[Server]) -> None:
-        """Spare replicas the wait for an offset above 0, and for the pings that report it."""
+        """Give replicas a nonzero offset and announce it now, instead of waiting for the next pings."""
         for master in self._writable():
             if master.info("replication")["master_repl_offset"] == "0":  # With appendonly, it has loaded no snapshot.
                 master.call("WAIT", len(self.nodes), 1)  # This adds a request for acknowledgements to the stream.

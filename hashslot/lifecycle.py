@@ -33,9 +33,9 @@ _AGREEMENT_S: Final = 60.0
 _FIRST_LOOK_S: Final = 0.001
 _LAST_LOOK_S: Final = 0.02
 _ORDER_S: Final = 6.0
-"""The time after which an order is repeated. A replica gives up a CLUSTER FAILOVER after five seconds."""
+"""The time after which a command is retried. A replica gives up a CLUSTER FAILOVER after five seconds."""
 _LASTING_REFUSALS: Final = ("NOAUTH", "NOPERM", "ERR unknown", "ERR DEBUG command not allowed")
-"""The beginnings of the error replies that waiting does not end."""
+"""Prefixes of permanent errors, which are not worth retrying."""
 _FAILED_LINK: Final = re.compile(
     r"^.*(?:Unable to AUTH to|Error reply to PING from|Unexpected reply to PSYNC|Error condition on socket for SYNC).*",
     re.MULTILINE,
@@ -213,7 +213,7 @@ class Lifecycle(ABC):
         return self._lease(count, self._first_port)
 
     def _ports_by_name(self) -> dict[str, int]:
-        """Return the ports that a set in place of this one borrows."""
+        """Return the ports for a set that temporarily replaces this one."""
         return {node.name: node.port for node in self.nodes}
 
     def _borrow_ports(self, names: list[str]) -> list[int]:
@@ -247,9 +247,9 @@ class Lifecycle(ABC):
         return directory
 
     def _first_start(self) -> None:
-        self._start_anew()
+        self._start_fresh()
 
-    def _start_anew(self) -> None:
+    def _start_fresh(self) -> None:
         """Start all servers with new files."""
         for node in self.nodes:
             directories.make_empty(node.directory)
@@ -263,7 +263,7 @@ class Lifecycle(ABC):
         self._launch_all(_AGREEMENT_S if self.directives else PATIENCE_S)
 
     def _launch_all(self, timeout_s: float = PATIENCE_S) -> None:
-        """Start all servers, and wait until the set is healthy. Raises StartError as soon as that is hopeless."""
+        """Start all servers, and wait until the set is healthy. Raises StartError as soon as that is impossible."""
 
         def is_ok() -> bool:
             for node in self.nodes:
@@ -349,8 +349,8 @@ class Lifecycle(ABC):
             real_time.sleep(pause_s)  # The pauses grow, because each check delays the servers on a busy machine.
             pause_s = min(pause_s * 1.5, _LAST_LOOK_S)
 
-    def _order(self, order: Callable[[], object], condition: Callable[[], object], what: str) -> None:
-        """Give an order, and wait until ``condition`` returns a true value.
+    def _command_and_wait(self, order: Callable[[], object], condition: Callable[[], object], what: str) -> None:
+        """Send a command, and wait until ``condition`` returns a true value.
 
         The order is repeated, because on a busy machine servers may run out of time for it and give up.
         """
@@ -392,7 +392,7 @@ class Lifecycle(ABC):
     # Logs ---------------------------------------------------------------------------------------------------
 
     def mark_logs(self) -> None:
-        """Let :meth:`logs` leave out all that the servers have logged so far."""
+        """Make :meth:`logs` omit everything that the servers have logged so far."""
         for node in self.nodes:
             node.mark_log()
 

@@ -25,7 +25,7 @@ _SAVED_AFTER: Final = "60 1"
 _ACCESS_FILE: Final = "access.json"
 
 
-class _KeepsData(ServerSet):
+class _PersistentSet(ServerSet):
     """A set whose servers keep their files."""
 
     def __init__(self, *, directives: dict[str, Any], **options: Any) -> None:
@@ -41,7 +41,7 @@ class _KeepsData(ServerSet):
             return
         existed = {node.directory: node.directory.exists() for node in self.nodes}
         try:
-            self._start_anew()
+            self._start_fresh()
         except BaseException:
             super().stop()
             for directory, stays in existed.items():  # The next start must not take these files for a set with data.
@@ -65,7 +65,7 @@ class _KeepsData(ServerSet):
         super().stop()
 
 
-class PersistentNode(_KeepsData, Node):
+class PersistentNode(_PersistentSet, Node):
     """A single server that keeps its data."""
 
     def _use_files(self) -> None:
@@ -75,7 +75,7 @@ class PersistentNode(_KeepsData, Node):
         self._write_configuration(node)
 
 
-class PersistentCluster(_KeepsData, Cluster):
+class PersistentCluster(_PersistentSet, Cluster):
     """A cluster that keeps its data."""
 
     def _use_files(self) -> None:
@@ -91,7 +91,7 @@ class PersistentShard(PersistentCluster, Shard):
     """A shard with plain ports that keeps its data."""
 
 
-class PersistentSentinel(_KeepsData, Sentinel):
+class PersistentSentinel(_PersistentSet, Sentinel):
     """A Sentinel set that keeps its data. The configuration files are used unchanged, because they name the master."""
 
     def _write_configuration(self, node: Server) -> None:

@@ -231,7 +231,7 @@ def pytest_runtest_makereport(
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:
-    """Name the pages of the simulated tests that have passed."""
+    """List the trace files of the simulated tests that have passed."""
     for report in terminalreporter.stats.get("passed", ()):
         for name, page in getattr(report, "user_properties", ()):
             if name == "hashslot_page":

@@ -57,12 +57,12 @@ class Replication(ServerSet):
         master = self._successor or self.nodes[0]
         return {} if server is master else {"replicaof": f"{master.host} {master.port}"}
 
-    def _start_anew(self) -> None:
+    def _start_fresh(self) -> None:
         self._successor = None
-        super()._start_anew()
+        super()._start_fresh()
 
     def _files(self, server: Server) -> dict[str, str | bytes]:
-        # With the same replication history, replicas need no full resynchronisation at the start.
+        # With the same replication history, replicas need no full sync at startup.
         return {"dump.rdb": empty_snapshot(self._history)}
 
     @property
@@ -75,9 +75,9 @@ class Replication(ServerSet):
         masters = self._writable()
         if not masters:
             raise LookupError("no running server is a master")
-        return masters[0] if len(masters) == 1 else self._true_master(masters)
+        return masters[0] if len(masters) == 1 else self._choose_master(masters)
 
-    def _true_master(self, masters: list[Server]) -> Server:
+    def _choose_master(self, masters: list[Server]) -> Server:
         """Choose among several servers that call themselves master."""
         return masters[0]
 
@@ -91,7 +91,7 @@ class Replication(ServerSet):
         return self.master
 
     def fail_over(self, node: AnyServer | None = None) -> Server:
-        """Have a replica take over from the master. Return it when the others follow it. No write is lost.
+        """Fail over to a replica, and return it when the others follow it. No write is lost.
 
         ``node`` can only be the master. It exists so that a test can use this method with all kinds of sets.
         """
@@ -117,7 +117,7 @@ class Replication(ServerSet):
     def _notice(self, lost: list[Server], among: Sequence[Server] | None = None) -> None:
         """Do nothing. The servers notice closed connections by themselves, and no replica takes over."""
 
-    def _welcome_back(self) -> None:
+    def _rejoin(self) -> None:
         """Do nothing. Replicas reconnect by themselves."""
 
     def _is_ok(self) -> bool:
@@ -237,7 +237,7 @@ class Sentinel(Replication):
         for replica in self.replicas:
             successors_among([replica])  # The Sentinels may choose any replica.
         sentinel = next(node for node in self.sentinels if node.is_reachable)
-        self._order(
+        self._command_and_wait(
             lambda: self._request_failover(sentinel),
             lambda: self._master_port(sentinel) != master.port,  # Until then, the failover can still be undone.
             f"a replica to take over from {master!r}",
@@ -251,7 +251,7 @@ class Sentinel(Replication):
         answers = [node.call("SENTINEL", "MASTER", self.service_name) for node in self.sentinels if node.is_reachable]
         return [dict(zip(answer[::2], answer[1::2], strict=True)) for answer in answers]
 
-    def _true_master(self, masters: list[Server]) -> Server:
+    def _choose_master(self, masters: list[Server]) -> Server:
         epochs = sorted((int(report[b"config-epoch"]), int(report[b"port"])) for report in self._reports())
         by_port = {port: epoch for epoch, port in epochs}
         return max(masters, key=lambda node: by_port.get(node.port, -1))
@@ -260,7 +260,7 @@ class Sentinel(Replication):
         return len(self._writable()) < 2 or not any(node.is_reachable for node in self.sentinels)
 
     def _request_failover(self, sentinel: Server) -> None:
-        """Order a failover as soon as the Sentinel has recent news of the replicas: it refuses before."""
+        """Request a failover once the Sentinel has fresh information on the replicas; until then it refuses."""
 
         def is_accepted() -> bool:
             try:

@@ -48,7 +48,7 @@ class Resettable(Lifecycle):
         try:
             looks = self._look(self.nodes)
             if looks is None or any(self._needs_restart(node, info) for node, (info, _) in looks.items()):
-                return False  # Perhaps a replica follows its master no longer. Then WAIT would not end.
+                return False  # WAIT would hang if a replica had been detached from its master.
             for node, (_, clients) in looks.items():
                 for number, ending in busy_clients(clients):
                     if (node, number) not in self._kept_clients:
@@ -124,9 +124,9 @@ class Resettable(Lifecycle):
             with other:
                 yield
         finally:
-            self._start_anew()
+            self._start_fresh()
 
     def _restart_everything(self) -> None:
         assert self._processes is not None
         self._processes.kill([node.pid for node in self.nodes if node.pid])
-        self._start_anew()
+        self._start_fresh()

@@ -27,7 +27,7 @@ _CHANGES_CONNECTION: Final = re.compile(
     rb"|client (?:tracking|reply|setname|no-touch|durable))\b"
 )
 _OWN_DEBUG: Final = (b"record", b"trust", b"announce", b"unused")
-"""The orders of DEBUG FAULT that this package gives without causing a fault."""
+"""The DEBUG FAULT subcommands that this package sends without injecting a fault."""
 _PROMPT_S: Final = 0.25
 
 
@@ -158,7 +158,7 @@ class Server:
         return self._log_from(self._log_marks)
 
     def mark_log(self) -> None:
-        """Let ``recent_log`` begin at the present end of the log."""
+        """Make ``recent_log`` start at the current end of the log."""
         self._log_marks = {}
         for name in self.log_names:
             with contextlib.suppress(OSError):

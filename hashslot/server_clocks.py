@@ -20,7 +20,7 @@ _REFUSALS: Final = ("ERR unknown", "ERR Unknown", "ERR DEBUG command not allowed
 
 
 class Setting(NamedTuple):
-    """The state of a clock, in the words of DEBUG FAULT TIME."""
+    """The state of a clock, as arguments of DEBUG FAULT TIME."""
 
     mode: str
     number: int
@@ -53,7 +53,7 @@ class _Followers:
         return self.sources[0]() if self.sources else REAL
 
     def update(self) -> None:
-        """Give all sets the present setting. A set that refuses does not keep it from the others."""
+        """Send the current setting to every set, even if one of them rejects it."""
         with self.lock:
             setting, failure = self.setting(), None
             for clocks in list(self.sets):

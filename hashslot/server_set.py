@@ -44,10 +44,10 @@ class ServerSet(Resettable):
         self._unused_faults: list[str] = []
         """The warnings that are due."""
 
-    def _start_anew(self) -> None:
+    def _start_fresh(self) -> None:
         self.clocks.join()
         self._is_partitioned = False
-        super()._start_anew()
+        super()._start_fresh()
 
     def _variables(self, node: Server) -> dict[str, str] | None:
         return self.clocks.environment(node)
@@ -233,7 +233,7 @@ class ServerSet(Resettable):
         self._signal(server, signal.SIGCONT)
         server.is_paused = False
         self._bring_up_to_date(server)
-        self._welcome_back()
+        self._rejoin()
         return server
 
     def restart(self, node: AnyServer | None = None) -> Server:
@@ -253,7 +253,7 @@ class ServerSet(Resettable):
             self._processes.kill([server.pid])
         self._launch([server])
         self._bring_up_to_date(server)
-        self._welcome_back()
+        self._rejoin()
         if not self._is_partitioned:
             with contextlib.suppress(TimeoutError):  # Other faults may prevent it.
                 self.wait_for(self._agrees_on_roles, f"{server!r} to take its role", _REJOIN_S)
@@ -295,7 +295,7 @@ class ServerSet(Resettable):
                 self.resume(node)
         while self._remedies:
             self._remedies.pop()()
-        self._welcome_back()  # Do this before the servers can exchange old FAIL marks.
+        self._rejoin()  # Do this before the servers can exchange old FAIL marks.
         self._note_unused_faults(self.nodes)
         for node in self.nodes:
             if node.is_reachable and self.is_hashslot:
@@ -325,7 +325,7 @@ class ServerSet(Resettable):
         """Make a replica stop applying its master's commands until :meth:`heal`. It still answers clients."""
         server = self._disturb(replica)
         _answering(server).call_with_retry("CLIENT", "PAUSE", _LONG_MS, "WRITE")
-        self._remedies.append(partial(_order_if_reachable, server, "CLIENT", "UNPAUSE"))
+        self._remedies.append(partial(_call_if_reachable, server, "CLIENT", "UNPAUSE"))
         return server
 
     # Faults of single commands ------------------------------------------------------------------------------
@@ -492,7 +492,7 @@ class ServerSet(Resettable):
     def _set_until_healed(self, server: Server, name: str, value: Argument) -> None:
         before = _answering(server).call_with_retry("CONFIG", "GET", name)[1]
         server.call_with_retry("CONFIG", "SET", name, value)
-        self._remedies.append(partial(_order_if_reachable, server, "CONFIG", "SET", name, before))
+        self._remedies.append(partial(_call_if_reachable, server, "CONFIG", "SET", name, before))
 
     def _agrees_on_roles(self) -> bool:
         """Return False while a server has a role that the others will take from it."""
@@ -509,7 +509,7 @@ class ServerSet(Resettable):
         """Tell all servers, or those in ``among``, that other servers are lost."""
 
     @abstractmethod
-    def _welcome_back(self) -> None:
+    def _rejoin(self) -> None:
         """Tell all servers that lost servers may be back."""
 
     def _signal(self, server: Server, number: int) -> None:
@@ -530,7 +530,7 @@ def _answering(server: Server) -> Server:
     return server
 
 
-def _order_if_reachable(server: Server, *command: Argument) -> None:
+def _call_if_reachable(server: Server, *command: Argument) -> None:
     if server.is_reachable:
         server.call_with_retry(*command)
 

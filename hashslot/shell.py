@@ -128,7 +128,7 @@ def _exit_status_of(command: list[str], environment: dict[str, str]) -> int:
 
 
 def _given_options(arguments: argparse.Namespace) -> dict[str, Any]:
-    """Return the options for a set that stand in the command line. Paths become absolute, for the keeper."""
+    """Return the set options given on the command line. Paths become absolute, for the keeper."""
     names = ["kind", *_COMMON, *(name for defaults in _DEFAULTS.values() for name in defaults)]
     given = {name: value for name in names if (value := getattr(arguments, name, None)) is not None}
     if given.get("masters", 1) < 1 or given.get("replicas", 0) < 0:
@@ -187,7 +187,7 @@ def run_down(context: Context, arguments: argparse.Namespace) -> bool:
 
 
 def run_record(context: Context, arguments: argparse.Namespace) -> bool:
-    """Begin, show or end the record of commands."""
+    """Start, show or stop the recording of commands."""
     (action,) = arguments.words
     if action not in ("start", "show", "stop"):
         raise UsageError(f"[ERR] Not start, show or stop: {action}")

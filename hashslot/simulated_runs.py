@@ -51,14 +51,14 @@ class Caller:
         return os.environ.get(f"HASHSLOT_{name.upper()}") or None
 
     def command(self, seed: int, faults: str) -> str:
-        """Return the command that repeats a run."""
+        """Return the command that reproduces a run."""
         return f"HASHSLOT_SEED={seed} HASHSLOT_FAULTS={shlex.quote(faults)} {shlex.join(sys.orig_argv)}"
 
     def forget_output(self) -> None:
         """Drop what the runs so far have printed and logged, if that is possible."""
 
     def show_page(self, page: str) -> None:
-        """Name the page of a run that has passed."""
+        """Report the trace file of a run that has passed."""
         print(f"Page of {self.name}: {page}", file=sys.stderr)
 
 
@@ -76,7 +76,7 @@ class PytestCaller(Caller):
     def command(self, seed: int, faults: str) -> str:
         path = os.path.relpath(self._path, self._config.invocation_params.dir)
         test = "::".join([path, *self.name.split("::", 1)[1:]])
-        words = getattr(self._config, "workerinput", {}).get("mainargv", sys.argv)  # The former is of pytest-xdist.
+        words = getattr(self._config, "workerinput", {}).get("mainargv", sys.argv)  # pytest-xdist sets the former.
         is_module = Path(words[0]).name == "__main__.py"  # Then imports search the working directory too.
         program = ["python", "-m", "pytest"] if is_module else ["pytest"]
         return shlex.join([*program, test, f"--hashslot-seed={seed}", f"--hashslot-faults={faults}"])

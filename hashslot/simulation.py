@@ -81,7 +81,7 @@ def simulate(
 ) -> Callable[..., Any]:
     """Run a test once for each seed, with simulated servers and faults. Its parameter ``world`` gets a ``World``.
 
-    A failure names the seed, the fewest faults that cause it, and the command that repeats it.
+    A failure names the seed, the fewest faults that cause it, and the command that reproduces it.
     [Simulated tests](simulated-tests.md) describes the arguments.
     """
     _require_one_of("servers", servers, _SIZES)

@@ -31,7 +31,7 @@ class Node(ServerSet):
     def _notice(self, lost: list[Server], among: Sequence[Server] | None = None) -> None:
         """Do nothing, because there are no other servers."""
 
-    def _welcome_back(self) -> None:
+    def _rejoin(self) -> None:
         """Do nothing, because there are no other servers."""
 
     def _is_ok(self) -> bool:

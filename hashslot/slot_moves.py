@@ -21,7 +21,7 @@ _SETSLOT_ATTEMPTS: Final = 10
 
 @dataclasses.dataclass(frozen=True)
 class SlotMove:
-    """The move of one slot from one master to another."""
+    """The migration of one slot from one master to another."""
 
     slot: int
     source: Server
@@ -92,7 +92,7 @@ class SlotMove:
 
 
 def _jobs(node: Server) -> dict[bytes, dict[bytes, Any]]:
-    """Return the whole moves that a node lists, by their names."""
+    """Return the atomic slot migrations that a node lists, by their names."""
     jobs = [dict(zip(row[::2], row[1::2], strict=True)) for row in node.call("CLUSTER", "GETSLOTMIGRATIONS")]
     return {job[b"name"]: job for job in jobs}
 
