@@ -54,12 +54,12 @@ def draw_plan(seed: int, kinds: Sequence[str], words: set[str], request_counts: 
         return ()
     rng, commands = Random(f"plan {seed}"), sorted(request_counts.counts)
     weights = [_WEIGHT_OF_WRITES if command in request_counts.writes else 1 for command in commands]
-    time_slices = [kind for turn in range(max(WEIGHTS.values())) for kind in kinds if turn < WEIGHTS.get(kind, 1)]
+    rotation = [kind for turn in range(max(WEIGHTS.values())) for kind in kinds if turn < WEIGHTS.get(kind, 1)]
     words = {*words, *kinds, *([NEW_KEYS] if request_counts.new_keys else [])}
     plan = []
     for kind in [
-        time_slices[(seed - 1) % len(time_slices)],
-        *rng.choices(time_slices, k=rng.choice(_FAULTS_IN_A_RUN) - 1),
+        rotation[(seed - 1) % len(rotation)],
+        *rng.choices(rotation, k=rng.choice(_FAULTS_IN_A_RUN) - 1),
     ]:
         (command,) = rng.choices(commands, weights)
         rows = fitting_rows(kind, words)
