@@ -11,7 +11,7 @@ import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
 
-from tests.conditions.files import TESTS
+from tests.conditions.files import ALIASES, TESTS
 from tests.conditions.trial import Trial
 
 
@@ -34,7 +34,7 @@ def try_files(tests: Mapping[str, Sequence[str]]) -> int:
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.conditions", description=__doc__)
     parser.add_argument("words", nargs="*", help="try only the files whose paths contain one of these words")
-    words = parser.parse_args().words or [""]
+    words = [ALIASES.get(word, word) for word in parser.parse_args().words] or [""]
     if unknown := [word for word in words if not any(word in path for path in TESTS)]:
         parser.error(f"no path in tests/conditions/files.py contains {unknown[0]}")
     return try_files({path: tests for path, tests in TESTS.items() if any(word in path for word in words)})

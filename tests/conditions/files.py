@@ -18,6 +18,12 @@ TESTS: Final = {
     "cluster/bootstrap/reconciler.py": ["tests/bootstrap/test_reconciler.py"],
     "cluster/bootstrap/zones.py": ["tests/bootstrap/test_zones.py"],
     "cluster/failover/cluster_shutdown.py": ["tests/failover/test_cluster_shutdown.py"],
+    "cluster/durability/commits.py": ["tests/durability/test_commit_steps.py"],
+    "cluster/durability/election.py": ["tests/durability/test_election_steps.py"],
+    "cluster/failover/election.py": [
+        f"tests/failover/test_{name}.py"
+        for name in ("election", "election_conditions", "election_rank", "foreign_data", "vote_denials")
+    ],
     "cluster/durability/lineage.py": ["tests/durability/test_lineage_steps.py"],
     "cluster/durability/takeover.py": ["tests/durability/test_takeover_steps.py"],
     "cluster/durability/takeover_cases.py": ["tests/durability/test_takeover_cases.py"],
@@ -26,3 +32,6 @@ TESTS: Final = {
     "cluster/slots/exports.py": [f"tests/slots/test_{name}.py" for name in ("exports", "export_steps", "stale_files")],
     "cluster/slots/imports.py": [f"tests/slots/test_{name}.py" for name in ("imports", "import_steps", "stale_files")],
 }
+
+ALIASES: Final = {"forming": "bootstrap"}
+"""Former package names that ``ONLY=`` still accepts."""
