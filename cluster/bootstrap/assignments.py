@@ -1,7 +1,7 @@
-"""The place of an empty node: in a new cluster, as the replacement node of its former self, or as a newcomer.
+"""Assigns an empty node its shard, role and slots: in a new cluster, as a replacement node, or in a scale-out.
 
-Role        Each rule returns a Place, or raises MustWait. None changes anything.
-            replacements.py and scale_out.py choose the node's own row. This module adds that row to a member's table.
+The rules are pure functions that return an Assignment or raise MustWait. replacements.py and scale_out.py choose the
+node's own row, and this module adds it to the node table received from a member.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class Assignment(NamedTuple):
 
 
 def require_fit_founders(view: DiscoveryView, me: NodeInfo, replicas: int) -> None:
-    """Raise MustWait unless the members can found a cluster now."""
+    """Raise MustWait unless the members can create a cluster now."""
     count = len(view.contacts)
     masters = placement.master_count(count, replicas)
     if masters < placement.MINIMUM_MASTERS and least_mode(count, replicas) == "no":
@@ -84,11 +84,11 @@ def found(view: DiscoveryView, replicas: int, mode: str) -> Assignment:
 
 
 def find_place(view: DiscoveryView, me: NodeInfo, replicas: int) -> Assignment:
-    """Return the place of this empty node in the cluster that some members are in. Raises MustWait."""
+    """Return the assignment of this empty node in the cluster that some members are in. Raises MustWait."""
     source = newest_table(view)
     _require_sound_bootstrap(view, source, me)
     gone = tuple(dict.fromkeys((*source.gone, *sorted(view.gone))))
-    if source.knows(me.node_id):  # The founder has given this node its place.
+    if source.knows(me.node_id):  # The founder has given this node its assignment.
         return Assignment(Stage.BOOTSTRAPPING, source.rows, source.epoch, source.mode, gone)
 
     replacements = view.replacements(source.rows)
@@ -132,10 +132,7 @@ def _own_rows(view: DiscoveryView) -> dict[str, Row]:
 
 
 def _require_no_other_replacement(view: DiscoveryView, source: NodeInfo, mine: Row) -> None:
-    """Wait while another replacement node may have become the master of this node's shard.
-
-    The shard would fall into two.
-    """
+    """Wait while another replacement node may have become this shard's master, since the shard would split in two."""
     own_rows, lost = _own_rows(view), {*view.gone, *view.replacements(source.rows)}
     for row in source.rows:
         node_info = view.node_infos.get(row.node_id)

@@ -1,9 +1,9 @@
-"""The evidence that a cluster is an empty node's own, and not that of a neighbour.
+"""Keeps an empty node from joining another deployment's cluster.
 
-Danger      Two deployments of one manifest have the same list, and their names lead to different machines. An outdated
-            name can lead to a member of the other one. Its table then fits this node's list, entry by entry.
-Invariants  One answer never suffices. Either most nodes of the table answer at this node's names, or the cluster's
-            names lead to this node, and no answer contradicts the table.
+Two deployments of one manifest have the same ``cluster-members``, and a stale DNS record can lead to a member of the
+wrong one, whose node table matches the list entry by entry. One response is therefore never enough. Either most nodes
+of the table must respond at the names that this node resolves, or the cluster must have connected to this node while no
+response contradicts the table.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from cluster.bootstrap.waiting import MustWait
 
 
 def require_own_cluster(view: DiscoveryView, source: NodeInfo, callers: Collection[str]) -> None:
-    """Raise MustWait if ``source`` may be in a neighbour's cluster. ``callers`` are the ids that have called here."""
+    """Raise MustWait if ``source`` may be in another deployment. ``callers`` are the ids that have connected here."""
     listed = [row for row in source.rows if row.entry in view.contacts and row.node_id not in view.gone]
     absent = [row for row in listed if row.node_id not in view.node_infos]
     if 2 * len(absent) < len(listed):

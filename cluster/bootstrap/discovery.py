@@ -1,10 +1,9 @@
-"""Calls: a node looks up an entry of its list, connects to the bus port there, and the two exchange their node infos.
+"""Discovers which node is currently behind each entry of ``cluster-members``.
 
-Role        Finds out which node is behind each entry now. A call has a link of its own, which belongs to no node.
-Invariants  An entry has one call at a time, so its answers arrive in order. The header of a node info names no sender.
-            So gossip takes nothing from it, and the other links between the two nodes stay as they are.
-            Redis, Valkey and nodes without a list ignore a node info.
-Units       Monotonic milliseconds.
+A discovery request (``call`` in the code) resolves the entry, opens a dedicated link to its bus port, and exchanges
+node infos. Each entry has one request in flight, so its responses arrive in order. The message header names no sender,
+so gossip ignores it and the regular links between the two nodes are unaffected. Redis, Valkey and nodes without
+``cluster-members`` ignore the message.
 """
 
 from __future__ import annotations
@@ -28,9 +27,9 @@ QUESTION: Final = 0
 ANSWER: Final = 1
 
 HURRIED_MS: Final = 200
-"""The time between two calls of an entry while this node waits for the cluster."""
+"""The time between two requests to an entry while this node waits for the cluster."""
 MS_PER_MEMBER: Final = 25
-"""A long list takes this time for each entry instead, so a node makes at most 40 calls in a second."""
+"""A long list takes this time for each entry instead, so a node makes at most 40 requests in a second."""
 CONNECT_MS: Final = 2000
 ANSWER_MS: Final = 5000
 
@@ -40,13 +39,13 @@ class Answer(NamedTuple):
 
     node_info: NodeInfo
     host: str
-    """The address that was called."""
+    """The address to which the request went."""
     address: tuple[str, int, int, int]
     """The address and the three ports that the node announces."""
     asked_ms: int
     answered_ms: int
     since_ms: int
-    """The time since which this node has answered all calls of the entry."""
+    """The time since which this node has answered all requests to the entry."""
 
 
 @attrs.define
@@ -57,17 +56,17 @@ class Contact:
     addresses: tuple[str, ...] = ()
     is_name: bool = True
     problem: str = "its name has no address yet"
-    """The reason for which it has no answer."""
+    """Why it has no answer."""
     answer: Answer | None = None
     link: Link | None = None
     called_ms: int = 0
     looked_up_ms: int = 0
     failures: int = 0
-    """The number of failed calls. It chooses among several addresses."""
+    """The number of failed requests. It chooses among several addresses."""
 
 
 class Discovery:
-    """The calls of one node."""
+    """The discovery requests of one node."""
 
     def __init__(self, ctx: Context) -> None:
         self._ctx = ctx
@@ -87,7 +86,7 @@ class Discovery:
         return {entry: answer for entry, answer in found if answer is not None and answer.answered_ms >= oldest_ms}
 
     def follow_settings(self) -> None:
-        """Take over the list, which CONFIG SET can change."""
+        """Adopt the list, which CONFIG SET can change."""
         entries = self._ctx.settings.cluster_members
         if tuple(self.contacts) != entries:
             for contact in self.contacts.values():
@@ -95,7 +94,7 @@ class Discovery:
             self.contacts = {entry: _new_contact(parse_member(entry)) for entry in entries}
 
     def advance(self, pause_ms: Callable[[str], int], node_info: Callable[[], NodeInfo]) -> None:
-        """End the calls that have failed, and call each entry whose pause is over."""
+        """End the requests that have failed, and query each entry that is due."""
         ctx = self._ctx
         for entry, contact in self.contacts.items():
             if contact.link is not None:
@@ -127,7 +126,7 @@ class Discovery:
         outgoing.send(self._ctx, (link,), header, Module(MODULE_ID, kind, encode_node_info(node_info)))
 
     def note_answer(self, link: Link, header: Header, node_info: NodeInfo) -> bool:
-        """End the call on ``link``. Return False if there is none."""
+        """End the request on ``link``. Return False if there is none."""
         contact = next((contact for contact in self.contacts.values() if contact.link is link), None)
         if contact is None:
             return False
@@ -140,7 +139,7 @@ class Discovery:
         return True
 
     def note_addresses(self, name: str, addresses: tuple[str, ...]) -> None:
-        """Store the outcome of a lookup. New addresses are called with the next tick."""
+        """Store the outcome of a lookup. New addresses are queried with the next tick."""
         for contact in self.contacts.values():
             if contact.member.host == name and set(addresses) != set(contact.addresses):
                 if not set(addresses) & set(contact.addresses):
@@ -149,13 +148,13 @@ class Discovery:
                 contact.problem = "its answer is due" if addresses else "its name has no address"
 
     def call_soon(self, entry: str) -> None:
-        """Look up and call an entry without the rest of a long pause."""
+        """Resolve and query an entry without waiting for the rest of a long interval."""
         contact = self.contacts.get(entry)
         if contact is not None and self._ctx.age_ms(contact.called_ms) >= self.hurried_ms:
             contact.called_ms = contact.looked_up_ms = 0
 
     def call_all(self) -> None:
-        """Call all entries without a pause, because this node has news."""
+        """Query all entries at once, because this node's state has changed."""
         for contact in self.contacts.values():
             if contact.link is None:
                 contact.called_ms = 0

@@ -1,9 +1,8 @@
-"""The conclusions from the answers of all entries: who is missing, and which empty node is whose replacement node.
+"""Interprets the discovery responses: which nodes are missing, and which empty node replaces which.
 
-Replacement nodes       A node has lost its disk if it is silent, and an empty node answers at its entry. But a name can
-                        give an old
-            address for a while, and another member can have that address now. The empty node's real entry then has no
-            answer of its own. So the conclusion waits for PATIENCE_MS, unless every entry is accounted for.
+Node A has lost its disk if it is unresponsive and an empty node responds at its entry. However, a stale DNS record for
+A may point to an address that now belongs to an empty B, in which case B's own entry has no node of its own. The
+conclusion therefore waits for PATIENCE_MS, unless every entry is accounted for.
 """
 
 from __future__ import annotations
@@ -16,9 +15,9 @@ from cluster.bootstrap.node_info import IN_CLUSTER, NodeInfo, Row, Stage
 from cluster.placement import NewNode
 
 PATIENCE_MS: Final = 30_000
-"""The time for which Kubernetes lets resolvers keep an address."""
+"""How long Kubernetes lets resolvers keep an address."""
 CHECK_MS: Final = 1500
-"""The call of an empty node makes each member ping the others. After this time, it hears only those that run."""
+"""The request of an empty node makes each member ping the others. After this time, it hears only those that run."""
 NAMED_MAX: Final = 3
 """The most entries that a reason names."""
 
@@ -71,7 +70,7 @@ class DiscoveryView:
         return ""
 
     def are_void(self, node_ids: Sequence[str]) -> bool:
-        """Return whether these nodes have all answered as void, in calls that began after the last loss of a disk."""
+        """Return whether all these nodes have reported, since the last disk loss, that bootstrap can safely restart."""
         answers = self.answers.values()
         lost_ms = max((answer.since_ms for answer in answers if answer.node_info.stage is Stage.EMPTY), default=0)
         void = {

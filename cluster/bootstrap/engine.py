@@ -1,18 +1,16 @@
-"""The bootstrap engine of one node: it founds a cluster with the other members, joins one, and keeps it together.
+"""The bootstrap state machine of one node, which creates or joins a cluster and then runs the reconciler.
 
-Bootstrap    The node at the first entry, in sorted order, founds the cluster when all members have answered as empty
-            nodes in two rounds of calls. The others take their places from the table of any node that has one.
-            The second round makes each member drop the answers that are on their way to it. So no table of an earlier
-            founder, which has lost its disk since, arrives afterwards.
-            A bootstrap node serves when all nodes know it, and its shard has its copies. If a disk is lost while no
-            node has got that far, all leave the cluster, and found it anew.
-Invariants  An empty node answers no PING and feeds no replica. So no node takes it for the one that had its address.
-            A node that was replaced gets no answer either. So it neither serves, nor follows a master that would
-            replace its data.
-            Only an empty node changes its cluster. The list removes no node; only a replacement node does.
-Usage       Call :meth:`BootstrapEngine.tick` with each tick, and :meth:`BootstrapEngine.on_node_info` for the messages
-            of MODULE_ID.
-Units       Monotonic milliseconds.
+The node at the first entry in sorted order, the founder, creates the cluster once all members have responded as empty
+in two rounds of discovery. The second round makes each member discard responses in flight, which could carry the table
+of an earlier founder that has since lost its disk. The other nodes take their assignments from any node that has the
+table. A node serves once all nodes know it and its shard has its replicas. If a disk is lost before any node gets that
+far, the bootstrap restarts.
+
+An empty node answers no PING and feeds no replica, so that it is not mistaken for the previous node at its address. A
+node that has been replaced gets no answers, so it neither serves nor follows a master that would overwrite its data.
+Only an empty node changes clusters, and shortening the list removes no node.
+
+Call :meth:`BootstrapEngine.tick` with each tick, and :meth:`BootstrapEngine.on_node_info` for messages of MODULE_ID.
 """
 
 from __future__ import annotations
@@ -52,11 +50,11 @@ from cluster.gossip.wire.messages import Header, Message, MessageType, Module
 from cluster.placement import master_count
 
 SEARCH_MS: Final = 500
-"""The time between two calls of an entry whose node is silent."""
+"""The time between two requests to an entry whose node is unresponsive."""
 REST_MS: Final = 30_000
-"""The same for a node that answers on the bus. These calls correct what an outdated name has shown."""
+"""The same for a node that answers on the bus. These requests correct what an outdated name has shown."""
 LOG_MS: Final = 2000
-"""The least time between two reasons in the log."""
+"""The minimum time between two reasons in the log."""
 
 _OUTSIDE: Final = {
     Stage.OCCUPIED: "this node has keys or slots, and is in no cluster. Copy its files if you need them, and empty "
@@ -77,15 +75,15 @@ class BootstrapEngine:
         self.own = own
         self.discovery = Discovery(ctx)
         self.reason = "this node has not yet called the members"
-        """The cause for which this node waits, or the cluster does; empty if there is none."""
+        """Why this node waits, or the cluster does; empty if there is none."""
         self._reconciler: Reconciler | None = None
         """The work of a node that is in a cluster, or has been."""
         self._round: tuple[tuple[str, ...], int] | None = None
-        """On the founder: the ids of its first complete round of calls, and the end of that round."""
+        """On the founder: the ids of its first complete round of requests, and the end of that round."""
         self._callers: dict[str, str] = {}
-        """The id of the node in a cluster that has called last, for each entry."""
+        """For each entry, the id of the cluster node that has last sent a discovery request."""
         self._needless_ms: int | None = None
-        """On an empty node: the time since which its cluster is whole without it."""
+        """On an empty node: the time since which its cluster is complete without it."""
         self._spare_until_ms = 0
         """On a spare that joins: the end of the time in which it stays ready."""
         self._refuses_replicas = False
@@ -188,7 +186,7 @@ class BootstrapEngine:
         return node_id in self._reconciler.record.gone  # With an answer, a replaced node would serve, or lose its data.
 
     def on_node_info(self, link: Link, header: Header, body: Module) -> None:
-        """Answer a call, or take the answer to one."""
+        """Answer a request, or take the answer to one."""
         try:
             node_info = decode_node_info(body.payload)
         except ValueError:
@@ -215,7 +213,7 @@ class BootstrapEngine:
         self.discovery.send(link, ANSWER, node_info)
 
     def _is_news(self, asker: NodeInfo) -> bool:
-        """Return whether a question shows another node, or another stage, than the last answer from its entry."""
+        """Return whether a request shows another node, or another stage, than the last answer from its entry."""
         contact = self.discovery.contacts.get(asker.entry)
         if contact is None or contact.answer is None:
             return True
@@ -224,7 +222,7 @@ class BootstrapEngine:
     # -- time ---------------------------------------------------------------------------------------
 
     def tick(self) -> None:
-        """Take the next step, and make the calls that are due."""
+        """Take the next step, and make the requests that are due."""
         ctx = self._ctx
         self.discovery.follow_settings()
         if self._removed_ms is not None:
@@ -267,7 +265,7 @@ class BootstrapEngine:
             )
 
     def _seek(self, view: DiscoveryView) -> str:
-        """Found the cluster, or take a place in it. Return the reason for which this node waits."""
+        """Create the cluster or join it. Return why this node waits."""
         try:
             place = self._choose_place(view)
         except MustWait as reason:
@@ -276,7 +274,7 @@ class BootstrapEngine:
         return "waiting for the other nodes to connect"
 
     def _choose_place(self, view: DiscoveryView) -> Assignment:
-        """Return the place of this empty node. Raises MustWait."""
+        """Return the assignment of this empty node. Raises MustWait."""
         me, replicas = self._node_info(), self._ctx.settings.cluster_replicas
         last_round, self._round = self._round, None  # Each other reason to wait ends the confirmation.
         needless_ms, self._needless_ms = self._needless_ms, None

@@ -1,8 +1,7 @@
-"""The node info that a node shows in a call, and the record that it keeps in nodes.conf.
+"""Serialises the node info that discovery exchanges, and the bootstrap record in nodes.conf.
 
-Format      A node info is a JSON object. A reader ignores fields that it does not know, so later releases can add some.
-            The record is one word.
-Invariants  Reading raises only ValueError, and returns no text that could damage nodes.conf or a line of the log.
+A node info is a JSON object whose unknown fields are ignored, so that later releases can add some. The record is one
+word. Parsers raise only ValueError, and return no text that could corrupt nodes.conf or a log line.
 """
 
 from __future__ import annotations
@@ -29,12 +28,12 @@ class Stage(enum.Enum):
     """The relation of a node to the cluster of its list."""
 
     EMPTY = "empty"  # It has no keys and no slots, and knows no other node.
-    BOOTSTRAPPING = "founding"  # It has its place in a new cluster, and does not serve yet.
-    JOINING = "joining"  # It has taken a place in a cluster whose nodes may not know it yet.
+    BOOTSTRAPPING = "founding"  # It has its assignment in a new cluster, and does not serve yet.
+    JOINING = "joining"  # It has entered a cluster whose nodes may not know it yet.
     MEMBER = "member"
     OCCUPIED = "occupied"  # It is alone, and has keys or slots.
     REMOVED = "removed"  # An operator has reset it.
-    REPLACED = "replaced"  # Another node has taken its place.
+    REPLACED = "replaced"  # Another node has replaced it.
 
 
 IN_CLUSTER: Final = (Stage.BOOTSTRAPPING, Stage.JOINING, Stage.MEMBER)
@@ -71,7 +70,7 @@ class NodeInfo(NamedTuple):
     """A digest of the settings in which the founders of a cluster must agree."""
     zone: str = ""
     is_confirming: bool = False
-    """True in the last round of calls before the bootstrap."""
+    """True in the last round of requests before the bootstrap."""
     is_void: bool = False
     """True if nothing is lost when its bootstrap begins anew."""
     has_keys: bool = False
@@ -88,7 +87,7 @@ class NodeInfo(NamedTuple):
     rows: tuple[Row, ...] = ()
     """Its table of nodes. Only an empty node gets it."""
     lacks_asker: bool = False
-    """In an answer: True if its list lacks the entry of the node that has called."""
+    """In a response: True if its list lacks the requester's entry."""
     ip: str = ""
     """Its own address, unless the header announces one. A member whose list lacks its entry cannot look that up."""
 
@@ -157,7 +156,7 @@ _READERS: Final[dict[str, Callable[[Any], Any]]] = {
 
 @attrs.define
 class Record:
-    """The memory of a node that has been in a cluster."""
+    """The persistent state of a node that has been in a cluster."""
 
     stage: Stage = Stage.MEMBER
     mode: str = "no"

@@ -1,4 +1,4 @@
-"""The words for a member that cannot serve: the nodes that it waits for, or another cause of the state ``fail``."""
+"""Explains why a member cannot serve: the nodes that it waits for, or another cause of ``cluster_state:fail``."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""The work of a node that is in a cluster: it begins to serve, follows addresses, and makes room for replacement nodes.
+"""Reconciles a member's cluster state with what discovery finds.
 
-Invariants  A replaced node is forgotten only when it has no slots, and its durable shard can do without it.
-            A replica whose master has lost its disk is elected as usual, only without the wait for the node timeout.
-Units       Monotonic milliseconds.
+The reconciler decides when a new node may serve, follows address changes, and retires replaced nodes. A replica whose
+master has lost its disk holds the usual election without waiting for the node timeout. The replaced node is forgotten
+only when it has no slots and its durable shard, if any, can do without it.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class Reconciler:
         self._own = own
         self.record = record
         self.has_vacancy = False
-        """True while a node of the list is silent, and an empty one answers."""
+        """True while a node of the list is unresponsive, and an empty one answers."""
         self._orphaned_ms = self._forced_ms = self._settled_ms = 0
         self._hold()
 
@@ -85,7 +85,7 @@ class Reconciler:
     # -- node infos --------------------------------------------------------------------------------------
 
     def on_node_info(self, link: Link, header: Header, node_info: NodeInfo) -> None:
-        """Use the node info of another node, from a question or from an answer."""
+        """Use the node info of another node, from a request or from an answer."""
         if self._ctx.state.myself.node_id in node_info.gone:
             self.record.stage = Stage.REPLACED
             self.save()
@@ -104,15 +104,14 @@ class Reconciler:
         gone = [node_id for node_id in node_info.gone if node_id in state.nodes and node_id not in record.gone]
         node = state.find(node_info.node_id)
         if node is None:
-            # Only a newcomer or a replacement node adds itself. Any other unknown node may be one that an operator has
-            # removed.
+            # Only a new or a replacement node adds itself. An operator may have removed any other unknown node.
             is_new = node_info.stage is Stage.JOINING or bool(gone)
             if not is_new or membership.is_forgotten(ctx, node_info.node_id):
                 return
             node = Node(node_info.node_id, NodeFlags.NOADDR, created_ms=ctx.now_ms)
             state.add_node(node)
         record.gone += gone
-        # For an entry of this node's list, its own calls are the better evidence (_note_entries).
+        # For an entry of this node's list, its own requests are the better evidence (_note_entries).
         if node_info.entry and (
             node_info.entry not in ctx.settings.cluster_members or node.node_id not in record.entries
         ):
@@ -134,7 +133,7 @@ class Reconciler:
             ctx.todo(SAVE)
 
     def _on_empty_node(self, node_id: str, address: tuple[str, int]) -> None:
-        """Find out which nodes are silent: a machine that has lost its power closes no link."""
+        """Find out which nodes are unresponsive: a machine that has lost its power closes no link."""
         ctx = self._ctx
         for node in filter(None, map(ctx.state.find, self.record.entries)):
             if (node.ip, node.bus_port) == address and node.node_id != node_id and not table.is_heard(ctx, node):
@@ -165,7 +164,9 @@ class Reconciler:
         record.shards = {node_id: table.shard_of(ctx, record, ctx.state.nodes[node_id]) for node_id in record.entries}
 
     def _learn_my_address(self) -> None:
-        """Take the address at which the others reach this node, or else its source. After a move, no MEET tells it.
+        """Take the address at which the others reach this node, or else its source.
+
+        No MEET reports a new address.
 
         With ``bind``, this node may not listen at its source. Behind a sidecar, the others reach it at loopback.
         """
@@ -257,7 +258,7 @@ class Reconciler:
         return self.record.stage is Stage.BOOTSTRAPPING and not is_complete and self._ctx.local_node.is_database_empty()
 
     def must_begin_anew(self, view: DiscoveryView) -> bool:
-        """Return whether a node of the bootstrap is lost, and all others are void."""
+        """Return whether a node was lost during the bootstrap, and all others can safely bootstrap again."""
         if not self.is_void or view.gaps():
             return False
         is_broken = any(node_id not in view.node_infos for node_id in self.record.entries)

@@ -1,9 +1,8 @@
-"""The return of a removed node, when a cluster grows again on its old disks.
+"""Decides whether a removed node rejoins, when a cluster scales out again on its old disks.
 
-Role        A removed node stays out while the lists still name it. It begins anew as an empty node if it starts and
-            finds that a list has dropped its entry. A member that starts after that is a new one.
-Invariants  Only a start brings a node back. So a removed node that runs on while the lists get shorter stays out.
-Units       Monotonic milliseconds.
+A removed node stays out while all member lists still name it. If it starts and finds that a list has dropped its entry,
+it begins again as an empty node. This is checked only at startup, so a removed node that keeps running while the lists
+are shortened stays out.
 """
 
 from __future__ import annotations

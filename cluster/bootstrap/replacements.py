@@ -1,12 +1,11 @@
-"""The place of a replacement node: an empty node at the entry of a node that has lost its disk.
+"""Assigns the role of a replacement node: an empty node at the entry of a node that has lost its disk.
 
-Role        A replacement node stays in the shard of its former self. It follows the shard's master, or it becomes the
-            master.
-Danger      A master without data gives its replicas an empty copy. So the replacement node becomes the master only if
-            no other node can have the shard's keys. In each doubt it waits: an operator can end a wait, but cannot undo
-            a copy.
-Invariants  A replacement node takes slots only if no replica can have their data. In an ordinary shard, a majority of
-            the masters must work too. In a durable shard, the survivors must show that the shard has never served.
+The replacement joins its predecessor's shard, normally as a replica. If it took the slots of master A while replica B
+was merely down, B would return and replicate the empty data set. It therefore becomes the master only if no other node
+can have the shard's keys. An ordinary shard also requires a working majority of masters, and in a durable shard the
+survivors must show that no write was ever acknowledged.
+
+In doubt the node waits, because an operator can end a wait but cannot undo a full sync.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ _IF_STUCK: Final = "If it cannot, send it CLUSTER FAILOVER TAKEOVER, or remove i
 
 
 class _Shard:
-    """The shard of the replacement node's former self, in the table of ``source``."""
+    """The shard of the replacement node's predecessor, in the table of ``source``."""
 
     def __init__(self, view: DiscoveryView, source: NodeInfo, former: Row, replacements: Mapping[str, str]) -> None:
         self.lost = {*replacements, *view.gone}
@@ -45,8 +44,8 @@ class _Shard:
 def is_durable(source: NodeInfo, shard_id: str) -> bool:
     """Return whether a shard is durable, in the view of ``source``."""
     rows = [row for row in source.rows if row.shard_id == shard_id]
-    # A source that has restarted does not know the kind of an unresponsive node. It assumes its own for a shard with
-    # replicas.
+    # After a restart, the source does not know an unresponsive node's mode. For a shard with replicas, it assumes
+    # its own.
     is_assumed = source.mode != "no" and len(rows) > 1
     return is_assumed or any(row.elects for row in rows)
 
@@ -62,7 +61,7 @@ def row_of_replacement(
     if not shard.has_lost_master:
         return _as_replica(me, master)
 
-    # The master has lost its disk. Each of the following cases keeps the replacement node from taking its place.
+    # The master has lost its disk. Each of the following cases keeps the replacement node from becoming master.
     if master.slots and not shard.is_durable and not _hears_most_masters(source):
         # This side may be the minority of a partition, while the majority has given the slots to another node.
         raise MustWait(LOST_MASTERS)
@@ -78,7 +77,7 @@ def row_of_replacement(
 
 
 def _as_replica(me: NodeInfo, master: Row) -> Row:
-    """Follow a master that works. The table may lack the master, or a failover may soon replace a silent one."""
+    """Follow a master that works. The table may lack the master, or a failover may soon replace an unresponsive one."""
     if not (master.is_master and master.is_heard):
         raise MustWait(f"waiting for the master of my shard, {master.entry or master.node_id}")
     return Row(me.node_id, me.entry, master.shard_id, master_id=master.node_id)

@@ -1,9 +1,8 @@
-"""The place of a newcomer: an empty node of a longer list, which replaces no node.
+"""Assigns the role of a new node after ``cluster-members`` has grown.
 
-Role        A newcomer becomes a replica in a shard that lacks one. It founds a shard without slots only if the other
-            newcomers suffice to complete all shards, including the new one.
-Invariants  A node is a newcomer only if it cannot be a replacement node.
-            Newcomers go one at a time, in the order of their entries. So each sees the shards of those before it.
+An empty node counts as new only if it cannot be a replacement node. It becomes a replica in a shard that lacks one, and
+starts a shard without slots only if there are enough new nodes to complete all shards, including that one. New nodes
+join one at a time in the order of their entries, so each sees the choices of those before it.
 """
 
 from __future__ import annotations
@@ -28,10 +27,10 @@ def row_of_newcomer(
     short = [shard for shard in _shards(rows) if len(shard) <= replicas]
     vacancies = sum(replicas + 1 - len(shard) for shard in short)
     newcomers = len(view.empty_nodes(rows))
-    if newcomers - vacancies > replicas:  # The newcomers suffice for all vacancies, and for a whole shard besides.
+    if newcomers - vacancies > replicas:  # The new nodes suffice for all vacancies, and for a whole shard besides.
         shard_id = me.node_id[::-1]  # As Node.shard_id derives it.
         return Row(me.node_id, me.entry, shard_id, is_master=True, epoch=source.epoch + 1)
-    # The vacancies of an unresponsive master stay reserved, but it can give no copy now.
+    # The vacancies of an unresponsive master stay reserved, but it cannot serve a full sync now.
     working = [shard for shard in short if shard[0].is_heard]
     if not working:
         raise MustWait(f"a new shard needs {replicas + 1} new members, and the list has {newcomers}")
@@ -45,10 +44,10 @@ def _require_that_i_am_no_replacement(
 ) -> None:
     """Wait while this node may still prove to be a replacement node.
 
-    As a newcomer, it would leave that shard a node short.
+    As a new node, it would leave that shard a node short.
     """
     if gaps := view.gaps(rows):
-        raise MustWait(gaps)  # A name may be outdated, so the silent entry may be this node's.
+        raise MustWait(gaps)  # A name may be outdated, so the unresponsive entry may be this node's.
     for row in rows:
         # Its link may outlive its machine for a moment.
         if row.entry == me.entry and row.node_id not in view.node_infos:
@@ -63,7 +62,7 @@ def _require_that_i_am_no_replacement(
 def _entries_before_mine(
     view: DiscoveryView, rows: Sequence[Row], me: NodeInfo, replacements: Mapping[str, str]
 ) -> list[str]:
-    """Return the entries of the nodes whose places the table must show before this node can count the vacancies."""
+    """Return the entries of the nodes that the table must show before this node can count the vacancies."""
     empty = view.empty_nodes(rows)
     earlier = [entry for entry, node_id in empty.items() if node_id in replacements.values() or entry < me.entry]
     placed = {row.node_id for row in rows if row.is_master or row.master_id}

@@ -1,4 +1,4 @@
-"""Between rows and the cluster state: a member describes its table of nodes, and an empty node takes one over."""
+"""Exports a member's node table as rows, and installs such rows as the cluster state of an empty node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The outcome of a rule that gives an empty node no place yet, and the reasons that several rules share."""
+"""The exception by which a rule postpones an empty node's assignment, and the reasons that several rules share."""
 
 from __future__ import annotations
 
@@ -13,4 +13,4 @@ LOST_MEMBERS: Final = f"most members of the durable shard are away or have lost 
 
 
 class MustWait(Exception):
-    """The reason for which an empty node takes no place now. The log and CLUSTER INFO show its text."""
+    """Why an empty node cannot join yet. The log and CLUSTER INFO show the text."""

@@ -1,14 +1,12 @@
-"""Even zones: a replica that has just started takes the role of its master, if that spreads the masters over the zones.
+"""Rebalances masters across availability zones, by a manual failover to a replica that has just started.
 
-Reason      Each stop of a master passes its role to another zone. So one rolling update can gather a majority of the
-            masters in one zone, and the loss of that zone then stops the cluster.
-Means       A manual failover, which loses no write.
-Invariants  A process takes the role at most once, and only until the cluster has come to rest after its start. So roles
-            do not flap, and a later failover by an operator stays.
-            One replica of the cluster acts at a time. It sets the flag CLAIMS_ROLE, and listens before it acts. Of two
-            that set it together, the smaller id goes first. The other one counts the masters again afterwards.
-            A replica that builds a search index waits, because it would refuse the queries of the whole cluster.
-Units       Monotonic milliseconds.
+Each graceful shutdown moves a master to another zone, so a rolling update can gather a majority of the masters in one
+zone, whose loss would then stop the cluster.
+
+A process takes over at most once, and only until the cluster has settled after its start, so roles do not flap and an
+operator's later failover stands. One replica acts at a time: it sets the CLAIMS_ROLE flag and waits for competing
+claims. The smaller id goes first, and the other counts the masters again afterwards. A replica that is building a
+search index waits, because as a master it would fail the queries of the whole cluster.
 """
 
 from __future__ import annotations
@@ -30,9 +28,9 @@ from cluster.gossip.state import Todo
 HEARING_MS: Final = 300
 """The time for the claims of other replicas to arrive."""
 REST_MS: Final = 5000
-"""The cluster has come to rest when all nodes have answered for this long, and no role has changed."""
+"""The cluster has settled when all nodes have answered for this long, and no role has changed."""
 CHANCE_MS: Final = 600_000
-"""The time after which a replica gives up, if the cluster does not come to rest."""
+"""The time after which a replica gives up, if the cluster does not settle."""
 READY_MS: Final = 10_000
 """The longest time for which /ready waits. An update that went on sooner would stop a node during the failover."""
 RETRY_MS: Final = 15_000
@@ -42,7 +40,7 @@ TAKING_ROLE: Final = "this replica takes the role of its master, to even the zon
 
 
 class EvenZones:
-    """The chance of one process to even the zones."""
+    """One process's attempt to balance the zones."""
 
     def __init__(self, ctx: Context, builds_index: Callable[[], bool] = lambda: False) -> None:
         self._ctx = ctx
@@ -145,7 +143,7 @@ class EvenZones:
         return counts[_zone(master)] > max(counts[mine], fewest + 1)
 
     def _may_act(self) -> bool:
-        """Return whether a failover now would be quick, and would disturb no stop and no move of slots."""
+        """Return whether a failover now would be quick, and would disturb no stop and no slot migration."""
         ctx, state, local_node, master = self._ctx, self._ctx.state, self._ctx.local_node, self._ctx.state.myself.master
         assert master is not None
         if ctx.age_ms(self._tried_ms) < RETRY_MS or ctx.hooks.failover_refusal(False) or self._builds_index():

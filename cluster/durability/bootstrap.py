@@ -1,4 +1,4 @@
-"""The part of a durable shard in a cluster that forms itself (cluster/bootstrap/)."""
+"""The interface through which automatic bootstrap (cluster/bootstrap/) inspects and resets a durable shard."""
 
 from __future__ import annotations
 

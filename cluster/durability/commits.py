@@ -1,16 +1,18 @@
-"""Marks in the replication stream, their acknowledgements, and the decision when a reply may leave.
+"""Log replication in a durable shard: log markers, acknowledgements, and when a reply may be sent.
 
-Marks       A master runs commands at once, and then appends a log marker to its stream. The index of a log marker grows
-            if the stream has grown since the last one. A log marker is committed when a majority of members has stored
-            it. It is ``REPLCONF GETACK "term index committed time [charter greetings]"``, which any replica can run.
-Greetings   A replica with a new process or data set first sends a random greeting. The log marker that repeats the
-            greeting is later than all that this replica has acknowledged before. Only then does the replica count
-            again.
-Gathering   Where a log marker returns within BATCH_MS, the next one waits for it. So concurrent writes share the work
-            of a round. On a slower network, marks overlap, and no write waits for two round trips.
-Tickets     A reply gets a ticket with the next log marker and the time. The reply may leave when that log marker is
-            committed, and when no other master can have existed at that time.
-Units       Monotonic milliseconds. A replica returns the time of a log marker unchanged, so no two clocks are compared.
+Unlike a Raft leader, the master executes commands before they are committed, and holds back the replies instead. After
+a batch of writes it appends a log marker to the replication stream, which plays the part of AppendEntries: ``REPLCONF
+GETACK "term index committed time [configuration greetings]"``, a command that any replica can run. The index grows if
+the stream has grown; a marker that repeats the index is a heartbeat. A marker is committed when a majority of the
+members has stored it. Each held reply has a ticket, which names the marker that it waits for.
+
+If markers return within BATCH_MS, only one is in flight, so that concurrent writes share a round (group commit). On a
+slower network markers are pipelined, so that no write waits for two round trips.
+
+A replica with a new process or data set first sends a nonce, called its greeting, and counts again only when a marker
+echoes it. Each safety rule is explained at the method that enforces it, for master A and replicas B and C.
+
+Times are monotonic milliseconds. A replica echoes a marker's time unchanged, so no two clocks are compared.
 """
 
 from __future__ import annotations
@@ -41,7 +43,7 @@ def format_ack(offset: int, text: bytes) -> bytes:
 
 
 class Progress:
-    """The latest acknowledgement of one replica in this master's term."""
+    """The latest acknowledgement of one replica in this master's term. ``index`` is Raft's matchIndex."""
 
     def __init__(self, index: int, marked_ms: int, received_ms: int) -> None:
         self.index = index
@@ -57,7 +59,7 @@ class Commits:
         self._stream = shard.replication.state
         self._feed = shard.replication.feed
         self.committed = 0
-        """The index of the last committed mark in the term of ``shard.position``."""
+        """Raft's commitIndex: the last committed log marker in the term of ``shard.position``."""
         self._marked_offset = -1
         """The offset of the stream behind the last log marker."""
         self.marked_ms = 0
@@ -68,7 +70,10 @@ class Commits:
         self.answered_ms = 0
         """The time since which a majority has sent acknowledgements."""
         self.partitioned_ms = 0
-        """The last time at which the machines of a majority were silent. Later acknowledgements end that state."""
+        """The last time at which the machines of a majority were unresponsive.
+
+        Later acknowledgements end that state.
+        """
         self._lease_until_ms = 0
         self._is_majority_near = False
         self._stored = 0
@@ -93,7 +98,16 @@ class Commits:
         return self._shard.position[0], self.needed_index(), now_ms, self._stream.master_host is None
 
     def verdict(self, ticket: Ticket, now_ms: int) -> int:
-        """Return WAIT, SEND or DROP for the replies with this ticket."""
+        """Return WAIT, SEND or DROP for the replies with this ticket.
+
+        Raft replies only after the commit. Here that includes reads, because the data set contains uncommitted writes:
+        a client could otherwise see a value that a failover undoes. A ticket from another term is dropped, because, as
+        in Raft's Log Matching, only term and index together identify a write.
+
+        A master's reply also needs a lease that covers the ticket's time, as in Raft's lease-based reads. Otherwise a
+        partitioned A could serve a stale value after B has been elected. Without a lease, the reply waits for another
+        round of acknowledgements, as with ReadIndex.
+        """
         shard = self._shard
         term, index, issued_ms, is_of_master = ticket
         if term != shard.position[0] or not shard.has_data or (is_of_master and not shard.leads) or shard.is_halted:
@@ -104,9 +118,7 @@ class Commits:
         return DROP if is_partitioned or now_ms - issued_ms > shard.ctx.node_timeout_ms else WAIT
 
     def hurry(self, now_ms: int) -> None:
-        """Ask for what the replies of this event-loop iteration will need: a log marker, a longer lease, or news of the
-        master.
-        """
+        """Request what the pending replies need: a log marker, a renewed lease, or the master's commit index."""
         if self._shard.leads:
             if self.needed_index() > self._shard.position[1] or now_ms - self.marked_ms > LEASE_MS // 2:
                 self.is_marker_due = True
@@ -117,7 +129,12 @@ class Commits:
     # -- the master -----------------------------------------------------------------------------------
 
     def begin_term(self) -> None:
-        """Count from the start. Writes of earlier terms are committed with the first log marker of this one."""
+        """Reset the replication progress for a new term.
+
+        As in Raft, writes of earlier terms are committed only through the first marker of this term (the no-op entry).
+        Counting their replicas is not enough: a candidate whose log ends in a later term could still win and overwrite
+        them (figure 8 of the Raft paper).
+        """
         self._shard.position = (self._shard.term, 0)
         self.progress = {}
         self.committed = self._stored = self._told_committed = self._awaited = 0
@@ -170,7 +187,11 @@ class Commits:
         self.is_marker_due = False
 
     def on_ack(self, text: bytes, now_ms: int) -> None:
-        """Process a replica's greeting or acknowledgement. Raises ValueError."""
+        """Process a replica's greeting or acknowledgement. Raises ValueError.
+
+        As in Raft, a response from another term is ignored. Indexes restart in each term, so B's delayed
+        acknowledgement of 3-41 would otherwise commit 5-41, which B does not have.
+        """
         shard = self._shard
         if not shard.leads:
             return
@@ -190,7 +211,13 @@ class Commits:
         self._stored = self._shard.position[1]
 
     def count(self, now_ms: int) -> None:
-        """Compute what a majority has acknowledged. A master alone is no majority, even as the only member."""
+        """Advance the commit index and the lease to what a majority has acknowledged.
+
+        Raft's commit rule: only members count, and the master only for what it has stored. Otherwise a majority without
+        the write could elect the next master. Unlike in Raft, a sole member commits nothing, because one lost disk
+        would lose the write. The lease runs from when the marker was sent, so a delayed acknowledgement cannot extend
+        it beyond the time for which the replica withholds its vote.
+        """
         if not self._has_news:
             return
         self._has_news = False
@@ -212,7 +239,15 @@ class Commits:
     # -- a replica ------------------------------------------------------------------------------------
 
     def on_marker(self, text: bytes, now_ms: int) -> None:
-        """Process a log marker. The stream is applied, and counted, up to the byte before it. Raises ValueError."""
+        """Process a log marker. The stream is applied, and counted, up to the byte before it. Raises ValueError.
+
+        The replication id stands in for the consistency check of AppendEntries: markers count only in the history that
+        the elected master has named. Otherwise this replica could claim a position with diverged data.
+
+        The greeting stands in for Raft's stable storage. If B acknowledges 3-41, restarts empty and syncs up to 3-40,
+        it must not vote as if its log were intact, or C could win without 3-41. The marker that echoes the greeting is
+        later than anything that B has acknowledged.
+        """
         shard = self._shard
         if shard.leads or self._stream.replid != self._stream.required_replid:
             return
@@ -223,7 +258,7 @@ class Commits:
         if len(words) > 4:
             shard_config = parse_shard_config(words[4].decode())
             if shard_config.shard_id != shard.shard_config.shard_id:
-                self._stream.required_replid = ""  # The next marks are another shard's. The master's LEAD settles it.
+                self._stream.required_replid = ""  # The next markers are another shard's. The master's LEAD settles it.
                 return
             shard.ctx.now_ms = now_ms
             shard.adopt(shard_config)
@@ -245,7 +280,11 @@ class Commits:
         self._marked_offset = -1
 
     def take_ack(self, now_ms: int, *, is_stored: bool) -> bytes:
-        """Return the command that the master must get now, or nothing."""
+        """Return the acknowledgement or greeting that is due, or nothing.
+
+        Like a Raft follower, a replica stores before it responds, or a restart could lose a committed write. It also
+        rejects stale terms: if B acknowledged A's write after voting for C, A would commit a write that C lacks.
+        """
         shard = self._shard
         if not self._owes_ack or self._stream.replid != self._stream.required_replid or shard.is_halted:
             return b""

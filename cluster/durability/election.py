@@ -1,15 +1,15 @@
-"""Elections inside a durable shard: a PreVote that changes nothing, then votes in a new term.
+"""Leader election in a durable shard: Raft with PreVote and leader leases.
 
-Invariants  A member votes once in a term, for a candidate whose position and shard configuration are not behind its
-            own, and not while the lease of a master depends on its promise. A winner has the votes of a majority. Among
-            the voters is a node of every majority that can have committed a write, with an intact memory of that write.
-Exception   If all members vote, positions from files that were not synced count too. The winner then has all that is
-            left in the shard.
-            No node without complete data is a candidate, also not the only member. takeover.py has the operator's way.
-            No node is a candidate against a master that has got the shard's slots in its absence (later_owners.py).
-Roles       After a stop of the whole cluster, the replicas leave the first election to their master for a while.
-Spec        Raft (Ongaro and Ousterhout) with PreVote. Shard configurations spread and are compared as in "Design and
-            Analysis of a Logless Dynamic Reconfiguration Protocol" (Schultz and others).
+A member that misses its master first asks whether the others would vote for it (PRE_VOTE). Only if enough of them agree
+does it increment its term and send REQUEST, which is Raft's RequestVote. The winner announces itself with LEAD. Each
+safety rule is explained at the method that enforces it, for a shard with master A and replicas B and C.
+
+Raft assumes that a server never loses its log, whereas a member may run without persistence or fsync. Each vote
+therefore states the integrity of the voter's log, and a node without complete data is never a candidate, even as the
+only member. If no election is possible, an operator can force a takeover (takeover.py).
+
+See Raft (Ongaro and Ousterhout). Shard configurations spread and are compared as in "Design and Analysis of a Logless
+Dynamic Reconfiguration Protocol" (Schultz and others).
 """
 
 from __future__ import annotations
@@ -33,13 +33,13 @@ from cluster.gossip.nodes import Node
 from cluster.gossip.ownership import slot_config
 
 BALLOT_MS: Final = 400
-"""The least time for the votes of one term. It grows with each attempt, for slow networks and disks."""
+"""The minimum election timeout. It grows with each attempt, for slow networks and disks."""
 REPEAT_MS: Final = 90
-"""Polls and requests are repeated with each tick."""
+"""PreVotes and vote requests are repeated with each tick."""
 PRECEDENCE_MS: Final = 2000
-"""The time for which the better one of two equal candidates withholds its support. It may reach no majority itself."""
+"""How long the better of two equal candidates denies the other's PreVote. It may reach no majority itself."""
 RETIREMENT_MS: Final = 2000
-"""The time for which a master that has resigned leaves the elections to the other members."""
+"""How long a master that has stepped down leaves the elections to the other members."""
 COMPLAIN_MS: Final = 10_000
 
 TOO_FEW_MEMBERS: Final = (
@@ -57,7 +57,7 @@ OTHER_SHARD: Final = (
 
 
 class Election:
-    """The part of one node in the elections of its shard."""
+    """One node's roles as candidate and as voter."""
 
     def __init__(self, shard: Shard, commits: Commits) -> None:
         self._shard = shard
@@ -74,15 +74,15 @@ class Election:
         self._attempts = 0
         self._complain_ms = 0
         self._declined: tuple[Node, int] | None = None
-        """The last master of another shard that has called this node, and the time of that call."""
+        """The last master of another shard that has sent LEAD to this node, and when."""
         self._content_ms = shard.ctx.now_ms
         """The last time at which this node needed no election."""
         self._has_master_stepped_down = False
         self._electable_ms = 0
-        """The first time since a stop of the cluster at which this node had enough support."""
+        """When this node first won a PreVote after a cluster-wide shutdown."""
 
     def misses_master(self) -> bool:
-        """Return whether this node knows no master of its term, or that master is silent or has crashed."""
+        """Return whether this node knows no master of its term, or that master is unresponsive or has crashed."""
         ctx, master = self._ctx, self._ctx.state.myself.master
         if self._shard.leads:
             return False
@@ -120,8 +120,7 @@ class Election:
             self._complain()
             if ctx.now_ms >= self._ballot_until_ms:
                 self._collect(Kind.PRE_VOTE_RESPONSE)
-                # A node that cannot be elected polls too: a master answers it, and so does a node with a later shard
-                # configuration.
+                # An ineligible node sends PreVotes too, to learn of a master or of a later shard configuration.
                 shard.tell(shard.peers(), Kind.PRE_VOTE, is_manual=is_manual)
             elif self._asked == (Kind.VOTE, shard.term):
                 self._request_votes()
@@ -131,16 +130,30 @@ class Election:
             self._asked, self._answers = (kind, self._shard.term), {}
 
     def _request_votes(self) -> None:
+        """Save the term and this node's vote for itself, then request the other votes.
+
+        Raft's persistent currentTerm and votedFor: a candidate that forgot them in a restart could vote a second time
+        in the same term.
+        """
         self._shard.save()  # If that fails, the request is not sent.
         self._shard.tell(self._shard.peers(), Kind.REQUEST, has_consent=self._has_consent())
 
     def _has_consent(self) -> bool:
-        """Return whether the last master is for this node. With its vote, it has given up its lease."""
+        """Return whether the last master supports this node.
+
+        As in Raft's leadership transfer, voters then need not wait for the lease: by voting, the master has given it
+        up.
+        """
         master_id = self._shard.shard_config.members[0]
         return master_id in self._answers or master_id == self._shard.my_id
 
     def on_answer(self, sender: Node, note: ShardMessage) -> None:
-        """Count PRE_VOTE_RESPONSE or a VOTE."""
+        """Count a PreVote response or a vote.
+
+        As in Raft, responses from another term are ignored. Otherwise B could win term 5 with C's delayed vote from
+        term 4, while C elects A in term 5. The candidate's own vote waits for the lease like any other (see
+        :meth:`on_request`).
+        """
         shard, ctx = self._shard, self._ctx
         if self._asked != (note.kind, note.term) or note.term != shard.term or shard.leads:
             return
@@ -184,6 +197,14 @@ class Election:
         return self._ctx.state.manual.master_offset < 0 or self._has_consent()
 
     def _is_eligible(self) -> bool:
+        """Return whether this node may be a candidate.
+
+        Raft's Leader Completeness requires the winner to hold every committed write. During a full sync, B keeps its
+        position but drops its data; if it won, A and C would replicate an incomplete data set.
+
+        One rule has no Raft counterpart: a node does not stand if another master has acquired the shard's slots in its
+        absence, because the winner's new config epoch would make that master delete its keys (later_owners.py).
+        """
         shard, state = self._shard, self._ctx.state
         if not shard.has_data or shard.is_loading or state.failing_files:
             return False
@@ -195,11 +216,20 @@ class Election:
         return is_willing and shard.my_id in shard.shard_config.members
 
     def _has_enough_answers(self) -> bool:
+        """Return whether a majority agrees, and includes an intact log from every majority that can have committed.
+
+        This is Raft's quorum intersection, without the assumption of stable storage. Suppose that A and B commit a
+        write, A fails, and B restarts empty. B and C are a majority, but electing C would lose the write.
+
+        If all members vote, logs that were written without fsync count too, because the winner then has all that is
+        left in the shard.
+        """
         shard = self._shard
         answers = self._answers | {shard.my_id: shard.memory}
         return shard.is_enough([answers[node_id] for node_id in shard.shard_config.members if node_id in answers])
 
     def _await_outcome(self) -> None:
+        """Start Raft's randomised election timeout, which keeps split votes from repeating."""
         ctx = self._ctx
         self._attempts += 1
         wait_ms = min(BALLOT_MS * self._attempts, max(BALLOT_MS, ctx.node_timeout_ms))
@@ -254,7 +284,7 @@ class Election:
         self._commits.begin_term()
 
     def _take_over(self) -> None:
-        """Found a new shard, as its master and only member. The other nodes decide whether they join (lineage.py)."""
+        """Create a new shard with this node as its only member. The others decide whether to join (lineage.py)."""
         shard = self._shard
         shard_config, loss = lineage.found(shard, self.takeover.slots.settle()), self._describe_loss()
         shard.log(
@@ -273,7 +303,7 @@ class Election:
             drop_foreign_keys(self._ctx)
 
     def on_declined_call(self, master: Node) -> None:
-        """Note that this node's master leads a shard with another id, into which this node does not follow."""
+        """Record that this node's master leads a shard with another id, into which this node does not follow."""
         self._declined = (master, self._ctx.now_ms)
 
     def _complain(self) -> None:
@@ -300,10 +330,14 @@ class Election:
     # -- the voter ------------------------------------------------------------------------------------
 
     def on_pre_vote(self, sender: Node, note: ShardMessage) -> None:
-        """Tell a node whether it would get this node's vote."""
+        """Tell a node whether it would get this node's vote.
+
+        Raft's PreVote with leader stickiness: a member that still hears its master does not agree, unless the failover
+        is manual. Otherwise C could return from a partition with a higher term and depose a healthy A.
+        """
         shard, commits = self._shard, self._commits
         if sender is self._ctx.state.myself.master and note.term == shard.term and not note.is_manual:
-            shard.heard_ms = 0  # The master has restarted or resigned.
+            shard.heard_ms = 0  # The master has restarted or stepped down.
             self._has_master_stepped_down = True
             if note.position < shard.position:
                 shard.returned_ms = 0  # That master cannot be elected.
@@ -320,7 +354,7 @@ class Election:
             shard.tell([sender], Kind.PRE_VOTE_RESPONSE)
 
     def on_members(self, note: ShardMessage) -> None:
-        """Take over the position since which the members are the same."""
+        """Adopt an earlier position since which the membership is known to be unchanged."""
         shard = self._shard
         if note.shard_config.position == shard.shard_config.position and note.position < shard.members_since:
             shard.members_since = note.position
@@ -329,7 +363,7 @@ class Election:
     def _goes_first(self, rival: Node, note: ShardMessage) -> bool:
         """Return whether this node is the better one of two equal candidates, which would otherwise split the votes.
 
-        The node with the longer stream spares the other one a full synchronisation.
+        The node with the longer stream spares the other one a full sync.
         """
         shard = self._shard
         is_early = self._ctx.age_ms(self._content_ms) < PRECEDENCE_MS
@@ -340,7 +374,14 @@ class Election:
         return (self._ctx.local_node.replication_offset(), shard.my_id) > (rival.repl_offset, rival.node_id)
 
     def on_request(self, sender: Node, note: ShardMessage) -> None:
-        """Vote for a candidate, if the rules allow it."""
+        """Vote for an up-to-date candidate, at most once per term and not during the master's lease.
+
+        Raft's Election Safety: the vote is saved before it is sent. Otherwise C could vote for A, restart, and vote for
+        B, which would give one term two masters.
+
+        Raft's lease-based reads: a member does not vote for PROMISE_MS after its last acknowledgement. Otherwise B
+        could win and commit a write while a partitioned A still serves the old value under its lease.
+        """
         shard = self._shard
         if shard.voted_for not in ("", sender.node_id) or not self._is_up_to_date(note):
             return
@@ -358,12 +399,22 @@ class Election:
         shard.tell([sender], Kind.VOTE)
 
     def _is_up_to_date(self, note: ShardMessage) -> bool:
+        """Return whether the candidate is in this term, and neither its log nor its configuration is behind.
+
+        Raft's election restriction: if A and B have committed a write that C lacks, B must refuse C, whose victory
+        would lose the write. Raft keeps configurations in the log; here they also spread on the bus, and are compared
+        separately. Otherwise a majority of an obsolete membership could elect a second master.
+        """
         shard = self._shard
         is_informed = note.term == shard.term and note.shard_config.position >= shard.shard_config.position
         return is_informed and note.position >= shard.position
 
     def on_lead(self, master: Node, note: ShardMessage, claimed: int) -> None:
-        """Follow the master of the present term, which claims these slots."""
+        """Follow the master of the current term, which claims these slots.
+
+        As with Raft's AppendEntries, an older term is ignored. Otherwise a deposed master could make this node
+        resynchronise from it and discard committed writes.
+        """
         shard, ctx, stream = self._shard, self._ctx, self._shard.replication.state
         if note.term != shard.term or shard.leads:
             return

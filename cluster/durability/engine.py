@@ -1,18 +1,16 @@
-"""The durability engine of one node.
+"""The durability engine of one node, which extends the cluster engine and the replication stream with Raft.
 
-It adds its rules to the cluster engine, and its log markers to the replication stream.
+The adapter checks :meth:`Durability.refusal` before a command uses data. While ``is_wanted``, it ends each event-loop
+iteration with the following steps, whose order ensures that state is stored before it is acknowledged:
 
-Usage       While ``is_wanted``, each event-loop iteration ends with these steps:
-            1. ``commits.hurry`` if the event-loop iteration has replies that need a ticket, then
-               :meth:`Durability.before_saving`.
-            2. ``before_sleep`` of the cluster engine, which saves nodes.conf and returns this engine's effects too.
-            3. Append :meth:`Durability.bookmark` to the append-only file if it has changed, and write the file.
-            4. :meth:`Durability.after_saving`, then ``before_sleep`` of the replication engine.
-            5. Put the new replies into a queue of held.py, and send those that it releases.
-            While ``is_batching``, steps 3 and 4 may be left to a later pass.
-            Ask :meth:`Durability.refusal` before a command uses data.
-Invariants  Without ``durable-writes`` in its shard, this engine sends nothing, saves nothing, and draws no random
-            number.
+1. ``commits.hurry`` if there are replies that need a ticket, then :meth:`Durability.before_saving`.
+2. ``before_sleep`` of the cluster engine, which saves nodes.conf and returns this engine's effects too.
+3. Append the saved position (files.py) to the append-only file if it has changed, and write the file.
+4. :meth:`Durability.after_saving`, then ``before_sleep`` of the replication engine.
+5. Put the new replies into a queue of held.py, and send those that it releases.
+
+While ``is_batching``, steps 3 and 4 may be left to a later iteration. In a shard without ``durable-writes``, the engine
+sends nothing, saves nothing, and draws no random number.
 """
 
 from __future__ import annotations
@@ -49,9 +47,9 @@ from cluster.shard_rules import DURABLE, ORDINARY
 HEARTBEAT_MS_MAX: Final = 500
 HEARTBEATS_PER_TIMEOUT: Final = 4
 OUTBID_MS: Final = 500
-"""The least time between two config epochs with which a master defends its slots."""
+"""The minimum time between two config epochs with which a master defends its slots."""
 WARN_MS: Final = 5000
-"""The time for which a replica leaves its master to begin durable writes, before it warns that its value is ignored."""
+"""How long a replica leaves its master to begin durable writes, before it warns that its value is ignored."""
 
 NO_MASTER: Final = b"CLUSTERDOWN The durable shard has no elected master"
 NO_MAJORITY: Final = b"CLUSTERDOWN The master does not reach a majority of its durable shard"
@@ -97,13 +95,11 @@ class Durability:
         self._reminded_ms = 0
         self._foreign_id = ""
         self.dropped_mode = ""
-        """The value that this node had as a replica of an ordinary shard, from its promotion until the next order."""
+        """The value that this node had as a replica of an ordinary shard, from its promotion until it is set again."""
         self._has_warned = False
         self._ignored_since_ms = 0
         self.is_batching = False
-        """True if the writes of this event-loop iteration wait for the next log marker, and with them all replies that
-        show data.
-        """
+        """True if this iteration's writes, and all replies that show data, wait for the next log marker."""
         if ctx.state.durable_record:
             try:
                 self.shard.load(ctx.state.durable_record)
@@ -146,7 +142,7 @@ class Durability:
     def covers_all_clients(self) -> bool:
         """Return whether all replies need tickets.
 
-        That includes a move of slots, because MIGRATE cannot ask for it, and a master whose own file lacks the writes.
+        That includes a slot migration, because MIGRATE cannot ask for it, and a master whose own file lacks the writes.
         """
         state, shard = self._ctx.state, self.shard
         if shard.wanted_mode == "yes" or (shard.is_active and shard.shard_config.mode != "on-request"):
@@ -295,7 +291,7 @@ class Durability:
             self.shard.log(IGNORED.format(self.ignored_mode))
 
     def _tend_term(self) -> None:
-        """Show the replicas that this master lives, call those that do not answer, and defend the slots."""
+        """Send heartbeats, send LEAD to replicas that do not answer, and defend the slots against other claims."""
         ctx, commits = self._ctx, self.commits
         heartbeat_ms = min(ctx.node_timeout_ms // HEARTBEATS_PER_TIMEOUT, HEARTBEAT_MS_MAX)
         self._shard_configs.is_review_due = True
@@ -339,7 +335,7 @@ class Durability:
             self.commits.is_marker_due = True
 
     def _lead(self, nodes: list[Node]) -> None:
-        """Name this master's stream. After a resignation a PreVote follows, so that the nodes miss their master."""
+        """Announce this master's replication id. After stepping down, add a PreVote, which triggers an election."""
         self.shard.tell(nodes, Kind.LEAD)
         if self.shard.has_resigned:
             self.shard.tell(nodes, Kind.PRE_VOTE)
@@ -373,7 +369,7 @@ class Durability:
         return is_new_initiator and bool(self._election.takeover.slots.claimed_later(sender, header))
 
     def _is_replaced_by(self, header: Header) -> bool:
-        """Return whether this master's shard has promised nothing, and ``header`` outbids its slots."""
+        """Return whether this master's shard has committed nothing, and ``header`` has a winning claim to its slots."""
         myself = self._ctx.state.myself
         if not self.shard.is_new or header.master_id is not None or header.config_epoch <= myself.config_epoch:
             return False

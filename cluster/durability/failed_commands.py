@@ -1,9 +1,8 @@
-"""The rule for a member that could not run a command: its data set has a gap, and only a snapshot closes the gap.
+"""Forces a full sync when a member fails to execute a replicated command, because its data set then lacks a write.
 
-Invariants  The member keeps its position for its votes. It has no complete data, so it acknowledges nothing, serves no
-            reads and is no candidate. It drops its history too, so no partial synchronisation can confirm its data.
-Pauses      The same command can fail again. Each further failure doubles the pause before the next snapshot.
-Units       Monotonic milliseconds.
+The member keeps its log position and still votes, but it acknowledges nothing, serves no reads and cannot be elected.
+It also drops its replication history, so that a partial resync cannot hide the gap. Since the same command may fail
+again, repeated full syncs back off exponentially.
 """
 
 from __future__ import annotations

@@ -1,13 +1,14 @@
-"""The position of a member in its files, and in the snapshots of full synchronisations.
+"""Stores a member's log position in its data files and in full-sync snapshots, and restores it from them.
 
-Saved positions   A saved position is one word: ``shard:term:index:memory``, and then the places of
-                  replication/resume_points.py.
-            The data before a saved position has every write up to its position, and perhaps later ones. The places name
-            that data exactly. So they count only if no command follows the saved position.
-Invariants  Only the saved positions that a member appends to its own file can be intact. A snapshot may return as a
-            backup. With ``cluster-members``, files that reach the position of a regular shutdown are intact too. So the
-            shard needs no operator if another member has lost its disk meanwhile.
-            A position never moves back. A member keeps its old append-only file until its new data has a position.
+A saved position is one word: ``shard:term:index:integrity``, followed by resume points (replication/resume_points.py).
+The data before it contains every write up to that position, and perhaps later ones. Resume points describe the data
+exactly, so they are valid only if no command follows.
+
+Only a position that the member has appended to its own append-only file can count as intact, because a snapshot may be
+an old backup. With ``cluster-members``, files that reach the position recorded at a clean shutdown are intact too, so
+that the shard recovers without an operator if another member has lost its disk meanwhile.
+
+A position never moves back: a member keeps its old append-only file until its new data has a position.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ _NUMBER: Final = r"(\d{1,18})"
 _PLACE: Final = rf"([0-9a-f]{{40}}):{_NUMBER}"
 _SAVED_POSITION: Final = re.compile(rf"(\w+):{_NUMBER}:{_NUMBER}:([012])(?::{_PLACE}:{_PLACE}:{_NUMBER})?", re.ASCII)
 _WITH_CLUSTER: Final = "all:"
-"""The beginning of a farewell, if the whole cluster has stopped."""
+"""The prefix of ``Shard.farewell`` after a cluster-wide shutdown."""
 
 
 class Files:
@@ -146,7 +147,7 @@ class Files:
         ``text`` is its saved position, if any.
 
         A snapshot can be older than a log marker that this member has acknowledged. The member then waits for the
-        answer to its greeting. Its memory stays as it is, because a previous process may have acknowledged more.
+        answer to its greeting. Its log integrity stays as it is, because a previous process may have acknowledged more.
         """
         shard, stream = self._shard, self._stream
         saved_position, _, shard_config_text = text.partition(" ")

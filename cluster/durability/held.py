@@ -1,10 +1,8 @@
-"""The replies and messages that wait for a majority of a durable shard.
+"""FIFO queues that hold replies and Pub/Sub messages until the writes before them are committed.
 
-Reason      No client may see a write that can still be lost. A message of PUBLISH often announces a write, so it waits
-            too before it goes to other nodes.
-Invariants  Items leave a queue in the order in which they came. An item gets its ticket (commits.py) when its unit of
-            execution is in the stream.
-Units       Monotonic milliseconds.
+No client may see a write that can still be lost. PUBLISH often announces a write, so its message also waits before it
+goes to other nodes. An item gets its ticket (commits.py) once its whole command, transaction or script is in the
+replication stream.
 """
 
 from __future__ import annotations

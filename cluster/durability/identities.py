@@ -1,10 +1,10 @@
-"""The proof that an acknowledgement comes from the member that it names.
+"""Verifies that an acknowledgement comes from the member that it names, so that no other client can commit writes.
 
-Keys        Each process has a secret key. A replica sends the key twice: on the bus as the answer to its master's
-            LEAD, and on its replication link. The link with that key is the member's link.
-            A node without keys ignores both messages. Its link must come from the node's address.
-Limits      The master trusts the bus. Until a member has sent its key in this term, the master trusts its address too.
-Units       Monotonic milliseconds.
+Each process has a secret key. A replica sends it both on the cluster bus, in response to LEAD, and on its replication
+link, and the master matches the two. The bus itself is trusted.
+
+Nodes without key support ignore both messages. Until a member has sent its key in the current term, the master
+therefore accepts a link that comes from the member's address.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from cluster.gossip.wire.messages import MessageType, Module
 from cluster.replication.replica import Replica, peer_ip
 
 KEY_MESSAGE: Final = 1
-"""The type of the module's message that carries a key. Notes have the type 0."""
+"""The type of the module's message that carries a key. Shard messages have the type 0."""
 _PREFIX: Final = b"key="
 _KEY_BYTES_MAX: Final = 64
 _REPEAT_MS: Final = 1000

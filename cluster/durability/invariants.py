@@ -1,8 +1,8 @@
-"""The facts that the rules of a durable shard keep true on each node, and the reaction if one is false.
+"""Runtime assertions about a member's Raft state.
 
-Reaction    A false fact is a defect of this program; no input causes it. The exception goes to ``report_exception``,
-            which ends a simulation. A real node logs it and halts its part in the shard until its next start: it sends
-            no reply that needs a majority, no acknowledgement and no note. To the other members it has failed.
+A violation is a bug; no input can cause one. It goes to ``report_exception``, which ends a simulation. A real node logs
+it and withdraws from the shard until it restarts: it sends no acknowledgements, shard messages or replies that need a
+majority, so the other members treat it as failed.
 """
 
 from __future__ import annotations
@@ -29,10 +29,7 @@ class Invariants:
         """The committed index of this node as the master of ``_term``."""
 
     def check(self) -> None:
-        """Check the state.
-
-        Call this after each note, and in each event-loop iteration before a log marker or a reply leaves.
-        """
+        """Check the state. Call this after each shard message, and before a log marker or a reply is sent."""
         shard = self._shard
         if (
             shard.term != self._term

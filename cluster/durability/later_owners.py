@@ -1,12 +1,12 @@
-"""The masters that have got slots of a durable shard while this node was down.
+"""Keeps a restarted member from reclaiming slots that another master has acquired while it was down.
 
-Rule        A member that has started takes no config epoch against a later owner. So it is no candidate, and as a
-            master it does not defend its slots. It keeps its keys, and TAKEOVER goes on with the other slots.
-Why         An operator can give up a majority, with TAKEOVER or ``fix``, and let other masters have its slots. If that
-            majority returned and outbid these masters, they would delete keys of which they have the only copy.
-Not later   A claim that appears beside a working shard is outdated or a mistake, and the shard configuration wins
-            (slots.py). Between the durable parts of one shard, lineage.py decides. An open move ends by its own rules.
-Units       Sets of slots are numbers with one bit for each slot. Monotonic milliseconds.
+Suppose that A and B, a majority of their shard, are down, and an operator gives their slots to X with TAKEOVER or
+``fix``. If A and B returned and elected a master with a greater config epoch, X would delete keys that no other node
+has. A member that finds such a later owner at startup therefore neither stands for election nor defends its slots. It
+keeps its keys, and TAKEOVER lets it continue with the remaining slots.
+
+This does not apply to a claim that appears while the shard works, which is stale or mistaken (slots.py), to durable
+shards that a takeover has split (lineage.py), or to slots that are migrating. Sets of slots are integer bitmaps.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class LaterOwners:
         self._listens_until_ms = 0
 
     def note_start(self) -> None:
-        """Note that this process has started as a member."""
+        """Record that this process has started as a member."""
         self._known_at_start, self._is_absent = frozenset(self._shard.ctx.state.nodes), True
 
     def on_gossip(self, sender: Node, header: Header) -> None:

@@ -1,13 +1,17 @@
-"""Shards that a takeover relates, and removed members: which node joins another shard, and which stops.
+"""Resolves the split after a takeover or a member's removal: each node stays, joins the other shard or is fenced.
 
-Parent      A member of the parent that misses its master joins the child if it has nothing later. With more, it stays a
-            candidate in the parent until the child has had a second member, and then stops.
-Child       A child gives way to a parent whose master proves a majority, and to a sibling of a higher rank. If it has
-            never had a second member, it has acknowledged nothing, and its nodes can join the other shard.
-Stopped     A stopped node is a replica that does not synchronise. So it keeps its data, claims no slots and redirects.
-            It gives no vote. It goes on when a master of its own shard calls it, or an operator gives it a master.
-Cases       takeover_cases.py names each case, and gives its reason.
-Spec        checks/models/takeover.pml
+A takeover creates a child shard with a new id, and the original shard is its parent. Suppose that C takes over while A
+and B are down, and B returns without finding its master. B joins C unless it has later writes. If it has, it remains a
+candidate in the parent until the child gains a second member, and is then fenced, because each side may now have writes
+that the other lacks.
+
+A child yields to a parent whose master proves that it has a majority, and to a sibling of higher rank. A child that has
+never had a second member has acknowledged nothing, so its nodes can safely join the other shard.
+
+A fenced node is a replica that does not synchronise. It keeps its data, claims no slots, redirects clients and does not
+vote, until a master of its own shard sends it LEAD or an operator assigns it a master.
+
+takeover_cases.py gives the reason for each case, and checks/models/takeover.pml models the protocol.
 """
 
 from __future__ import annotations
@@ -39,9 +43,9 @@ from cluster.gossip.wire.messages import Header
 from cluster.slots.ranges import ranges_to_bits
 
 POLL_MS: Final = 500
-"""The time between the polls of a stopped node."""
+"""The time between the PreVotes of a fenced node."""
 AHEAD_MS: Final = 2000
-"""The time for which a node reports ``ahead`` after the last call of a child that has less data."""
+"""How long a node reports ``ahead`` after the last LEAD of a child that has less data."""
 REMEDIES: Final = {
     FenceReason.SUPERSEDED: (
         "a takeover has split my shard, and I may have writes that the other part lacks. I keep them, and take no "
@@ -61,10 +65,7 @@ AHEAD: Final = (
 
 
 def found(shard: Shard, held: Slots) -> ShardConfig:
-    """Return the first shard configuration of the shard that this node founds.
-
-    A child that has never served is no parent.
-    """
+    """Return the first configuration of the shard that this node creates. An unused child is not listed as a parent."""
     old = shard.shard_config
     parents = old.parents if is_unused(old) else ((old.shard_id, shard.position), *old.parents[: PAST_MAX - 1])
     if not shard.has_data:  # The position names writes that this node has dropped.
@@ -84,15 +85,12 @@ def with_past(shard: Shard, first: ShardConfig) -> ShardConfig:
 
 
 def _least_position(shard: Shard) -> Position:
-    """Return the position that a node has without a log marker.
-
-    Keys count for more than none, and for less than any mark.
-    """
+    """Return the position of a node without a log marker. Keys rank above no keys, and below any marker."""
     return NOWHERE if shard.ctx.local_node.is_database_empty() or shard.ctx.has_foreign_data() else (0, 1)
 
 
 def is_unused(shard_config: ShardConfig) -> bool:
-    """Return whether a takeover has founded this shard, and it cannot have acknowledged a write."""
+    """Return whether a takeover has created this shard, and it cannot have acknowledged a write."""
     return (
         bool(shard_config.parents)
         and len(shard_config.members) == 1
@@ -116,7 +114,7 @@ def _common_id(mine: ShardConfig, theirs: ShardConfig) -> str:
 
 
 class Lineage:
-    """The part of one node in the notes that cross the border of its shard."""
+    """Handles the shard messages that come from outside this node's shard."""
 
     def __init__(self, shard: Shard, commits: Commits, takeover: Takeover, misses_master: Callable[[], bool]) -> None:
         self._shard = shard
@@ -125,11 +123,11 @@ class Lineage:
         self._misses_master = misses_master
         self._polled_ms = 0
         self._ahead_ms = 0
-        """The last call of a child that has less data than this node, and has not served."""
+        """The last LEAD of a child that has less data than this node, and has not served."""
         self._stopped_ms = 0
-        """The last note of another shard that has stopped this node, or would have."""
+        """The last message of another shard that has fenced this node, or would have."""
         self._child = ("", 0)
-        """The id of the last child that has polled this master, and the time of its first poll."""
+        """The id of the last child that has sent this master a PreVote, and the time of its first one."""
 
     def status(self, now_ms: int) -> str:
         """Return why this node waits for an operator, or nothing."""
@@ -138,7 +136,10 @@ class Lineage:
         return "ahead" if self._ahead_ms and now_ms - self._ahead_ms < AHEAD_MS else ""
 
     def objection(self, is_takeover: bool) -> str:
-        """Return the error for CLUSTER FAILOVER, or nothing. A superseded node may take over from a silent shard."""
+        """Return the error for CLUSTER FAILOVER, or nothing.
+
+        A superseded node may take over from an unresponsive shard.
+        """
         fence_reason, ctx = self._shard.fence_reason, self._shard.ctx
         if is_takeover and fence_reason is FenceReason.SUPERSEDED:
             master, is_recent = ctx.state.myself.master, ctx.age_ms(self._stopped_ms) <= 2 * POLL_MS
@@ -148,14 +149,14 @@ class Lineage:
         return f"ERR {REMEDIES[fence_reason]}" if fence_reason else ""
 
     def tick(self) -> None:
-        """Let a stopped node ask whether its shard wants it back."""
+        """Let a fenced node ask whether its shard wants it back."""
         shard = self._shard
         if shard.fence_reason and shard.ctx.age_ms(self._polled_ms) >= POLL_MS:
             self._polled_ms = shard.ctx.now_ms
             shard.tell(shard.peers(), Kind.PRE_VOTE)
 
     def takes(self, link: Link, sender: Node | None, header: Header, note: ShardMessage) -> bool:
-        """Process a note, also of an unknown node. Return False if the rules inside of a shard go on with it."""
+        """Process a message, also of an unknown node. Return False if the rules inside of a shard go on with it."""
         shard, mine, theirs = self._shard, self._shard.shard_config, note.shard_config
         common_id = _common_id(mine, theirs)
         if note.kind is Kind.PRE_VOTE:
@@ -168,7 +169,7 @@ class Lineage:
             self._takeover.slots.on_outsider(sender)
         elif common_id and theirs.shard_id != mine.shard_id:
             return self._on_relative(sender, note, common_id, claimed)
-        # From here on, a note with a common id is of this node's own shard.
+        # From here on, a message with a common id is of this node's own shard.
         if note.kind is Kind.REMOVED:
             if self._is_removed_by(theirs, common_id):
                 self._stop(FenceReason.REMOVED, sender, claimed)
@@ -182,7 +183,7 @@ class Lineage:
         return shard.fence_reason is not None
 
     def _is_removed_by(self, theirs: ShardConfig, common_id: str) -> bool:
-        """Return whether the shard configuration in a note REMOVED ends this node's membership."""
+        """Return whether the shard configuration in a REMOVED message ends this node's membership."""
         if self._shard.my_id not in theirs.removed:
             return False
         if common_id:
@@ -192,10 +193,10 @@ class Lineage:
         return self._is_adrift()
 
     def _is_called_back(self, note: ShardMessage) -> bool:
-        """Return whether a note of its own shard lets this stopped node go on."""
+        """Return whether a message of its own shard lets this fenced node go on."""
         if note.kind is Kind.LEAD:
             return note.term >= self._shard.term
-        # After the end of durable writes no master calls. A superseded node still has writes to keep, and stays.
+        # No LEAD comes after durable writes end. A superseded node still has writes to keep, and stays fenced.
         return (
             note.kind is Kind.NEWS
             and note.shard_config.mode == "no"
@@ -230,7 +231,7 @@ class Lineage:
                 self._answer_initiator(link, note, common_id)
 
     def _prove_majority(self, sender: Node, child_id: str) -> None:
-        """Tell a child that this master lives, after a majority has followed it since the child's first poll."""
+        """Tell a child that this master lives, after a majority has followed it since the child's first PreVote."""
         shard, ctx = self._shard, self._shard.ctx
         if self._child[0] != child_id:
             self._child = (child_id, ctx.now_ms)
@@ -238,7 +239,7 @@ class Lineage:
             shard.tell([sender], Kind.LIVES)
 
     def _answer_initiator(self, link: Link, note: ShardMessage, common_id: str) -> None:
-        """Tell a node that wants to take over what this one has, if it has stopped, or that it is an outsider."""
+        """Tell the initiator of a takeover what data this node has, if it is fenced, or that it is not a member."""
         shard = self._shard
         is_my_shard = note.shard_config.shard_id == shard.shard_config.shard_id
         if shard.fence_reason and is_my_shard:
@@ -249,7 +250,10 @@ class Lineage:
             shard.reply(link, ShardMessage(Kind.LEFT, note.term, note.shard_config))
 
     def _on_relative(self, sender: Node, note: ShardMessage, common_id: str, claimed: int) -> bool:
-        """Join the sender's shard, stop, or stay. Return False if this node has joined, and must follow the note."""
+        """Join the sender's shard, fence this node, or stay.
+
+        Return False if it has joined and must handle the message.
+        """
         theirs = note.shard_config
         match meaning_of(note.kind, is_from_parent=common_id == theirs.shard_id, has_ended=theirs.mode == "no"):
             case Meaning.PARENT_CLAIMS:
@@ -261,7 +265,7 @@ class Lineage:
         return True
 
     def _on_call(self, sender: Node, note: ShardMessage, common_id: str, claimed: int) -> bool:
-        """Act on the call of a child's or a sibling's master. Return False if this node has joined a durable shard."""
+        """React to the master of a child or a sibling. Return False if this node has joined a durable shard."""
         shard = self._shard
         resolution = self._resolution(sender, _rank(note.shard_config, common_id), common_id)
         if resolution is Resolution.JOIN:
@@ -283,7 +287,7 @@ class Lineage:
         return True
 
     def _resolution(self, sender: Node, theirs: Rank, common_id: str) -> Resolution:
-        """Return what the call of a child's or a sibling's master means for this node."""
+        """Return what this node must do about the master of a child or a sibling."""
         shard, mine, least = self._shard, self._shard.shard_config, _least_position(self._shard)
         if common_id == mine.shard_id:
             has_own_master = not self._is_adrift() and sender is not shard.ctx.state.myself.master
@@ -307,13 +311,13 @@ class Lineage:
         return shard.is_active
 
     def _give_way_to_parent(self, master: Node, note: ShardMessage, claimed: int) -> None:
-        """Return to a parent that lives. Stop instead if this child may have acknowledged writes of its own."""
+        """Rejoin a parent that has a majority, or fence this node if its shard may have acknowledged writes."""
         shard = self._shard
         if _rank(shard.shard_config, note.shard_config.shard_id).has_served:
             self._stop(FenceReason.SUPERSEDED, master, claimed)
             return
         shard.log(f"the majority around node {master.node_id} lives, so I undo the takeover and return to it.")
-        term = shard.term - 1  # The last term of the founder in the parent.
+        term = shard.term - 1  # The last term of the initiator in the parent.
         self._follow(master, claimed)
         shard.join(note.shard_config)
         shard.enter_term(term)
@@ -327,7 +331,7 @@ class Lineage:
         return shard.has_resigned if shard.leads else shard.fence_reason is not None or self._misses_master()
 
     def _stop(self, fence_reason: FenceReason, master: Node, claimed: int) -> None:
-        """Keep the data, and redirect clients to ``master``. A repeated note only renews the time."""
+        """Keep the data, and redirect clients to ``master``. A repeated message only renews the time."""
         shard = self._shard
         self._takeover.refuse(f"the shard goes on at node {master.node_id}")
         self._stopped_ms = shard.ctx.now_ms

@@ -1,10 +1,10 @@
-"""The members of a durable shard: which of them answer, the next change, and the orders that would stop the shard.
+"""Chooses a durable shard's next membership change, and refuses commands that would cost the shard its majority.
 
-Invariants  No change begins that the answering nodes cannot commit. The only exception leaves the master alone, and
-            that master can take a replica without a commit.
-            A new replica does not raise the majority while a member is silent. It waits, and takes the place of a
-            member that has been silent for a node timeout. That member joins again when it returns.
-Units       Monotonic milliseconds.
+A change begins only if the responsive nodes can commit it. The one exception leaves the master as the sole member,
+which can then add a replica without a commit.
+
+A new replica does not raise the quorum while a member is unresponsive. If C of A, B and C is down, adding D would raise
+it from two to three. D therefore waits, and replaces C after a node timeout. C joins again when it returns.
 """
 
 from __future__ import annotations
@@ -105,7 +105,7 @@ class Members:
             yield tuple(other for other in members if other != node_id)
 
     def warn(self) -> None:
-        """Log the remedy when a further member has been silent for a node timeout."""
+        """Log the remedy when a further member has been unresponsive for a node timeout."""
         lost, count = self._lost(), len(self._shard.shard_config.members)
         spare = count - len(self.unresponsive()) - majority_of(count)
         if spare >= 0 and not set(lost) <= set(self._reported):
@@ -119,7 +119,7 @@ class Members:
     # -- orders of an operator ------------------------------------------------------------------------
 
     def objection(self, node: Node) -> str:
-        """Return the error for an order that takes ``node`` out of the shard, or nothing if the order may run."""
+        """Return the error for a command that takes ``node`` out of the shard, or nothing if the command may run."""
         shard, shard_config, node_id = self._shard, self._shard.shard_config, node.node_id
         count, has_slots = len(shard_config.members), bool(shard_config.slots.owned or shard_config.slots.importing)
         if shard.fence_reason or not (shard.is_active and has_slots and node_id in shard_config.members and count > 1):

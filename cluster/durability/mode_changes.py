@@ -1,10 +1,9 @@
-"""The switch ``durable-writes``: when a master takes the order, and when it answers.
+"""Decides when ``CONFIG SET durable-writes`` is accepted, and when it is answered.
 
-Rules       A master changes the mode only after every node of its shard has answered since the order.
-            Its reply waits until every member has stored the shard configuration with the new mode. shard_configs.py
-            issues that. A replica takes no value that its shard does not have, because its OK would promise nothing.
-            A sole member that waits for no replica needs nobody, because no other node can be elected in its shard.
-Units       Monotonic milliseconds.
+OK must mean that the mode survives a failover. A master therefore changes the mode only after every node of its shard
+has responded since the command arrived, and replies once every member has stored the new shard configuration
+(shard_configs.py). A sole member that expects no replica need not wait, because no other node can be elected. A replica
+refuses any value other than that of its shard.
 """
 
 from __future__ import annotations
@@ -35,14 +34,14 @@ ON_REPLICA: Final = "A replica cannot make its shard durable. Send this command 
 
 
 class ModeChanges:
-    """The orders that one node gets."""
+    """The pending mode changes of one node."""
 
     def __init__(self, shard: Shard, commits: Commits, identities: Identities) -> None:
         self._shard = shard
         self._commits = commits
         self._identities = identities
         self._asked_ms: dict[int, int] = {}
-        """The times of the orders that wait for the answers of the nodes, by client id."""
+        """The times of the commands that wait for the answers of the nodes, by client id."""
 
     def need_majority(self) -> bool:
         """Return whether this node is a master whose shard has other members."""
@@ -77,10 +76,10 @@ class ModeChanges:
                 return node
         return None
 
-    # -- before the order runs ------------------------------------------------------------------------
+    # -- before the command runs ------------------------------------------------------------------------
 
     def ask(self, client_id: int, now_ms: int) -> str | None:
-        """Ask all nodes for a sign of life. Return None while the order must wait, then its refusal or nothing."""
+        """Ask all nodes for a sign of life. Return None while the command must wait, then its refusal or nothing."""
         self._asked_ms = {asker: ms for asker, ms in self._asked_ms.items() if now_ms - ms <= 2 * ANSWER_MS_MAX}
         asked_ms = self._asked_ms.setdefault(client_id, now_ms)
         obstacle = self._obstacle(asked_ms)
@@ -99,7 +98,7 @@ class ModeChanges:
         return any(now_ms - asked_ms <= 2 * ANSWER_MS_MAX for asked_ms in self._asked_ms.values())
 
     def is_one_decided(self, now_ms: int) -> bool:
-        """Return whether :meth:`ask` has an answer for an order that waits."""
+        """Return whether :meth:`ask` has an answer for a command that waits."""
         return any(now_ms - ms >= ANSWER_MS_MAX or not self._obstacle(ms) for ms in self._asked_ms.values())
 
     def _obstacle(self, asked_ms: int) -> str:
@@ -131,7 +130,7 @@ class ModeChanges:
     # -- after it has run -----------------------------------------------------------------------------
 
     def verdict(self, mode: str, ran_ms: int, now_ms: int) -> int:
-        """Return WAIT, SEND or DROP for the reply to an order that has set ``mode``."""
+        """Return WAIT, SEND or DROP for the reply to a command that has set ``mode``."""
         shard = self._shard
         if mode == "no":
             is_done = not shard.is_active

@@ -1,10 +1,10 @@
-"""The values that the nodes of a durable shard exchange and save, and their texts.
+"""The records that the members of a durable shard exchange and save, and their serialisation.
 
-Invariants  The text of a shard configuration has no space and no quote, so it is one word of nodes.conf. Parsers raise
-            ValueError and nothing else.
-Format      Nodes of 0.1 refuse a shard configuration with further fields, but ignore moves without slots. So removed
-            ids stand among the migrations in that form. Each parent stands among the imports as two ids: itself and its
-            position.
+A serialised shard configuration contains no space or quote, so it is one word of nodes.conf. Release 0.1 refuses
+additional fields but ignores migrations without slots, so newer fields are encoded that way: removed ids among the
+migrations, and each parent among the imports, as two ids that hold its shard id and its position.
+
+Parsers raise only ValueError.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ class ShardConfig(NamedTuple):
 
 
 class Kind(enum.IntEnum):
-    """The types of notes."""
+    """The types of messages."""
 
     LEAD = 0
     """The sender is the master of its term."""
@@ -86,7 +86,7 @@ class Kind(enum.IntEnum):
     LEFT = 6
     """The sender is not in this shard."""
     STATUS = 7
-    """The answer of any member to an ordered PRE_VOTE. A node whose kinds end at LEFT ignores this one and the next."""
+    """A member's response to a manual PRE_VOTE. A node whose kinds end at LEFT ignores this one and the next."""
     MEMBERS = 8
     """The members of the shard configuration have not changed since ``position``."""
     REMOVED = 9
@@ -96,7 +96,7 @@ class Kind(enum.IntEnum):
 
 
 class FenceReason(enum.IntEnum):
-    """The reasons for which a node has stopped in its shard (lineage.py). The numbers stand in nodes.conf."""
+    """Why a node is fenced (lineage.py). The numbers are stored in nodes.conf."""
 
     SUPERSEDED = 3
     REMOVED = 4
@@ -116,7 +116,7 @@ class ShardMessage(NamedTuple):
 
     @property
     def is_manual(self) -> bool:
-        """True in a PRE_VOTE if an operator has ordered the failover."""
+        """True in a PRE_VOTE if an operator has requested the failover."""
         return self.flag and self.kind is Kind.PRE_VOTE
 
     @property
@@ -197,7 +197,7 @@ def _parse_ranges(text: str) -> Ranges:
 
 
 def _parse_moves(text: str) -> tuple[Migrations, tuple[str, ...]]:
-    """Return the moves, and the ids without slots."""
+    """Return the migrations, and the ids without slots."""
     pairs = [move.split("=") for move in text.split("+") if move]
     migrations = [(_parse_id(node_id), _parse_ranges(ranges)) for node_id, ranges in pairs]
     return tuple(move for move in migrations if move[1]), tuple(node_id for node_id, ranges in migrations if not ranges)

@@ -1,14 +1,14 @@
-"""The copies of a master's stream: the test whether every possible successor has it up to some point.
+"""Tells an atomic slot migration when every possible successor of this master has the stream up to a given point.
 
-Durable     A majority has committed the stream, and a shard configuration with the master's present slots.
-Ordinary    Every working replica of the cluster has acknowledged the stream on its own link. A replica works unless the
-            bus suspects it, or it has had no link to this master for a node timeout. Followers outside the cluster do
-            not count, because no election chooses them.
-Links       A replica names its node id in the handshake. Redis, Valkey and 0.1 do not, so their address must fit.
-            Behind NAT it does not. After the node timeout, all unknown links must then acknowledge in its place.
-Patience    The caller can limit the wait for a replica that has a link but does not catch up. The time runs from the
-            first request that this replica has left open, so consecutive waits do not add up.
-Units       Monotonic milliseconds.
+In a durable shard, a majority must have committed the stream and a shard configuration with the master's current slots.
+In an ordinary shard, every working replica must have acknowledged the offset. A replica does not count if it is PFAIL
+or FAIL, has had no link for a node timeout, or is outside the cluster and so cannot be elected.
+
+A replica names its node id in the replication handshake. Redis, Valkey and release 0.1 do not, and are matched by
+address. Behind NAT that fails, so after the node timeout all unidentified links must acknowledge instead.
+
+The caller can limit the wait for a connected replica that lags. The limit runs from that replica's oldest unanswered
+request, so consecutive waits do not add up.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _NOTHING: Final = -1
 
 
 class ReplicaAcks:
-    """The implementation of ``Copies`` (cluster.slots.migration_context) for one node."""
+    """The implementation of ``ReplicaProgress`` (cluster.slots.migration_context) for one node."""
 
     def __init__(self, ctx: Context, replication: Replication, durability: Durability | None) -> None:
         self._ctx = ctx

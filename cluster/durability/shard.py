@@ -1,10 +1,11 @@
-"""The state of one node in its durable shard, and the changes of it that several rules share.
+"""A node's Raft state in its durable shard, and the transitions that several modules share.
 
-Invariants  Term, vote and shard configuration are in nodes.conf before a vote or an acknowledgement depends on them.
-            With ``has_data``, the data set has every write up to ``position``, and perhaps later ones. A node that
-            drops its data for a full synchronisation keeps the position: it still votes, but it cannot be elected.
-            A replica accepts data only from the history that an elected master has named.
-Units       Monotonic milliseconds.
+The term, the vote and the shard configuration are saved in nodes.conf before a vote or an acknowledgement depends on
+them. While ``has_data`` is true, the data set has every write up to ``position``, and perhaps later ones. A node that
+drops its data for a full sync keeps the position, so it still votes but cannot be elected. A replica accepts data only
+from the replication history that an elected master has named.
+
+Times are monotonic milliseconds.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ from cluster.gossip.wire.messages import MessageType, Module
 from cluster.replication.manager import Replication
 
 MODULE_ID: Final = int.from_bytes(b"Hashslot")
-"""Notes travel as messages of a module with this id. Redis ignores the messages of modules that it does not have."""
+"""Shard messages travel as module messages with this id. Redis ignores those of modules that it does not have."""
 LEASE_MS: Final = 250
 """A master answers reads by itself for this long after it has sent a log marker that a majority has acknowledged."""
 PROMISE_MS: Final = 300
@@ -56,17 +57,20 @@ class Shard:
         self.is_active = False
         """True while this node is in the shard of ``shard_config``, and that shard is durable."""
         self.fence_reason: FenceReason | None = None
-        """The reason for which this active node has stopped, if it has (lineage.py)."""
+        """Why this active node is fenced, if it is (lineage.py)."""
         self.term = 0
         self.is_new = False
-        """True on a master that calls its replicas into a new shard. It has promised nothing, and can retreat."""
+        """True on a master that invites its replicas into a new shard.
+
+        Nothing is committed, so it can still back out.
+        """
         self.voted_for = ""
         self.storage = LogIntegrity.LOST
-        """The memory that this node has after a restart, according to its settings for the append-only file."""
+        """The log integrity that this node will have after a restart, given its append-only file settings."""
         self.farewell = ""
         """After a shutdown: the name of the last snapshot, if any, and the position of the files."""
         self.returned_ms = 0
-        """The time of a start after a stop of the whole cluster, until the shard has a master again; otherwise 0."""
+        """The time of a start after a cluster-wide shutdown, until the shard has a master again; otherwise 0."""
         self.position: Position = NOWHERE
         self.memory = LogIntegrity.LOST
         self.data_set = _NO_DATA_SET
@@ -114,7 +118,7 @@ class Shard:
 
     @property
     def is_bound(self) -> bool:
-        """True if a promise can depend on this node, so that it follows its master into no other shard."""
+        """True if a committed write can depend on this node, so that it must not follow its master to another shard."""
         return self.is_active and self.shard_config.mode != "no" and self.my_id in self.shard_config.members
 
     @property
@@ -127,7 +131,7 @@ class Shard:
         return transfer is not None and transfer.is_received
 
     def is_enough(self, memories: list[LogIntegrity]) -> bool:
-        """Return whether the votes of members with these memories elect this node."""
+        """Return whether votes with these levels of log integrity elect this node (see election.py)."""
         shard_config = self.shard_config
         least = LogIntegrity.WRITTEN if len(memories) == len(shard_config.members) else LogIntegrity.INTACT
         witnesses = sum(memory >= least for memory in memories)
@@ -140,7 +144,7 @@ class Shard:
         return len(memories) >= shard_config.quorum and witnesses >= needed
 
     def confirm_data(self) -> None:
-        """Note that the present data set has all that this node has ever acknowledged, or that a majority needs."""
+        """Record that the present data set has all that this node has ever acknowledged, or that a majority needs."""
         self.data_set = self.replication.state.data_set_number
         self.memory = LogIntegrity.INTACT
         if not self.is_confirmed_by_master and not self.leads:
@@ -148,7 +152,7 @@ class Shard:
         self.is_confirmed_by_master = True
 
     def distrust_data(self) -> None:
-        """Note that the present data set lacks a write. A winner whose last commands fail does not lead."""
+        """Record that the present data set lacks a write. A winner whose last commands fail does not lead."""
         self.data_set = _NO_DATA_SET
         self.leads = False
 
@@ -165,7 +169,7 @@ class Shard:
         self.save()
 
     def adopt(self, shard_config: ShardConfig) -> None:
-        """Take over a shard configuration of this shard if it is later than the known one."""
+        """Adopt a shard configuration of this shard if it is later than the known one."""
         if shard_config.position <= self.shard_config.position:
             return
         if shard_config.mode != self.shard_config.mode:
@@ -193,7 +197,7 @@ class Shard:
         self.save()
 
     def leave(self) -> None:
-        """Become a node like those of Redis."""
+        """Leave the durable shard and return to asynchronous replication."""
         self.log("this node takes no further part.")
         self._forget_data()
         self.is_active = False
@@ -261,17 +265,20 @@ class Shard:
         has_consent: bool = False,
         has_data: bool = False,
     ) -> None:
-        """Send a note with this node's state. Each keyword belongs to one kind, as the property of Note does."""
+        """Send a message with this node's state. Each keyword belongs to one kind; see ShardMessage."""
         is_restarted = kind is Kind.LEAD and self.replication.feed.begins_with_own_history()
         flag, replid = is_manual or has_consent or has_data or is_restarted, self.replication.state.replid
         self.send(nodes, ShardMessage(kind, self.term, self.shard_config, self.position, self.memory, flag, replid))
 
     def send(self, nodes: Iterable[Node], note: ShardMessage) -> None:
-        """Send a note to those of ``nodes`` to which a connection exists. Notes are repeated, so none is queued."""
+        """Send a message to those of ``nodes`` to which a connection exists.
+
+        Shard messages are repeated, so none is queued.
+        """
         self._send([node.link for node in nodes if node.link is not None and node.link.peer_ip], note)
 
     def reply(self, link: Link, note: ShardMessage) -> None:
-        """Send a note over the connection that has brought another one. That reaches an unknown node too."""
+        """Send a message over the connection that has brought another one. That reaches an unknown node too."""
         self._send([link], note)
 
     def _send(self, links: list[Link], note: ShardMessage) -> None:

@@ -1,13 +1,14 @@
-"""The shard configurations that a master issues: the first of its term, and one for each change of members, mode or
-slots.
+"""Issues shard configurations: one at the start of a master's term, and one for each change of members, mode or slots.
 
-Invariants  Members change one at a time, and only after the previous shard configuration is committed in this master's
-            term. So the majorities of two shard configurations that can both be in use have a node in common.
-            members.py chooses the change.
-Beginning   A new shard has its master as the only member, and so commits nothing. When all replicas have joined, the
-            other masters can elect none of them. One shard configuration then makes them all members.
-End         A shard configuration with the mode ``no`` is an entry like any other, and a successor repeats it. The shard
-            stays durable until all members have stored it.
+As in Raft's single-server membership changes, members change one at a time, and only after the previous configuration
+is committed in the current term. The majorities of any two configurations in use therefore overlap. members.py chooses
+the change.
+
+A new shard starts with its master as the only member, and commits nothing. Once all replicas have joined, so that the
+other masters can no longer elect one of them, a single configuration makes them all members.
+
+A configuration with the mode ``no`` ends durable writes. It is replicated like any other and a successor repeats it;
+the shard stays durable until all members have stored it.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ class ShardConfigs:
         self.is_review_due = False
 
     def on_left(self, node: Node) -> None:
-        """Note that ``node`` has left the shard."""
+        """Record that ``node`` has left the shard."""
         if node.node_id in self._shard.shard_config.members:
             self._members.departed.add(node.node_id)
         self._commits.progress.pop(node.node_id, None)

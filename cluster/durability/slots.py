@@ -1,13 +1,12 @@
-"""The slots of a durable shard: the shard configuration decides about them, and config epochs only inform the other
-shards.
+"""Slot ownership in a durable shard: the shard configuration is authoritative, and config epochs only publish it.
 
-Invariants  A new master has the slots of the shard configuration, with their marks for migration and import. So a move
-            goes on after a failover on either side. A shard gives up a slot on an operator's command, or if the slot is
-            marked as migrating and has no key left. Any other claim is answered with a greater config epoch.
-Atomic slot migrations Only the ledger (slots/ledger.py) has the grant. A shard configuration spreads on the bus, and
-can outlive an entry
-            that was never committed. So it keeps granted slots until their release, which follows a committed grant.
-            A new master claims the slots of the shard configuration, without those that its ledger has granted.
+A new master inherits the configuration's slots with their migrating and importing states, so a migration continues
+after a failover on either side. The shard gives up a slot only on an operator's command, or when a migrating slot has
+no keys left. It answers any other claim with a greater config epoch.
+
+In an atomic slot migration, only the migration ledger (slots/ledger.py) records that slots were granted to the target,
+because a configuration spreads on the bus and can outlive an uncommitted log entry. The configuration keeps granted
+slots until they are released after the commit, and a new master omits them from its claim.
 """
 
 from __future__ import annotations
@@ -67,7 +66,7 @@ def assign(shard: Shard, master: Node, claimed: int) -> None:
 
 
 def inherit(shard: Shard) -> None:
-    """Give this node, which is elected, the slots and the open moves of the shard configuration."""
+    """Give this node, which is elected, the slots and the open migrations of the shard configuration."""
     ctx, state, slots = shard.ctx, shard.ctx.state, shard.shard_config.slots
     state.close_slots()
     surplus = set(bitmap_to_slots(state.myself.slots)).difference(expand(slots.owned))
@@ -75,8 +74,7 @@ def inherit(shard: Shard) -> None:
     for node_id, ranges in slots.importing:
         for slot in expand(ranges):
             owner = state.owners[slot]
-            # A former master may have claimed the slot already. That counts for nothing without its shard
-            # configuration.
+            # A former master's claim to the slot counts only if it is in a shard configuration.
             is_foreign = owner is not None and owner.node_id not in shard.shard_config.members
             state.set_importing(slot, owner if is_foreign else state.find(node_id))
     for node_id, ranges in slots.migrating:
@@ -99,7 +97,7 @@ def may_give_up(shard: Shard, slot: int, claimant: Node) -> bool:
 def is_rival(shard: Shard, sender: Node, header: Header) -> bool:
     """Return whether a master that is no member claims the shard's slots, as a master does after a takeover.
 
-    The first slot is enough, unless the master has the shard's id. Its first slot can be another one after a move.
+    The first slot is enough, unless the master has the shard's id. Its first slot can be another one after a migration.
     """
     owned = shard.shard_config.slots.owned
     if not owned or header.master_id is not None or sender.node_id in shard.shard_config.members:

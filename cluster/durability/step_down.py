@@ -1,11 +1,10 @@
-"""The resignation of a master that has had no majority for a node timeout, or whose disk fails.
+"""Makes a master step down when it has had no majority for a node timeout (Raft's CheckQuorum), or its disk fails.
 
-Invariants  A master that has resigned tells the members to elect another one. It is no candidate itself, and keeps
-            its term until they do. If its majority returns first, it goes on like a master that was paused. So it
-            needs no votes from members that have lost their data meanwhile.
-            A master with a failing disk resigns only while a majority without it has working disks. So no role changes
-            when all disks are full.
-Units       Monotonic milliseconds.
+The master asks the members to elect a successor, but keeps its term until they do. If its majority returns first, it
+resumes as if it had been paused, and so needs no votes from members that have lost their data meanwhile.
+
+A master with a failing disk steps down only if the members with working disks are a majority without it. No role
+changes when all disks are full.
 """
 
 from __future__ import annotations
@@ -20,13 +19,13 @@ from cluster.gossip.nodes import Condition
 from cluster.replication.replica import ReplicaState
 
 SILENCE_MS_MIN: Final = 1500
-"""A replica that gets no marks, or loads a snapshot, gives a sign of life only once a second."""
+"""A replica that gets no markers, or loads a snapshot, gives a sign of life only once a second."""
 SUCCESSORS_MS: Final = 150
 """Disks that fill together, or are repaired together, report that within this time."""
 
 
 def review(shard: Shard, commits: Commits) -> bool:
-    """Resign, or go on as the master. Return True if that has changed."""
+    """Step down, or resume as the master. Return True if that has changed."""
     ctx = shard.ctx
     is_late = ctx.age_ms(max(commits.answered_ms, shard.term_began_ms)) > ctx.node_timeout_ms
     has_resigned = is_late and _count_fed_members(shard) + 1 < shard.shard_config.quorum
@@ -45,7 +44,7 @@ def review(shard: Shard, commits: Commits) -> bool:
 
 
 def stop_if_partitioned(shard: Shard, commits: Commits) -> None:
-    """Stop serving if the machines of a majority are silent.
+    """Stop serving if the machines of a majority are unresponsive.
 
     This master asks for no successor. The others elect one if they can, and after a stalled switch they need none.
     """

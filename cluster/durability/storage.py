@@ -1,10 +1,11 @@
-"""The promise of a member's append-only file: the memory that the member has after a restart.
+"""Tracks how far a member's append-only file can be trusted after a restart (``LogIntegrity``).
 
-Invariants  The promise falls with the settings at once, and nodes.conf has it before the next acknowledgement.
-            The promise rises only after a complete file has a saved position of this process. So an outdated file never
-            stands beside a nodes.conf that trusts it.
-            A member acknowledges only what its file has, unless it promises nothing. A full synchronisation leaves the
-            promise as it is, so the member waits for its new file.
+The level is saved in nodes.conf and determines what the member's vote proves. It drops as soon as the settings weaken,
+and is saved before the next acknowledgement. It rises only once a complete file contains a position from this process.
+Otherwise a crash just after ``CONFIG SET appendonly yes`` could leave a stale file that nodes.conf trusts.
+
+Unless the level is LOST, a member acknowledges only what is in its file. A full sync does not lower the level, so the
+member waits for its new file.
 """
 
 from __future__ import annotations
@@ -23,17 +24,17 @@ def _configured(settings: Settings) -> LogIntegrity:
 
 
 class Storage:
-    """The keeper of ``shard.storage``. Create it after the shard has read nodes.conf."""
+    """Maintains ``shard.storage``. Create it after the shard has read nodes.conf."""
 
     def __init__(self, shard: Shard) -> None:
         self._shard = shard
         self._proven = shard.storage if shard.is_active else LogIntegrity.INTACT
-        """The most that this member may promise, whatever its settings say."""
+        """The highest log integrity that this member may claim, whatever its settings say."""
         self._directory: str | None = shard.ctx.settings.dir
         """The ``dir`` of the start. None after a change, because the file then leaves nodes.conf behind."""
 
     def follow_settings(self) -> None:
-        """Promise what both the settings and the file allow."""
+        """Set the log integrity to what both the settings and the file allow."""
         shard = self._shard
         if self._directory not in (None, shard.ctx.settings.dir):
             self._directory = None
@@ -46,7 +47,7 @@ class Storage:
             shard.save()
 
     def file_switched(self) -> None:
-        """Promise nothing, because an operator has changed ``appendonly``. The file on the disk is outdated."""
+        """Stop trusting the file, which is stale because an operator has changed ``appendonly``."""
         self._proven = LogIntegrity.LOST
 
     def file_truncated(self) -> None:

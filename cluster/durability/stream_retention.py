@@ -1,8 +1,7 @@
-"""The part of the stream that a member keeps for slower members, beyond ``repl-backlog-size``.
+"""Retains the replication backlog beyond ``repl-backlog-size`` for members that lag.
 
-Reason      Any member can become the master, and may need the slowest member for its first commit. A full copy would
-            stop the shard's writes.
-Source      Each message on the bus names its sender's offset, also that of a member of 0.1.
+Any member can become the master and need the slowest member for its first commit, in which case a full sync would block
+the shard's writes. The offsets come from the headers of bus messages, which release 0.1 sends too.
 """
 
 from __future__ import annotations

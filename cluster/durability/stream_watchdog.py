@@ -1,11 +1,7 @@
-"""The decision when a replica of a durable shard connects to its master anew, instead of waiting for TCP.
+"""Reconnects a durable shard's replica after a partition, when TCP's retransmission backoff keeps its link stalled.
 
-TCP doubles the pause between its retransmissions, so a connection stays silent long after a partition has ended.
-
-Invariants  Silence alone ends no link: the master must be heard again, while the link still moves nothing. So a busy
-            master costs no synchronisation. A full synchronisation is never interrupted, and a link stays if the
-            backlog is too small for what the replica has missed.
-Units       Monotonic milliseconds.
+The replica reconnects only if it hears the master again while the link still makes no progress, so a busy master causes
+no resync. It never interrupts a full sync, and keeps the link if the backlog is too small for a partial resync.
 """
 
 from __future__ import annotations
@@ -16,7 +12,7 @@ from cluster.durability.shard import Shard
 from cluster.replication.state import LinkState
 
 SILENCE_MS: Final = 1000
-"""A master sends at least two marks in this time."""
+"""A master sends at least two markers in this time."""
 HEARD_MS: Final = 300
 """A message of the master shows for this long that the network works."""
 CONFIRM_MS: Final = 90

@@ -1,10 +1,10 @@
-"""CLUSTER FAILOVER TAKEOVER in a durable shard: the answers of the members decide whether a node founds a new shard.
+"""CLUSTER FAILOVER TAKEOVER in a durable shard, which creates a new shard if the old one cannot elect a master.
 
-Invariants  While a majority answers, the order is an ordinary election. There is one exception: that majority has no
-            master, and can elect none. No node takes over while a member with more data answers, while a member's port
-            accepts connections without an answer, or during its own load. takeover_cases.py has the reasons,
-            and takeover_slots.py the rules about slots.
-Units       Monotonic milliseconds.
+A takeover can lose committed writes, so the node first queries the other members (the inquiry). If a majority responds
+and has a master or can elect one, the command becomes an ordinary election. The node does not take over while it is
+loading, while a member with more data responds, or while an unresponsive member still accepts connections.
+
+takeover_cases.py gives the reasons, and takeover_slots.py chooses the new shard's slots.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ from cluster.gossip.state import ManualFailoverState
 INQUIRY_MS: Final = 2000
 """The time for the members to answer, at most half of ``cluster-manual-failover-timeout``."""
 STALL_MS: Final = 1100
-"""A longer time without a tick does not count for the hearing, because this node has neither asked nor listened."""
+"""A longer time without a tick does not count for the inquiry, because this node has neither asked nor listened."""
 ASK_MS: Final = 90
 RECONNECT_MS: Final = 300
-"""The bus replaces a silent connection within this time."""
+"""The bus replaces an unresponsive connection within this time."""
 
 
 class _Answer(NamedTuple):
@@ -49,7 +49,7 @@ class Takeover:
         self._decided_ms = 0
         self._asked_ms = 0
         self._answers: dict[str, _Answer] = {}
-        """The latest state of each node. A new order forgets them all."""
+        """The latest state of each node. A new command forgets them all."""
         self._accepted_ms: dict[str, int] = {}
         """The last time at which each unresponsive member had accepted a new connection; 0: none so far."""
         self._outsiders: set[str] = set()
@@ -60,7 +60,7 @@ class Takeover:
         self._outsiders.add(sender.node_id)
 
     def refuse(self, reason: str) -> None:
-        """End the order, if there is one."""
+        """Cancel the takeover, if one is in progress."""
         if self._shard.ctx.state.manual.accepts_loss:
             self._shard.log(f"no takeover: {reason}.")
             manual.reset(self._shard.ctx)
@@ -79,7 +79,7 @@ class Takeover:
         self._answers[sender.node_id] = _Answer(note.position, note.memory, has_data, leads)
 
     def decide(self) -> bool:
-        """Return True if this node must take over alone now. End the order, or make it a manual failover, if not."""
+        """Return True if this node must take over alone now. Otherwise wait, cancel, or start a manual failover."""
         shard, ctx = self._shard, self._shard.ctx
         inquiry_ms = min(INQUIRY_MS, ctx.settings.cluster_manual_failover_timeout // 2)
         self._ask(inquiry_ms)
@@ -89,7 +89,7 @@ class Takeover:
         unresponsive = [
             node_id for node_id in shard.shard_config.members if node_id not in (*answers, *self._outsiders)
         ]
-        # A member has half of the hearing to answer. Only then does a new connection test its port.
+        # A member has half of the inquiry to answer. Only then does a new connection test its port.
         is_second_half = self._until_ms - ctx.now_ms <= inquiry_ms // 2
         busy = [node_id for node_id in unresponsive if is_second_half and self._accepts(node_id)]
         least = mine.position if mine.has_data else (-1, 0)  # Any data is more than none, whatever the positions.
@@ -117,7 +117,7 @@ class Takeover:
         return False
 
     def _ask(self, inquiry_ms: int) -> None:
-        """Begin the hearing for a new order, or go on with it."""
+        """Begin the inquiry for a new command, or go on with it."""
         shard, ctx = self._shard, self._shard.ctx
         if self._order is not ctx.state.manual:
             self._order, self._answers = ctx.state.manual, {}
@@ -140,7 +140,7 @@ class Takeover:
         return list(dict.fromkeys([*shard.peers(), *in_shard]))
 
     def _knows_slots(self) -> bool:
-        """Return whether the cluster's answers settle the slots. End the order if they leave a doubt."""
+        """Return whether the cluster's answers settle the slots. Cancel the takeover if they leave a doubt."""
         if self.slots.needs_inquiry and self._shard.ctx.now_ms < self._until_ms:
             return False
         if objection := self.slots.objection():

@@ -1,8 +1,7 @@
-"""The cases of a takeover and of its aftermath, each with its reason.
+"""The decision tables for a takeover and its aftermath, as pure functions that takeover.py and lineage.py act on.
 
-Role        Pure functions from facts to a named case. takeover.py and lineage.py collect the facts, and act.
-Words       A takeover founds a child of the initiator's former shard, which is the parent. Two children are siblings.
-            A shard has served if it can have acknowledged a write.
+A takeover creates a *child* of the initiator's former shard, the *parent*. Two children are *siblings*. A shard has
+*served* if it can have acknowledged a write.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ from cluster.durability.records import Kind, Position
 
 
 class Verdict(enum.Enum):
-    """The results of a hearing, in the order of their precedence."""
+    """The results of an inquiry, in the order of their precedence."""
 
     ASK_MASTER = enum.auto()
     """A master and a majority answer. An ordinary failover loses nothing."""
@@ -25,7 +24,7 @@ class Verdict(enum.Enum):
     RICHER_MEMBER = enum.auto()
     """A member with more data answers. A new shard would lack writes that can still be saved."""
     ELECTION = enum.auto()
-    """The members that answer can elect this node. So the shard and its promise go on."""
+    """The members that answer can elect this node, so the shard continues without losing a write."""
     BUSY_MEMBER = enum.auto()
     """An unresponsive member's port accepts connections. That member runs, and may have more data."""
     ALONE = enum.auto()
@@ -33,13 +32,13 @@ class Verdict(enum.Enum):
 
 
 class Inquiry(NamedTuple):
-    """The facts that a node has collected since the order."""
+    """The facts that a node has collected since the command."""
 
     has_master: bool = False
     """True if a majority answers, and one of its members leads."""
     can_be_elected: bool = False
     is_stopped: bool = False
-    """True if this node has stopped in its shard. It gets no votes and no stream there."""
+    """True if this node is fenced. It gets no votes and no stream in its shard."""
     is_loading: bool = False
     awaits_member: bool = False
     has_richer_member: bool = False
@@ -65,15 +64,18 @@ class Reply(enum.Enum):
     """The replies to a PreVote, apart from those of an election."""
 
     REMOVED = enum.auto()
-    """The asker is forgotten, and its shard goes on here. Without this reply, it would go on claiming the slots."""
+    """The requester is forgotten, and its shard goes on here. Without this reply, it would go on claiming the slots."""
     CALL = enum.auto()
-    """The asker is in the parent or in a sibling. This master's shard configuration lets it decide whether to join."""
+    """The requester is in the parent or in a sibling.
+
+    This master's shard configuration lets it decide whether to join.
+    """
     ENDED = enum.auto()
-    """The shard goes on here without durable writes, so no master calls the asker."""
+    """The shard continues here without durable writes, so no master will send LEAD to the requester."""
     PROVE_MAJORITY = enum.auto()
-    """The asker is in a child. A child gives way only to a majority that has lived since the takeover."""
+    """The requester is in a child. A child gives way only to a majority that has lived since the takeover."""
     OWN_STATE = enum.auto()
-    """The asker may take over, and would otherwise take this node for a busy member."""
+    """The requester may take over, and would otherwise take this node for a busy member."""
     NONE = enum.auto()
 
 
@@ -81,9 +83,9 @@ class PreVote(NamedTuple):
     """The facts about a PreVote and its receiver."""
 
     is_known: bool = True
-    """False if the receiver has forgotten the asker, or has never known it."""
+    """False if the receiver has forgotten the requester, or has never known it."""
     is_removed: bool = False
-    """True if the asker is unknown, and the receiver's shard configuration names it as a former member."""
+    """True if the requester is unknown, and the receiver's shard configuration names it as a former member."""
     is_from_parent_or_sibling: bool = False
     is_from_child: bool = False
     is_manual: bool = False
@@ -105,7 +107,7 @@ def reply_to(pre_vote: PreVote) -> Reply:
         return Reply.ENDED if pre_vote.is_known else Reply.REMOVED
     if pre_vote.leads and pre_vote.is_from_child and pre_vote.is_known:
         return Reply.PROVE_MAJORITY
-    # A removed node takes the silent receiver for a busy member, and so takes nothing over.
+    # A removed node takes the unresponsive receiver for a busy member, and so takes nothing over.
     return Reply.OWN_STATE if pre_vote.is_manual and not pre_vote.is_removed else Reply.NONE
 
 
@@ -113,10 +115,10 @@ def reply_to(pre_vote: PreVote) -> Reply:
 
 
 class Meaning(enum.Enum):
-    """The meanings of a note from an ancestor, a child or a sibling."""
+    """The meanings of a message from an ancestor, a child or a sibling."""
 
     PARENT_CLAIMS = enum.auto()
-    """A master of the parent calls. It may have lost its majority, so this node polls it for a proof."""
+    """A master of the parent sends LEAD. It may have lost its majority, so this node asks for proof with a PreVote."""
     PARENT_LIVES = enum.auto()
     """A majority of the parent has lived since the takeover. It can acknowledge writes, so the child gives way."""
     CALL = enum.auto()
@@ -125,11 +127,11 @@ class Meaning(enum.Enum):
     Two shards claim the slots: see :class:`Resolution`.
     """
     NONE = enum.auto()
-    """The note shows no master. A candidate or a replica of another shard has no say here."""
+    """The message shows no master. A candidate or a replica of another shard has no say here."""
 
 
 def meaning_of(kind: Kind, *, is_from_parent: bool, has_ended: bool) -> Meaning:
-    """Return the meaning of a note. ``has_ended``: the sender's shard has turned durable writes off."""
+    """Return the meaning of a message. ``has_ended``: the sender's shard has turned durable writes off."""
     if is_from_parent:
         return {Kind.LEAD: Meaning.PARENT_CLAIMS, Kind.LIVES: Meaning.PARENT_LIVES}.get(kind, Meaning.NONE)
     # The master of an ended shard sends no LEAD. It answers a PreVote with NEWS.
@@ -141,24 +143,24 @@ def meaning_of(kind: Kind, *, is_from_parent: bool, has_ended: bool) -> Meaning:
 
 
 class Resolution(enum.Enum):
-    """The results of a call from a related shard."""
+    """What a node does when it hears the master of a related shard."""
 
     STAY = enum.auto()
-    """This node's shard has the better right, so the caller must give way."""
+    """This node's shard takes precedence, so the sender must yield."""
     AHEAD = enum.auto()
-    """This node has more, and the caller has acknowledged nothing. So all writes can still be saved."""
+    """This node has more data, and the sender has acknowledged nothing, so all writes can still be saved."""
     SUPERSEDED = enum.auto()
-    """Each side may have writes that the other lacks. This node stops, and an operator decides about its data."""
+    """Each side may have writes that the other lacks. This node is fenced, and an operator decides about its data."""
     JOIN = enum.auto()
-    """The caller has all data of this node, so a copy loses nothing."""
+    """The sender has all data of this node, so a full sync loses nothing."""
     FORGOTTEN = enum.auto()
-    """This node could join, but the caller has forgotten it and would not take it. So this node stops."""
+    """This node could join, but the sender has forgotten it and would not accept it, so it is fenced."""
     LOADING = enum.auto()
-    """This node could join, but the end of its load changes its position. The caller calls again."""
+    """This node could join, but its position changes when it finishes loading. The sender will retry."""
 
 
 class Rank(NamedTuple):
-    """The right of a child among its siblings. The greater rank goes on."""
+    """The precedence of a child among its siblings. The greater rank wins."""
 
     has_served: bool
     origin: Position
@@ -167,7 +169,7 @@ class Rank(NamedTuple):
 
 
 def resolution_in_parent(position: Position, child: Rank, *, has_own_master: bool) -> Resolution:
-    """Return the fate of a node of the parent. ``has_own_master``: a master with a majority leads that node."""
+    """Return the resolution for a node of the parent. ``has_own_master``: a master with a majority leads that node."""
     if has_own_master:
         return Resolution.STAY
     if position <= child.origin:
@@ -176,17 +178,17 @@ def resolution_in_parent(position: Position, child: Rank, *, has_own_master: boo
 
 
 def resolution_in_sibling(mine: Rank, theirs: Rank, *, is_founder: bool, has_keys: bool, is_adrift: bool) -> Resolution:
-    """Return the fate of a node of a sibling. ``is_adrift``: it knows no master with a majority."""
-    # A node that has only joined an unused shard cannot lead it. Without its founder, it would wait for ever.
+    """Return the resolution for a node of a sibling. ``is_adrift``: it knows no master with a majority."""
+    # A node that has only joined an unused shard cannot lead it. Without its initiator, it would wait for ever.
     if mine > theirs and (mine.has_served or is_founder or not is_adrift):
         return Resolution.STAY
-    # A node that has joined has no position until it has synchronised, but may have all of its founder's data.
+    # A node that has joined has no position until it has synchronised, but may have all of its initiator's data.
     has_later_origin = (is_founder or has_keys) and mine.origin > theirs.origin
     return Resolution.SUPERSEDED if mine.has_served or has_later_origin else Resolution.JOIN
 
 
 def resolution_of_joiner(*, is_forgotten: bool, is_loading: bool) -> Resolution:
-    """Return the fate of a node whose data allows it to join the caller."""
+    """Return the resolution for a node whose data allows it to join the sender."""
     if is_forgotten:
         return Resolution.FORGOTTEN
     return Resolution.LOADING if is_loading else Resolution.JOIN

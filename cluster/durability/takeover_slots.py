@@ -1,13 +1,12 @@
-"""The slots of a node that takes over in a durable shard: they come from the cluster's present view.
+"""Chooses the slots that a node claims in a takeover, from the cluster's current view instead of its own.
 
-Why         The shard configuration of a member that was away lacks the moves since then. The member takes the greatest
-            config epoch, so a claim to a slot that has left would make the slot's new owner delete the keys.
-Losses      A slot has left if a node of another shard answers, and claims it for the owner that gossip names. The
-            new master deletes its keys of such slots, because they are older than the move.
-Gains       The new master also gets the slots that gossip gives to a former master of its shard. It lacks their keys.
-Doubt       If the answers leave the owner of a slot open, the node does not take over, and keeps all keys.
-            The node that answers can be outdated too. So a shard that has never served yields to later claims.
-Units       Sets of slots are numbers with one bit for each slot. Monotonic milliseconds.
+Suppose that slot 7 migrates to X while member C is down. A takeover gives C the greatest config epoch, so if C claimed
+the slots of its stale configuration, X would delete the keys of slot 7. C therefore pings all nodes first. A slot has
+left if a node of another shard confirms the owner that gossip names, and C deletes its own stale keys of that slot. C
+also claims the slots that a former master of its shard has gained, although it lacks their keys.
+
+If the responses leave a slot's owner in doubt, the node does not take over and keeps all keys. Responses can be stale
+too, so a shard that has never served yields to later claims. Sets of slots are integer bitmaps.
 """
 
 from __future__ import annotations
@@ -60,15 +59,15 @@ class TakeoverSlots:
         self._unknown = ("", 0)
         """The last unknown master that has outbid this shard, and the time of its ping."""
 
-    # -- the hearing ------------------------------------------------------------------------------------
+    # -- the inquiry ------------------------------------------------------------------------------------
 
     def begin(self) -> None:
-        """Forget the answers to an earlier order."""
+        """Forget the answers to an earlier command."""
         self._claims, self._outsiders = {}, set()
 
     @property
     def needs_inquiry(self) -> bool:
-        """True if the cluster has a node that is no member, and so may know of a move."""
+        """True if the cluster has a node that is no member, and so may know of a migration."""
         return any(node_id not in self._shard.shard_config.members for node_id in self._state.nodes)
 
     def ask(self) -> None:
@@ -145,7 +144,7 @@ class TakeoverSlots:
         state, myself = self._state, self._state.myself
         has_no_witness = all(self._is_of_my_shard(node.shard_master or node) for node in self._heard())
         is_given_up = bool(slots & state.not_claimed)
-        # The table of a durable master keeps its slots against all claims, and so does not show a move.
+        # The table of a durable master keeps its slots against all claims, and so does not show a migration.
         is_outbid = myself.is_master and any(node.config_epoch > myself.config_epoch for node in state.nodes.values())
         return has_no_witness or is_given_up or is_outbid
 
@@ -181,9 +180,7 @@ class TakeoverSlots:
         return Slots(tuple(bits_to_ranges(owned)), _without(old.migrating, left), _without(old.importing, gained))
 
     def _losses(self) -> list[tuple[Node, int]]:
-        """Return the masters of other shards, each with the slots of the shard configuration that an answer confirms
-        for it.
-        """
+        """Return the masters of other shards, each with those of this shard's slots that it is confirmed to own."""
         myself, losses = self._state.myself, []
         for node in self._heard():
             owner, (claimed, epoch) = node.shard_master, self._claims[node.node_id]
@@ -201,8 +198,7 @@ class TakeoverSlots:
         claimed_elsewhere = _union(
             self._claims[node.node_id][0] for node in self._heard() if node.is_master and not self._is_of_my_shard(node)
         )
-        # Slots that only this node's own table gives it are in no shard configuration, so no majority has agreed to
-        # them.
+        # Slots that only this node's table assigns are in no shard configuration, so no majority agreed to them.
         excluded = state.myself.slot_bits | state.not_claimed | state.recent_migrations.leaving | claimed_elsewhere
         return held & ~excluded & ~self._owned
 
@@ -219,7 +215,7 @@ class TakeoverSlots:
     def yield_to(self, sender: Node, header: Header) -> None:
         """Give up the slots of :meth:`claimed_later`.
 
-        Call this only on the master of a shard that a takeover has founded, and that has never served.
+        Call this only on the master of a shard that a takeover has created, and that has never served.
         """
         shard, ctx = self._shard, self._shard.ctx
         # The id of a node's shard is known only after its first answer.
@@ -248,7 +244,7 @@ class TakeoverSlots:
     def _owned(self) -> int:
         """The slots of the shard configuration, without those that the ledger has granted.
 
-        Their move ends by its own rules.
+        Their migration ends by its own rules.
         """
         return ranges_to_bits(self._shard.shard_config.slots.owned) & ~self._state.recent_migrations.leaving
 
@@ -266,7 +262,7 @@ def _union(sets: Iterable[int]) -> int:
 
 
 def _without(migrations: Migrations, slots: int) -> Migrations:
-    """Return the open moves, without those of slots that have changed their shard."""
+    """Return the open migrations, without those of slots that have changed their shard."""
     rests = [(node_id, ranges_to_bits(ranges) & ~slots) for node_id, ranges in migrations]
     return tuple((node_id, tuple(bits_to_ranges(rest))) for node_id, rest in rests if rest)
 

@@ -1,19 +1,17 @@
-"""The rule of the cluster-wide shutdown: a replica that was in sync when all nodes stopped replaces a master that stays
-away.
+"""Lets a replica that was in sync at a cluster-wide shutdown replace a master that does not come back.
 
-Reason      After a start, a replica does not know the age of its data, and Redis does not elect it. So one missing
-            master keeps the cluster down, although its replica has every key.
-Proof       The replica proves that it had every write at the stop: nodes.conf has digests of the files that it left.
-            The masters prove that there were no later writes: each notes the replicas that ran until the stop, and
-            strikes a replica out when it hears that replica's master again. It vouches for a replica that is still on
-            its list while that replica's master is FAIL.
-Invariants  A master serves only after a majority of masters has heard it. These have struck its replicas out, and have
-            saved that. So no majority vouches for a replica that has slept through later writes.
-            Only a master of the time of the stop vouches. A node that is promoted later may have slept too.
-            A second cluster-wide shutdown renews no old proof. The replica drops its proof, and the masters note a
-            replica only if its master ran too.
-            A master that loads its data is not replaced by this rule, because the data may be a backup.
-Units       Monotonic ms.
+A restarted replica does not know the age of its data, so Redis does not elect it, and one missing master keeps the
+cluster down. Here replica B may replace master A on two pieces of evidence. The file digests in B's nodes.conf show
+that it has loaded the data with which it stopped. And a majority of masters confirms that A has accepted no writes
+since: each records the replicas that ran until the shutdown, vouches for B while A is FAIL, and removes B from its
+record as soon as it hears A again.
+
+A serves only after a majority of masters has heard it and saved that removal, so no majority vouches for a replica that
+has missed writes. Only nodes that were masters at the shutdown vouch, because one that was promoted later may have
+missed A's return too. A second cluster-wide shutdown does not renew old evidence: the replica drops its own, and
+masters record a replica only if its master was running too.
+
+This rule does not replace a master that is loading its data, which may be a backup.
 """
 
 from __future__ import annotations
@@ -31,13 +29,13 @@ from cluster.gossip.wire.messages import Header, MessageFlags, MessageType
 REPEAT_MS: Final = 500
 """The time between two messages in which a master vouches."""
 VALID_MS: Final = 2000
-"""The time for which such a message counts."""
+"""How long such a message counts."""
 HELD_MS: Final = 200
 """A connection that stays open for this long shows a process. A proxy without one closes it sooner."""
 
 
 class ClusterShutdown:
-    """The memory of a stop of the whole cluster, on a replica and on its witnesses."""
+    """The record of a cluster-wide shutdown, on a replica and on the masters that vouch for it."""
 
     def __init__(self, ctx: Context) -> None:
         self._ctx = ctx
@@ -71,7 +69,7 @@ class ClusterShutdown:
             self._forget_files()
 
     def _has_all_writes(self) -> bool:
-        """Return whether this replica is in sync. The tool pauses writes, or the master announces its last offset."""
+        """Return whether this replica is in sync. The CLI pauses writes, or the master announces its last offset."""
         ctx, myself, local_node = self._ctx, self._ctx.state.myself, self._ctx.local_node
         master = myself.master
         if master is None or ctx.state.rules.is_durable or local_node.has_missed_command():
@@ -90,7 +88,7 @@ class ClusterShutdown:
             self._ctx.todo(SAVE_FSYNC)
 
     def _on_header(self, sender: Node, header: Header) -> None:
-        """Note a witness, and strike out the replicas of a master that runs."""
+        """Record a master that vouches for this replica, and stop vouching for the replicas of a running master."""
         ctx, state = self._ctx, self._ctx.state
         if sender is state.myself.master:
             self._forget_files()

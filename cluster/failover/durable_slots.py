@@ -1,9 +1,10 @@
-"""The limits on an operator's commands about slots, where a shard is durable.
+"""Refuses the slot commands that are unsafe when a durable shard is involved.
 
-Why         A durable shard answers every foreign claim with a greater epoch, so a second owner would stay for ever.
-            And no entry of the source's stream decides a move key by key, so a failover can undo a part of it.
-Invariants  A node takes no slot that a reachable node of another durable shard claims in its latest message.
-            A slot that is open already, as after an upgrade, changes hands at the source first.
+A durable shard answers every foreign claim with a greater epoch, so a conflict between two owners would never end. A
+node therefore takes no slot that a reachable node of another durable shard claims in its latest message.
+
+A key-by-key migration has no commit point in the source's log, so a failover could undo part of it, and new ones are
+refused. A slot that is already open, as after an upgrade, must be released by the source first.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ CLAIMED: Final = f"ERR Slot {{}} belongs to the durable shard of {{}}, which is 
 
 
 def check_opening(ctx: Context, slot: int, other: Node, *, is_import: bool) -> None:
-    """Raise CommandError if an end of this new move is durable. Keys that are here already may still leave."""
+    """Raise CommandError if an end of this new migration is durable. Keys that are here already may still leave."""
     state = ctx.state
     if ctx.hooks.wanted_rules().commits_slots or other.rules.is_durable:
         is_open = (

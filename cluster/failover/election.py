@@ -1,28 +1,28 @@
-"""Elections: a replica replaces its failed master.
+"""Replica election and promotion: whether a replica may replace its failed master, and when it requests votes.
 
-Role        Decides whether this replica may be elected, when it requests votes, and what it does after it has won.
-Invariants  Each request for votes has a new epoch, which is on disk before the request leaves (vote_denials.py). Only
-            votes of masters with slots count, given in exactly that epoch and for this election. Only a majority wins.
-            A replica without the complete data set of its shard neither requests votes nor wins. Otherwise nodes that
-            return to the shard would copy its incomplete data. Redis nearly achieves this by not running clusterCron()
-            during a load. There are two exceptions: an operator's command, and a cache that has lost all its data.
-            A master that serves its slots is not replaced, even if it is marked as FAIL (failure_detector.is_down).
-Delay       Redis waits for 500 to 999 ms, for three reasons. Here a replica waits only while one of them holds.
-            * The voters must know that the master is FAIL. So the candidate sends them FAIL just before its request, on
-              the same connections. These keep the order, so also masters of Redis know it in time.
-            * Of several replicas, the one with most data must be the first. Each sends its offset to the others when
-              its master is FAIL. A replica that then knows to have most data requests votes at once. If others have as
-              much, a working disk decides, and then the smallest node id. The others wait as in Redis.
-            * If several masters fail at once, each voter has one vote in an epoch, and their replicas must not compete
-              for it. So they take turns, in the order of their masters' node ids. Repeated requests do so too.
-              In a large cluster an election is slow, so a turn can begin with the request before it (_may_overlap).
-            A replica that was not in sync until its master crashed waits for the node timeout
-            (gossip/failure_detection/crashes.py).
-Spec        Redis Cluster specification, "Replica election and promotion"; Redis 7.0.15, clusterHandleSlaveFailover(),
-            clusterGetSlaveRank(), clusterLogCantFailover(), clusterFailoverReplaceYourMaster().
-Units       All delays in milliseconds. DELAY = 0 for the first replica of a shard, 500 + random 0…499 + rank * 1000 for
-            the others; + 500 for each failed master whose turn is before. It counts from the latest rival request
-            or promotion.
+Each request uses a new epoch, which is saved before the request is sent. The replica needs the votes of a majority of
+the masters with slots, given in exactly that epoch. A master that serves again is not replaced, even if it is still
+marked as FAIL (failure_detector.is_down).
+
+A replica with incomplete data neither requests votes nor wins, because returning nodes would replicate that data. Redis
+nearly achieves this by not running clusterCron() during a load. The exceptions are an operator's command, and a cache
+that has lost all its data.
+
+Redis always delays the request by 500 to 999 ms, for three reasons. Here a replica waits only while one applies:
+
+* The voters must know that the master is FAIL. The candidate sends FAIL just before its request, on the same
+  connections, so that Redis masters also learn it in time.
+* The replica with the most data must go first. Replicas exchange offsets when their master fails, and one that knows it
+  is ahead starts at once. Ties go to a working disk, then to the smallest node id. The others wait as in Redis: 500 ms,
+  a random 0 to 499 ms, and 1000 ms per rank.
+* Replicas of different failed masters must not compete for the one vote per epoch. They take turns in the order of
+  their masters' ids, also for repeated requests: 500 ms for each earlier master, counted from the latest competing
+  request or promotion. In a large cluster, slow elections may overlap (_may_overlap).
+
+A replica that was not in sync when its master crashed waits for the node timeout (gossip/failure_detection/crashes.py).
+
+See the Redis Cluster specification, "Replica election and promotion", and Redis 7.0.15's clusterHandleSlaveFailover(),
+clusterGetSlaveRank(), clusterLogCantFailover() and clusterFailoverReplaceYourMaster().
 """
 
 from __future__ import annotations
@@ -211,7 +211,7 @@ def my_rank(ctx: Context) -> int:
 
 
 def register(ctx: Context) -> None:
-    """Add this module's part of gossip's steps to the context."""
+    """Register this module's message handlers and hooks."""
     ctx.handlers[MessageType.FAILOVER_AUTH_ACK] = lambda _link, sender, message: on_vote(ctx, sender, message)
     ctx.hooks.on_header.append(lambda sender, header: vote_denials.note_rival(ctx, sender, header))
     ctx.hooks.on_new_master.append(lambda: abandon(ctx))
@@ -219,9 +219,9 @@ def register(ctx: Context) -> None:
 
 
 def _has_reason(ctx: Context, master: Node, is_manual: bool) -> bool:
-    """Return whether this replica should replace its master: the master is down, or an operator orders it.
+    """Return whether this replica should replace its master: the master is down, or an operator requests it.
 
-    A master without slots is replaced only during a move. A durable shard has elections of its own.
+    A master without slots is replaced only during a migration. A durable shard has elections of its own.
     """
     if ctx.state.myself.is_master or not ctx.state.needs_master:
         return False
@@ -372,13 +372,12 @@ def _turn_ms(ctx: Context, master: Node, earliest_ms: int = 0) -> int:
 
 
 def _may_overlap(ctx: Context) -> bool:
-    """Return whether a request for votes may follow that of the shard before it, without waiting for its outcome.
+    """Return whether a request for votes may follow that of the previous shard without waiting for its outcome.
 
-    A voter that reads the two requests in the wrong order refuses the first, and a repeated request costs seconds. So
-    the elections must be slow, and the cluster must have many more voters than a majority needs.
-    Masters of Redis do not count, because they give no second vote if the request must be repeated. Neither do the
-    successors of failed masters, so that a cluster with a narrow majority takes no such persistence level until it is
-    whole.
+    A voter that reads the two requests in the wrong order refuses the first, and a repeated request costs seconds.
+    Overlapping therefore pays only if elections are slow and there are many more voters than a majority needs. Redis
+    masters do not count, because they give no second vote for a repeated request. Neither do the successors of failed
+    masters, so that a cluster with a narrow majority takes no such risk until it has recovered.
     """
     state = ctx.state
     if ctx.age_ms(state.election.scheduled_ms) < OVERLAP_AFTER_MS:

@@ -1,10 +1,9 @@
-"""A replica whose master names no persistence level, as Redis, and has restarted without its data: the replica takes
-over.
+"""Lets a replica take over from a Redis master that has restarted empty, instead of replicating the empty data set.
 
-Role        Such a master does not follow lost_data_wait.py. After a start it reports the cluster as down for a moment,
-            and an offset that is not greater than this replica's. The replica then refuses snapshots, and asks it for
-            DBSIZE. If the master has no keys, the replica starts an election as CLUSTER FAILOVER FORCE does.
-Limits      The replica gives up when the master serves, because the master may have new writes then.
+A master that announces no persistence level does not implement lost_data_wait.py. Its restart shows when it briefly
+reports the cluster as down, with an offset no greater than the replica's. The replica then refuses full syncs and sends
+it DBSIZE. If the master has no keys, the replica starts an election as CLUSTER FAILOVER FORCE does. It gives up once
+the master serves, because the master may then have new writes.
 """
 
 from __future__ import annotations
@@ -21,13 +20,13 @@ from cluster.gossip.nodes import ClusterHealth, Node
 from cluster.gossip.state import Backup
 
 RETRY_MS: Final = 500
-"""The least time between two questions or elections. A random time up to as much is added."""
+"""The minimum time between two questions or elections. A random time up to as much is added."""
 RANK_DELAY_MS: Final = 300
 """The delay for each replica of the same master that has more data."""
 
 
 class EmptyForeignMaster:
-    """The doubt of a replica about its master's data."""
+    """A replica's check whether its master has restarted empty."""
 
     def __init__(self, ctx: Context) -> None:
         self._ctx = ctx

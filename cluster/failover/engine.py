@@ -1,15 +1,17 @@
-"""The complete cluster engine of one node, with gossip and failover on one ClusterState.
+"""The cluster engine of one node: a sans-IO state machine that runs gossip and failover on one ClusterState.
 
-Role        Has a method for every input: links, messages, time, and (through ``operations``) the operator's CLUSTER
-            commands. The node adapter calls these methods.
-Usage       * Every input returns local effects. Perform them at once, in order, before the next input.
-            * Call ``before_sleep`` after each batch of inputs, before any reply or bus message of that batch leaves the
-              process. It returns local effects, then at most one SaveConfig, then bus effects that must wait for it.
-            * Call ``tick`` every 100 ms. Until ``next_tick_ms``, once a second is enough.
-            * Call ``keep_alive`` before each event-loop iteration over the clients. It notices that the process was
-              blocked, before a client is served from outdated knowledge of the cluster.
-            * Call ``on_settings_changed`` after CONFIG SET of a cluster-* directive.
-Units       ``now_ms`` is monotonic, ``unix_ms`` wall clock; both in whole milliseconds.
+It has a method for each input: link events, messages, time, and (through ``operations``) CLUSTER commands. The node's
+adapter must drive it as follows:
+
+* Perform the local effects that an input returns at once and in order, before the next input.
+* Call ``before_sleep`` after each batch of inputs, before any reply or bus message of that batch is sent. It returns
+  local effects, then at most one SaveConfig, then bus effects, so that a vote or epoch is on disk before it is sent.
+* Call ``tick`` every 100 ms. Until ``next_tick_ms``, once a second is enough.
+* Call ``keep_alive`` before serving clients in each event-loop iteration. It detects that the process was blocked,
+  before a client is served from a stale view of the cluster.
+* Call ``on_settings_changed`` after CONFIG SET of a cluster-* directive.
+
+``now_ms`` is monotonic time and ``unix_ms`` is wall-clock time.
 """
 
 from __future__ import annotations
@@ -95,14 +97,14 @@ class ClusterEngine:
         return link
 
     def link_connected(self, link: Link, peer_ip: str, local_ip: str, now_ms: int) -> list[LocalEffect]:
-        """Note that the connection of an OpenLink is made."""
+        """Record that the connection of an OpenLink is made."""
         self._ctx.now_ms = now_ms
         link.peer_ip, link.local_ip = peer_ip, local_ip
         links.connected(self._ctx, link)
         return self._ctx.take_local()
 
     def link_failed(self, link: Link, reason: str, now_ms: int, *, is_refused: bool = False) -> list[LocalEffect]:
-        """Note that the connection of an OpenLink could not be made.
+        """Record that the connection of an OpenLink could not be made.
 
         ``is_refused``: the peer's machine answered that no process listens on the port.
         """
@@ -111,7 +113,7 @@ class ClusterEngine:
         return self._ctx.take_local()
 
     def link_closed(self, link: Link, now_ms: int, *, in_order: bool = False) -> list[LocalEffect]:
-        """Note that the peer closed the link, that the socket broke, or that its bytes were no bus messages.
+        """Record that the peer closed the link, that the socket broke, or that its bytes were no bus messages.
 
         ``in_order``: the peer closed it, and all that it had sent was received. For a link that is closed already this
         does nothing.
@@ -129,9 +131,9 @@ class ClusterEngine:
     # -- time -------------------------------------------------------------------------------------
 
     def keep_alive(self, now_ms: int) -> list[LocalEffect]:
-        """Note that the process is running, and notice an earlier stall. Call this before serving clients."""
+        """Record that the process is running, and notice an earlier stall. Call this before serving clients."""
         clock = self.state.health_clock
-        # Nearly always: once per pass of the reactor.
+        # Nearly always: once per event-loop iteration.
         if now_ms - clock.last_alive_ms < health.STALL_MS_MIN and now_ms < clock.stop_ms:
             clock.last_alive_ms = now_ms
             return []
@@ -158,7 +160,7 @@ class ClusterEngine:
         return self._gossip.before_sleep()
 
     def on_settings_changed(self, now_ms: int) -> list[LocalEffect]:
-        """Take over announced addresses, hostname and cluster-replica-no-failover after CONFIG SET."""
+        """Adopt announced addresses, hostname and cluster-replica-no-failover after CONFIG SET."""
         self._ctx.now_ms = now_ms
         self._gossip.refresh_myself()
         self._ctx.todo(Todo.UPDATE_STATE)
@@ -235,7 +237,7 @@ class ClusterEngine:
             links.close_link(self._ctx, node.inbound_link)
 
     def peer_answered(self, peer: Node, has_keys: bool | None, now_ms: int) -> list[LocalEffect]:
-        """Note the outcome of an SendFailoverCommand. ``has_keys`` is None if the peer refuses the commands."""
+        """Note the outcome of a SendFailoverCommand. ``has_keys`` is None if the peer refuses the commands."""
         self._ctx.now_ms = now_ms
         if peer is self.state.myself.master:
             self._empty_foreign_master.note_answer(has_keys=has_keys)

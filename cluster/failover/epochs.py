@@ -1,11 +1,11 @@
-"""Config epochs that a master gives itself without a vote.
+"""Config epochs that a master takes without an election.
 
-Role        There are two cases: an operator's command (a resharded slot, a takeover, BUMPEPOCH), and two masters with
-            the same epoch. gossip/ownership/slot_config.py has a third one: an old claim to a slot that was moved to
-            this node.
-Invariants  A new epoch is greater than every epoch known here, and is on disk before it is sent.
-Spec        Redis Cluster specification, "Configuration epoch"; Redis 7.0.15,
-            clusterBumpConfigEpochWithoutConsensus(), clusterHandleConfigEpochCollision().
+This happens on an operator's command (resharding, TAKEOVER, BUMPEPOCH) and when two masters have the same epoch.
+gossip/ownership/slot_config.py adds a third case: a stale claim to a slot that has migrated to this node. The new epoch
+exceeds every epoch known here, and is saved before it is sent.
+
+See the Redis Cluster specification, "Configuration epoch", and Redis 7.0.15's clusterBumpConfigEpochWithoutConsensus()
+and clusterHandleConfigEpochCollision().
 """
 
 from __future__ import annotations

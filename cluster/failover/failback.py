@@ -1,18 +1,17 @@
-"""The lent role: a master that was stopped and starts with a backup gets its role back.
+"""Failback: a master that is stopped and promptly restarted with a backup becomes the master again.
 
-Role        Redis does not replace a master that returns within the node timeout. So an operator can stop it, replace
-            its files and start it, and the replicas copy the backup. Here a replica takes over at the stop
-            (graceful_shutdown.py). For the same outcome, the role is only lent until Redis would have replaced the
-            master.
-Failback window        The nodes of the shard note the former master in nodes.conf and name it in their messages. The
-                       failback window ends when the
-            former master is marked as FAIL, or returns without a backup. A successor that knows no loans, such as
-            Redis, names no former master. The time since the stop decides then.
-Backup      The last save of nodes.conf has digests of the data files. Other files at the next start are a backup. So
-            are any files beside a nodes.conf in which the former master is still a master, because it was restored too.
-Invariants  A node with a backup does not replicate. It becomes master only by the votes of a majority. A data set
-            without keys is never a backup. A backup that comes too late is saved in another file, with a warning. So
-            are files that only look like a backup, because a crash leaves no digests.
+Redis does not replace a master that returns within the node timeout, so an operator can stop master A, replace its
+files and start it, and replica B resyncs from the backup. Here B takes over when A stops (graceful_shutdown.py), and
+would overwrite the backup. The handover is therefore reversible until Redis would have replaced A.
+
+During this failback window, the shard's nodes name A in nodes.conf and in their messages. The window ends when A is
+marked as FAIL or returns without a backup. If the successor does not support failback, as with Redis, the time since
+the shutdown decides.
+
+Files count as a backup if they differ from the digests that the shutdown saved in nodes.conf, or if that file still
+shows A as a master and so was restored too. An empty data set never counts. A node with a backup does not replicate,
+and needs a majority of votes to become master. A backup that comes too late is saved to another file with a warning, as
+are files that merely look like a backup because a crash leaves no digests.
 """
 
 from __future__ import annotations
@@ -34,8 +33,10 @@ from cluster.gossip.state import Backup, Todo
 from cluster.gossip.wire.messages import Header
 
 RETRY_MS: Final = 500
-"""The least time between two elections. A random time up to twice as much is added, because masters can be restored
-together."""
+"""The minimum time between two elections.
+
+A random time up to twice as much is added, because masters can be restored together.
+"""
 
 
 @attrs.frozen
@@ -79,7 +80,7 @@ class Failback:
         ctx.hooks.on_tick.append(self._advance)
 
     def note_stop(self, files: Iterable[Files], *, was_master: bool) -> None:
-        """Record the files that this node leaves, if the role of its shard's master is lent."""
+        """Record the files with which this node stops, if its shard is in a failback window."""
         ctx, state = self._ctx, self._ctx.state
         if was_master and state.myself.is_replica and state.rules.can_lose_data:
             state.failback_master_id = state.failback_master_id or state.myself.node_id

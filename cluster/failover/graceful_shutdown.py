@@ -1,15 +1,13 @@
-"""Graceful shutdowns: a master that shuts down passes its role to a replica first.
+"""Graceful shutdown: a master hands its role over to a replica before it exits.
 
-Role        On the master: say who could take over, and order a replica to do it. On the replica: begin a manual
-            failover (manual.py) on that order. successor_search.py decides when, and which replica.
-Successor   The role passes only to a replica that keeps data at least as well as the master
-            (gossip/persistence_levels.py). It is lent, so that the master can take it back with a backup
-            (failback.py).
-Messages    A node that shuts down sets the flag STOPPING in its messages. The order is MFSTART from a master to its
-            replica. Replicas that lack this order, such as Redis, get the command ``CLUSTER FAILOVER`` instead.
-Invariants  The master pauses writes only when the replica asks for it. A replica may get the order late, when the
-            master goes on after all, and must not take over without the writes since then.
-Turns       Each voter has one vote in an epoch. So masters that stop together take turns, in the order of their ids.
+The master sets the STOPPING flag in its messages and sends MFSTART to a replica, which begins a manual failover
+(manual.py). Replicas that do not understand this request, such as Redis, get ``CLUSTER FAILOVER`` instead.
+successor_search.py chooses among the replicas that persist data at least as well as the master
+(gossip/persistence_levels.py), and failback.py can reverse the handover.
+
+The master pauses writes only when the replica asks it to. The request may arrive after the shutdown was cancelled, and
+the replica must not take over without the writes since then. Masters that stop together take turns in the order of
+their ids, because each voter has one vote per epoch.
 """
 
 from __future__ import annotations
@@ -90,14 +88,17 @@ class GracefulShutdown:
         )
 
     def order(self, replica: Node, now_ms: int) -> None:
-        """Order ``replica`` to take over."""
+        """Ask ``replica`` to take over."""
         ctx = self._ctx
         ctx.now_ms = now_ms
         outgoing.send(ctx, (replica.link,), outgoing.build_header(ctx, MessageType.MFSTART), EMPTY)
 
 
 def on_order(ctx: Context, master: Node) -> None:
-    """Take over from the master, which stops, lacks data or has a failing disk. The order may be outdated."""
+    """Take over from the master, which stops, lacks data or has a failing disk.
+
+    The failover request may be outdated.
+    """
     lacks_data = Condition.LACKS_DATA in master.condition
     is_safe = not ctx.state.rules.can_lose_data or persistence_levels.persists_as_well(
         persistence_levels.my_persistence_level(ctx.settings), master.persistence_level
@@ -121,7 +122,7 @@ def on_order(ctx: Context, master: Node) -> None:
 
 
 def register(ctx: Context) -> None:
-    """Add the handler for a master's order. Any other MFSTART is a replica's request for a pause."""
+    """Register the handler for MFSTART from a master. Any other MFSTART is a replica's request for a pause."""
     on_pause_request = ctx.handlers[MessageType.MFSTART]
 
     def handle(link: Link, sender: Node | None, message: Message) -> None:

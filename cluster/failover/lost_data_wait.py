@@ -1,17 +1,16 @@
-"""A master that starts without its data: a replica that has the data takes over.
+"""Makes a master that restarts without its data hand over to a replica that still has it.
 
-Role        Redis lets such a master serve, and its replicas copy the empty data set. Here the master first hears its
-            replicas. Meanwhile it answers CLUSTERDOWN and refuses PSYNC. It orders a replica with keys to take over,
-            whatever the age of these keys, and votes for it. So this works in a cluster of one shard too.
-Lacking     A master lacks data if it has loaded no key.
-            Three kinds of files count as lost data only if a replica has a greater offset. One shows that clients
-            had deleted all keys (persistence/write_marker.py). A master without persistence can load the snapshot of
-            its time as a replica. A master with a lent role (failback.py) can load one that is older than the former
-            master's.
-Limits      The master waits a node timeout for a replica that does not answer. Then it serves. A replica that was
-            marked as FAIL before the start costs no more time than a start of Redis. A replica that returns before the
-            first write still takes over. FLUSHALL and FLUSHDB end the wait.
-Orders      The order is that of graceful_shutdown.py. Replicas that lack it, such as Redis, get commands instead.
+In Redis such a master serves at once, and its replicas replicate the empty data set. Here it answers CLUSTERDOWN and
+refuses PSYNC until it has heard its replicas. It asks a replica with keys, however old, to take over (as in
+graceful_shutdown.py) and votes for it, so this also works in a cluster of one shard.
+
+A master lacks data if it has loaded no key. In three cases it lacks data only if a replica has a greater offset: its
+files show that clients deleted all keys (persistence/write_marker.py); it has no persistence and loaded a snapshot from
+its time as a replica; or it is in a failback window (failback.py) and its snapshot may be older than the former
+master's.
+
+The master waits one node timeout for an unresponsive replica, but no longer than Redis's startup delay for one that was
+already FAIL. A replica that returns before the first write still takes over. FLUSHALL and FLUSHDB end the wait.
 """
 
 from __future__ import annotations
@@ -27,11 +26,14 @@ from cluster.gossip.nodes import Condition, Node
 from cluster.gossip.wire.messages import EMPTY, MessageType
 
 HEARING_MS: Final = 500
-"""The time for all replicas to report their offsets, before the best one that has done so gets the order."""
+"""The time for all replicas to report their offsets, before the best one that has done so gets the failover request."""
 FOLLOW_MS: Final = 3000
 """The time for a former master of this shard to become a replica, after it has answered."""
 RETRY_MS: Final = 1000
-"""The least time between two orders. A random time up to as much is added, because masters can start together."""
+"""The minimum time between two failover requests.
+
+A random time up to as much is added, because masters can start together.
+"""
 
 
 class LostDataWait:
@@ -81,7 +83,7 @@ class LostDataWait:
         self.advance()
 
     def note_answer(self, replica: Node, *, has_keys: bool | None) -> None:
-        """Note the outcome of an SendFailoverCommand. ``has_keys`` is None if the replica refuses the commands."""
+        """Note the outcome of a SendFailoverCommand. ``has_keys`` is None if the replica refuses the commands."""
         ctx = self._ctx
         if has_keys is False or (has_keys is None and not replica.repl_offset):
             self._keyless.add(replica)
@@ -91,7 +93,7 @@ class LostDataWait:
             outgoing.broadcast_fail(ctx, ctx.state.myself)  # The replica then starts an election by itself.
 
     def advance(self) -> None:
-        """Wait, give an order, or begin to serve."""
+        """Keep waiting, ask a replica to take over, or begin to serve."""
         if not self._began_ms:
             return
         ctx, myself = self._ctx, self._ctx.state.myself
@@ -160,7 +162,7 @@ class LostDataWait:
             self._ctx.emit(refusal)
 
     def _order(self, replicas: list[Node]) -> None:
-        """Order the replica with most data to take over. After two orders in vain, the next one has its turn."""
+        """Ask the replica with the most data to take over. After two failed attempts, ask the next one."""
         ctx = self._ctx
         if ctx.now_ms < self._next_order_ms:
             return

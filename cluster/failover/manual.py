@@ -1,11 +1,10 @@
-"""Manual failover: a replica takes over from a master that is up, without losing a write.
+"""Manual failover: a replica takes over from a running master without losing a write.
 
-Role        On the replica: ask the master to pause writes, wait until the master's stream is processed up to the offset
-            of the pause, then start the election. On the master: pause writes and send that offset.
-Invariants  ``state.manual`` is written only here. A failover that does not finish within its timeout is
-            given up, and the master accepts writes again.
-Spec        Redis 7.0.15, "CLUSTER manual failover" in cluster.c: resetManualFailover(), clusterHandleManualFailover(),
-            manualFailoverCheckTimeout(), and the MFSTART branch of clusterProcessPacket().
+The replica asks the master to pause writes and report its offset, processes the stream up to that offset, and then
+starts an election. If the failover times out, it is abandoned and the master accepts writes again.
+
+See "CLUSTER manual failover" in Redis 7.0.15's cluster.c: resetManualFailover(), clusterHandleManualFailover(),
+manualFailoverCheckTimeout(), and the MFSTART branch of clusterProcessPacket().
 """
 
 from __future__ import annotations
@@ -59,7 +58,7 @@ def advance(ctx: Context) -> None:
     if not manual.end_ms or manual.can_start or manual.master_offset == -1 or ctx.local_node.has_missed_command():
         return
     # Offsets of different replication histories can be equal by chance, and are if both are 0.
-    ahead = ctx.local_node.replication_offset() - manual.master_offset  # A durable master sends marks during its pause.
+    ahead = ctx.local_node.replication_offset() - manual.master_offset  # A durable master sends markers while paused.
     if (ahead == 0 or (ahead > 0 and ctx.state.rules.is_durable)) and ctx.local_node.is_in_sync():
         manual.can_start = True
         ctx.log(LogLevel.WARNING, "All master replication stream processed, manual failover can start.")
@@ -97,7 +96,7 @@ def on_pause_request(ctx: Context, link: Link, sender: Node | None) -> None:
 
 
 def register(ctx: Context) -> None:
-    """Add this module's part of gossip's steps to the context."""
+    """Register this module's message handlers and hooks."""
 
     def handle(link: Link, sender: Node | None, _message: Message) -> None:
         on_pause_request(ctx, link, sender)

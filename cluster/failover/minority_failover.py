@@ -36,7 +36,7 @@ class MinorityFailover:
         """When this replica last could not have replaced a master that did not serve."""
 
     def tick(self) -> None:
-        """Start the failover if the master has been cut off for long enough."""
+        """Start the failover if the master has been partitioned for long enough."""
         ctx, master = self._ctx, self._ctx.state.myself.master
         if master is None or master.health == ClusterHealth.OK or not master.slot_count:
             self._due_ms, self._retry_ms = FOREVER_MS, 0

@@ -1,9 +1,8 @@
-"""The CLUSTER subcommands that change the cluster's state.
+"""The CLUSTER subcommands that change cluster state, after clusterCommand() and clusterReset() in Redis 7.0.15.
 
-Role        One method per subcommand, with parsed arguments. A refusal raises CommandError with Redis's words and
-            changes nothing. The caller builds the reply, which is OK unless the docstring says otherwise.
-            Node ids are the client's bytes decoded as latin-1, so that a refusal can quote them unchanged.
-Source      Redis 7.0.15, clusterCommand() and clusterReset() in cluster.c.
+Each method takes parsed arguments. A refusal raises CommandError with Redis's error text and changes nothing. The
+caller builds the reply, which is OK unless the docstring says otherwise. Node ids are the client's bytes decoded as
+latin-1, so that an error can quote them unchanged.
 """
 
 from __future__ import annotations
@@ -191,7 +190,7 @@ class ClusterOperations:
         """Return whether a client's CLUSTER SETSLOT runs now, in view of durable shards. Raises CommandError."""
         ctx = self._ctx
         if other is None or other.is_replica:
-            return True  # The order itself refuses this.
+            return True  # The command itself refuses this.
         if action == b"node":
             return not (other.is_myself and durable_slots.postpones_taking(ctx, slot))
         is_import = action == b"importing"
@@ -228,7 +227,7 @@ class ClusterOperations:
         return self._done_with_open_slot()
 
     def follow_snapshot(self, text: str, now_ms: int) -> None:
-        """Take over the open slots in a snapshot that this replica has loaded from its master."""
+        """Adopt the open slots in a snapshot that this replica has loaded from its master."""
         open_slots.replace_with(self._at(now_ms), text)
 
     # -- epochs -----------------------------------------------------------------------------------

@@ -1,10 +1,11 @@
-"""Replica migration: a spare replica moves to a master that has lost all of its own.
+"""Replica migration: a spare replica moves to a master that has no working replica left.
 
-Invariants  At most the replica with the smallest node id, among those of the masters with the most working replicas,
-            moves; its old master keeps more than cluster-migration-barrier minus one.
-            Unlike in Redis, a replica leaves only a master that answers, and only while it does not shut down itself.
-Spec        Redis Cluster specification, "Replica migration"; Redis 7.0.15, clusterHandleSlaveMigration() and the part
-            of clusterCron() that looks for orphaned masters.
+Among the replicas of the masters with the most working replicas, only the one with the smallest node id moves, and only
+if its master keeps at least ``cluster-migration-barrier`` others. Unlike in Redis, a replica stays if its master is
+unresponsive or if it is shutting down itself.
+
+See the Redis Cluster specification, "Replica migration", and Redis 7.0.15's clusterHandleSlaveMigration() and
+clusterCron().
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ def migrate_if_needed(ctx: Context) -> None:
     if not (state.myself.is_replica and ctx.settings.cluster_allow_replica_migration) or state.rules.is_durable:
         return
     if state.myself.is_stopping:
-        return  # It would not protect the orphan. A master that has lent its role could not return with a backup.
+        return  # It would not protect the orphan. A former master could not fail back with a backup.
     if my_master is None or _count_not_failed(my_master) < 2 or not ctx.local_node.has_complete_data(ctx.now_ms):
         return  # A master does not give up its only replica.
     masters = [

@@ -1,15 +1,12 @@
-"""The wait before a stop: after SIGTERM, a node serves on while its shard cannot do without it.
+"""Delays the shutdown after SIGTERM while the node's shard cannot do without it (``cluster-stop-wait``).
 
-Role        Kubernetes updates a pod although another pod of its shard is down. With ``cluster-stop-wait``, the node
-            begins its shutdown only when that partner is back, or when the time is over.
-Default     Without a value, only a node whose data outlasts SIGKILL waits, because its supervisor may allow only 10 s.
-            It does not listen first, so it delays neither a stop that its shard can bear, nor a stop of all nodes.
-Order       A waiting node sets the flag WAITS_TO_STOP. Of several such nodes, replicas go before masters, and smaller
-            ids first. So each counts on those that go later, and two stops at once do not wait for each other.
-Cluster-wide shutdown  If all running nodes wait or stop, no partner returns. Then the masters stop first, without a
-                       handover. They
-            keep the flag, which tells their replicas that the announced offset is the last one (cluster_shutdown.py).
-Units       Monotonic ms.
+Kubernetes may update pod A while pod B of the same shard is down. A then keeps serving until B is back or the time is
+up. By default only a node whose data survives SIGKILL waits, because its supervisor may allow just 10 s. The default
+also skips the initial wait for other nodes' messages, so it delays neither a harmless shutdown nor a cluster-wide one.
+
+A waiting node sets the WAITS_TO_STOP flag. To avoid deadlock, waiting nodes stop in a fixed order: replicas before
+masters, and smaller ids first. If all running nodes are waiting or stopping, the masters stop first, without a
+handover. They keep the flag, which tells their replicas that the announced offset is final (cluster_shutdown.py).
 """
 
 from __future__ import annotations
@@ -59,7 +56,7 @@ class ShutdownDelay:
         self._began_ms = ctx.now_ms = now_ms
         self._offset = ctx.local_node.replication_offset()
         self.reason = LISTENING
-        """The cause for which this node serves on; empty when it may stop."""
+        """Why this node serves on; empty when it may stop."""
         self.is_cluster_shutdown = False
         """True if all running nodes wait or stop."""
         ctx.state.myself.waits_to_stop = True

@@ -1,8 +1,7 @@
-"""The owners of slots in an atomic slot migration: the answers and the changes that cluster.slots.migration_engine
-needs of cluster state.
+"""The interface through which atomic slot migration (cluster.slots.migration_engine) reads and changes slot owners.
 
-Invariants  Slots that this node has given away count as not claimed until their new owner claims them.
-Units       Sets of slots are numbers with one bit for each slot.
+Slots that this node has given away count as unclaimed until their new owner claims them. Sets of slots are integer
+bitmaps.
 """
 
 from __future__ import annotations
@@ -140,7 +139,7 @@ class SlotOwners:
                 ctx.state.recent_migrations.note_imported(bits_to_slots(slots), source, ctx.now_ms, ctx.node_timeout_ms)
 
     def note_migrations(self, granted: int, released: int, moving: int) -> None:
-        """Note the slots that the shard has granted or released, and those of all its open moves."""
+        """Note the slots that the shard has granted or released, and those of all its open migrations."""
         migrations = self._ctx.state.recent_migrations
         migrations.granted, migrations.leaving, migrations.moving = granted, granted | released, moving
 
@@ -151,8 +150,7 @@ class SlotOwners:
         return self._ctx.state.grants
 
     def note_departed(self, slots: int, grants: str) -> None:
-        """Record in nodes.conf that atomic slot migrations have taken these slots away, and which moves await their
-        answer.
+        """Record in nodes.conf that these slots have migrated away, and which migrations await their answer.
 
         Without a synced append-only file, only nodes.conf tells after a power cut that a grant has outdated the keys.
         """

@@ -1,9 +1,7 @@
-"""The search of a stopping master for a successor: which replica gets the order to take over, and when.
+"""Chooses which replica a stopping master asks to take over, and when.
 
-Limits      A replica that does not take over within ATTEMPT_MS gets a second order after the others. Then the master
-            stops without a successor. Replicas that are shutting down too get none, so a whole cluster can stop
-            without delay.
-Units       Monotonic ms.
+A replica that does not take over within ATTEMPT_MS is asked once more after the others, and then the master stops
+without a successor. Replicas that are shutting down too are skipped, so a cluster-wide shutdown is not delayed.
 """
 
 from __future__ import annotations
@@ -16,10 +14,10 @@ from cluster.gossip.nodes import Condition, Node
 from cluster.replication.replica import Replica, ReplicaState
 
 GRACE_MS: Final = 100
-"""The master serves for this long before it gives an order. If the whole cluster stops, its replicas say so."""
+"""The master serves this long before its first request, so that replicas can report that they are stopping too."""
 ATTEMPT_MS: Final = 2000
 ATTEMPTS_MAX: Final = 2
-"""The most orders for one replica. The first election can fail because voters have given their votes to another one."""
+"""The most requests to one replica. The first election can fail because the voters have voted for another."""
 
 
 class SuccessorSearch:
@@ -30,12 +28,15 @@ class SuccessorSearch:
         self._began_ms = now_ms
         self._attempt_until_ms = 0
         self.tried: list[Node] = []
-        """The replicas that were ordered to take over, in this order."""
+        """The replicas that were asked to take over, in this order."""
         self.has_candidate = True
         """False if the last step found no replica to wait for."""
 
     def advance(self, replicas: Iterable[Replica], now_ms: int) -> Node | None:
-        """Return the node that must get an order now, or None. ``replicas`` are those that receive the stream."""
+        """Return the node that must get a failover request now, or None.
+
+        ``replicas`` are those that receive the stream.
+        """
         successors = self._graceful_shutdown.successors()
         # The winner of a durable shard can be heard as a master before this node follows it.
         if now_ms < self._attempt_until_ms and (self.tried[-1] in successors or self.tried[-1].is_master):
@@ -49,12 +50,12 @@ class SuccessorSearch:
         return chosen
 
     def rule_out(self, node: Node) -> None:
-        """Give ``node`` no further order, and stop waiting for it."""
+        """Stop asking ``node`` and waiting for it."""
         self.tried += [node] * ATTEMPTS_MAX
         self._attempt_until_ms = 0
 
     def _choose(self, nodes: list[Node], replicas: Iterable[Replica]) -> Node | None:
-        """Return the best node, or None: by fewest orders, then a working disk, then the acknowledged offset."""
+        """Return the best node, or None: by fewest attempts, then a working disk, then the acknowledged offset."""
         offsets = {
             (replica.host, replica.announced.listening_port): replica.acknowledged_offset
             for replica in replicas

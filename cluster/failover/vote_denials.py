@@ -1,15 +1,16 @@
-"""Elections that fail for an old epoch: the candidate is told the new epoch, and requests votes again soon.
+"""Retries an election early when its votes were denied because of a stale epoch.
 
-Role        The bus has no message for a refused vote. So a voter sends what the candidate lacks: an UPDATE for a config
-            epoch, a PONG for the current epoch. The candidate repeats its request when it knows that the last one was
-            outdated. In Redis 7.0 it waits for four node timeouts, and never hears the config epoch of a dead master.
-Redis       A candidate of Redis repeats no request early. So it gets the UPDATE with its pings, before its request.
-            A voter of Redis sends an UPDATE only to a node that names other slots than the voter knows. So a candidate
-            that waits for votes sends a ping that leaves out one slot. No node takes over the claims of a replica.
-Invariants  Each repeated request waits twice as long for its votes. So candidates on a slow network do not go on
-            outdating each other's requests. The doubling begins anew when a rival wins, because that is progress.
-            A replica whose epoch a rival has won does not wait at all, as in Valkey.
-            Rivals that do not win postpone this replica's turn for two node timeouts at most.
+The bus has no message for a denied vote, so a Redis 7.0 candidate waits four node timeouts, and never learns the config
+epoch of a dead master. Here the voter sends what the candidate lacks: an UPDATE for a config epoch, or a PONG for the
+current epoch. The candidate retries once it knows that its request was stale.
+
+A Redis candidate does not retry early, so it gets the UPDATE in response to its pings, before its request. A Redis
+voter sends an UPDATE only if the sender's slots differ from those that it knows, so a waiting candidate provokes one
+with a ping that omits a slot. That is harmless, because no node adopts a replica's claims.
+
+Each retry waits twice as long, so that candidates on a slow network do not keep invalidating each other's requests. The
+backoff resets when a rival wins, and a replica whose epoch a rival has won retries at once, as in Valkey. Rivals that
+do not win postpone a replica's turn by at most two node timeouts.
 """
 
 from __future__ import annotations
@@ -59,7 +60,7 @@ def note_request(ctx: Context, request: Header) -> None:
 
 
 def note_rival(ctx: Context, sender: Node, header: Header) -> None:
-    """Note that another node has won an election, or that another shard requests votes."""
+    """Record that another node has won an election, or that another shard requests votes."""
     state, election, master = ctx.state, ctx.state.election, sender.master
     if header.config_epoch == election.epoch:
         election.repeats = 0

@@ -1,9 +1,10 @@
-"""Votes: a master's part in the election of another master's successor.
+"""Decides whether a master votes for a replica that wants to replace its own master.
 
-Invariants  A master gives at most one vote per epoch, and at most one in two node timeouts for different replicas
-            of the same failed master. The epoch of the vote is on disk before the vote leaves.
-Spec        Redis Cluster specification, "Masters reply to replica vote request"; Redis 7.0.15,
-            clusterSendFailoverAuthIfNeeded().
+A master votes at most once per epoch, and saves that epoch before it sends the vote, so that two candidates cannot both
+win it. For two node timeouts it does not vote for a different replica of the same failed master.
+
+See the Redis Cluster specification, "Masters reply to replica vote request", and Redis 7.0.15's
+clusterSendFailoverAuthIfNeeded().
 """
 
 from __future__ import annotations
@@ -20,9 +21,12 @@ from cluster.gossip.ownership.slot_config import newer_owner
 from cluster.gossip.wire.messages import EMPTY, Header, Message, MessageFlags, MessageType
 
 VOTE_INTERVAL_FACTOR: Final = 2
-"""The node timeouts between two votes for replicas of one failed master. Earlier votes for another replica could split
-them. The time begins anew for a master that was a replica since. A manual failover need not wait: only one replica was
-ordered to take over. The replica that got the last vote need not wait either."""
+"""The node timeouts between two votes for replicas of one failed master.
+
+Earlier votes for another replica could split them. The time begins anew for a master that was a replica since. A manual
+failover need not wait: only one replica was asked to take over. The replica that got the last vote need not wait
+either.
+"""
 
 
 def on_vote_request(ctx: Context, candidate: Node | None, message: Message) -> None:
@@ -72,6 +76,6 @@ def _refusal(ctx: Context, candidate: Node, header: Header) -> str | None:
 
 
 def register(ctx: Context) -> None:
-    """Add this module's part of gossip's steps to the context."""
+    """Register this module's message handlers and hooks."""
     ctx.handlers[MessageType.FAILOVER_AUTH_REQUEST] = lambda _link, node, message: on_vote_request(ctx, node, message)
     ctx.hooks.on_config.append(lambda sender, header: vote_denials.inform_replica(ctx, sender, header))

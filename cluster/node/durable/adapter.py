@@ -1,8 +1,7 @@
-"""The adapter of the durability engine: connects it with the passes, the checks, the clients and the files of a node.
+"""Drives the durability engine from the event loop, and applies its decisions to requests, replies and files.
 
-Invariants  ``server.durable`` is this adapter while the shard is durable or is meant to be, and otherwise None. Only
-            the way of a request tests it. Other code calls ``server.shard``, which is this adapter at the same times.
-Units       Monotonic milliseconds.
+While the shard is durable or is meant to be, both ``server.durable`` and ``server.shard`` are this adapter. Otherwise
+``server.durable`` is None, which the request path can test cheaply. All other code calls ``server.shard`` (hooks.py).
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ if TYPE_CHECKING:
     from cluster.sessions.session import Session
 
 GRACE_MS: Final = 1000
-"""At the beginning of a term, requests wait for this long instead of failing. So clients miss a manual failover."""
+"""At the start of a term, requests wait this long instead of failing, which hides a manual failover from clients."""
 _REFUSED: Final = b"ERR CONFIG SET failed (possibly related to argument 'durable-writes') - "
 _SLOT_ORDERS: Final = frozenset(
     b"cluster|" + name for name in (b"addslots", b"addslotsrange", b"delslots", b"delslotsrange", b"flushslots")
@@ -97,7 +96,7 @@ class DurableMode(ShardHooks):
             shard.new_mode = ""
 
     def _apply_setting(self) -> None:
-        """Apply ``durable-writes``. Raises ConfigError if this shard cannot keep the promise."""
+        """Apply ``durable-writes``. Raises ConfigError if this shard cannot provide durable writes."""
         shard, mode = self.engine.shard, self._server.settings.durable_writes
         state = shard.ctx.state
         if refusal := self.engine.mode_changes.refusal_of_replica(mode):
@@ -298,9 +297,7 @@ class DurableMode(ShardHooks):
     # The end of an event-loop iteration ---------------------------------------------------------------------
 
     def append_marker(self) -> None:
-        """Take the first step, before nodes.conf is saved: count acknowledgements, and mark the writes of the
-        event-loop iteration.
-        """
+        """Before nodes.conf is saved: count acknowledgements, and append a log marker for this iteration's writes."""
         if not self._is_loaded:
             return
         server, messages, now_ms = self._server, self._messages, clock.monotonic_ms()
@@ -372,7 +369,7 @@ class DurableMode(ShardHooks):
             server.pauses.retry_postponed()
 
     def _end(self, now_ms: int) -> None:
-        """Disconnect the clients that count on the promise, which has ended."""
+        """Disconnect the clients that rely on durable writes, which have been turned off."""
         reactor = self._server.reactor
         self.output.end(reactor.output.scheduled)
         self._server.durable, self._server.shard = None, ShardHooks()

@@ -1,8 +1,7 @@
-"""The observer of a member's disk. It tells the engine which file fails, and repairs the files when that is possible.
+"""Reports a member's failing files to the durability engine, and rewrites them when the disk recovers.
 
-Invariants  An error of the append-only file lasts until a complete file takes writes again.
-            No write follows a failed sync in the same set of files. A power failure could keep a later saved position,
-            and lose the writes before it.
+An append-only file error lasts until a complete file accepts writes again. After a failed fsync nothing more is written
+to the same files, because a power failure could keep a later saved position and lose the writes before it.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
-"""The output of clients that waits for a majority of a durable shard, in a queue of cluster/durability/held.py.
+"""Holds client output until the writes that it reveals are committed (cluster/durability/held.py).
 
-Invariants  The reactor passes all output through :meth:`HeldOutput.exchange`. A client's replies keep their order.
-            Replies that show no data do not wait, so INFO, CLUSTER and a replica's handshake work without a majority.
-            An empty reply stands for replies that CLIENT REPLY has suppressed. It counts as one byte, so that the
-            client's later replies wait behind it.
+The reactor passes all output through :meth:`HeldOutput.exchange`, which preserves the order of each client's replies.
+Replies that show no data are not held, so INFO, CLUSTER and the replication handshake work without a majority. Replies
+that CLIENT REPLY suppresses are queued as an empty reply that counts as one byte, so that later replies wait behind it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The calls of commands, files and shutdown into ``server.shard``. The adapter overrides them for a durable shard."""
+"""The hooks that commands, persistence and shutdown call on ``server.shard``, with defaults for an ordinary shard."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class ShardHooks:
         return False
 
     def holds_reply(self, client: Session) -> bool:
-        """Let the reply to an order wait for a majority. Return False if the shard has no such wait."""
+        """Let the reply to a command wait for a majority. Return False if the shard has no such wait."""
         client.is_durable_once = False
         return False
 
@@ -46,14 +46,14 @@ class ShardHooks:
         """Note a successful CONFIG SET."""
 
     def slots_were_set(self) -> None:
-        """Note that an order has added or deleted slots."""
+        """Record that a command has added or deleted slots."""
 
     def admits_backup(self, client: Session) -> bool:
         """Return whether a backup may begin now. Raises CommandError."""
         return True
 
     def backup_was_taken(self, client: Session) -> None:
-        """Note that the next reply to the client vouches for the data of its backup."""
+        """Record that the next reply to the client vouches for the data of its backup."""
 
     def majority_heard_ms(self) -> int:
         """Return the time at which a majority of the shard has last answered this master, or 0."""
@@ -94,7 +94,7 @@ class ShardHooks:
         return ""
 
     def file_switched(self) -> None:
-        """Note that CONFIG SET has changed ``appendonly``."""
+        """Record that CONFIG SET has changed ``appendonly``."""
 
     def file_begun(self) -> None:
         """Write the position into a new append-only file."""
