@@ -154,9 +154,9 @@ def replace_my_master(ctx: Context) -> None:
         # The end of replication begins a new history. Without it, replicas could continue that of the backup.
         ctx.emit(StartReplication(old_master.ip, old_master.port))
     ctx.emit(StopReplication())
-    if not ctx.hand_over_slots(old_master, myself):
-        for slot in bitmap_to_slots(old_master.slots):
-            ctx.assign_slot(slot, myself)
+    ctx.hand_over_slots(old_master, myself)
+    for slot in bitmap_to_slots(old_master.slots):  # Slots remain only if a migration has prevented the bulk transfer.
+        ctx.assign_slot(slot, myself)
     if has_foreign_data:
         drop_foreign_keys(ctx)
     else:
@@ -223,9 +223,9 @@ def _has_reason(ctx: Context, master: Node, is_manual: bool) -> bool:
 
     A master without slots is replaced only during a migration. A durable shard has elections of its own.
     """
-    if ctx.state.myself.is_master or not ctx.state.needs_master:
-        return False
     if ctx.state.rules.is_durable or master.rules.is_durable:
+        return False
+    if ctx.state.myself.is_master or not ctx.state.needs_master:
         return False
     return is_manual or (is_down(ctx, master) and not ctx.settings.cluster_replica_no_failover)
 
@@ -260,8 +260,7 @@ def _is_data_too_old(ctx: Context) -> bool:
     if not factor or ctx.state.is_confirmed_by_quorum:
         return False
     data_age_ms = ctx.local_node.master_link_age_ms(ctx.now_ms)
-    if data_age_ms > ctx.node_timeout_ms:
-        data_age_ms -= ctx.node_timeout_ms  # The link is always down for that long before the master is FAIL.
+    data_age_ms -= ctx.node_timeout_ms  # The link is always down for that long before the master is FAIL.
     return data_age_ms > ctx.settings.repl_ping_replica_period * 1000 + ctx.node_timeout_ms * factor
 
 
@@ -402,8 +401,9 @@ def _failed_together(ctx: Context, master: Node, other: Node) -> bool:
 
 def _request_votes(ctx: Context) -> None:
     state, election, master = ctx.state, ctx.state.election, ctx.state.myself.master
+    assert master is not None
     # Later, all nodes know it. If the master is back by then, it must not be marked as FAIL again.
-    if master is not None and master.is_fail and ctx.age_ms(master.fail_since_ms) < FIXED_DELAY_MS:
+    if master.is_fail and ctx.age_ms(master.fail_since_ms) < FIXED_DELAY_MS:
         outgoing.broadcast_fail(ctx, master)
     election.start_ms = ctx.now_ms
     state.current_epoch += 1
@@ -446,10 +446,11 @@ def _win(ctx: Context) -> None:
 def _log_cant_failover(ctx: Context, reason: CantFailover) -> None:
     """Log why the failover makes no progress, if it takes long: when the reason changes, and every few minutes."""
     election, master = ctx.state.election, ctx.state.myself.master
+    assert master is not None
     if reason is election.cant_failover and ctx.age_ms(election.cant_failover_logged_ms) < RELOG_MS:
         return
     election.cant_failover = reason
-    if master is not None and master.is_fail and ctx.age_ms(master.fail_since_ms) < ctx.node_timeout_ms + LOG_QUIET_MS:
+    if master.is_fail and ctx.age_ms(master.fail_since_ms) < ctx.node_timeout_ms + LOG_QUIET_MS:
         return
     election.cant_failover_logged_ms = ctx.now_ms
     ctx.log(LogLevel.WARNING, f"Currently unable to failover: {_REASONS[reason]}")
