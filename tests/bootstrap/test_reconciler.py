@@ -177,7 +177,7 @@ def test_a_node_that_a_node_info_names_as_replaced_stops(node: NodeHarness) -> N
         (member("c", knows=ME, gone=(A,), stage=Stage.REPLACED), False),
     ],
 )
-def test_only_a_newcomer_or_a_replacement_adds_itself(node: NodeHarness, node_info: NodeInfo, is_added: bool) -> None:
+def test_only_a_new_node_or_a_replacement_adds_itself(node: NodeHarness, node_info: NodeInfo, is_added: bool) -> None:
     node.peer("a"), node.peer("b")
 
     show(node, node.reconciler(gone=[B]), node_info)
@@ -189,7 +189,7 @@ def test_only_a_newcomer_or_a_replacement_adds_itself(node: NodeHarness, node_in
     ("claimed", "ip", "is_tried"),
     [("z:1", "10.7.7.7", True), ("a:1", "10.7.7.7", False), ("z:1", "127.0.1.1", False), ("z:1", "", False)],
 )
-def test_a_node_tries_the_address_on_the_node_info_of_a_newcomer_that_its_list_lacks(
+def test_a_node_tries_the_address_on_the_node_info_of_a_new_node_that_its_list_lacks(
     node: NodeHarness, claimed: str, ip: str, is_tried: bool
 ) -> None:
     show(node, node.reconciler(), member("c", knows=ME, stage=Stage.JOINING, entry=claimed, ip=ip))

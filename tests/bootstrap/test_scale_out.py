@@ -29,12 +29,12 @@ def as_replica(of: str) -> Row:
     return Row(node_id(ME), "m:1", node_id(of), master_id=node_id(of))
 
 
-def test_a_newcomer_fills_a_shard_that_lacks_a_replica() -> None:
+def test_a_new_node_fills_a_shard_that_lacks_a_replica() -> None:
     assert decide([*FULL, master("c", 2)]) == as_replica("c")
     assert decide([*FULL, master("c")]) == as_replica("c")
 
 
-def test_a_newcomer_prefers_the_smallest_shard() -> None:
+def test_a_new_node_prefers_the_smallest_shard() -> None:
     assert decide([*FULL, master("c", 2)], replicas=2) == as_replica("c")
 
 
@@ -46,7 +46,7 @@ def test_a_replaced_node_leaves_a_vacancy() -> None:
     assert decide(FULL, gone="b") == as_replica("a")
 
 
-def test_newcomers_begin_a_shard_only_if_they_can_complete_it() -> None:
+def test_new_nodes_begin_a_shard_only_if_they_can_complete_it() -> None:
     assert decide(FULL) == TOO_FEW
     assert decide(FULL, empty("n")) == NEW_SHARD
     assert decide([master("a", 1)], empty("n")) == as_replica("a")
@@ -58,7 +58,7 @@ def test_the_vacancy_of_an_unresponsive_master_stays_reserved_if_it_has_slots() 
     assert decide([*FULL, silent(master("c"))], empty("n")) == NEW_SHARD
 
 
-def test_a_newcomer_waits_while_it_may_be_a_replacement() -> None:
+def test_a_new_node_waits_while_it_may_be_a_replacement() -> None:
     assert decide(FULL, away="z") == "waiting for z:1 (silent)"
     assert "has my entry m:1, and still answers" in decide([*FULL, master("c", entry="m:1")])
     assert "answers at no entry" in decide([*FULL, silent(master("c"))], member("z", entry="c:1"))
@@ -78,9 +78,9 @@ def test_a_node_that_has_moved_away_from_my_entry_is_no_former_self() -> None:
         pytest.param(replica("z", "a"), empty("z"), id="an outdated answer"),
     ],
 )
-def test_newcomers_go_one_at_a_time(row: Row | None, node_info: NodeInfo) -> None:
+def test_new_nodes_go_one_at_a_time(row: Row | None, node_info: NodeInfo) -> None:
     assert decide([*FULL, row] if row else FULL, node_info) == f"waiting for {node_info.entry} to join first"
 
 
-def test_a_newcomer_does_not_wait_for_members_that_have_their_places() -> None:
+def test_a_new_node_does_not_wait_for_members_that_have_their_places() -> None:
     assert decide(FULL, member("b")) == TOO_FEW
