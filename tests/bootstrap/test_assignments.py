@@ -56,7 +56,7 @@ def test_a_new_cluster_has_all_slots_and_can_elect(replicas: int, wanted: str, m
     assert place.mode == mode
 
 
-def test_a_bootstrap_member_takes_its_place_from_the_table() -> None:
+def test_a_bootstrap_member_takes_its_assignment_from_the_table() -> None:
     rows = (master("a", 1), master(ME, 2))
 
     assert place_of(member("a", rows, is_void=True, epoch=2, mode="yes")) == Assignment(

@@ -69,7 +69,7 @@ def test_a_node_of_the_list_is_missing_if_it_is_unresponsive_on_the_bus_and_at_e
     assert view_of(member("c"), away="ab").missing(rows) == [LOST]
 
 
-def test_an_empty_node_that_the_cluster_knows_has_its_place() -> None:
+def test_an_empty_node_that_the_cluster_knows_has_its_assignment() -> None:
     assert view_of(empty("a"), empty("m"), member("b")).empty_nodes([master("a")]) == {"m:1": M}
 
 

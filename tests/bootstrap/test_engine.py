@@ -287,7 +287,7 @@ def test_the_founder_needs_two_rounds_of_calls_with_the_same_nodes() -> None:
         (replica("a", "b"), [f"a replica of {'b' * 40}, in place of {A}"]),
     ],
 )
-def test_a_replacement_logs_its_place_and_a_loss(former: Any, lines: list[str]) -> None:
+def test_a_replacement_logs_its_assignment_and_a_loss(former: Any, lines: list[str]) -> None:
     node = NodeHarness("ab")
     node.start()
     rows = (silent(former), master("b", 2), master("c", 4, entry=""))

@@ -82,5 +82,5 @@ def test_new_nodes_go_one_at_a_time(row: Row | None, node_info: NodeInfo) -> Non
     assert decide([*FULL, row] if row else FULL, node_info) == f"waiting for {node_info.entry} to join first"
 
 
-def test_a_new_node_does_not_wait_for_members_that_have_their_places() -> None:
+def test_a_new_node_does_not_wait_for_members_that_have_their_assignments() -> None:
     assert decide(FULL, member("b")) == TOO_FEW
