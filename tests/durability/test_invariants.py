@@ -73,7 +73,7 @@ def test_a_halted_replica_gives_no_reply_and_no_acknowledgement_until_its_restar
     shard.settle()
 
 
-def test_no_note_marker_or_acknowledgement_makes_an_invariant_false() -> None:
+def test_no_message_marker_or_acknowledgement_makes_an_invariant_false() -> None:
     shard, rng = ShardHarness(), random.Random(1)
     shard.cut_all()
     shard.world.fail = lambda _text: None  # type: ignore[method-assign, assignment]  # The peers lie.

@@ -160,7 +160,7 @@ def test_a_shard_that_begins_anew_with_the_same_slots_keeps_its_past(
         pytest.param("superseded", note(Kind.REQUEST), True, True, id="on a stopped node"),
     ],
 )
-def test_no_election_sees_a_note_of_an_unknown_node_or_a_related_shard_or_on_a_stopped_node(
+def test_no_election_sees_a_message_of_an_unknown_node_or_a_related_shard_or_on_a_stopped_node(
     local_node: str, message: ShardMessage, is_known: bool, is_done: bool
 ) -> None:
     bench = Harness(SHARD_CONFIG, *local_node.split())

@@ -27,7 +27,7 @@ NOTE = ShardMessage(Kind.VOTE, 4, SHARD_CONFIG, (3, 11), LogIntegrity.INTACT, Tr
 PAYLOAD = encode_shard_message(NOTE)
 
 
-def test_a_note_is_read_as_it_was_written() -> None:
+def test_a_message_is_read_as_it_was_written() -> None:
     assert decode_shard_message(PAYLOAD) == NOTE
 
 
@@ -38,13 +38,13 @@ def test_parents_and_removed_ids_look_like_moves_without_slots_to_a_node_of_0_1(
 
 
 @given(st.integers(0, len(PAYLOAD)), st.integers(0, 50), st.text("0179 /,+=-;aä", max_size=4))
-def test_a_damaged_note_is_refused_or_valid(at: int, length: int, text: str) -> None:
+def test_a_damaged_message_is_refused_or_valid(at: int, length: int, text: str) -> None:
     with suppress(ValueError):
         note = decode_shard_message(PAYLOAD[:at] + text.encode() + PAYLOAD[at + length :])
         assert decode_shard_message(encode_shard_message(note)) == note
 
 
-def test_the_flag_of_a_note_has_one_meaning_for_each_of_four_kinds() -> None:
+def test_the_flag_of_a_message_has_one_meaning_for_each_of_four_kinds() -> None:
     names = {
         Kind.PRE_VOTE: "is_manual",
         Kind.REQUEST: "has_consent",

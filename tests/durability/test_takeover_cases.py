@@ -129,7 +129,7 @@ def test_the_resolution_of_a_node_that_could_join(is_forgotten: bool, is_loading
         (False, True, {Kind.LEAD: Meaning.CALL, Kind.REMOVED: Meaning.CALL, Kind.NEWS: Meaning.CALL}),
     ],
 )
-def test_the_meaning_of_each_note_from_a_related_shard(
+def test_the_meaning_of_each_message_from_a_related_shard(
     is_from_parent: bool, has_ended: bool, meanings: dict[Kind, Meaning]
 ) -> None:
     found = {kind: meaning_of(kind, is_from_parent=is_from_parent, has_ended=has_ended) for kind in Kind}
