@@ -160,7 +160,7 @@ def test_a_shard_that_begins_anew_with_the_same_slots_keeps_its_past(
         pytest.param("superseded", note(Kind.REQUEST), True, True, id="on a stopped node"),
     ],
 )
-def test_no_election_sees_a_message_of_an_unknown_node_or_a_related_shard_or_on_a_stopped_node(
+def test_no_election_sees_a_message_of_an_unknown_node_or_a_related_shard_or_on_a_fenced_node(
     local_node: str, message: ShardMessage, is_known: bool, is_done: bool
 ) -> None:
     bench = Harness(SHARD_CONFIG, *local_node.split())
@@ -450,7 +450,7 @@ def test_a_node_stops_when_it_hears_of_its_removal(local_node: str, shard_config
         ("removed", note(Kind.REQUEST, ENDED), False),
     ],
 )
-def test_a_stopped_node_goes_on_at_the_call_of_its_shard_and_a_removed_one_at_the_end_too(
+def test_a_fenced_node_goes_on_at_the_call_of_its_shard_and_a_removed_one_at_the_end_too(
     fence_reason: str, message: ShardMessage, goes_on: bool
 ) -> None:
     bench = Harness(SHARD_CONFIG, fence_reason)
@@ -459,7 +459,7 @@ def test_a_stopped_node_goes_on_at_the_call_of_its_shard_and_a_removed_one_at_th
     assert bench.resolution == ("stays" if goes_on else fence_reason)
 
 
-def test_a_stopped_node_acts_again_only_for_another_reason_or_another_master() -> None:
+def test_a_fenced_node_acts_again_only_for_another_reason_or_another_master() -> None:
     bench, removal = Harness(), note(Kind.REMOVED, SHARD_CONFIG._replace(removed=(ME,)))
     bench.gets(note(Kind.LEAD, child(EARLIER, (E, B))))
 
@@ -473,7 +473,7 @@ def test_a_stopped_node_acts_again_only_for_another_reason_or_another_master() -
 
 
 @pytest.mark.parametrize(("local_node", "counts"), [("superseded", [2, 0, 2]), ("", [0, 0, 0])])
-def test_only_a_stopped_node_polls_its_members_at_intervals(local_node: str, counts: list[int]) -> None:
+def test_only_a_fenced_node_polls_its_members_at_intervals(local_node: str, counts: list[int]) -> None:
     bench = Harness(SHARD_CONFIG, *local_node.split())
     bench.ctx.hooks.on_tick.append(bench.lineage.tick)
 
@@ -489,7 +489,7 @@ def test_only_a_stopped_node_polls_its_members_at_intervals(local_node: str, cou
     ],
     ids=["a member", "removed", "superseded"],
 )
-def test_a_stopped_node_refuses_a_failover(local_node: str, is_takeover: bool, error: str) -> None:
+def test_a_fenced_node_refuses_a_failover(local_node: str, is_takeover: bool, error: str) -> None:
     assert Harness(SHARD_CONFIG, *local_node.split()).lineage.objection(is_takeover) == error
 
 

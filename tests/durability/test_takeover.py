@@ -245,7 +245,7 @@ def test_a_member_with_more_data_keeps_it_until_the_operator_gives_it_a_master()
 
 
 @pytest.mark.slow
-def test_the_refusals_of_an_ordinary_shard_name_its_stopped_node_and_the_remedy() -> None:
+def test_the_refusals_of_an_ordinary_shard_name_its_fenced_node_and_the_remedy() -> None:
     shard = taken_over_by_laggards(5, 2)
     former, *absent, helper, initiator = shard.nodes
     shard.until(lambda: initiator.admits_clients() and helper.admits_clients())
