@@ -341,7 +341,7 @@ def test_a_node_that_joins_an_ended_child_ends_its_durable_writes() -> None:
     ("local_node", "origin", "keeps_order"),
     [("led", POSITION, True), ("", EARLIER, True), ("loading", POSITION, False)],
 )
-def test_a_call_ends_the_order_to_take_over_unless_the_node_has_the_better_right(
+def test_a_call_ends_the_command_to_take_over_unless_the_node_has_the_better_right(
     local_node: str, origin: Position, keeps_order: bool
 ) -> None:
     bench = Harness(SHARD_CONFIG, *local_node.split())

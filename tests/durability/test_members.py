@@ -86,7 +86,7 @@ ORDERS: dict[str, Callable[[ShardHarness, Node], object]] = {
 }
 
 
-def test_no_order_takes_away_a_member_that_the_majority_needs() -> None:
+def test_no_command_takes_away_a_member_that_the_majority_needs() -> None:
     shard, _ = with_spare(3)
     master, needed, dead, _ = shard.nodes
     dead.kill()

@@ -65,7 +65,7 @@ def ignored_by(node: Node) -> bytes:
 
 @pytest.mark.parametrize("order", ["no", "yes"])
 @pytest.mark.slow
-def test_a_value_without_effect_is_shown_also_after_a_promotion_until_an_order_decides(order: str) -> None:
+def test_a_value_without_effect_is_shown_also_after_a_promotion_until_a_command_decides(order: str) -> None:
     shard = ordinary_shard()
     master, successor, _ = shard.nodes
     set_mode(successor, "yes")

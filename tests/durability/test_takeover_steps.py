@@ -91,7 +91,7 @@ def test_the_pre_vote_goes_to_the_members_and_the_other_nodes_of_the_shard_and_i
     assert [(letter, pre_vote.is_manual) for letter, pre_vote in notes(bench.take())] == [(one, True) for one in "abc"]
 
 
-def test_an_answer_to_an_earlier_order_does_not_count() -> None:
+def test_an_answer_to_an_earlier_command_does_not_count() -> None:
     bench = Initiator()
     bench.answers("a", status(LATER))
 
@@ -130,7 +130,7 @@ def test_a_refusal_leaves_an_ordinary_failover_alone() -> None:
         pytest.param([note(Kind.MEMBERS, position=LATER)], False, id="the position of a charter"),
     ],
 )
-def test_a_member_that_has_later_data_ends_the_order(answers: list[ShardMessage], is_richer: bool) -> None:
+def test_a_member_that_has_later_data_ends_the_command(answers: list[ShardMessage], is_richer: bool) -> None:
     bench = Initiator()
     bench.takeover.on_outsider(bench.a)
     for answer in answers:
@@ -176,7 +176,7 @@ def test_a_node_that_a_majority_can_elect_does_not_take_over_alone(obstacle: str
         pytest.param(status(), "", False, id="no master"),
     ],
 )
-def test_with_a_master_and_a_majority_the_order_becomes_an_ordinary_failover(
+def test_with_a_master_and_a_majority_the_command_becomes_an_ordinary_failover(
     answer: ShardMessage, further_members: str, asks_master: bool
 ) -> None:
     bench = Initiator(SHARD_CONFIG._replace(members=(*SHARD_CONFIG.members, *map(node_id, further_members))))
@@ -189,7 +189,7 @@ def test_with_a_master_and_a_majority_the_order_becomes_an_ordinary_failover(
     assert bench.state.manual.end_ms
 
 
-def test_the_order_ends_on_a_node_that_has_become_the_master_of_a_majority() -> None:
+def test_the_command_ends_on_a_node_that_has_become_the_master_of_a_majority() -> None:
     bench = Initiator()
     bench.state.turn_into_master(bench.myself)
     bench.shard.leads = True
@@ -212,7 +212,7 @@ def test_an_unresponsive_member_gets_one_new_connection_after_half_of_the_inquir
 
 
 @pytest.mark.parametrize(("gone_ms", "is_busy"), [(0, True), (RECONNECT_MS - TICK_MS, True), (RECONNECT_MS, False)])
-def test_an_unresponsive_member_whose_port_has_just_accepted_a_connection_ends_the_order(
+def test_an_unresponsive_member_whose_port_has_just_accepted_a_connection_ends_the_command(
     gone_ms: int, is_busy: bool
 ) -> None:
     bench = Initiator()
@@ -238,7 +238,7 @@ def test_a_member_that_is_forgotten_or_has_no_address_is_not_called() -> None:
 
 
 @pytest.mark.parametrize(("slots", "outcome"), [([], "alone"), ([2], "slots may have moved")])
-def test_other_nodes_get_the_whole_inquiry_and_a_doubt_about_slots_ends_the_order(
+def test_other_nodes_get_the_whole_inquiry_and_a_doubt_about_slots_ends_the_command(
     slots: list[int], outcome: str
 ) -> None:
     bench = Initiator()
