@@ -89,7 +89,7 @@ def test_a_replica_whose_persistence_was_just_turned_off_ignores_the_order_and_r
     }
 
 
-def test_the_order_does_not_pause_writes_yet() -> None:
+def test_the_request_does_not_pause_writes_yet() -> None:
     """The replica may not react to it."""
     bench, replica = given_master()
 
@@ -176,7 +176,7 @@ def test_the_replica_asks_for_a_pause_and_requests_votes_when_it_has_all_data() 
     assert MessageFlags.FORCEACK in request.header.mflags
 
 
-def test_a_second_order_starts_a_new_election() -> None:
+def test_a_second_request_starts_a_new_election() -> None:
     """The votes of the first one may have gone to another replica."""
     bench = given_replica()
     for _ in range(2):
@@ -185,7 +185,7 @@ def test_a_second_order_starts_a_new_election() -> None:
         assert sent(effects, MessageType.FAILOVER_AUTH_REQUEST)
 
 
-def test_only_the_master_of_a_replica_that_stays_can_order_it() -> None:
+def test_only_the_master_of_a_replica_that_stays_ca_request_it() -> None:
     bench = given_replica()
     bench.hear(bench.find("b"), MessageType.MFSTART, EMPTY)
     assert not bench.state.manual.end_ms
@@ -195,7 +195,7 @@ def test_only_the_master_of_a_replica_that_stays_can_order_it() -> None:
     assert not bench.state.manual.end_ms
 
 
-def test_a_replica_that_missed_a_command_ignores_the_order() -> None:
+def test_a_replica_that_missed_a_command_ignores_the_request() -> None:
     bench = given_replica()
     bench.data.missed_command = True
 
@@ -203,7 +203,7 @@ def test_a_replica_that_missed_a_command_ignores_the_order() -> None:
     assert not bench.state.manual.end_ms
 
 
-def test_a_replica_that_may_not_fail_over_says_so_at_once_and_ignores_an_order() -> None:
+def test_a_replica_that_may_not_fail_over_says_so_at_once_and_ignores_a_request() -> None:
     bench = given_replica()
     master = bench.find("a")
 

@@ -40,7 +40,7 @@ class Master(EngineHarness):
         return [NOBODY, *of_kind(self.effects, RefuseReplicas)][-1]
 
 
-def test_the_replica_with_most_data_gets_the_order_and_the_master_serves_no_client_and_no_replica() -> None:
+def test_the_replica_with_most_data_gets_the_request_and_the_master_serves_no_client_and_no_replica() -> None:
     bench = Master()
     bench.start()
 
@@ -204,7 +204,7 @@ def test_a_replica_with_only_the_keys_of_an_import_does_not_doubt_its_master_of_
 
 
 @pytest.mark.parametrize("still_lacks_data", [True, False])
-def test_the_replica_requests_votes_without_a_link_if_the_master_confirms_the_order(still_lacks_data: bool) -> None:
+def test_the_replica_requests_votes_without_a_link_if_the_master_confirms_the_request(still_lacks_data: bool) -> None:
     bench = EngineHarness(cluster_replica_no_failover=True)
     master = bench.peer("a", slots=range(SLOT_COUNT), epoch=1)
     bench.replicate(master)

@@ -288,7 +288,7 @@ def test_a_step_without_a_change_neither_repeats_the_refusal_nor_evaluates_the_h
 # -- the order ------------------------------------------------------------------------------------
 
 
-def test_a_replica_without_a_link_delays_the_order_only_for_the_hearing() -> None:
+def test_a_replica_without_a_link_delays_the_request_only_for_the_hearing() -> None:
     bench = Harness("rs")
     bench.start()
     bench.reports("r", LOADED)
@@ -307,7 +307,7 @@ def test_a_replica_that_may_be_elected_comes_before_one_with_more_data() -> None
     assert bench.ordered() == "s"
 
 
-def test_the_order_waits_until_the_votes_of_a_majority_can_arrive() -> None:
+def test_the_request_waits_until_the_votes_of_a_majority_can_arrive() -> None:
     bench = Harness()
     voter = bench.peer("x", slots=[2])
     bench.start()
@@ -319,7 +319,7 @@ def test_the_order_waits_until_the_votes_of_a_majority_can_arrive() -> None:
     assert bench.ordered() == "r"
 
 
-def test_an_order_gets_its_time_and_only_the_first_one_to_a_replica_is_logged() -> None:
+def test_a_request_gets_its_time_and_only_the_first_one_to_a_replica_is_logged() -> None:
     bench = Harness()
     bench.start()
     bench.reports("r")
