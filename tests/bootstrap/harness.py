@@ -1,4 +1,4 @@
-"""Node infos, rows and discovery views for the rules of forming, and one bootstrap engine whose peers the test plays.
+"""Node infos, rows and discovery views for the bootstrap rules, and one bootstrap engine whose peers the test plays.
 
 A node is a letter. Its id is forty times that letter, and its entry is ``a:1``. The node under test is ME.
 """

@@ -1,4 +1,4 @@
-"""Tests of the calls of one entry."""
+"""Tests of the discovery requests to one entry."""
 
 from __future__ import annotations
 

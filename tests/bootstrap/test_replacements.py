@@ -1,4 +1,4 @@
-"""Tests of the place of a replacement node.
+"""Tests of the assignment of a replacement node.
 
 The empty node ME answers at the entry of ``a``, which has lost its disk.
 """

@@ -1,4 +1,4 @@
-"""Tests of the place of a newcomer, the empty node ME."""
+"""Tests of the assignment of a new node, the empty node ME."""
 
 from __future__ import annotations
 

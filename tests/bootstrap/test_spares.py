@@ -1,4 +1,4 @@
-"""Tests of the rule by which a cluster is whole without the empty node ME."""
+"""Tests of the rule by which a cluster is complete without the empty node ME."""
 
 from __future__ import annotations
 

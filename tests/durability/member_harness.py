@@ -1,4 +1,4 @@
-"""One member of a durable shard without its engine. A test sets the state, brings notes, and reads those that leave."""
+"""A durable shard member without its engine. A test sets the state, delivers messages, and reads the replies."""
 
 from __future__ import annotations
 

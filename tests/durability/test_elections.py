@@ -1,4 +1,4 @@
-"""The beginning of a durable shard, the resignation of a master, and its config epoch."""
+"""The beginning of a durable shard, a master that steps down, and its config epoch."""
 
 from __future__ import annotations
 

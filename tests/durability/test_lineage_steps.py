@@ -1,4 +1,4 @@
-"""The acts of one node on notes that cross the border of its shard. test_takeover_cases.py has the cases."""
+"""How a node handles messages from outside its shard. test_takeover_cases.py has the cases."""
 
 from __future__ import annotations
 

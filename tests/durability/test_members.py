@@ -1,4 +1,4 @@
-"""Changes of members: only those that the answering nodes can commit, and the orders that a shard refuses."""
+"""Changes of members: only those that the answering nodes can commit, and the commands that a shard refuses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The texts of notes and shard configurations."""
+"""The serialisation of shard messages and shard configurations."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The promise of a member's append-only file, and members that fail a command."""
+"""The log integrity of a member's append-only file, and members that fail a command."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Orders about slots that would give a durable shard's slot a second owner."""
+"""Commands about slots that would give a durable shard's slot a second owner."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The single rules of a lent role. test_failback.py has whole stops and starts."""
+"""The single rules of failback. test_failback.py has whole stops and starts."""
 
 from __future__ import annotations
 

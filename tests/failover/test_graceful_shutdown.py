@@ -1,4 +1,4 @@
-"""A master that shuts down and a replica that it orders to take over."""
+"""A master that shuts down and a replica that it asks to take over."""
 
 from __future__ import annotations
 
